@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU8;
 
 use crate::block::Block;
 use crate::flags::{self, Lazy};
-use crate::jit::{CodeCache, Landings};
+use crate::jit::{CodeCache, Landings, Running, Target};
 use crate::memory::PAGE_SIZE;
 use crate::memory::ProtectionCursor;
 use crate::mode::Mode;
@@ -92,6 +92,8 @@ pub struct Cpu {
     pub(crate) code_place: u64,
     /// The operand of the last shift by a constant, from which its flags can be computed later in the block.
     pub(crate) shifted: u64,
+    /// What compiled code has in a form of its own while it runs.
+    pub(crate) running: Running,
     /// Host address of offset 0 of guest RAM. Like the next pointers, set by `attach`.
     pub(crate) ram: *mut u8,
     pub(crate) tlb_read: *const tlb::Entry,
@@ -99,16 +101,10 @@ pub struct Cpu {
     pub(crate) tlb_execute: *const tlb::Entry,
     /// The block being executed.
     pub(crate) block: *const Block,
-    /// Where returns to compiled code lead.
-    pub(crate) landings: Landings,
     /// The page that instructions come from, or `u64::MAX`.
     pub(crate) code_page: u64,
     /// What to add to a linear address in it to get its offset in the host mapping.
     pub(crate) code_add: u64,
-    /// The store's pages that the pages of RAM are bound to.
-    pub(crate) bound: *const u32,
-    /// The machine's blocks by the store's numbers.
-    pub(crate) blocks: *const *const Block,
     /// Where it is noted which ways branches of programs go, or null.
     pub(crate) covered: *const AtomicU8,
     /// All ones in 64-bit mode; 32 bits otherwise.
@@ -148,8 +144,6 @@ pub struct Cpu {
     /// Whether it has what x86-64-v3 has.
     pub(crate) v3: bool,
     pub(crate) mxcsr: u32,
-    /// Whether compiled code runs that has raised floating-point flags in the host's MXCSR.
-    pub(crate) floats: bool,
     pub(crate) x87: X87,
     pub(crate) system: System,
     pub(crate) fault: Fault,
@@ -182,6 +176,8 @@ pub struct Cpu {
     pub(crate) memory: Option<NonNull<Memory>>,
     pub(crate) code: Option<NonNull<CodeCache>>,
     pub(crate) bus: Option<NonNull<dyn Bus>>,
+    /// Where returns to compiled code lead.
+    pub(crate) landings: Landings,
 }
 
 // SAFETY: the pointers are set by `attach` and used only while the borrows it was given last; they
@@ -216,8 +212,7 @@ impl Cpu {
             code_add: 0,
             code_place: 0,
             shifted: 0,
-            bound: null(),
-            blocks: null(),
+            running: Running::default(),
             covered: null(),
             linear_mask: u64::from(u32::MAX),
             mode: Mode::default(),
@@ -239,7 +234,6 @@ impl Cpu {
             ymm_high: [[0; 2]; 16],
             v3: model.avx2,
             mxcsr: 0x1f80,
-            floats: false,
             x87: X87::default(),
             system: System::default(),
             fault: Fault::NotCanonical,
@@ -448,7 +442,10 @@ impl Cpu {
 
     /// Lends the CPU its memory and its bus until the next call of `detach`.
     pub(crate) fn attach(&mut self, memory: &mut Memory, bus: &mut dyn Bus) {
-        self.ram = memory.base();
+        if self.ram != memory.base() {
+            self.ram = memory.base();
+            self.tlb.forget_shortcuts();
+        }
         self.block = null();
         self.link = None;
         self.memory = Some(NonNull::from(memory));
@@ -478,29 +475,22 @@ impl Cpu {
         if self.code().jit.is_outdated() {
             self.code().jit.start_over();
         }
-        let jit = &self.code().jit;
-        let (generation, bindings) = (jit.store().generation(), jit.bindings());
-        let forgotten = self.landings.follow(generation, bindings);
-        self.code().jit.counts.landings_forgotten += forgotten;
-        self.follow_code();
-    }
-
-    /// Forgets the landings if a page was unbound since they were noted. Between that and the next block
-    /// nobody returns to one: whoever overwrites code leaves the block that it is in.
-    #[inline]
-    pub(crate) fn follow_landings(&mut self) {
-        let jit = &self.code().jit;
-        let (generation, bindings) = (jit.generation(), jit.bindings());
-        if !self.landings.are_of(bindings) {
-            let forgotten = self.landings.follow(generation, bindings);
-            self.code().jit.counts.landings_forgotten += forgotten;
-        }
-    }
-
-    /// Carries what is known of compiled code over to where that looks for it.
-    pub(crate) fn follow_code(&mut self) {
-        (self.bound, self.blocks) = self.code().jit.tables();
+        let generation = self.code().jit.generation();
+        self.landings.follow(generation);
         self.find_place();
+    }
+
+    /// Forgets the shortcuts to pages that were unbound. Between that and the next block nobody takes one:
+    /// whoever overwrites code leaves the block that it is in.
+    #[inline]
+    pub(crate) fn follow_bindings(&mut self) {
+        let mut code = self.code.expect("a running CPU has code");
+        // SAFETY: as in `memory`; the TLB is no part of it.
+        let jit = &mut unsafe { code.as_mut() }.jit;
+        if self.landings.bindings != jit.bindings() {
+            self.landings.bindings = jit.bindings();
+            jit.counts.shortcuts_forgotten += self.tlb.forget_unbound(|index| jit.bound(index));
+        }
     }
 
     /// Code was overwritten, perhaps that of the block that is being executed, which is left behind the
@@ -533,15 +523,13 @@ impl Cpu {
         }
     }
 
-    /// Remembers a block, for whoever looks for it again, if it is compiled.
-    pub(crate) fn remember(&mut self, block: *const Block) {
+    /// Remembers a block of the page that is executed, for whoever looks for it again, if it is compiled.
+    pub(crate) fn remember(&mut self, block: *const Block) -> Option<Target> {
         // SAFETY: callers pass a block of the cache, which is not cleared meanwhile.
         let block = unsafe { &*block };
-        if block.heat.get() == 0
-            && let Some(target) = self.code().jit.target(block)
-        {
-            self.landings.remember(target);
-        }
+        let target = self.code().jit.target(block)?;
+        self.landings.remember(self.code_page, target);
+        Some(target)
     }
 
     /// Whether the TLB leads to RAM, and past the slow path only where nothing has to be noted.

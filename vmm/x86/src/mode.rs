@@ -164,6 +164,9 @@ impl Cpu {
         let user = self.cpl == 3;
         self.tlb_execute = self.tlb.table(Kind::Execute, user);
         if self.watches_data() || self.checks_alignment() {
+            if self.tlb_read != ALWAYS_MISS.as_ptr() {
+                self.tlb.forget_shortcuts();
+            }
             self.tlb_read = ALWAYS_MISS.as_ptr();
             self.tlb_write = ALWAYS_MISS.as_ptr();
         } else {

@@ -124,7 +124,7 @@ impl Cpu {
                 // RF covers one instruction, which itself finds it cleared.
                 self.rflags &= !flags::RF;
             }
-            self.follow_landings();
+            self.follow_bindings();
             let flow = match found {
                 Ok(Found::Compiled(target)) => jit::start(self, target),
                 Ok(Found::Decoded(block)) => self.enter_block(block),
@@ -238,7 +238,9 @@ impl Cpu {
         }
         if link.is_none()
             && self.mode_key == jit::MODE
-            && let Some(target) = self.landings.target(linear.wrapping_add(self.code_place))
+            && let Some(target) = self
+                .landings
+                .target(linear, linear.wrapping_add(self.code_place))
             && self.budget >= i64::from(target.len)
         {
             return Ok(Found::Compiled(target));
@@ -330,7 +332,7 @@ impl Cpu {
             self.block = std::ptr::null();
             let (code, memory) = self.code_and_memory();
             code.clear(memory);
-            self.follow_code();
+            self.find_place();
         }
         let offset = key >> 4;
         let in_page = PAGE_SIZE - offset % PAGE_SIZE;
@@ -390,7 +392,7 @@ impl Cpu {
     fn insert(&mut self, block: DecodedBlock) -> *const Block {
         let (code, memory) = self.code_and_memory();
         let block = code.insert(block, memory);
-        self.follow_code();
+        self.find_place();
         self.follow_protections();
         block
     }

@@ -83,7 +83,7 @@ impl Cpu {
             rest: _,
             next_is_plain: _,
             shifted: _,
-            floats: _,
+            running: _,
             link: _,
             fault: _,
             fault_is_stack: _,
@@ -105,8 +105,6 @@ impl Cpu {
             // Lead to compiled code, and are looked at anew before each use.
             code_place: _,
             landings: _,
-            bound: _,
-            blocks: _,
             // How far it has followed the protections of its memory, not of this one's content.
             cursor: _,
             // What it is.

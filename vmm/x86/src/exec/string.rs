@@ -211,7 +211,11 @@ fn run_counted(cpu: &mut Cpu, ins: &Decoded, one: Iteration, bulk: Bulk) -> Res<
 /// What the end of a repeated instruction does besides.
 fn ended(cpu: &mut Cpu, ins: &Decoded, shape: &Shape, result: Res<Done>) -> Res<Done> {
     match result {
-        Ok(Done::Sync) => cpu.narrow_registers(shape, written_by_none(ins)),
+        Ok(Done::Sync) => {
+            cpu.narrow_registers(shape, written_by_none(ins));
+            // It is alone in its block, and the next one looks by itself at what is left of the budget.
+            return Ok(Done::Next);
+        }
         Ok(_) => {}
         Err(_) => cpu.narrow_registers(shape, written_by_fault(ins)),
     }

@@ -1,12 +1,12 @@
-//! Shifts, products, bits and conditions. Their flags take more than a few instructions, which are called
-//! (see [`super::flagging`]).
+//! Shifts, products and bits.
 
 use dynasmrt::{DynasmApi, DynasmLabelApi};
 
 use super::binary::top;
-use super::emit::{Emitter, RDX, asm};
+use super::emit::{Emitter, R11, RAX, RCX, RDX, asm};
 use super::encode::Operand;
-use super::field;
+use super::flagging::CARRY;
+use crate::flags::CF;
 
 /// A shift by a constant.
 #[derive(Clone, Copy)]
@@ -25,29 +25,7 @@ pub(super) enum Bit {
     Complement,
 }
 
-fn log(size: u64) -> usize {
-    size.trailing_zeros() as usize
-}
-
 impl Emitter<'_> {
-    /// RDX = RAX + 1 or RAX - 1; CF stays. Leaves RAX and R11 as they are.
-    pub(super) fn step(&mut self, up: bool, size: u64, flags: bool) {
-        asm!(self, mov rdx, rax);
-        match (up, size) {
-            (true, 1) => asm!(self, inc dl),
-            (true, 2) => asm!(self, inc dx),
-            (true, 4) => asm!(self, inc edx),
-            (true, _) => asm!(self, inc rdx),
-            (false, 1) => asm!(self, dec dl),
-            (false, 2) => asm!(self, dec dx),
-            (false, 4) => asm!(self, dec edx),
-            (false, _) => asm!(self, dec rdx),
-        }
-        if flags {
-            self.call(self.stubs.flagging.step[log(size)]);
-        }
-    }
-
     /// RDX = RAX shifted by `count`, which is not zero and less than the operand is wide.
     pub(super) fn shift(&mut self, shift: Shift, count: u8, size: u64, flags: bool) {
         let count = count as i8;
@@ -67,7 +45,7 @@ impl Emitter<'_> {
             (Shift::Arithmetic, _) => asm!(self, sar rdx, BYTE count),
         }
         if flags {
-            self.shift_flags(shift, size);
+            self.shift_flags(Some(shift), size);
         }
     }
 
@@ -96,14 +74,9 @@ impl Emitter<'_> {
             (Shift::Arithmetic, _) => asm!(self, sar rdx, cl),
         }
         if flags {
-            self.shift_flags(shift, size);
+            self.shift_flags(Some(shift), size);
         }
         asm!(self, =>done);
-    }
-
-    /// The flags of a shift from RAX to RDX; the host's CF is CF.
-    fn shift_flags(&mut self, shift: Shift, size: u64) {
-        self.call(self.stubs.flagging.shift[shift as usize][log(size)]);
     }
 
     /// A register of the host is rotated by a constant.
@@ -112,39 +85,30 @@ impl Emitter<'_> {
         self.asm.push(count);
     }
 
-    /// The flags of a rotation, whose result is in R11: CF and OF change.
+    /// The flags of a rotation, whose result is in R11: CF and OF change as they do by its last step.
     pub(super) fn rotate_flags(&mut self, left: bool, size: u64) {
-        self.call(self.stubs.flagging.rotate[usize::from(left)][log(size)]);
-    }
-
-    /// RDX = RAX + RCX + CF, or RAX - RCX - CF.
-    pub(super) fn with_carry(&mut self, add: bool, size: u64) {
-        self.call(self.stubs.flagging.with_carry[usize::from(add)][log(size)]);
+        self.instruction(size, &[0xd1], u8::from(left), Operand::Host(R11));
+        self.give_flags();
+        self.instruction(size, &[0xd1], u8::from(!left), Operand::Host(R11));
+        self.take_flags();
     }
 
     /// RDX:RAX = RAX * RCX; 4 or 8 bytes.
-    pub(super) fn multiply_pair(&mut self, signed: bool, size: u64, flags: bool) {
+    pub(super) fn multiply_pair(&mut self, signed: bool, size: u64) {
         match (signed, size) {
             (false, 4) => asm!(self, mul ecx),
             (false, _) => asm!(self, mul rcx),
             (true, 4) => asm!(self, imul ecx),
             (true, _) => asm!(self, imul rcx),
         }
-        self.product_flags(size, flags);
     }
 
-    /// RAX = RAX * RCX, signed; 4 or 8 bytes.
-    pub(super) fn multiply(&mut self, size: u64, flags: bool) {
-        match size {
-            4 => asm!(self, imul eax, ecx),
-            _ => asm!(self, imul rax, rcx),
-        }
-        self.product_flags(size, flags);
-    }
-
-    fn product_flags(&mut self, size: u64, flags: bool) {
+    /// A register of the guest becomes RAX * RCX, signed; 4 or 8 bytes.
+    pub(super) fn multiply(&mut self, dst: u8, size: u64, flags: bool) {
+        self.instruction(size, &[0x0f, 0xaf], RAX, Operand::Host(RCX));
+        self.put(dst, RAX, size);
         if flags {
-            self.call(self.stubs.flagging.product[log(size)]);
+            self.product_flags(size);
         }
     }
 
@@ -155,7 +119,7 @@ impl Emitter<'_> {
             4 => asm!(self, bt eax, ecx),
             _ => asm!(self, bt rax, rcx),
         }
-        self.call(self.stubs.flagging.bit_test);
+        self.replace_flag(CF, CARRY);
     }
 
     /// RDX = RAX with the bit changed that the low bits of RCX say. Keeps RAX and RCX.
@@ -186,7 +150,7 @@ impl Emitter<'_> {
             (false, _) => asm!(self, shrd rdx, r11, BYTE count),
         }
         if flags {
-            self.shift_double_flags(size);
+            self.shift_flags(None, size);
         }
     }
 
@@ -200,45 +164,8 @@ impl Emitter<'_> {
             (false, 4) => asm!(self, shrd edx, r11d, cl),
             (false, _) => asm!(self, shrd rdx, r11, cl),
         }
-        self.shift_double_flags(size);
+        self.shift_flags(None, size);
         asm!(self, =>done);
-    }
-
-    fn shift_double_flags(&mut self, size: u64) {
-        self.call(self.stubs.flagging.shift_double[log(size)]);
-    }
-
-    /// Calls what always comes back.
-    pub(super) fn call(&mut self, stub: usize) {
-        asm!(self, call extern stub);
-    }
-
-    /// Evaluates condition `code`, as in the opcodes of Jcc; the condition of the host to go by. `None` if
-    /// that is not worth it. Leaves RAX and R11 as they are.
-    pub(super) fn condition(&mut self, code: u8) -> Option<u8> {
-        const CARRY: u8 = 2;
-        const ZERO: u8 = 4;
-        const NOT_ZERO: u8 = 5;
-        if self.flags_at_hand {
-            return Some(code);
-        }
-        let flagging = &self.stubs.flagging;
-        let (base, stub) = match code >> 1 {
-            0 => (CARRY, flagging.overflow),
-            1 => (CARRY, flagging.carry),
-            2 => {
-                // CMP with a constant of 8 bits, which the assembler has no form of.
-                self.asm.extend(&[0x48, 0x83, 0x7f, field::RESULT as u8, 0]);
-                return Some(ZERO ^ code & 1);
-            }
-            3 => (NOT_ZERO, flagging.below_or_equal),
-            4 => (NOT_ZERO, flagging.sign),
-            5 => return None,
-            6 => (NOT_ZERO, flagging.less),
-            _ => (NOT_ZERO, flagging.less_or_equal),
-        };
-        self.call(stub);
-        Some(base ^ code & 1)
     }
 
     /// Puts the result away.

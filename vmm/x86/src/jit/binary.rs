@@ -1,15 +1,8 @@
-//! Arithmetic and logic of two operands, with their lazy flags (see [`crate::flags`]).
-//!
-//! These are the most frequent operations of all, and what a cluster executes has to come from the host's
-//! second cache, so that their code is as short as it can be. The assembler does not know short forms of
-//! registers that are chosen at run time, so that they are put together here.
+//! Arithmetic and logic of two operands: the host's instruction, on where the guest's operands are.
 
-use dynasmrt::DynasmApi;
-
-use super::emit::{AT_RAX, Access, Emitter, R8, RCX, RDX, asm, goal, whole};
+use super::access::Access;
+use super::emit::{AT_RAX, Emitter, RCX, RDX, goal, whole};
 use super::encode::Operand;
-use super::field;
-use crate::flags::{NO_CARRIES, OF_ADD, OF_SUB};
 use crate::lower::Form;
 
 /// An operation on two operands.
@@ -35,34 +28,25 @@ impl Binary {
         !matches!(self, Self::Add | Self::Sub | Self::Cmp)
     }
 
-    /// The number of the host's instruction among the eight of its kind (Intel SDM vol. 2, table A-6,
-    /// group 1).
-    fn number(self) -> u8 {
-        match self {
+    /// The opcode of the host's instruction on a byte and a register, and on a byte and a constant with its
+    /// extension (Intel SDM vol. 2, tables ).
+    fn opcodes(self) -> (u8, (u8, u8)) {
+        let number = match self {
+            Self::Test => return (0x84, (0xf6, 0)),
             Self::Add => 0,
             Self::Or => 1,
-            Self::And | Self::Test => 4,
-            Self::Sub | Self::Cmp => 5,
+            Self::And => 4,
+            Self::Sub => 5,
             Self::Xor => 6,
-        }
-    }
-
-    /// What describes its flags.
-    fn meta(self, size: u64) -> u8 {
-        let kind = match self {
-            Self::Add => OF_ADD,
-            Self::Sub | Self::Cmp => OF_SUB,
-            _ => NO_CARRIES,
+            Self::Cmp => 7,
         };
-        top(size) | kind
+        (number << 3, (0x80, number))
     }
 }
 
 /// The second operand of an operation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Second {
-    /// In this register of the host.
-    Host(u8),
     /// The guest's register at this offset.
     Register(u8),
     /// Memory at RAX.
@@ -111,186 +95,94 @@ impl Emitter<'_> {
         size: u64,
         flags: bool,
     ) {
-        let writes = kind.writes();
-        match (second, whole(dst)) {
-            _ if !writes && !flags => {}
-            (Second::Register(src), _) if kind == Binary::Test && src == dst => {
-                self.test_itself(dst, size);
-            }
-            (_, Some(own)) if writes => self.combine(own, kind, size, second, flags),
-            (Second::Constant(_) | Second::Register(_), None) if !flags && size == 8 => {
-                let place = self.place(dst);
-                self.change(kind, size, second, place);
-            }
-            _ => {
-                self.get(RDX, dst, size);
-                self.combine(RDX, kind, size, second, flags);
-                if writes {
-                    self.put(dst, RDX, size);
-                }
-            }
+        if kind.writes() {
+            self.change_register(dst, size, |this, first| {
+                this.combine(kind, size, first, second)
+            });
+        } else if flags {
+            let first = self.place(dst);
+            self.combine(kind, size, first, second);
+        }
+        if flags {
+            self.take_flags();
         }
     }
 
     /// The first operand is in memory.
     fn with_memory(&mut self, index: usize, kind: Binary, second: Second, size: u64, flags: bool) {
-        let writes = kind.writes();
-        let access = if writes { Access::Write } else { Access::Read };
+        let access = if kind.writes() {
+            Access::Write
+        } else {
+            Access::Read
+        };
         self.locate(index, access, size);
+        self.combine(kind, size, AT_RAX, second);
         if flags {
-            self.read(RDX, size);
-            self.combine(RDX, kind, size, second, true);
-            if writes {
-                self.write(RDX, size);
-            }
-        } else if writes {
-            self.change(kind, size, second, AT_RAX);
+            self.take_flags();
         }
     }
 
-    /// A register of the host becomes that op `second`, with the flags if `flags` is set. The host's flags
-    /// are then the guest's. It is the home of a register of the guest, or RDX with a zero-extended
-    /// operand. Changes RCX and R8.
-    pub(super) fn combine(
+    /// Has `change` emit an instruction of the host on `size` bytes of a register of the guest. The host's
+    /// flags go to it and come from it as they are. Changes RDX.
+    pub(super) fn change_register(
         &mut self,
-        first: u8,
-        op: Binary,
+        register: u8,
         size: u64,
-        second: Second,
-        flags: bool,
+        change: impl FnOnce(&mut Self, Operand),
     ) {
-        let mut second = second;
-        if flags && !op.is_logic() {
-            // It is needed twice.
-            let own = match second {
-                Second::Register(from) => whole(from).filter(|own| *own != first),
-                _ => None,
-            };
-            second = match (second, own) {
-                (_, Some(own)) => Second::Host(own),
-                (Second::Register(from), None) => {
-                    self.get(RCX, from, size);
-                    Second::Host(RCX)
-                }
-                (Second::Memory, _) => {
-                    self.read(RCX, size);
-                    Second::Host(RCX)
-                }
-                _ => second,
-            };
+        if let Some(home) = whole(register) {
+            return change(self, Operand::Host(home));
         }
-        self.host(first, op, size, second);
-        if !flags {
-            return;
-        }
-        // A mask without the sign leaves no sign, and a part of a home is not all that is there.
-        let extended = size == 4 || first == RDX;
-        let plain = size == 8
-            || extended && matches!(second, Second::Constant(mask) if positive(op, mask, size));
-        self.result(first, if plain { 8 } else { size });
-        match second {
-            _ if op.is_logic() => {}
-            Second::Constant(value) => self.carry_constant(value, size),
-            Second::Host(host) => {
-                self.save(host, 8, Operand::At(field::CPU, field::CARRY.into()));
-            }
-            _ => unreachable!("it is in a register, since it is needed twice"),
-        }
-        self.meta(op.meta(size));
-        self.flags_at_hand = true;
+        self.get(RDX, register, size);
+        change(self, Operand::Host(RDX));
+        self.put(register, RDX, size);
     }
 
-    /// The carries are those of a constant, of which no more counts than the operand is long.
-    fn carry_constant(&mut self, value: i32, size: u64) {
-        match size {
-            1 => asm!(self, mov BYTE [BYTE rdi + field::CARRY], value as i8),
-            8 => asm!(self, mov QWORD [BYTE rdi + field::CARRY], value),
-            _ => asm!(self, mov DWORD [BYTE rdi + field::CARRY], value),
-        }
-    }
-
-    /// What describes the flags.
-    fn meta(&mut self, meta: u8) {
-        asm!(self, mov BYTE [BYTE rdi + field::META], meta as i8);
-    }
-
-    /// The host's instruction on a register of it.
-    fn host(&mut self, first: u8, op: Binary, size: u64, second: Second) {
-        let operand = match second {
-            Second::Constant(_) => {
-                return self.change(op, size, second, Operand::Host(first));
-            }
+    /// The host's instruction. Changes RCX.
+    fn combine(&mut self, kind: Binary, size: u64, first: Operand, second: Second) {
+        let ((by_register, by_constant), long) = (kind.opcodes(), u8::from(size > 1));
+        let second = match second {
+            Second::Constant(value) => return self.with_constant(by_constant, size, first, value),
             Second::Register(from) => self.place(from),
             Second::Memory => AT_RAX,
-            Second::Host(host) => Operand::Host(host),
         };
-        let opcode = op.number() << 3 | 2 | u8::from(size > 1);
-        self.instruction(size, &[opcode], first, operand);
-    }
-
-    /// An operand becomes that op `second`, which is not in memory, without flags. Changes RCX.
-    fn change(&mut self, op: Binary, size: u64, second: Second, operand: Operand) {
-        let Second::Constant(value) = second else {
-            let host = match second {
-                Second::Register(from) => self.source(from, size, RCX),
-                _ => RCX,
-            };
-            let opcode = op.number() << 3 | u8::from(size > 1);
-            return self.instruction(size, &[opcode], host, operand);
-        };
-        let short = i8::try_from(value).ok();
-        let opcode = match (size, short) {
-            (1, _) => 0x80,
-            (_, Some(_)) => 0x83,
-            _ => 0x81,
-        };
-        self.instruction(size, &[opcode], op.number(), operand);
-        match (size, short) {
-            (1, _) => self.asm.push(value as u8),
-            (_, Some(short)) => self.asm.push(short as u8),
-            (2, _) => self.asm.extend(&(value as u16).to_le_bytes()),
-            _ => self.asm.push_i32(value),
+        match (first, second) {
+            (_, Operand::Host(host)) => self.instruction(size, &[by_register | long], host, first),
+            (Operand::Host(host), _) => {
+                let turned = if kind == Binary::Test { 0 } else { 2 };
+                self.instruction(size, &[by_register | turned | long], host, second);
+            }
+            _ => {
+                self.load(RCX, size, second);
+                self.instruction(size, &[by_register | long], RCX, first);
+            }
         }
     }
 
-    /// A register of the guest is tested against itself.
-    fn test_itself(&mut self, from: u8, size: u64) {
-        let host = self.source(from, size, RDX);
-        self.instruction(
-            size,
-            &[0x84 | u8::from(size > 1)],
-            host,
-            Operand::Host(host),
-        );
-        self.result(host, size);
-        self.meta(Binary::Test.meta(size));
-        self.flags_at_hand = true;
+    /// An instruction on an operand and a constant, by the opcode for a byte and its extension.
+    pub(super) fn with_constant(
+        &mut self,
+        (opcode, extension): (u8, u8),
+        size: u64,
+        operand: Operand,
+        value: i32,
+    ) {
+        let (opcode, bytes) = match size {
+            1 => (opcode, 1),
+            _ if opcode == 0x80 && i8::try_from(value).is_ok() => (0x83, 1),
+            _ => (opcode | 1, size.min(4) as usize),
+        };
+        self.instruction(size, &[opcode], extension, operand);
+        self.asm.extend(&value.to_le_bytes()[..bytes]);
     }
 
     /// A register of the guest becomes zero.
     pub(super) fn zero(&mut self, dst: u8, flags: bool) {
         let host = goal(dst, 8, RDX);
-        self.constant(host, 0);
+        self.instruction(4, &[0x31], host, Operand::Host(host));
         self.put(dst, host, 8);
         if flags {
-            self.result(host, 8);
-            self.meta(Binary::Xor.meta(8));
+            self.take_flags();
         }
     }
-
-    /// The result in a register of the host. Changes R8.
-    fn result(&mut self, host: u8, size: u64) {
-        let mut host = host;
-        if size < 8 {
-            self.load_signed(R8, 8, size, Operand::Host(host));
-            host = R8;
-        }
-        self.save(host, 8, Operand::At(field::CPU, field::RESULT.into()));
-    }
-}
-
-/// Whether the result of an operation by a constant has no sign.
-fn positive(op: Binary, mask: i32, size: u64) -> bool {
-    let negative = mask as u64 >> top(size) & 1 != 0;
-    matches!(op, Binary::And | Binary::Test) && !negative
 }

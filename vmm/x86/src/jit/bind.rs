@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::counts::CodeCounts;
 use super::store::{CodeStore, Inner, new_generation};
-use super::{CodeCache, MODE, Site, Target, compile};
+use super::{CodeCache, MODE, Target, compile};
 use crate::block::Block;
 use crate::memory::{PAGE_SIZE, PageBytes};
 use crate::op::{Op, OpFn};
@@ -55,6 +55,8 @@ pub(crate) struct Jit {
 struct Adopted {
     /// Its number there.
     number: u32,
+    /// Where it is there.
+    target: Target,
     /// What the handlers of its operations were before.
     handlers: Arc<[OpFn]>,
 }
@@ -110,10 +112,9 @@ impl Jit {
         }
     }
 
-    /// Uses another store. The machine has no code yet.
+    /// Uses another store. What it has of other code is outdated then.
     pub(crate) fn set_store(&mut self, store: &CodeStore) {
         self.store = store.clone();
-        self.clear();
     }
 
     /// The store's generation that this is about.
@@ -159,16 +160,6 @@ impl Jit {
         self.stale.clear();
     }
 
-    /// The tables that compiled code looks into: pages by the machine's pages, and blocks by numbers, of
-    /// which there are as many as in the store.
-    pub(crate) fn tables(&mut self) -> (*const u32, *const *const Block) {
-        let count = self.store.blocks();
-        if self.blocks.len() < count {
-            self.blocks.resize(count, std::ptr::null());
-        }
-        (self.bound.as_ptr(), self.blocks.as_ptr())
-    }
-
     /// The store's page that the page with an index is bound to; 0 for none.
     pub(crate) fn bound(&self, index: u64) -> u32 {
         self.bound.get(index as usize).copied().unwrap_or(0)
@@ -185,23 +176,10 @@ impl Jit {
         ops
     }
 
-    /// Aims the jump at `site` straight at `target`, if that is compiled.
-    pub(crate) fn aim(&self, site: &Site, target: *const Block) {
-        if let Some(adopted) = self.adopted.get(&target) {
-            self.store.aim(site, adopted.number);
-        }
-    }
-
     /// Where a block is in the store, if it is compiled.
     pub(crate) fn target(&self, block: &Block) -> Option<Target> {
-        let adopted = self.adopted.get(&std::ptr::from_ref(block))?;
-        let inner = self.store.inner();
-        let compiled = inner.block(adopted.number);
-        Some(Target {
-            place: compiled.place,
-            len: block.len.into(),
-            entry: compiled.entry,
-        })
+        position(block).filter(|_| block.heat.get() == 0)?;
+        Some(self.adopted.get(&std::ptr::from_ref(block))?.target)
     }
 
     /// The content of the page with an index has changed. [`Self::invalidate`] follows for each of its
@@ -266,7 +244,7 @@ impl Jit {
         let mut inner = store.inner();
         let mut binding = None;
         if self.bound(index) == 0 {
-            let shared = inner.page(content);
+            let shared = self.is_steady(index).then(|| inner.page(content)).flatten();
             let shared = shared.filter(|&page| self.may_share(index, page));
             binding = Some(match shared {
                 Some(_) => Binding::Whole,
@@ -278,52 +256,81 @@ impl Jit {
             };
             self.bind(index, page);
         }
-        let place = self.place(block_ref);
-        let number = match inner.number(place) {
-            Some(number) => number,
-            None => {
-                let number = inner.next_number();
-                let Some(places) = inner.room() else {
-                    store.overflow(&mut inner);
-                    return binding;
-                };
-                // SAFETY: `block` is a block of the cache, which is not cleared meanwhile.
-                let ops = unsafe { Block::ops(block) };
-                let start = (block_ref.key >> 4 & (PAGE_SIZE - 1)) as usize;
-                let code = &content[start..start + usize::from(block_ref.bytes)];
-                let subject = compile::Subject {
-                    number,
-                    place,
-                    len: block_ref.len,
-                    ops,
-                    code,
-                    covers: is_program && store.has_coverage(),
-                };
-                let Some(made) = compile::compile(&subject, places) else {
-                    return binding;
-                };
-                let handlers = ops.iter().map(|op| op.func).collect();
-                inner.add(made, places, place, (block_ref.shape(), handlers));
-                store.grown(&inner);
-                self.counts.compiled += 1;
-                number
-            }
-        };
-        self.adopt(block, number, &inner);
+        let start = (block_ref.key >> 4 & (PAGE_SIZE - 1)) as usize;
+        let code = &content[start..start + usize::from(block_ref.bytes)];
+        if let Some(number) = self.code_for(block, (code, None), is_program, &mut inner) {
+            self.adopt(block, number, &inner);
+        }
         binding
     }
 
-    /// The machine's block with a number, unless somebody has to look for it at the key that is returned
-    /// then.
-    pub(crate) fn resolve(&self, number: u32) -> Result<*const Block, u64> {
-        let block = self.blocks[number as usize];
-        if !block.is_null() {
-            return Ok(block);
+    /// The code for an instruction that ends in the page with index `second`, if both pages are bound. The
+    /// block does not adopt it: it is for jumps, and leaves everything to the run loop if another page is
+    /// behind its own, or a handler would have to take over.
+    pub(super) fn bridge(
+        &mut self,
+        block: *const Block,
+        code: &[u8],
+        second: u64,
+        is_program: bool,
+    ) -> Option<Target> {
+        // SAFETY: callers pass a block of the cache.
+        let block_ref = unsafe { &*block };
+        let second = self.bound(second);
+        if second == 0 || self.bound((block_ref.key >> 4) / PAGE_SIZE) == 0 {
+            return None;
         }
-        let place = u64::from(self.store.inner().block(number).place);
-        let holder = self.holders.get(&((place / PAGE_SIZE) as u32));
-        let index = *holder.expect("code that asks for its block is in a page that is bound");
-        Err((index * PAGE_SIZE + place % PAGE_SIZE) << 4)
+        let store = self.store.clone();
+        let mut inner = store.inner();
+        let number = self.code_for(block, (code, Some(second)), is_program, &mut inner)?;
+        Some(inner.block(number).target(block_ref))
+    }
+
+    /// The number of the code at a block's place, which is made of these bytes if there is none yet.
+    fn code_for(
+        &mut self,
+        block: *const Block,
+        (code, second): (&[u8], Option<u32>),
+        is_program: bool,
+        inner: &mut Inner,
+    ) -> Option<u32> {
+        // SAFETY: callers pass a block of the cache, which is not cleared meanwhile.
+        let (block, ops) = unsafe { (&*block, Block::ops(block)) };
+        let place = self.place(block);
+        if let Some(number) = inner.number(place) {
+            return Some(number);
+        }
+        let Some(places) = inner.room() else {
+            self.store.overflow(inner);
+            return None;
+        };
+        let subject = compile::Subject {
+            number: inner.next_number(),
+            place,
+            len: block.len,
+            ops,
+            code,
+            second,
+            covers: is_program && self.store.has_coverage(),
+            taken_follows: taken_follows(block),
+        };
+        let made = compile::compile(&subject, places)?;
+        let handlers = ops.iter().map(|op| op.func).collect();
+        inner.add(made, places, place, (block.shape(), handlers));
+        self.counts.compiled += 1;
+        Some(subject.number)
+    }
+
+    /// Forgets which pages were unbound again and again.
+    pub(super) fn forgive(&mut self) {
+        self.lost.clear();
+    }
+
+    /// The machine's block with a number, if it has one yet.
+    #[inline]
+    pub(crate) fn block(&self, number: u32) -> Option<*const Block> {
+        let block = self.blocks.get(number as usize).copied();
+        block.filter(|block| !block.is_null())
     }
 
     /// Gives a block the code with a number.
@@ -348,16 +355,30 @@ impl Jit {
             unsafe { (*operation(block, index)).func = entry };
         }
         let handlers = Arc::clone(&compiled.handlers);
-        self.tables();
+        if self.blocks.len() <= number as usize {
+            self.blocks.resize(number as usize + 1, std::ptr::null());
+        }
         self.blocks[number as usize] = block;
         self.counts.adopted += 1;
-        self.adopted.insert(block, Adopted { number, handlers });
+        let target = compiled.target(block_ref);
+        self.adopted.insert(
+            block,
+            Adopted {
+                number,
+                target,
+                handlers,
+            },
+        );
     }
 
     /// Whether the page with an index may be bound to a page that others may have, too.
     fn may_share(&self, index: u64, page: u32) -> bool {
-        !self.holders.contains_key(&page)
-            && self.lost.get(&index).is_none_or(|&lost| lost < PATIENCE)
+        !self.holders.contains_key(&page) && self.is_steady(index)
+    }
+
+    /// Whether the page with an index was seldom written to while it was bound.
+    fn is_steady(&self, index: u64) -> bool {
+        self.lost.get(&index).is_none_or(|&lost| lost < PATIENCE)
     }
 
     fn bind(&mut self, index: u64, page: u32) {
@@ -379,6 +400,17 @@ impl Jit {
         let offset = block.key >> 4;
         self.bound(offset / PAGE_SIZE) << PAGE_SIZE.trailing_zeros() | (offset % PAGE_SIZE) as u32
     }
+}
+
+/// Whether the block behind a branch that is taken will be compiled sooner than the other one.
+fn taken_follows(block: &Block) -> bool {
+    let [other, taken] = block.links.each_ref().map(|link| {
+        // SAFETY: links lead to blocks of the cache, which is not cleared meanwhile.
+        let heat = unsafe { link.get().as_ref() }.map(|next| next.heat.get());
+        // What was never executed comes late, and what is compiled already does not come at all.
+        heat.unwrap_or(u8::MAX).wrapping_sub(1)
+    });
+    taken < other
 }
 
 /// An operation of a block.

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::Target;
 use super::bind::{Binding, Jit};
 use super::counts::CodeCounts;
 use super::store::CodeStore;
@@ -59,10 +60,33 @@ impl CodeCache {
     /// Keeps the compiled code in `store`, which other machines may use, too. It changes nothing but the time
     /// that things take.
     pub fn share(&mut self, store: &CodeStore) {
-        self.blocks.clear();
         self.jit.set_store(store);
-        // What memory has noted is about what was just dropped.
-        self.number = new_number();
+        if self.jit.is_outdated() {
+            self.blocks.clear();
+            self.jit.clear();
+            // What memory has noted is about what was just dropped.
+            self.number = new_number();
+        }
+    }
+
+    /// Whether its compiled code is what `store` has, so that nothing is dropped if it shares that.
+    pub fn is_of(&self, store: &CodeStore) -> bool {
+        self.jit.generation() == store.generation()
+    }
+
+    /// Tells that memory was put back to another moment. That changes code, but does not mean that the
+    /// guest keeps doing so, for which pages would be compiled apart.
+    pub fn put_back(&mut self) {
+        self.jit.forgive();
+    }
+
+    /// Takes what another cache has made of a memory that is this one's from now on, if it would have made
+    /// the same.
+    pub fn inherit(&mut self, mut other: Self) {
+        if other.jit.after() == self.jit.after() {
+            other.share(self.jit.store());
+            *self = other;
+        }
     }
 
     /// What was done with compiled code so far.
@@ -134,6 +158,29 @@ impl CodeCache {
         self.with_content(block, memory, |jit, block, content| {
             jit.compile(block, content, is_program)
         });
+    }
+
+    /// The code for the block with `key`, if that spans two pages and was executed often enough.
+    pub(super) fn bridge(&mut self, key: u64, memory: &Memory, is_program: bool) -> Option<Target> {
+        let block = self.blocks.find(key)?;
+        // SAFETY: it is a block of the cache.
+        let (heat, bytes) = unsafe { (&(*block).heat, (*block).bytes) };
+        let second = self.blocks.second_page(block).filter(|_| heat.get() == 0)?;
+        let offset = key >> 4;
+        let first = &memory.page(offset & !(PAGE_SIZE - 1))[(offset % PAGE_SIZE) as usize..];
+        let code: Vec<u8> = first
+            .iter()
+            .chain(memory.page(second))
+            .take(bytes.into())
+            .copied()
+            .collect();
+        let target = self
+            .jit
+            .bridge(block, &code, second / PAGE_SIZE, is_program);
+        if target.is_none() {
+            heat.set(self.jit.after());
+        }
+        target
     }
 
     fn with_content(

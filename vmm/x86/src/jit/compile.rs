@@ -1,17 +1,19 @@
 //! A block, from its operations to its code.
 
-use std::collections::BTreeMap;
-
 use dynasmrt::{DynasmApi, DynasmLabelApi, VecAssembler};
 use iced_x86::{Decoder, DecoderOptions};
 
-use super::emit::{Emitter, Exit, JMP, JS, Tail, Way, aside};
+use super::emit::{Emitter, JMP, JNE, JS, Slowly, Tail, aside, asm};
+use super::link::Handed;
 use super::owed::{self, Fate, Owed};
 use super::region::LONGEST;
 use super::row::Row;
 use super::select::{self, Act};
+use super::site::Lead;
 use super::{Site, field, stubs};
+use crate::memory::PAGE_SIZE;
 use crate::op::Op;
+use crate::tlb::Shortcuts;
 
 /// The code of a block.
 pub(super) struct Made {
@@ -22,12 +24,14 @@ pub(super) struct Made {
     /// Positions behind jumps in the hot code, and where they lead in the cold code.
     pub jumps: Vec<(usize, usize)>,
     /// Jumps to other blocks.
-    pub exits: Vec<Exit>,
+    #[expect(
+        clippy::vec_box,
+        reason = "code points to the elements, so they must not move"
+    )]
+    pub exits: Vec<Box<Site>>,
     /// Where handlers may enter: operations and positions in the cold code.
     pub entries: Vec<(usize, usize)>,
-    /// Positions in the hot code to which stubs come back, and whose handlers take over if they fail.
-    pub returns: Vec<(usize, usize)>,
-    /// The flags that have to be computed before they do, with the indices of their operations.
+    /// The flags that have to be computed before handlers take over, with the indices of their operations.
     pub owed: Vec<(usize, Owed)>,
 }
 
@@ -43,8 +47,12 @@ pub(super) struct Subject<'a> {
     pub ops: &'a [Op],
     /// Its instructions.
     pub code: &'a [u8],
+    /// The page of the store in which its only instruction ends, if that is another one.
+    pub second: Option<u32>,
     /// Whether it is noted which ways its branch goes.
     pub covers: bool,
+    /// Whether the block that its branch leads to if it is taken is likely to be compiled next.
+    pub taken_follows: bool,
 }
 
 /// Compiles a block for these places of its hot and its cold code. `None` if this host does not allow that,
@@ -61,34 +69,31 @@ pub(super) fn compile(subject: &Subject, (hot, cold): (*mut u8, *mut u8)) -> Opt
         patches: Vec::new(),
         exits: Vec::new(),
         entries: Vec::new(),
-        returns: Vec::new(),
         flags_at_hand: false,
         usable: Vec::new(),
     };
     let acts = acts(ops, subject.code);
     let fates = owed::fates(&acts, ops);
     emitter.body(&acts, &fates);
-    let jumps = emitter.tails();
+    let handed = (0..acts.len()).filter(|index| acts[*index].is_some_and(Act::may_hand_over));
+    let owed = handed.flat_map(|index| {
+        let owed = owed::before(index, &fates, &acts, ops);
+        owed.into_iter().map(move |owed| (index, owed))
+    });
+    let owed: Vec<_> = owed.collect();
+    let jumps = emitter.tails(hot as usize, &owed);
     let entries = emitter.handler_entries(hot as usize);
     let (mut hot, cold) = (emitter.asm.finalize().ok()?, emitter.cold.finalize().ok()?);
     for (behind, target) in emitter.patches {
         let distance = (target - behind) as i32;
         hot[behind - 4..behind].copy_from_slice(&distance.to_le_bytes());
     }
-    let mut calling: Vec<usize> = emitter.returns.iter().map(|&(_, index)| index).collect();
-    calling.dedup();
-    let owed = calling.into_iter().flat_map(|index| {
-        let owed = owed::before(index, &fates, &acts, ops);
-        owed.into_iter().map(move |owed| (index, owed))
-    });
-    let owed = owed.collect();
     (hot.len().max(cold.len()) <= LONGEST).then_some(Made {
         hot,
         cold,
         jumps,
         exits: emitter.exits,
         entries,
-        returns: emitter.returns,
         owed,
     })
 }
@@ -113,8 +118,14 @@ fn acts(ops: &[Op], code: &[u8]) -> Vec<Option<Act>> {
 impl Emitter<'_> {
     /// Emits what is usually executed, beginning with the entry from other blocks.
     fn body(&mut self, acts: &[Option<Act>], fates: &[Fate]) {
-        self.pay();
+        let len = i8::try_from(self.subject.len).expect("a block is short");
+        asm!(self, sub r9, BYTE len);
         self.jump(JS, Tail::Over);
+        if let Some(second) = self.subject.second {
+            asm!(self, mov eax, PAGE_SIZE as i32; add rax, QWORD [BYTE rdi + field::PAGE_END]);
+            asm!(self, cmp rax, QWORD [r10 + Shortcuts::CODE + 8 * second as i32]);
+            self.jump(JNE, Tail::Over);
+        }
         // Handlers may come in at the first operation, and behind those that they may take over.
         let mut enterable = true;
         let mut index = 0;
@@ -146,44 +157,65 @@ impl Emitter<'_> {
     }
 
     /// Emits where jumps to cold code lead: the positions behind the jumps, and those.
-    fn tails(&mut self) -> Vec<(usize, usize)> {
-        let mut known = BTreeMap::new();
+    fn tails(&mut self, hot: usize, owed: &[(usize, Owed)]) -> Vec<(usize, usize)> {
+        let mut last = None;
         let jumps = std::mem::take(&mut self.jumps);
-        let tail = |(behind, tail)| (behind, self.tail(tail, &mut known));
+        let tail = |(behind, tail)| match last {
+            Some((same, start)) if same == tail => (behind, start),
+            _ => {
+                let start = self.cold.offset().0;
+                self.tail(tail, hot, owed);
+                last = Some((tail, start));
+                (behind, start)
+            }
+        };
         jumps.into_iter().map(tail).collect()
     }
 
-    fn tail(&mut self, tail: Tail, known: &mut BTreeMap<(u8, usize), usize>) -> usize {
-        let key = match tail {
-            Tail::Handler(index) => (0, index),
-            Tail::Over => (1, 0),
-            Tail::Link(exit) => (2, exit),
-        };
-        if let Some(&start) = known.get(&key) {
-            return start;
-        }
-        let start = self.cold.offset().0;
-        known.insert(key, start);
+    fn tail(&mut self, tail: Tail, hot: usize, owed: &[(usize, Owed)]) {
+        let (stubs, subject) = (self.stubs, self.subject);
         match tail {
-            Tail::Handler(index) => self.hand_over(index),
+            Tail::Handler(_) if subject.second.is_some() => self.tail(Tail::Over, hot, owed),
+            Tail::Handler(index) => {
+                let handed = Handed {
+                    number: subject.number,
+                    position: (subject.place % PAGE_SIZE as u32) as u16,
+                    index: index as u8,
+                    owes: owed.iter().any(|(at, _)| *at == index),
+                };
+                let handler = self.ops[index].func as *const () as i64;
+                aside!(self, mov r11, QWORD handed.bits(); mov rdx, QWORD handler);
+                aside!(self, jmp extern stubs.hand_over);
+            }
+            Tail::Slowly { how, index, back } => {
+                match how {
+                    Slowly::Reach(access, size) => {
+                        aside!(self, mov cl, size as i8; call extern stubs.missed[access as usize]);
+                    }
+                    Slowly::Floats => aside!(self, call extern stubs.floats),
+                }
+                aside!(self, jnz extern hot + back);
+                self.tail(Tail::Handler(index), hot, owed);
+            }
             Tail::Over => {
-                let len: i32 = self.subject.len.into();
-                let exit = self.stubs.exit;
-                let place = self.subject.place as i32;
-                aside!(self, add DWORD [BYTE rdi + field::BUDGET], len);
-                aside!(self, mov eax, DWORD place; jmp extern exit);
+                // A `Target`, as it is passed to a function.
+                let first = i64::from(subject.len) << 32 | i64::from(subject.place);
+                let entry = if subject.second.is_some() {
+                    0
+                } else {
+                    hot as i64
+                };
+                aside!(self, mov r11, QWORD first; mov rdx, QWORD entry; jmp extern stubs.over);
             }
             Tail::Link(index) => {
-                let exit = &self.exits[index];
-                let site: *const Site = &raw const *exit.site;
-                let link = match exit.way {
-                    Way::Near => self.stubs.near,
-                    Way::Far => self.stubs.far,
+                let site: &Site = &self.exits[index];
+                let link = match site.lead {
+                    Lead::Near(_) => stubs.near,
+                    Lead::Position(_) | Lead::Anywhere => stubs.far,
                 };
-                aside!(self, mov r11, QWORD site as i64; jmp extern link);
+                aside!(self, mov r11, QWORD std::ptr::from_ref(site) as i64; jmp extern link);
             }
         }
-        start
     }
 
     /// Emits the entries from handlers: their operations and positions in the cold code.

@@ -16,6 +16,6 @@ pub struct CodeCounts {
     pub starts_over: u64,
     /// Returns that arrived behind another call than their own.
     pub foreign_returns: u64,
-    /// Landings that were forgotten because a page was unbound.
-    pub landings_forgotten: u64,
+    /// Shortcuts to pages that were forgotten because these were unbound.
+    pub shortcuts_forgotten: u64,
 }

@@ -75,6 +75,11 @@ fn general(ins: &Instruction) -> Option<Act> {
             from: Place::of(ins, 1)?,
             size,
         }),
+        Mnemonic::Crc32 if is_x86_feature_detected!("sse4.2") => Some(Act::Checksum {
+            dst: offset(ins.op0_register()),
+            from: Place::of(ins, 1)?,
+            size: operand_size(ins, 1),
+        }),
         Mnemonic::Cmpxchg16b => Some(Act::CompareExchangePair(lower::memory_operand(ins)?)),
         _ => None,
     }

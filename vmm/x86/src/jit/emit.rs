@@ -1,19 +1,21 @@
 //! The pieces that the code of an operation is put together from.
 //!
-//! Between two operations nothing is in the host's registers but RDI, the CPU, and the guest's registers that
-//! have a [home](super::homes) there. The host's flags may be the guest's: what goes by them has no entry for
+//! Between two operations nothing is in the host's registers but RDI, the CPU, and what
+//! has a [home](super::homes) there. The host's flags may be the guest's: what goes by them has no entry for
 //! handlers, and is left to its own by those who come from one.
 
 use dynasmrt::x64::X64Relocation;
-use dynasmrt::{DynasmApi, DynasmLabelApi, VecAssembler};
+use dynasmrt::{DynasmApi, VecAssembler};
 
+use super::access::Access;
 use super::compile::Subject;
 use super::encode::{self, Operand};
 use super::homes::home;
+use super::running::Part;
 use super::stubs::Stubs;
 use super::{Site, field};
-use crate::block::Block;
 use crate::cpu::{seg, slot};
+use crate::memory::PAGE_SIZE;
 use crate::op::Op;
 
 /// An assembler.
@@ -39,7 +41,6 @@ pub(super) use aside;
 pub(super) const RAX: u8 = 0;
 pub(super) const RCX: u8 = 1;
 pub(super) const RDX: u8 = 2;
-pub(super) const R8: u8 = 8;
 pub(super) const R11: u8 = 11;
 
 /// JAE, JE, JNE, JBE, JA, JS and JMP with an operand of 32 bits.
@@ -58,51 +59,30 @@ const ZERO: u8 = slot::ZERO as u8 * 8;
 const RIP: u8 = slot::RIP as u8 * 8;
 const SEGMENT_FS: u8 = (slot::SEGMENTS + seg::FS) as u8 * 8;
 
-/// What is done to memory.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Access {
-    Read,
-    Write,
-}
-
-/// A part of the processor that may be off, or that there may not be.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Part {
-    Sse,
-    Avx,
-    /// The general instructions of x86-64-v3.
-    V3,
-}
-
 /// Where a jump leads that is not taken usually, or not for long.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Tail {
     /// To the handler of the operation with this index.
     Handler(usize),
+    /// To a stub and `back` to a position, or to the handler of operation `index` if the stub fails.
+    Slowly {
+        how: Slowly,
+        index: usize,
+        back: usize,
+    },
     /// To the run loop, because the budget does not cover the block.
     Over,
     /// To what finds the block that the exit with this index leads to.
     Link(usize),
 }
 
-/// How code goes on behind an exit, and what finds the way the first time.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Way {
-    /// In the same page, at the site's place.
-    Near,
-    /// Anywhere; RAX says where.
-    Far,
-}
-
-/// A jump out of the block that is to lead straight into another one once that is compiled.
-pub(super) struct Exit {
-    /// What is known of it once the code has its place.
-    pub site: Box<Site>,
-    pub way: Way,
-    /// Behind the jump's 32-bit operand.
-    pub jump: usize,
-    /// Behind the 32-bit operand that says which offset the jump is for, if it leaves the page.
-    pub offset: Option<usize>,
+/// What a stub does that may fail.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Slowly {
+    /// It finds so many bytes that have no shortcut.
+    Reach(Access, u8),
+    /// It makes [`Part::Floats`] usable.
+    Floats,
 }
 
 /// Code for one block, as it is being made: what is usually executed, and the rest, which lies elsewhere so
@@ -119,11 +99,13 @@ pub(super) struct Emitter<'a> {
     /// Jumps within the code that have no target yet, and their targets.
     pub patches: Vec<(usize, usize)>,
     /// Jumps to other blocks.
-    pub exits: Vec<Exit>,
+    #[expect(
+        clippy::vec_box,
+        reason = "code points to the elements, so they must not move"
+    )]
+    pub exits: Vec<Box<Site>>,
     /// Where handlers may enter: operations and the positions of their code.
     pub entries: Vec<(usize, usize)>,
-    /// Where stubs come back to that may fail, and whose handlers take over then.
-    pub returns: Vec<(usize, usize)>,
     /// Whether the host's flags are the guest's.
     pub flags_at_hand: bool,
     /// The parts of the processor that can be used if code gets here.
@@ -219,11 +201,9 @@ impl Emitter<'_> {
         encode::instruction(&mut self.asm, size, opcode, host, operand);
     }
 
-    /// Puts a constant into a register of the host.
+    /// Puts a constant into a register of the host. Flags stay.
     pub(super) fn constant(&mut self, host: u8, value: u64) {
-        if value == 0 {
-            self.instruction(4, &[0x31], host, Operand::Host(host));
-        } else if let Ok(value) = u32::try_from(value) {
+        if let Ok(value) = u32::try_from(value) {
             if host >= 8 {
                 self.asm.push(0x41);
             }
@@ -254,10 +234,7 @@ impl Emitter<'_> {
         let base = op.base != ZERO;
         if op.base == RIP {
             // The slot is not kept up by compiled code.
-            let place = i64::from(self.subject.place).wrapping_add(disp.into());
-            self.constant(to, place as u64);
-            let here = Operand::At(field::CPU, field::CODE_PLACE.into());
-            self.instruction(8, &[0x2b], to, here);
+            self.rip(to, disp.into());
             if size == 4 {
                 self.load(to, 4, Operand::Host(to));
             }
@@ -285,76 +262,56 @@ impl Emitter<'_> {
         }
     }
 
-    /// RAX, a linear address, becomes the host's; if the TLB does not have it, the handler of operation
-    /// `index` takes over. Changes RCX and RDX.
-    pub(super) fn translate(&mut self, index: usize, access: Access, size: u64) {
-        let table = match access {
-            Access::Read => &self.stubs.read,
-            Access::Write => &self.stubs.write,
-        };
-        let stub = table[size.trailing_zeros() as usize];
-        self.call_or_hand_over(index, stub);
-    }
-
-    /// The same for an operand that may have to be aligned.
-    pub(super) fn translate_vector(
-        &mut self,
-        index: usize,
-        access: Access,
-        size: u64,
-        aligned: bool,
-    ) {
-        if !aligned || size < 16 {
-            return self.translate(index, access, size);
-        }
-        let table = match access {
-            Access::Read => &self.stubs.read_aligned,
-            Access::Write => &self.stubs.write_aligned,
-        };
-        self.call_or_hand_over(index, table[usize::from(size > 16)]);
+    /// A register of the host becomes the linear address so many bytes from the start of the block.
+    pub(super) fn rip(&mut self, to: u8, distance: i64) {
+        let position = u64::from(self.subject.place) % PAGE_SIZE;
+        let from_end = distance + position as i64 - (PAGE_SIZE as i64 - 1);
+        self.constant(to, from_end as u64);
+        self.instruction(
+            8,
+            &[0x03],
+            to,
+            Operand::At(field::CPU, field::PAGE_END.into()),
+        );
     }
 
     /// Has the handler of operation `index` take over if a part of the processor can't be used. Nothing
     /// within a block changes that, and whoever gets behind the first operation that asks has got an
-    /// answer: so the others need not ask. Changes RDX.
+    /// answer: so the others need not ask.
     pub(super) fn need(&mut self, index: usize, part: Part) {
         if !self.usable.contains(&part) {
-            let stub = match part {
-                Part::Sse => self.stubs.sse,
-                Part::Avx => self.stubs.avx,
-                Part::V3 => self.stubs.v3,
-            };
-            self.call_or_hand_over(index, stub);
+            self.prefer(index, part);
             self.usable.push(part);
         }
     }
 
-    /// Calls a stub; if that fails, the handler of operation `index` takes over.
-    pub(super) fn call_or_hand_over(&mut self, index: usize, stub: usize) {
-        asm!(self, call extern stub);
-        self.returns.push((self.here(), index));
+    /// The same for a part without which the handler may succeed, so that the next operation has to ask
+    /// again. Changes RDX.
+    pub(super) fn prefer(&mut self, index: usize, part: Part) {
+        asm!(self, test BYTE [BYTE rdi + field::USABLE], part as i8);
+        let back = self.jump_somewhere(JE);
+        let tail = match part {
+            Part::Floats => Tail::Slowly {
+                how: Slowly::Floats,
+                index,
+                back,
+            },
+            _ => Tail::Handler(index),
+        };
+        self.jumps.push((back, tail));
     }
 
     /// Jumps to cold code.
     pub(super) fn jump(&mut self, opcode: &[u8], tail: Tail) {
+        let behind = self.jump_somewhere(opcode);
+        self.jumps.push((behind, tail));
+    }
+
+    /// A jump that has no target yet. Returns the position behind it.
+    pub(super) fn jump_somewhere(&mut self, opcode: &[u8]) -> usize {
         self.asm.extend(opcode);
         self.asm.push_i32(0);
-        self.jumps.push((self.here(), tail));
-    }
-
-    /// Takes the block's instructions from the budget, which a chain of blocks leaves at less than 32 bits.
-    pub(super) fn pay(&mut self) {
-        // SUB of a short constant from memory, which the assembler has no form of.
-        let len = self.subject.len;
-        assert!(len <= i8::MAX as u8);
-        self.asm.extend(&[0x83, 0x6f, field::BUDGET as u8, len]);
-    }
-
-    /// RAX becomes the host address of the operation's memory operand.
-    pub(super) fn locate(&mut self, index: usize, access: Access, size: u64) {
-        let op = self.ops[index];
-        self.address(&op, true);
-        self.translate(index, access, size);
+        self.here()
     }
 
     /// Reads memory at RAX, zero-extended.
@@ -365,18 +322,6 @@ impl Emitter<'_> {
     /// Writes memory at RAX.
     pub(super) fn write(&mut self, host: u8, size: u64) {
         self.save(host, size, AT_RAX);
-    }
-
-    /// Leaves operation `index` to its handler, which goes on behind it. Cold code.
-    pub(super) fn hand_over(&mut self, index: usize) {
-        let resolve = self.stubs.resolve;
-        let (number, place) = (self.subject.number as i32, self.subject.place as i32);
-        aside!(self, mov eax, DWORD number; mov edx, DWORD place; call extern resolve);
-        // What ends a block looks at it.
-        aside!(self, mov QWORD [rdi + field::BLOCK], rax);
-        let op = (size_of::<Block>() + index * size_of::<Op>()) as i32;
-        let (handler, leave) = (self.ops[index].func as *const () as i64, self.stubs.leave);
-        aside!(self, lea r11, [rax + op]; mov rcx, QWORD handler; jmp extern leave);
     }
 }
 

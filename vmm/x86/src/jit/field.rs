@@ -3,9 +3,8 @@
 
 use std::mem::offset_of;
 
-use super::Landings;
+use super::{Landings, Running};
 use crate::cpu::{Cpu, System, seg, slot as slots};
-use crate::flags::Lazy;
 use crate::state::{Msrs, Segment};
 
 /// What compiled code adds to the address of the CPU.
@@ -35,43 +34,20 @@ pub(super) const fn register(offset: u8) -> i8 {
 
 const _: () = assert!(offset_of!(Cpu, regs) == 0);
 
-/// The instruction pointer at the start of the block. Compiled code does not keep it up but for handlers, as
-/// it is the difference of the block's place and [`CODE_PLACE`].
-pub(super) const RIP: i8 = slot(slots::RIP);
-/// The result of the last operation that set flags.
-pub(super) const RESULT: i8 = near(offset_of!(Cpu, lazy) + offset_of!(Lazy, result));
-/// Its carries.
-pub(super) const CARRY: i8 = near(offset_of!(Cpu, lazy) + offset_of!(Lazy, carry));
-/// Its top bit and corrections.
-pub(super) const META: i8 = near(offset_of!(Cpu, lazy) + offset_of!(Lazy, meta));
+/// See [`Running::page_end`].
+pub(super) const PAGE_END: i8 = near(offset_of!(Cpu, running) + offset_of!(Running, page_end));
+/// See [`Running::flags`].
+pub(super) const FLAGS: i8 = near(offset_of!(Cpu, running) + offset_of!(Running, flags));
+/// See [`Running::usable`].
+pub(super) const USABLE: i8 = near(offset_of!(Cpu, running) + offset_of!(Running, usable));
 /// The operand of the last shift by a constant.
 pub(super) const SHIFTED: i8 = near(offset_of!(Cpu, shifted));
 /// Instructions left.
 pub(super) const BUDGET: i8 = near(offset_of!(Cpu, budget));
-/// The host address of RAM.
-pub(super) const RAM: i32 = field(offset_of!(Cpu, ram));
-/// The TLB for reads.
-pub(super) const TLB_READ: i32 = field(offset_of!(Cpu, tlb_read));
-/// The TLB for writes.
-pub(super) const TLB_WRITE: i32 = field(offset_of!(Cpu, tlb_write));
-/// The TLB for instructions.
-pub(super) const TLB_EXECUTE: i32 = field(offset_of!(Cpu, tlb_execute));
-/// The block being executed.
-pub(super) const BLOCK: i32 = field(offset_of!(Cpu, block));
 /// Where returns to compiled code arrive.
 pub(super) const LANDINGS: i32 = field(offset_of!(Cpu, landings) + offset_of!(Landings, places));
 /// Blocks by their places.
 pub(super) const TARGETS: i32 = field(offset_of!(Cpu, landings) + offset_of!(Landings, targets));
-/// The page that instructions come from.
-pub(super) const CODE_PAGE: i32 = field(offset_of!(Cpu, code_page));
-/// What to add to get its offset.
-pub(super) const CODE_ADD: i32 = field(offset_of!(Cpu, code_add));
-/// What to add to get the place in the store.
-pub(super) const CODE_PLACE: i8 = near(offset_of!(Cpu, code_place));
-/// The store's pages that the machine's are bound to.
-pub(super) const BOUND: i32 = field(offset_of!(Cpu, bound));
-/// The machine's blocks by the store's numbers.
-pub(super) const BLOCKS: i32 = field(offset_of!(Cpu, blocks));
 /// Where coverage is noted.
 pub(super) const COVERED: i32 = field(offset_of!(Cpu, covered));
 /// RFLAGS but for the arithmetic flags.
@@ -80,18 +56,6 @@ pub(super) const RFLAGS: i32 = field(offset_of!(Cpu, rflags));
 pub(super) const V3: i32 = field(offset_of!(Cpu, v3));
 /// MXCSR.
 pub(super) const MXCSR: i32 = field(offset_of!(Cpu, mxcsr));
-/// Whether the host's MXCSR has flags that belong to the guest's.
-pub(super) const FLOATS: i32 = field(offset_of!(Cpu, floats));
-/// The privilege level.
-pub(super) const CPL: i32 = field(offset_of!(Cpu, cpl));
-/// Whether somebody waits for interrupts to be enabled.
-pub(super) const WINDOW_WANTED: i32 = field(offset_of!(Cpu, window_wanted));
-/// CR0.
-pub(super) const CR0: i32 = field(offset_of!(Cpu, system) + offset_of!(System, cr0));
-/// CR4.
-pub(super) const CR4: i32 = field(offset_of!(Cpu, system) + offset_of!(System, cr4));
-/// XCR0.
-pub(super) const XCR0: i32 = field(offset_of!(Cpu, system) + offset_of!(System, xcr0));
 /// The base of GS that SWAPGS swaps.
 pub(super) const GS_BASE: i32 = segment(seg::GS) + offset_of!(Segment, base) as i32;
 /// What it swaps it with.
@@ -118,5 +82,3 @@ pub(super) const fn xmm(index: u8) -> i32 {
 pub(super) const fn ymm_high(index: u8) -> i32 {
     field(offset_of!(Cpu, ymm_high)) + index as i32 * 16
 }
-/// The instruction pointer while no block runs.
-pub(super) const NEXT_RIP: i32 = field(offset_of!(Cpu, rip));

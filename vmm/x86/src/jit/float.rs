@@ -7,10 +7,12 @@
 use dynasmrt::DynasmApi;
 use iced_x86::{Code, Instruction, MandatoryPrefix, Mnemonic, OpKind};
 
+use super::access::Access;
 use super::decoded::Place;
-use super::emit::{AT_RAX, Access, Emitter, RAX, RCX, goal};
+use super::emit::{AT_RAX, Emitter, RAX, RCX, goal};
 use super::encode::{Operand, address};
 use super::field;
+use super::running::Part;
 use crate::exec::operand::{offset, operand_size};
 use crate::lower;
 use crate::op::Op;
@@ -129,7 +131,7 @@ pub(super) fn prefix(ins: &Instruction) -> u8 {
 
 impl Emitter<'_> {
     pub(super) fn float(&mut self, index: usize, op: FloatOp, float: Float, flags: bool) {
-        self.call_or_hand_over(index, self.stubs.floats);
+        self.prefer(index, Part::Floats);
         match float {
             Float::Change(first, source) => {
                 let operand = self.operand(index, op, source);
@@ -142,10 +144,7 @@ impl Emitter<'_> {
                 self.xmm0(0x10, op.first, first);
                 self.execute(op, 0, 4, operand);
                 if flags {
-                    self.call(self.stubs.flagging.compared);
-                    // The host's flags are the guest's again.
-                    self.execute(op, 0, 4, operand);
-                    self.flags_at_hand = true;
+                    self.take_flags();
                 }
             }
             Float::FromInteger(first, from) => {

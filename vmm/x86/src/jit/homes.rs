@@ -1,19 +1,22 @@
 //! The guest's registers that are in the host's while compiled code runs.
 //!
 //! Compiled code is entered and left by stubs that move them there and back, so that whoever is not compiled
-//! finds all registers in the CPU.
+//! finds all registers in the CPU. Besides them R9 has the budget, and R10 the
+//! [shortcuts](crate::tlb::Shortcuts).
 
 use dynasmrt::{DynasmApi, DynasmLabelApi, dynasm};
 
 use super::emit::Asm;
 use super::encode::{Operand, instruction};
 use super::field;
+use super::running::{self, Part};
 use crate::cpu::gpr;
 
-/// The encodings of registers of the host that functions leave as they were, but for RSI.
+/// The encodings of registers of the host that functions leave as they were, but for RSI and R8.
 const RBX: u8 = 3;
 const RBP: u8 = 5;
 const RSI: u8 = 6;
+const R8: u8 = 8;
 const R12: u8 = 12;
 const R13: u8 = 13;
 const R14: u8 = 14;
@@ -23,15 +26,15 @@ pub(super) const STACK: u8 = 15;
 /// The flags of exceptions in MXCSR (Intel SDM vol. 1, 10.2.3).
 pub(super) const MXCSR_FLAGS: i32 = 0x3f;
 
-/// Registers of the guest, and of the host. What is used most in 32 bits needs no prefix; RCX has none, since
-/// the host wants counts of shifts there.
-const HOMES: [(usize, u8); 7] = [
+/// Registers of the guest, and of the host. What is used most in 32 bits needs no prefix.
+const HOMES: [(usize, u8); 8] = [
     (gpr::RAX, RBX),
     (gpr::RDX, RSI),
     (gpr::RDI, RBP),
     (gpr::RSI, R12),
     (gpr::RBP, R13),
     (gpr::RBX, R14),
+    (gpr::RCX, R8),
     (gpr::RSP, STACK),
 ];
 
@@ -52,7 +55,13 @@ pub(super) fn enter(asm: &mut Asm) {
         ; push r13
         ; push r14
         ; push r15
-        ; sub rdi, DWORD -field::BIAS
+        ; lea rbx, [rdi + field::BIAS]
+        ; push rax
+        ; call extern running::begin as *const () as usize
+        ; mov r10, rax
+        ; pop rax
+        ; mov rdi, rbx
+        ; mov r9, QWORD [BYTE rdi + field::BUDGET]
     );
     for (register, host) in HOMES {
         instruction(asm, 8, &[0x8b], host, slot(register));
@@ -60,14 +69,14 @@ pub(super) fn enter(asm: &mut Asm) {
     dynasm!(asm ; .arch x64 ; jmp rax);
 }
 
-/// Puts everything where it was when [`enter`] was called, but for RDI, and adds floating-point flags that
-/// the host has raised to the guest's. Changes RAX and RSI.
+/// Puts everything where it was when [`enter`] was called, adds floating-point flags that the host has raised
+/// to the guest's, and makes the CPU, R11 and RDX the arguments of a function.
 pub(super) fn leave(asm: &mut Asm) {
     dynasm!(asm
         ; .arch x64
-        ; cmp BYTE [rdi + field::FLOATS], 0
-        ; je >none
-        ; mov BYTE [rdi + field::FLOATS], 0
+        ; mov QWORD [BYTE rdi + field::BUDGET], r9
+        ; test BYTE [BYTE rdi + field::USABLE], Part::Floats as i8
+        ; jz >none
         ; push rax
         ; stmxcsr DWORD [rsp]
         ; pop rax
@@ -80,6 +89,14 @@ pub(super) fn leave(asm: &mut Asm) {
     }
     dynasm!(asm
         ; .arch x64
+        ; add rdi, DWORD -field::BIAS
+        ; mov rbx, rdi
+        ; mov rbp, r11
+        ; push rdx
+        ; call extern running::end as *const () as usize
+        ; pop rdx
+        ; mov rdi, rbx
+        ; mov rsi, rbp
         ; pop r15
         ; pop r14
         ; pop r13

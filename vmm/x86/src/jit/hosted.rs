@@ -6,10 +6,12 @@
 use dynasmrt::DynasmApi;
 use iced_x86::{Encoder, Instruction, Mnemonic, Register};
 
-use super::emit::{Access, Emitter, Part, R8, RDX, asm};
+use super::access::Access;
+use super::emit::{Emitter, R11, RAX, RCX, RDX, asm};
 use super::field;
+use super::running::Part;
 use crate::cpu::gpr;
-use crate::flags::{self, SF};
+use crate::flags::{self, CF, SF, ZF};
 use crate::hosted::{Effects, Needs, Operand, put_memory_at};
 use crate::lower::{self, is_hosted};
 use crate::op::Op;
@@ -43,6 +45,16 @@ impl HostedOp {
             true => Some(lower::memory_operand(ins)?),
             false => None,
         };
+        for (position, operand) in (0..).zip(effects.operands) {
+            if let Operand::General(_) = operand {
+                let register = instruction.op_register(position.into());
+                let first = register - register.number() as u32;
+                instruction.set_op_register(
+                    position.into(),
+                    first + u32::from(general(&effects, position)),
+                );
+            }
+        }
         put_memory_at(&mut instruction, Register::RAX);
         Some(Self {
             effects,
@@ -93,7 +105,7 @@ impl Emitter<'_> {
             Needs::Nothing => self.need(index, Part::V3),
         }
         if effects.floats {
-            self.call_or_hand_over(index, self.stubs.floats);
+            self.prefer(index, Part::Floats);
         }
         if let Some(memory) = &op.memory {
             self.address(memory, true);
@@ -105,11 +117,10 @@ impl Emitter<'_> {
             self.translate_vector(index, access, effects.bytes.into(), effects.aligned);
         }
         self.load_operands(op);
-        let code = op.code();
-        self.asm.extend(&code);
+        self.asm.extend(&op.code());
         self.store_operands(op);
         if flags && op.sets_flags() {
-            self.hosted_flags(op, &code);
+            self.hosted_flags(op);
         }
         if (0..4).any(|position| op.is_wide(position)) {
             // Or the SSE instructions that follow would be slow.
@@ -130,7 +141,7 @@ impl Emitter<'_> {
                         asm!(self, vinsertf128 Ry(position), Ry(position), [rdi + high], 1);
                     }
                 }
-                Operand::General(number) => self.get(R8 + position, number * 8, 8),
+                Operand::General(number) => self.get(general(&op.effects, position), number * 8, 8),
                 Operand::Memory | Operand::None => {}
             }
         }
@@ -154,21 +165,27 @@ impl Emitter<'_> {
                         asm!(self, vextractf128[rdi + high], Ry(position), 1);
                     }
                 }
-                Operand::General(number) => self.put(number * 8, R8 + position, 8),
+                Operand::General(number) => self.put(number * 8, general(&op.effects, position), 8),
                 Operand::Memory | Operand::None => {}
             }
         }
     }
 
     /// Stores the flags that the host's are.
-    fn hosted_flags(&mut self, op: &HostedOp, code: &[u8]) {
-        if op.effects.needs == Needs::Nothing {
-            let signed = op.effects.flags.1 & SF != 0;
-            return self.call(self.stubs.flagging.of_bits[usize::from(signed)]);
+    fn hosted_flags(&mut self, op: &HostedOp) {
+        match op.effects.needs {
+            // What instructions of BMI leave undefined is clear.
+            Needs::Nothing => self.take_only(CF | ZF | op.effects.flags.1 & SF),
+            _ => self.take_flags(),
         }
-        self.call(self.stubs.flagging.compared);
-        // The host's flags are the guest's again.
-        self.asm.extend(code);
-        self.flags_at_hand = true;
     }
+}
+
+/// The host's register for general operand `position`. An instruction that has three has none in memory at
+/// RAX.
+fn general(effects: &Effects, position: u8) -> u8 {
+    let before = effects.operands[..position.into()].iter();
+    [RCX, R11, RAX][before
+        .filter(|operand| matches!(operand, Operand::General(_)))
+        .count()]
 }

@@ -3,11 +3,14 @@
 
 use dynasmrt::{DynasmApi, DynasmLabelApi};
 
+use super::access::Access;
 use super::decoded::Place;
-use super::emit::{Access, Emitter, JAE, JBE, JNE, R11, RAX, RCX, RDX, Tail, asm};
+use super::emit::{Emitter, JAE, JBE, JNE, R11, RAX, RCX, RDX, Tail, asm};
 use super::encode::Operand;
 use super::field;
+use super::flagging::ZERO;
 use crate::cpu::gpr;
+use crate::flags::{CF, ZF};
 use crate::op::Op;
 
 /// The accumulator pair.
@@ -42,9 +45,12 @@ impl Emitter<'_> {
     ) {
         self.fetch(index, RCX, by, size);
         self.get(RAX, LOW, size);
-        self.multiply_pair(signed, size, flags);
+        self.multiply_pair(signed, size);
         self.put(LOW, RAX, size);
         self.put(HIGH, RDX, size);
+        if flags {
+            self.product_flags(size);
+        }
     }
 
     /// Divides, unless the quotient may not fit, which the handler finds out. The flags stay.
@@ -80,8 +86,8 @@ impl Emitter<'_> {
         self.compare(RDX, HIGH, size);
         self.jump(JNE, Tail::Handler(index));
         match size {
-            4 => asm!(self, lea r8d, [rcx + 1]; cmp r8d, BYTE 1),
-            _ => asm!(self, lea r8, [rcx + 1]; cmp r8, BYTE 1),
+            4 => asm!(self, lea r11d, [rcx + 1]; cmp r11d, BYTE 1),
+            _ => asm!(self, lea r11, [rcx + 1]; cmp r11, BYTE 1),
         }
         self.jump(JBE, Tail::Handler(index));
         match size {
@@ -108,12 +114,9 @@ impl Emitter<'_> {
         }
         asm!(self, jz =>zero);
         self.put(dst, RDX, size);
-        if flags {
-            self.constant(RAX, 1);
-        }
         asm!(self, =>zero);
         if flags {
-            self.replace_zero();
+            self.replace_flag(ZF, ZERO);
         }
     }
 
@@ -150,18 +153,27 @@ impl Emitter<'_> {
         // That leaves the flags as they are.
         self.put(dst, RAX, 8);
         if flags {
-            self.call(self.stubs.flagging.of_bits[0]);
+            self.take_only(CF | ZF);
         }
     }
 
-    /// ZF becomes whether EAX, which is 0 or 1, is 0; the other flags stay. Changes RCX, RDX and R8 to R10.
-    fn replace_zero(&mut self) {
-        self.call(self.stubs.flagging.zero);
+    /// CRC32, of an operand of `size` bytes.
+    pub(super) fn checksum(&mut self, index: usize, dst: u8, from: Place, size: u64) {
+        self.fetch(index, RCX, from, size);
+        let sum = self.source(dst, 4, RDX);
+        self.asm.push(0xf2);
+        self.instruction(
+            size,
+            &[0x0f, 0x38, 0xf0 | u8::from(size > 1)],
+            sum,
+            Operand::Host(RCX),
+        );
+        self.put(dst, sum, 4);
     }
 
     pub(super) fn compare_exchange_pair(&mut self, index: usize, operand: &Op, flags: bool) {
         self.address(operand, true);
-        self.call_or_hand_over(index, self.stubs.write_pair);
+        self.translate_vector(index, Access::Write, 16, true);
         let (differ, done) = (self.asm.new_dynamic_label(), self.asm.new_dynamic_label());
         asm!(self, mov r11, rax; mov rcx, QWORD [r11]; mov rdx, QWORD [r11 + 8]);
         self.compare(RCX, LOW, 8);
@@ -172,12 +184,12 @@ impl Emitter<'_> {
             let from = self.source(register as u8 * 8, 8, RAX);
             self.save(from, 8, Operand::At(R11, 8 * position as i32));
         }
-        asm!(self, xor eax, eax; jmp =>done; =>differ);
+        asm!(self, jmp =>done; =>differ);
         self.put(LOW, RCX, 8);
         self.put(HIGH, RDX, 8);
-        asm!(self, mov eax, 1; =>done);
+        asm!(self, =>done);
         if flags {
-            self.replace_zero();
+            self.replace_flag(ZF, ZERO);
         }
     }
 

@@ -11,8 +11,8 @@ use std::fs::File;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::sync::{Mutex, OnceLock};
 
-/// The size of a piece in bytes.
-pub(super) const PIECE: usize = 256 << 10;
+/// The size of a piece in bytes, which is that of a huge page of the host.
+pub(super) const PIECE: usize = 2 << 20;
 
 /// The range that is reserved, in bytes. It costs addresses only; what machines do not take is not backed
 /// by memory.
@@ -50,6 +50,15 @@ impl Piece {
         let index = pool.free.lock().ok()?.pop()?;
         let start = (pool.start + index * PIECE) as *mut u8;
         Some(Self { start, index })
+    }
+
+    /// Asks the host to have it in one huge page from now on: a cluster executes more pages than the host's
+    /// TLB has entries. Linux can since 6.1, and nothing but speed depends on it.
+    pub(super) fn make_huge(&self) {
+        /// See madvise(2); not all C libraries name it.
+        const MADV_COLLAPSE: i32 = 25;
+        // SAFETY: the piece is ours, and its content stays.
+        unsafe { libc::madvise(self.start.cast(), PIECE, MADV_COLLAPSE) };
     }
 
     /// Its first byte, where it is executed.

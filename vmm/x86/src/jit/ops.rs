@@ -2,13 +2,14 @@
 
 use dynasmrt::{DynasmApi, DynasmLabelApi};
 
+use super::access::Access;
 use super::arith::Bit;
-use super::binary::{Binary, Second};
-use super::emit::{AT_RAX, Access, Emitter, Part, R11, RAX, RCX, RDX, asm, goal, whole};
+use super::emit::{AT_RAX, Emitter, R11, RAX, RCX, RDX, asm, goal, whole};
 use super::encode::Operand;
 use super::field;
 use super::integer::POPCNT;
 use super::owed::Fate;
+use super::running::Part;
 use super::select::Act;
 use crate::cpu::gpr;
 use crate::flags;
@@ -55,7 +56,7 @@ impl Emitter<'_> {
             }
             Act::Choose { memory, size } => self.choose(index, memory, size),
             Act::Set => {
-                let code = self.condition(op.aux).expect("parity is not selected");
+                let code = self.condition(op.aux);
                 if op.dst.is_multiple_of(8) {
                     let place = self.place(op.dst);
                     self.instruction(1, &[0x0f, 0x90 | code], 0, place);
@@ -67,7 +68,7 @@ impl Emitter<'_> {
             Act::SetMemory => {
                 self.locate(index, Access::Write, 1);
                 asm!(self, mov r11, rax);
-                let code = self.condition(op.aux).expect("parity is not selected");
+                let code = self.condition(op.aux);
                 self.set(code);
                 asm!(self, mov BYTE [r11], al);
             }
@@ -115,18 +116,12 @@ impl Emitter<'_> {
             }
             Act::Step { up, memory, size } => self.step_one(index, up, memory, size, flags),
             Act::Negate(size) => {
-                self.constant(RDX, 0);
-                self.combine(RDX, Binary::Sub, size, Second::Register(op.dst), flags);
-                self.finish(op.dst, size);
-            }
-            Act::Not(size) => {
-                self.get(RAX, op.dst, size);
-                match size {
-                    4 => asm!(self, not eax),
-                    _ => asm!(self, not rax),
+                self.unary(op.dst, size, (0xf6, 3));
+                if flags {
+                    self.take_flags();
                 }
-                self.put(op.dst, RAX, size);
             }
+            Act::Not(size) => self.unary(op.dst, size, (0xf6, 2)),
             Act::WithCarry { add, form, size } => self.add_with_carry(index, add, form, size),
             Act::Multiply(form, size) => {
                 if form == Form::RM {
@@ -136,8 +131,7 @@ impl Emitter<'_> {
                     self.get(RCX, op.src, size);
                 }
                 self.get(RAX, op.dst, size);
-                self.multiply(size, flags);
-                self.put(op.dst, RAX, size);
+                self.multiply(op.dst, size, flags);
             }
             Act::MultiplyBy { memory, size } => {
                 if memory {
@@ -147,8 +141,7 @@ impl Emitter<'_> {
                     self.get(RAX, op.src, size);
                 }
                 self.constant(RCX, op.imm);
-                self.multiply(size, flags);
-                self.put(op.dst, RAX, size);
+                self.multiply(op.dst, size, flags);
             }
             _ => self.shifts(index, act, flags),
         }
@@ -158,14 +151,22 @@ impl Emitter<'_> {
     fn shifts(&mut self, index: usize, act: Act, flags: bool) {
         let op = self.ops[index];
         match act {
-            Act::Shift(kind, size) if !flags && whole(op.dst).is_some() => {
-                let place = self.place(op.dst);
-                self.shift_operand(kind, op.aux, size, place);
+            Act::Shift(kind, size) if !flags => {
+                self.change_register(op.dst, size, |this, place| {
+                    this.shift_operand(kind, op.aux, size, place)
+                });
             }
             Act::Shift(kind, size) => {
                 self.get(RAX, op.dst, size);
                 self.shift(kind, op.aux, size, flags);
                 self.finish(op.dst, size);
+            }
+            Act::ShiftMemory(kind, size) => {
+                self.locate(index, Access::Write, size);
+                asm!(self, mov r11, rax);
+                self.read(RAX, size);
+                self.shift(kind, op.aux, size, flags);
+                self.save(RDX, size, Operand::At(R11, 0));
             }
             Act::ShiftByCl(kind, size) => {
                 self.get(RAX, op.dst, size);
@@ -227,14 +228,16 @@ impl Emitter<'_> {
             Act::CountOnes { dst, from, size } => {
                 self.count(index, POPCNT, (dst, from), size, flags);
             }
+            Act::Checksum { dst, from, size } => self.checksum(index, dst, from, size),
             Act::CompareExchangePair(op) => self.compare_exchange_pair(index, &op, flags),
             Act::ReadSegment { dst, segment, size } => self.read_segment(dst, segment, size),
             Act::Hosted(op) => self.hosted(index, &op, flags),
             Act::ZeroUpper => {
                 self.need(index, Part::Avx);
-                self.call(self.stubs.zero_upper);
+                let stub = self.stubs.zero_upper;
+                asm!(self, call extern stub);
             }
-            Act::SwapGs => self.call_or_hand_over(index, self.stubs.swapgs),
+            Act::SwapGs => self.swap_gs(index),
             Act::ClearDirection => asm!(self, and DWORD [rdi + field::RFLAGS], !flags::DF as i32),
             Act::XmmSet { dst, from, size } => self.xmm_set(index, dst, from, size),
             Act::XmmInsert {
@@ -252,22 +255,31 @@ impl Emitter<'_> {
     fn stack(&mut self, index: usize, act: Act, flags: bool) {
         let op = self.ops[index];
         match act {
-            Act::PushRegister => self.push(index, None),
-            Act::PushConstant => self.push(index, Some(op.imm)),
+            // Other registers than RSP are pushed and popped in rows.
+            Act::PushRegister => {
+                self.get(R11, op.src, 8);
+                self.push_room(index, 1);
+                self.write(R11, 8);
+            }
+            Act::PushConstant => {
+                self.push_room(index, 1);
+                self.constant(RCX, op.imm);
+                self.write(RCX, 8);
+            }
             Act::PushMemory => {
                 self.locate(index, Access::Read, 8);
-                self.read(RCX, 8);
-                let push = self.stubs.push;
-                self.call_or_hand_over(index, push);
+                self.read(R11, 8);
+                self.push_room(index, 1);
+                self.write(R11, 8);
             }
             Act::PushFlags => {
-                let (flags, push) = (self.stubs.flags, self.stubs.push);
-                asm!(self, call extern flags);
-                self.call_or_hand_over(index, push);
+                self.push_room(index, 1);
+                self.pushed_flags();
+                self.write(RCX, 8);
             }
             Act::Pop => {
-                let pop = self.stubs.pop;
-                self.call_or_hand_over(index, pop);
+                self.pop_room(index, 1);
+                self.read(RCX, 8);
                 self.put(op.dst, RCX, 8);
             }
             Act::Leave => {
@@ -313,8 +325,8 @@ impl Emitter<'_> {
                 self.read(RDX, size);
                 self.get(RCX, op.src, size);
                 self.put(op.src, RDX, size);
-                self.combine(RDX, Binary::Add, size, Second::Host(RCX), true);
-                self.write(RDX, size);
+                self.instruction(size, &[u8::from(size > 1)], RCX, AT_RAX);
+                self.take_flags();
             }
             Act::ExchangeMemory(size) => {
                 self.locate(index, Access::Write, size);
@@ -324,16 +336,12 @@ impl Emitter<'_> {
                 self.put(op.src, RCX, size);
             }
             Act::ClearInterrupts => {
-                let stub = self.stubs.cli;
-                self.call_or_hand_over(index, stub);
+                self.prefer(index, Part::Kernel);
+                asm!(self, and QWORD [rdi + field::RFLAGS], !flags::IF as i32);
             }
-            Act::SetInterrupts => {
-                if self.ops[index + 1].is_plain() {
-                    let stub = self.stubs.sti;
-                    self.call_or_hand_over(index, stub);
-                } else {
-                    self.leave_to_handler(index);
-                }
+            Act::SetInterrupts if self.ops[index + 1].is_plain() => {
+                self.prefer(index, Part::Sti);
+                asm!(self, or QWORD [rdi + field::RFLAGS], flags::IF as i32);
             }
             _ => self.leave_to_handler(index),
         }
@@ -349,9 +357,12 @@ impl Emitter<'_> {
             Form::RI => self.immediate(RCX, op.imm, size),
             _ => self.get(RCX, op.src, size),
         }
-        self.get(RAX, op.dst, size);
-        self.with_carry(add, size);
-        self.finish(op.dst, size);
+        self.give_carry();
+        let opcode = if add { 0x10 } else { 0x18 } | u8::from(size > 1);
+        self.change_register(op.dst, size, |this, first| {
+            this.instruction(size, &[opcode], RCX, first)
+        });
+        self.take_flags();
     }
 
     /// RCX becomes the index of a bit.
@@ -406,7 +417,7 @@ impl Emitter<'_> {
         self.locate(index, Access::Write, size);
         self.read(RCX, size);
         self.get(RDX, 0, size);
-        self.combine(RDX, Binary::Cmp, size, Second::Host(RCX), true);
+        self.instruction(size, &[0x38 | u8::from(size > 1)], RCX, Operand::Host(RDX));
         let (differ, done) = (self.asm.new_dynamic_label(), self.asm.new_dynamic_label());
         asm!(self, jne =>differ);
         self.get(RCX, op.src, size);
@@ -414,6 +425,7 @@ impl Emitter<'_> {
         asm!(self, jmp =>done; =>differ);
         self.put(0, RCX, size);
         asm!(self, =>done);
+        self.take_flags();
     }
 
     fn r#move(&mut self, index: usize, form: Form, size: u64) {
@@ -443,12 +455,7 @@ impl Emitter<'_> {
             }
             _ => {
                 self.locate(index, Access::Write, size);
-                self.instruction(size, &[0xc6 | u8::from(size > 1)], 0, AT_RAX);
-                match size {
-                    1 => self.asm.push(op.imm as u8),
-                    2 => self.asm.extend(&(op.imm as u16).to_le_bytes()),
-                    _ => self.asm.push_i32(op.imm as i32),
-                }
+                self.with_constant((0xc6, 0), size, AT_RAX, op.imm as i32);
             }
         }
     }
@@ -475,31 +482,36 @@ impl Emitter<'_> {
         self.put(op.dst, host, to);
     }
 
+    /// INC or DEC, which leave CF as it is.
     fn step_one(&mut self, index: usize, up: bool, memory: bool, size: u64, flags: bool) {
-        let op = self.ops[index];
         if memory {
             self.locate(index, Access::Write, size);
-            asm!(self, mov r11, rax);
-            self.read(RAX, size);
-        } else {
-            self.get(RAX, op.dst, size);
         }
-        self.step(up, size, flags);
-        if memory {
-            asm!(self, mov rax, r11);
-            self.write(RDX, size);
-        } else {
-            self.finish(op.dst, size);
+        if flags {
+            self.give_carry();
+        }
+        self.flags_at_hand = false;
+        match memory {
+            true => self.instruction(size, &[0xfe | u8::from(size > 1)], u8::from(!up), AT_RAX),
+            false => self.unary(self.ops[index].dst, size, (0xfe, u8::from(!up))),
+        }
+        if flags {
+            self.take_flags();
         }
     }
 
-    fn push(&mut self, index: usize, constant: Option<u64>) {
-        match constant {
-            Some(value) => self.constant(RCX, value),
-            None => self.get(RCX, self.ops[index].src, 8),
-        }
-        let push = self.stubs.push;
-        self.call_or_hand_over(index, push);
+    /// An instruction on one register, by the opcode for a byte and its extension.
+    fn unary(&mut self, register: u8, size: u64, (opcode, extension): (u8, u8)) {
+        self.change_register(register, size, |this, operand| {
+            this.instruction(size, &[opcode | u8::from(size > 1)], extension, operand);
+        });
+    }
+
+    fn swap_gs(&mut self, index: usize) {
+        self.need(index, Part::Kernel);
+        asm!(self, mov rax, QWORD [rdi + field::GS_BASE]; mov rcx, QWORD [rdi + field::KERNEL_GS_BASE]);
+        asm!(self, mov QWORD [rdi + field::KERNEL_GS_BASE], rax; mov QWORD [rdi + field::GS_BASE], rcx);
+        asm!(self, mov QWORD [BYTE rdi + field::GS], rcx);
     }
 
     fn choose(&mut self, index: usize, memory: bool, size: u64) {
@@ -515,7 +527,7 @@ impl Emitter<'_> {
             self.load(RAX, size, place);
             place = Operand::Host(RAX);
         }
-        let code = self.condition(op.aux).expect("parity is not selected");
+        let code = self.condition(op.aux);
         let to = goal(op.dst, size, RCX);
         if to == RCX {
             self.get(RCX, op.dst, size);
@@ -526,7 +538,7 @@ impl Emitter<'_> {
     }
 
     /// AL becomes whether the host's condition `code` holds: SETcc.
-    fn set(&mut self, code: u8) {
+    pub(super) fn set(&mut self, code: u8) {
         self.asm.extend(&[0x0f, 0x90 | code, 0xc0]);
     }
 }

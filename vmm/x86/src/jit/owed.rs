@@ -52,7 +52,7 @@ pub(super) fn fates(acts: &[Option<Act>], ops: &[Op]) -> Vec<Fate> {
         if !wanted {
             fates[index] = fate(index, acts, ops);
         }
-        if act.reads_flags() || act.may_jump_to_handler() {
+        if act.reads_flags() {
             wanted = true;
         } else if act.sets_flags() {
             wanted = false;
@@ -119,6 +119,9 @@ fn changes(act: Act, op: &Op) -> Registers {
         | Act::BitTest(_)
         | Act::BitMemory { .. }
         | Act::SetMemory
+        | Act::ShiftMemory(..)
+        | Act::ClearInterrupts
+        | Act::SetInterrupts
         | Act::XmmMove
         | Act::Float(_, Float::Change(..) | Float::Compare(..) | Float::FromInteger(..))
         | Act::XmmLoad

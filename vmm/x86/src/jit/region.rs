@@ -2,11 +2,14 @@
 
 use super::memory::{self, PIECE, Piece};
 
-/// No block's code is longer than that: at most 64 operations of 160 bytes.
+/// No block's code is longer than that: at most 64 operations of 256 bytes.
 pub(super) const LONGEST: usize = 16 << 10;
 
 /// The most pieces of memory that a region of one machine takes.
-const PIECES: usize = 64;
+const PIECES: usize = 24;
+
+/// With so many bytes of code a piece is likely to be filled, and worth a huge page.
+const MUCH: usize = 256 << 10;
 
 /// Where code is put.
 #[derive(Default)]
@@ -42,6 +45,9 @@ impl Region {
         // SAFETY: `place` left room for the longest code, which nobody executes yet.
         unsafe {
             memory::write(piece.start().add(self.used), code);
+        }
+        if self.used < MUCH && self.used + code.len() >= MUCH {
+            piece.make_huge();
         }
         self.used += code.len();
     }

@@ -7,7 +7,7 @@ use crate::cpu::gpr;
 use crate::op::Op;
 
 /// The most that are taken together.
-pub(super) const MOST: usize = 8;
+const MOST: usize = 8;
 
 const RSP: u8 = gpr::RSP as u8 * 8;
 
@@ -37,8 +37,8 @@ impl Row {
             both().take_while(pop).count(),
         );
         match (pushes, pops) {
-            (2.., _) => Some(Self::Pushes(pushes)),
-            (_, 2..) => Some(Self::Pops(pops)),
+            (1.., _) => Some(Self::Pushes(pushes)),
+            (_, 1..) => Some(Self::Pops(pops)),
             _ => None,
         }
     }
@@ -51,14 +51,14 @@ impl Emitter<'_> {
         let ops = &self.ops[index..index + row.len()];
         match row {
             Row::Pushes(len) => {
-                self.call_or_hand_over(index, self.stubs.push_row[len - 2]);
+                self.push_room(index, len);
                 for (position, op) in ops.iter().rev().enumerate() {
                     let from = self.source(op.src, 8, RCX);
                     self.save(from, 8, Operand::At(RAX, 8 * position as i32));
                 }
             }
             Row::Pops(len) => {
-                self.call_or_hand_over(index, self.stubs.pop_row[len - 2]);
+                self.pop_room(index, len);
                 for (position, op) in ops.iter().enumerate() {
                     let to = goal(op.dst, 8, RCX);
                     self.load(to, 8, Operand::At(RAX, 8 * position as i32));

@@ -37,6 +37,13 @@ pub(super) enum Act {
     Negate(u64),
     Not(u64),
     Shift(Shift, u64),
+    ShiftMemory(Shift, u64),
+    /// CRC32.
+    Checksum {
+        dst: u8,
+        from: Place,
+        size: u64,
+    },
     Multiply(Form, u64),
     MultiplyBy {
         memory: bool,
@@ -200,6 +207,7 @@ impl Act {
                 | Self::Zero
                 | Self::Negate(_)
                 | Self::Shift(..)
+                | Self::ShiftMemory(..)
                 | Self::Multiply(..)
                 | Self::MultiplyBy { .. }
                 | Self::MultiplyPair { .. }
@@ -213,7 +221,14 @@ impl Act {
     pub(super) fn takes_host_flags(self) -> bool {
         matches!(
             self,
-            Self::Branch { .. } | Self::Set | Self::Choose { memory: false, .. }
+            Self::Branch { .. }
+                | Self::Set
+                | Self::Choose { memory: false, .. }
+                | Self::Step { memory: false, .. }
+                | Self::WithCarry {
+                    form: Form::RR | Form::RI,
+                    ..
+                }
         )
     }
 
@@ -222,7 +237,7 @@ impl Act {
         self.takes_host_flags()
             || matches!(
                 self,
-                Self::Nop | Self::Move(Form::RR, _) | Self::Extend { memory: false, .. }
+                Self::Nop | Self::Move(Form::RR | Form::RI, _) | Self::Extend { memory: false, .. }
             )
     }
 
@@ -257,51 +272,6 @@ impl Act {
         )
     }
 
-    /// Whether its handler may be jumped to, and not only take over from a stub that failed.
-    pub(super) fn may_jump_to_handler(self) -> bool {
-        self.may_hand_over() && !self.only_calls()
-    }
-
-    /// Whether its handler takes over only from stubs that fail.
-    fn only_calls(self) -> bool {
-        matches!(
-            self,
-            Self::Move(..)
-                | Self::Extend { .. }
-                | Self::Binary(..)
-                | Self::Multiply(..)
-                | Self::MultiplyBy { .. }
-                | Self::MultiplyPair { .. }
-                | Self::Step { .. }
-                | Self::Scan { .. }
-                | Self::CountOnes { .. }
-                | Self::BitMemory { .. }
-                | Self::CompareExchange(_)
-                | Self::CompareExchangePair(_)
-                | Self::ExchangeAdd(_)
-                | Self::ExchangeMemory(_)
-                | Self::ClearInterrupts
-                | Self::SwapGs
-                | Self::PushRegister
-                | Self::PushConstant
-                | Self::PushMemory
-                | Self::Pop
-                | Self::Leave
-                | Self::XmmMove
-                | Self::XmmLoad
-                | Self::XmmStore
-                | Self::Xmm(..)
-                | Self::XmmMemory(..)
-                | Self::XmmSet { .. }
-                | Self::XmmInsert { .. }
-                | Self::XmmGet { .. }
-                | Self::XmmMask { .. }
-                | Self::Float(..)
-                | Self::Hosted(_)
-                | Self::ZeroUpper
-        )
-    }
-
     /// Whether its handler may have to take over.
     pub(super) fn may_hand_over(self) -> bool {
         match self {
@@ -314,7 +284,9 @@ impl Act {
             | Self::MultiplyBy { memory, .. }
             | Self::Choose { memory, .. } => memory,
             Self::MultiplyPair { by: place, .. } => place.in_memory(),
-            Self::Scan { from, .. } | Self::CountOnes { from, .. } => from.in_memory(),
+            Self::Checksum { from, .. }
+            | Self::Scan { from, .. }
+            | Self::CountOnes { from, .. } => from.in_memory(),
             Self::Nop
             | Self::CompareBranch { .. }
             | Self::Address(_)
@@ -489,6 +461,7 @@ fn shift(ins: &Instruction, op: &Op, form: Form, shift: Shift) -> Option<Act> {
     match form {
         // More than the operand's width is possible if that is small, and not worth it.
         Form::RI if u64::from(op.aux) < 8 * size => Some(Act::Shift(shift, size)),
+        Form::MI if (1..8 * size).contains(&op.aux.into()) => Some(Act::ShiftMemory(shift, size)),
         Form::RR if size >= 4 => Some(Act::ShiftByCl(shift, size)),
         _ => None,
     }
@@ -527,6 +500,7 @@ fn xmm_move(ins: &Instruction) -> Option<Act> {
         | Code::Movaps_xmmm128_xmm
         | Code::Movapd_xmmm128_xmm
         | Code::Movdqa_xmmm128_xmm
+        | Code::Movntdq_m128_xmm
             if ins.op0_kind() == OpKind::Memory =>
         {
             Some(Act::XmmStore)
@@ -534,6 +508,7 @@ fn xmm_move(ins: &Instruction) -> Option<Act> {
         Code::Movups_xmm_xmmm128
         | Code::Movdqu_xmm_xmmm128
         | Code::Movaps_xmm_xmmm128
+        | Code::Movapd_xmm_xmmm128
         | Code::Movdqa_xmm_xmmm128 => Some(Act::XmmMove),
         _ => None,
     }
@@ -554,8 +529,7 @@ fn multiply(ins: &Instruction, form: Form) -> Option<Act> {
 
 fn conditional(ins: &Instruction, form: Form) -> Option<Act> {
     let code = ins.condition_code();
-    // Parity is never asked for but after comparisons of floating-point numbers.
-    if code == iced_x86::ConditionCode::None || condition(code) >> 1 == 5 {
+    if code == iced_x86::ConditionCode::None {
         return None;
     }
     match (ins.op_count(), form) {

@@ -1,12 +1,14 @@
 //! The code of SSE instructions: moves, and what the host's instruction does to whole registers.
 
 use dynasmrt::DynasmApi;
-use iced_x86::{Instruction, Mnemonic, OpKind};
+use iced_x86::{Instruction, Mnemonic, OpCodeTableKind, OpKind};
 
+use super::access::Access;
 use super::decoded::Place;
-use super::emit::{Access, Emitter, Part, RAX, RCX, asm};
+use super::emit::{Emitter, RAX, RCX, asm};
 use super::field;
 use super::float::prefix;
+use super::running::Part;
 use crate::op::Op;
 
 /// What the host does with two registers, bit for bit as the guest's processor does: an instruction that
@@ -15,6 +17,8 @@ use crate::op::Op;
 pub(super) struct XmmOp {
     /// 0 for none.
     prefix: u8,
+    /// The byte behind 0F of the opcodes that have three.
+    escape: Option<u8>,
     opcode: u8,
     /// For XMM0 and XMM1.
     modrm: u8,
@@ -22,7 +26,7 @@ pub(super) struct XmmOp {
 }
 
 impl XmmOp {
-    /// The integer and bitwise instructions of SSE2.
+    /// The integer and bitwise instructions.
     pub(super) fn of(ins: &Instruction) -> Option<Self> {
         use Mnemonic::*;
         let shift = ins.op1_kind() == OpKind::Immediate8
@@ -30,7 +34,7 @@ impl XmmOp {
                 ins.mnemonic(),
                 Psllw | Pslld | Psllq | Psrlw | Psrld | Psrlq | Psraw | Psrad | Pslldq | Psrldq
             );
-        if !shift && !is_plain(ins.mnemonic()) {
+        if !shift && !is_plain(ins.mnemonic()) && !is_newer(ins.mnemonic()) {
             return None;
         }
         let code = ins.code().op_code();
@@ -38,6 +42,11 @@ impl XmmOp {
         let last = ins.op_count() - 1;
         Some(Self {
             prefix: prefix(ins),
+            escape: match code.table() {
+                OpCodeTableKind::T0F38 => Some(0x38),
+                OpCodeTableKind::T0F3A => Some(0x3a),
+                _ => None,
+            },
             opcode: code.op_code() as u8,
             modrm: if shift {
                 0xc0 | (group as u8) << 3
@@ -54,7 +63,9 @@ fn is_plain(mnemonic: Mnemonic) -> bool {
     use Mnemonic::*;
     matches!(
         mnemonic,
-        Xorps
+        Movhlps
+            | Movlhps
+            | Xorps
             | Andps
             | Orps
             | Andnps
@@ -119,6 +130,16 @@ fn is_plain(mnemonic: Mnemonic) -> bool {
     )
 }
 
+/// The same for instructions from SSSE3 on, if the host has them.
+fn is_newer(mnemonic: Mnemonic) -> bool {
+    use Mnemonic::*;
+    const ALL: [Mnemonic; 14] = [
+        Pshufb, Palignr, Pblendw, Pcmpeqq, Pcmpgtq, Pminsd, Pmaxsd, Pminud, Pmaxud, Pmulld, Pmuldq,
+        Packusdw, Pmaddubsw, Pabsd,
+    ];
+    ALL.contains(&mnemonic) && is_x86_feature_detected!("sse4.2")
+}
+
 impl Emitter<'_> {
     pub(super) fn xmm_move(&mut self, index: usize) {
         let op = self.ops[index];
@@ -176,7 +197,9 @@ impl Emitter<'_> {
         if kind.prefix != 0 {
             self.asm.push(kind.prefix);
         }
-        self.asm.extend(&[0x0f, kind.opcode, kind.modrm]);
+        self.asm.push(0x0f);
+        self.asm.extend(kind.escape.as_slice());
+        self.asm.extend(&[kind.opcode, kind.modrm]);
         self.asm.extend(kind.immediate.as_slice());
     }
 

@@ -14,20 +14,20 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, TryLockError};
 
+use super::Target;
 use super::compile::Made;
 use super::owed::Owed;
 use super::region::Region;
-use super::{Lead, Site, set_jump, set_operand};
-use crate::block::Shape;
+use super::site::{Lead, Site, set_jump};
+use crate::block::{Block, Shape};
 use crate::coverage::Coverage;
-use crate::memory::{PAGE_SIZE, PageBytes};
+use crate::memory::PageBytes;
 use crate::op::OpFn;
+use crate::tlb::CODE_PAGES;
 
-/// The most pages whose content is kept.
-const CONTENTS: usize = 8192;
-
-/// The most pages. A place in one of them has 31 bits, as compiled code compares it with a constant.
-const PAGES: u32 = 1 << 19;
+/// How often changes are put off because others execute code, before these have to stop for them. With many
+/// threads there is always one that does.
+const PATIENCE: usize = 2048;
 
 /// Compiled code for all machines that it is given to, on any threads. Which machines share code, and when
 /// code is compiled, has no effect on what the machines do.
@@ -47,8 +47,8 @@ struct Shared {
     waiting: AtomicBool,
     /// What no other code has had.
     generation: AtomicU64,
-    /// How many blocks there are.
-    blocks: AtomicUsize,
+    /// How often the changes that wait were put off.
+    put_off: AtomicUsize,
     inner: Mutex<Inner>,
 }
 
@@ -72,10 +72,8 @@ pub(super) struct Inner {
     blocks: Vec<Compiled>,
     /// Their numbers by their places: see [`Compiled::place`].
     places: BTreeMap<u32, u32>,
-    /// The blocks by where the code ends that is usually executed of them.
-    ends: BTreeMap<usize, u32>,
     /// Jumps that are to lead to blocks.
-    aims: Vec<(*const Site, u32)>,
+    aims: Vec<(*const Site, Target)>,
     /// Whether all is to be forgotten.
     outlived: bool,
 }
@@ -95,11 +93,20 @@ pub(super) struct Compiled {
     pub handlers: Arc<[OpFn]>,
     /// What they are then.
     pub entries: Box<[(usize, OpFn)]>,
-    /// Where stubs come back to that may fail, from the entry, and whose handlers take over then.
-    returns: Box<[(usize, usize)]>,
-    /// The flags that have to be computed before handlers take over from stubs, with their operations'
+    /// The flags that have to be computed before handlers take over, with their operations'
     /// indices.
     pub owed: Box<[(usize, Owed)]>,
+}
+
+impl Compiled {
+    /// As jumps know it.
+    pub(super) fn target(&self, block: &Block) -> Target {
+        Target {
+            place: self.place,
+            len: block.len.into(),
+            entry: self.entry,
+        }
+    }
 }
 
 /// A number that is given out once in this process.
@@ -114,7 +121,7 @@ impl Default for Shared {
             gate: RwLock::new(()),
             waiting: AtomicBool::new(false),
             generation: AtomicU64::new(new_generation()),
-            blocks: AtomicUsize::new(0),
+            put_off: AtomicUsize::new(0),
             inner: Mutex::default(),
         }
     }
@@ -122,9 +129,7 @@ impl Default for Shared {
 
 impl std::fmt::Debug for CodeStore {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("CodeStore")
-            .field("blocks", &self.blocks())
-            .finish_non_exhaustive()
+        f.debug_struct("CodeStore").finish_non_exhaustive()
     }
 }
 
@@ -195,21 +200,30 @@ impl CodeStore {
         let _gate = match self.shared.gate.try_write() {
             Ok(gate) => gate,
             Err(TryLockError::Poisoned(gate)) => gate.into_inner(),
-            Err(TryLockError::WouldBlock) => return,
+            Err(TryLockError::WouldBlock) => {
+                if self.shared.put_off.fetch_add(1, Ordering::Relaxed) != PATIENCE {
+                    return;
+                }
+                // The others let go of it behind their chains of blocks, since they see that changes wait.
+                self.shared
+                    .gate
+                    .write()
+                    .unwrap_or_else(PoisonError::into_inner)
+            }
         };
+        self.shared.put_off.store(0, Ordering::Relaxed);
         self.shared.waiting.store(false, Ordering::Relaxed);
         let mut inner = self.inner();
         if inner.outlived {
             *inner = Inner::default();
-            self.shared.blocks.store(0, Ordering::Relaxed);
             self.shared
                 .generation
                 .store(new_generation(), Ordering::Relaxed);
             return;
         }
-        for (site, number) in std::mem::take(&mut inner.aims) {
-            // SAFETY: sites live as long as their code.
-            inner.aim(unsafe { &*site }, number);
+        for (site, target) in inner.aims.drain(..) {
+            // SAFETY: sites live as long as their code, which nobody executes.
+            unsafe { (*site).aim(target.place, target.entry) };
         }
     }
 
@@ -231,11 +245,6 @@ impl CodeStore {
         self.shared.generation.load(Ordering::Relaxed)
     }
 
-    /// How many blocks there are.
-    pub(super) fn blocks(&self) -> usize {
-        self.shared.blocks.load(Ordering::Relaxed)
-    }
-
     pub(super) fn inner(&self) -> MutexGuard<'_, Inner> {
         self.shared
             .inner
@@ -243,10 +252,10 @@ impl CodeStore {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Aims the jump at `site` straight at the block `number` as soon as nobody executes code.
-    pub(super) fn aim(&self, site: &Site, number: u32) {
-        if site.ask() {
-            self.inner().aims.push((site, number));
+    /// Aims the jump at `site` straight at a block as soon as nobody executes code, if that is worth it.
+    pub(super) fn aim(&self, site: &Site, target: Target) {
+        if site.ask(target.place) {
+            self.inner().aims.push((site, target));
             self.shared.waiting.store(true, Ordering::Relaxed);
         }
     }
@@ -255,13 +264,6 @@ impl CodeStore {
     pub(super) fn overflow(&self, inner: &mut Inner) {
         inner.outlived = true;
         self.shared.waiting.store(true, Ordering::Relaxed);
-    }
-
-    /// Notes how many blocks there are.
-    pub(super) fn grown(&self, inner: &Inner) {
-        self.shared
-            .blocks
-            .store(inner.blocks.len(), Ordering::Relaxed);
     }
 }
 
@@ -276,9 +278,6 @@ impl Inner {
         if let Some(page) = self.known(content) {
             return Some(page);
         }
-        if self.contents.len() >= CONTENTS {
-            return None;
-        }
         let page = self.new_page()?;
         self.contents.insert(Box::new(*content), page);
         Some(page)
@@ -286,7 +285,7 @@ impl Inner {
 
     /// A page for one machine alone.
     pub(super) fn new_page(&mut self) -> Option<u32> {
-        (self.last_page + 1 < PAGES).then(|| {
+        (self.last_page + 1 < CODE_PAGES as u32).then(|| {
             self.last_page += 1;
             self.last_page
         })
@@ -300,23 +299,6 @@ impl Inner {
     /// The block with a number.
     pub(super) fn block(&self, number: u32) -> &Compiled {
         &self.blocks[number as usize]
-    }
-
-    /// The number of the block, and the index of the operation there, that a stub would come back to at an
-    /// address.
-    pub(super) fn caller(&self, address: usize) -> (u32, usize) {
-        let (_, &number) = self
-            .ends
-            .range(address..)
-            .next()
-            .expect("a stub is called from a block");
-        let block = self.block(number);
-        let position = address - block.entry as usize;
-        let found = block.returns.binary_search_by_key(&position, |&(at, _)| at);
-        (
-            number,
-            block.returns[found.expect("a stub returns there")].1,
-        )
     }
 
     /// The number of the next block.
@@ -343,16 +325,6 @@ impl Inner {
             // SAFETY: the positions are in the code, behind jumps, and nobody executes it yet.
             unsafe { set_jump(hot.add(behind), cold as usize + tail) };
         }
-        for mut exit in made.exits {
-            // SAFETY: both are positions in the code.
-            unsafe {
-                exit.site.jump = hot.add(exit.jump);
-                if let Some(offset) = exit.offset {
-                    exit.site.offset = hot.add(offset);
-                }
-            }
-            self.sites.push(exit.site);
-        }
         let entry = |(index, position)| {
             // SAFETY: the entries are positions in the code, which keeps to the calling convention of
             // handlers.
@@ -361,45 +333,24 @@ impl Inner {
         };
         let number = self.next_number();
         let first = self.places.insert(place, number);
-        let last = self.ends.insert(hot as usize + made.hot.len(), number);
-        assert!(
-            first.is_none() && last.is_none(),
-            "a place has one block, and each block has code of its own"
-        );
+        assert!(first.is_none(), "a place has one block");
         self.blocks.push(Compiled {
             entry: hot,
             place,
             shape,
             handlers,
             entries: made.entries.into_iter().map(entry).collect(),
-            returns: made.returns.into(),
             owed: made.owed.into(),
         });
-    }
-
-    /// Lets the jump at `site` lead straight to a block. Nobody executes code.
-    fn aim(&self, site: &Site, number: u32) {
-        site.done();
-        let target = self.block(number);
-        if let Lead::Place(place) = site.lead {
-            assert_eq!(place, target.place, "a jump leads where it says");
-        }
-        if site.offset.is_null() {
-            // All blocks of a page may be executed as long as one may.
-            let from = self.block(site.number).place;
-            assert_eq!(
-                from / PAGE_SIZE as u32,
-                target.place / PAGE_SIZE as u32,
-                "a jump that does not look stays in its page"
-            );
-            // SAFETY: a site's positions are in its code.
-            unsafe { set_jump(site.jump, target.entry as usize) };
-            return;
-        }
-        // SAFETY: as above.
-        unsafe {
-            set_jump(site.jump, target.entry as usize);
-            set_operand(site.offset, target.place as i32);
+        for mut site in made.exits {
+            site.code = hot;
+            if let Lead::Near(place) = site.lead
+                && let Some(target) = self.number(place)
+            {
+                // SAFETY: nobody executes the new code yet.
+                unsafe { site.aim(place, self.block(target).entry) };
+            }
+            self.sites.push(site);
         }
     }
 }

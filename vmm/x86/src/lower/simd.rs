@@ -30,9 +30,10 @@ fn lower_move(ins: &Instruction, mem: &Operand) -> Option<Op> {
         Code::Movups_xmmm128_xmm | Code::Movupd_xmmm128_xmm | Code::Movdqu_xmmm128_xmm => {
             (false, false)
         }
-        Code::Movaps_xmmm128_xmm | Code::Movapd_xmmm128_xmm | Code::Movdqa_xmmm128_xmm => {
-            (false, true)
-        }
+        Code::Movntdq_m128_xmm
+        | Code::Movaps_xmmm128_xmm
+        | Code::Movapd_xmmm128_xmm
+        | Code::Movdqa_xmmm128_xmm => (false, true),
         _ => return None,
     };
     let register = |n: u32| ins.op_register(n).number() as u8;

@@ -331,6 +331,7 @@ impl Cpu {
             self.memory().note_write(offset, size);
             self.speed_up(linear, user, Place::Ram(offset));
         }
+        self.tlb.shorten(kind, user, linear, self.ram);
         // SAFETY: `translate` returns offsets inside the mapping.
         Some(unsafe { self.ram.add(offset as usize) })
     }

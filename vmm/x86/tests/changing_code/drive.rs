@@ -34,7 +34,7 @@ pub struct Numbers {
     pages_unbound: u64,
     stores_forgotten: u64,
     foreign_returns: u64,
-    stale_landings_forgotten: u64,
+    stale_shortcuts_forgotten: u64,
 }
 
 impl Numbers {
@@ -55,7 +55,7 @@ impl Numbers {
         self.pages_unbound += other.pages_unbound;
         self.stores_forgotten += other.stores_forgotten;
         self.foreign_returns += other.foreign_returns;
-        self.stale_landings_forgotten += other.stale_landings_forgotten;
+        self.stale_shortcuts_forgotten += other.stale_shortcuts_forgotten;
     }
 
     /// Fails if something never happened that the guests are there for.
@@ -66,7 +66,7 @@ impl Numbers {
             self.writes_from_outside,
             self.stores_forgotten,
             self.foreign_returns,
-            self.stale_landings_forgotten,
+            self.stale_shortcuts_forgotten,
         ];
         assert!(rare.iter().all(|&count| count > 100), "{self:#?}");
         // Most of it is executed compiled, and most guests do what they were made for.
@@ -178,7 +178,7 @@ fn run_thread(seed: u64, thread: u64, store: &CodeStore) -> Numbers {
         numbers.pages_unbound += counts.unbound;
         numbers.stores_forgotten += counts.starts_over;
         numbers.foreign_returns += counts.foreign_returns;
-        numbers.stale_landings_forgotten += counts.landings_forgotten;
+        numbers.stale_shortcuts_forgotten += counts.shortcuts_forgotten;
     }
     numbers
 }

@@ -227,8 +227,8 @@ fn returns_that_lead_elsewhere() {
 
 #[test]
 fn return_addresses_that_share_a_landing() {
-    // The places behind the calls have the same hash: they are at the same offset of pages whose numbers
-    // differ by what cancels out.
+    // The addresses behind the calls are at the same place of the stack, and at the same offset of their
+    // pages.
     let places = [FREE, FREE + 0x4_0000, FREE + 0x1000, FREE + 0x8_0000];
     let build = || {
         let (mut m, _) = Machine::kernel(|a| {
@@ -258,15 +258,20 @@ fn return_addresses_that_share_a_landing() {
 
 #[test]
 fn nested_calls_that_share_a_landing() {
-    // The inner call's return address hashes to the same place as that of the outer one, whose return
+    // The inner call's stack has the same hash as that of the outer one, whose return
     // finds where the inner one went on.
     let build = || {
-        let (mut m, _) = Machine::kernel(|a| repeat(a, ROUNDS, |a| a.call(FREE)));
+        let (mut m, _) = Machine::kernel(|a| {
+            a.mov(rsp, FREE + 0xf_0000)?;
+            repeat(a, ROUNDS, |a| a.call(FREE))
+        });
         let functions = [FREE, FREE + 0x4_0000, FREE + 0x8_0000];
         for (n, at) in functions.into_iter().enumerate() {
             let callee = functions.get(n + 1).copied().unwrap_or(FREE + 0x3000);
             m.place(at, 64, |a| {
+                a.sub(rsp, 0x4_0000 - 8)?;
                 a.call(callee)?;
+                a.add(rsp, 0x4_0000 - 8)?;
                 a.lea(rbx, qword_ptr(rbx * 2 + n as i32))?;
                 a.ret()
             });

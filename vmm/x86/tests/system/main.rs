@@ -33,6 +33,7 @@ mod segments;
 mod shadows;
 mod shared_code;
 mod sharing;
+mod shortcuts;
 mod stacks;
 mod startup;
 mod stepping;

@@ -1,0 +1,76 @@
+//! What compiled code has in a form of its own, which is made when it is entered and undone when it is left.
+
+use crate::cpu::Cpu;
+use crate::exec::hosted::AVX_STATE;
+use crate::flags::{Lazy, OF};
+use crate::memory::PAGE_SIZE;
+use crate::mode::{cr0, cr4};
+use crate::tlb::Shortcuts;
+
+/// See the module.
+#[derive(Default)]
+#[repr(C)]
+pub(crate) struct Running {
+    /// The linear address of the last byte of the page that is executed.
+    pub(super) page_end: u64,
+    /// The arithmetic flags, as SETO and LAHF leave them in AX.
+    pub(super) flags: u16,
+    /// A bit for each [`Part`] that can be used. Only handlers change what that depends on.
+    pub(super) usable: u8,
+}
+
+/// A part of the processor that may be off, or that there may not be.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Part {
+    Sse = 1,
+    Avx = 2,
+    /// The general instructions of x86-64-v3.
+    V3 = 4,
+    /// What only the kernel may do for certain.
+    Kernel = 8,
+    /// STI of the kernel, as long as nobody waits for it.
+    Sti = 16,
+    /// The host's floating-point instructions, once its MXCSR collects flags for the guest.
+    Floats = 32,
+}
+
+/// Compiled code is entered. Returns what it looks into.
+pub(super) extern "sysv64" fn begin(cpu: &mut Cpu) -> *const Shortcuts {
+    let page = (cpu.code_page.wrapping_add(cpu.code_place) / PAGE_SIZE) as u32;
+    assert!(
+        cpu.code_page != u64::MAX && page != 0,
+        "compiled code is executed in a page that is bound"
+    );
+    let bits = cpu.lazy.bits();
+    cpu.running = Running {
+        page_end: cpu.code_page | (PAGE_SIZE - 1),
+        flags: u16::from_le_bytes([u8::from(bits & OF != 0), bits as u8]),
+        usable: usable(cpu),
+    };
+    cpu.tlb
+        .shortcuts(cpu.cpl == 3, page, (cpu.code_page, cpu.code_add))
+}
+
+/// Compiled code is left.
+pub(super) extern "sysv64" fn end(cpu: &mut Cpu) {
+    let [overflow, others] = cpu.running.flags.to_le_bytes();
+    cpu.lazy = Lazy::from_bits((u64::from(overflow) * OF) | u64::from(others));
+    let known = cpu.locate(cpu.running.page_end).is_some();
+    assert!(known, "a shortcut leads to a page that the TLB has");
+}
+
+fn usable(cpu: &Cpu) -> u8 {
+    let system = &cpu.system;
+    let sse = (system.cr0 & (cr0::EM | cr0::TS) == 0) & (system.cr4 & cr4::OSFXSR != 0);
+    // XCR0 has the state of AVX on no processor that has not AVX.
+    let avx = (system.cr0 & cr0::TS == 0)
+        & (system.cr4 & cr4::OSXSAVE != 0)
+        & (system.xcr0 & AVX_STATE == AVX_STATE);
+    let kernel = cpu.cpl == 0;
+    let bit = |part: Part, usable: bool| part as u8 * u8::from(usable);
+    bit(Part::Sse, sse)
+        | bit(Part::Avx, avx)
+        | bit(Part::V3, cpu.v3)
+        | bit(Part::Kernel, kernel)
+        | bit(Part::Sti, kernel & !cpu.window_wanted)
+}

@@ -1,0 +1,102 @@
+//! Entries of the TLB once more, as compiled code can use them in the fewest instructions.
+//!
+//! They have addresses of the host and are no state: a shortcut is made when compiled code has missed it, and
+//! goes whenever its entry of the TLB changes. So whatever is found here would be found there.
+
+use std::mem::offset_of;
+
+use super::{ENTRIES, Kind, index};
+use crate::memory::PAGE_SIZE;
+
+/// How many pages the store of compiled code has at most; there is no page 0.
+pub(crate) const CODE_PAGES: usize = 1 << 15;
+
+/// The way to a page of data. An access is in the page if its distance from `linear` leaves room for it.
+#[derive(Clone, Copy)]
+#[repr(C)]
+pub(crate) struct Shortcut {
+    /// Where the guest has the page.
+    pub linear: u64,
+    /// Where the host has it.
+    pub host: usize,
+}
+
+impl Shortcut {
+    /// What leads nowhere at an index: it is for a page that has another one.
+    fn none(index: usize) -> Self {
+        Self {
+            linear: (index as u64 ^ 1) * PAGE_SIZE,
+            host: 0,
+        }
+    }
+}
+
+/// The shortcuts of one privilege.
+#[repr(C)]
+pub(crate) struct Shortcuts {
+    /// For reading and for writing, which mostly go to the same pages, by the index in the TLB.
+    data: [[Shortcut; 2]; ENTRIES],
+    /// For each page of the store, the linear address of the last byte of the page at which it may be
+    /// executed, or 0. A jump knows the page of the store that it leads to, so that it need not search.
+    code: [u64; CODE_PAGES],
+    /// For each entry for instructions, the page of the store that has a shortcut by it, or 0.
+    holders: [u32; ENTRIES],
+}
+
+const _: () = assert!(offset_of!(Shortcuts, data) == 0);
+
+impl Shortcuts {
+    /// Where those to code are, in bytes.
+    pub(crate) const CODE: i32 = offset_of!(Self, code) as i32;
+
+    /// None.
+    pub(super) fn new() -> Box<Self> {
+        // SAFETY: it is made of integers. It is too large to be made on the stack.
+        let mut new = unsafe { Box::<Self>::new_zeroed().assume_init() };
+        new.forget_data();
+        new
+    }
+
+    /// Forgets all that lead to data.
+    pub(super) fn forget_data(&mut self) {
+        for (index, both) in self.data.iter_mut().enumerate() {
+            *both = [Shortcut::none(index); 2];
+        }
+    }
+
+    /// Forgets the one of an entry.
+    pub(super) fn forget(&mut self, kind: Kind, index: usize) {
+        match kind {
+            Kind::Execute => self.code[std::mem::take(&mut self.holders[index]) as usize] = 0,
+            _ => self.data[index][kind as usize] = Shortcut::none(index),
+        }
+    }
+
+    /// Forgets those to code unless `bound` gives their page of the store for the index of their entry, and
+    /// tells how many.
+    pub(super) fn forget_unbound(&mut self, bound: impl Fn(usize) -> u32) -> u64 {
+        let mut forgotten = 0;
+        for index in 0..ENTRIES {
+            if self.holders[index] != 0 && self.holders[index] != bound(index) {
+                self.forget(Kind::Execute, index);
+                forgotten += 1;
+            }
+        }
+        forgotten
+    }
+
+    pub(super) fn add_data(&mut self, kind: Kind, shortcut: Shortcut) {
+        self.data[index(shortcut.linear)][kind as usize] = shortcut;
+    }
+
+    /// Whether a page of the store is known to be at the page that `linear` is in.
+    pub(super) fn has_code(&self, page: u32, linear: u64) -> bool {
+        self.code[page as usize] == linear | (PAGE_SIZE - 1)
+    }
+
+    pub(super) fn add_code(&mut self, page: u32, linear: u64) {
+        self.forget(Kind::Execute, index(linear));
+        self.code[page as usize] = linear | (PAGE_SIZE - 1);
+        self.holders[index(linear)] = page;
+    }
+}
