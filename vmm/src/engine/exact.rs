@@ -155,6 +155,7 @@ impl Engine for Exact {
     }
 
     fn restore(&mut self, vcpu: u32, saved: &SavedVcpu) -> Result<(), EngineError> {
+        self.code.put_back();
         match saved {
             SavedVcpu::Exact(saved) => {
                 self.cpu_mut(vcpu).restore(saved);
@@ -188,6 +189,14 @@ impl Engine for Exact {
     fn hash_into(&self, vcpu: u32, sink: &mut dyn FnMut(&[u8])) -> Result<(), EngineError> {
         self.cpu(vcpu).hash_into(sink);
         Ok(())
+    }
+
+    fn take_code(&mut self) -> Option<CodeCache> {
+        Some(std::mem::take(&mut self.code))
+    }
+
+    fn inherit_code(&mut self, code: CodeCache) {
+        self.code.inherit(code);
     }
 
     fn collect_dirty(&mut self, _memory: &mut Memory) -> Result<(), EngineError> {

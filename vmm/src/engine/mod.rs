@@ -268,6 +268,15 @@ pub trait Engine: Send {
     /// If the engine itself failed.
     fn collect_dirty(&mut self, memory: &mut Memory) -> Result<(), EngineError>;
 
+    /// Gives away what it has made of the code in memory, if it makes anything of that.
+    fn take_code(&mut self) -> Option<CodeCache> {
+        None
+    }
+
+    /// Takes what another engine has made of the code in the memory that is this one's now; no effect on
+    /// results.
+    fn inherit_code(&mut self, _code: CodeCache) {}
+
     /// Has [`Self::run`] return with [`Exit::Watched`] whenever `vcpu` executes, reads or writes this, until
     /// it is put back or its state is set. The guest's debug registers are used for it.
     ///

@@ -156,16 +156,29 @@ impl Machine {
     /// If the configuration is not possible, or the engine failed.
     pub fn resume(config: &MachineConfig<'_>, saved: &SavedMachine) -> Result<Self, MachineError> {
         config.check_vcpus()?;
-        let model = config.processor();
-        let engine = engine::build(config.engine, &model, &config.engine_options, &config.code)?;
-        let ram = GuestRam::of(&saved.ram)?;
-        let mut machine = Self::assemble(config, engine, ram, saved.booted.clone());
+        let mut machine = Self::around(config, &saved.ram, &saved.booted)?;
         machine.restore(saved)?;
         Ok(machine)
     }
 }
 
 impl Machine {
+    /// A machine whose RAM holds what was saved.
+    fn around(
+        config: &MachineConfig<'_>,
+        pages: &Pages,
+        booted: &Booted,
+    ) -> Result<Self, MachineError> {
+        let model = config.processor();
+        let mut engine =
+            engine::build(config.engine, &model, &config.engine_options, &config.code)?;
+        let mut ram = GuestRam::of(pages, &config.code)?;
+        if let Some(code) = ram.take_code() {
+            engine.inherit_code(code);
+        }
+        Ok(Self::assemble(config, engine, ram, booted.clone()))
+    }
+
     fn restore_vcpus(&mut self, vcpus: &[SavedVcpu], windows: u32) -> Result<(), EngineError> {
         for (vcpu, saved) in (0..).zip(vcpus) {
             self.engine.restore(vcpu, saved)?;
@@ -194,10 +207,7 @@ impl Machine {
             // It goes on.
             over: _,
         } = saved;
-        let model = config.processor();
-        let engine = engine::build(config.engine, &model, &config.engine_options, &config.code)?;
-        let memory = GuestRam::of(ram)?;
-        let mut machine = Self::assemble(config, engine, memory, booted.clone());
+        let mut machine = Self::around(config, ram, booted)?;
         machine.restore_vcpus(vcpus, *windows)?;
         machine.platform.begin(platform);
         machine
@@ -212,7 +222,7 @@ impl Drop for Machine {
     fn drop(&mut self) {
         let known = !self.poisoned && !std::thread::panicking();
         if known && self.engine.collect_dirty(&mut self.ram).is_ok() {
-            self.ram.retire();
+            self.ram.retire(self.engine.take_code());
         }
     }
 }

@@ -7,7 +7,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use chaosrun_x86::PAGE_SIZE;
+use chaosrun_x86::{CodeCache, CodeStore, Memory, PAGE_SIZE};
 use vm_memory::{FileOffset, MmapRegion};
 
 use super::Known;
@@ -18,10 +18,17 @@ use super::pages::Pages;
 /// scenarios has many images.
 const SPARE_PAGES: usize = 1 << 14;
 
+/// The most such mappings, each of which may have megabytes of decoded code.
+const SPARES: usize = 16;
+
 /// A mapping of the image that nobody uses any more, and what it holds.
 pub(super) struct Spare {
     pub mapping: MmapRegion<()>,
     pub known: Known,
+    /// The same as processors used it, which knows where code was decoded.
+    pub memory: Memory,
+    /// That code.
+    pub code: Option<CodeCache>,
 }
 
 /// The content of a RAM, which never changes.
@@ -69,14 +76,19 @@ impl RamImage {
     pub fn keep_spare(&self, spare: Spare) {
         let mut spares = self.spares();
         let pages = |spare: &Spare| spare.known.touched.list.len();
-        if spares.iter().map(pages).sum::<usize>() + pages(&spare) <= SPARE_PAGES {
+        if spares.iter().map(pages).sum::<usize>() + pages(&spare) <= SPARE_PAGES
+            && spares.len() < SPARES
+        {
             spares.push(spare);
         }
     }
 
-    /// A mapping that somebody has used.
-    pub fn take_spare(&self) -> Option<Spare> {
-        self.spares().pop()
+    /// A mapping that somebody has used, at best with code of this store.
+    pub fn take_spare(&self, store: &CodeStore) -> Option<Spare> {
+        let mut spares = self.spares();
+        let fits = |spare: &Spare| spare.code.as_ref().is_some_and(|code| code.is_of(store));
+        let best = (0..spares.len()).max_by_key(|index| fits(&spares[*index]))?;
+        Some(spares.remove(best))
     }
 
     fn spares(&self) -> std::sync::MutexGuard<'_, Vec<Spare>> {

@@ -12,7 +12,7 @@ mod pages;
 
 use std::ops::{Deref, DerefMut};
 
-use chaosrun_x86::{Memory, PAGE_SIZE};
+use chaosrun_x86::{CodeCache, CodeStore, Memory, PAGE_SIZE};
 use hashes::PageHashes;
 use image::Spare;
 pub use pages::Pages;
@@ -114,6 +114,8 @@ pub struct GuestRam {
     known: Known,
     /// Whether another RAM may go on with the mapping.
     retired: bool,
+    /// What was decoded of it, on its way from one machine to the next.
+    code: Option<CodeCache>,
     // `memory` points into this mapping, which is there as long as the RAM is.
     mapping: Option<MmapRegion<()>>,
 }
@@ -135,15 +137,28 @@ impl GuestRam {
     }
 
     /// Makes RAM that holds what was saved of another one. It shares what that was mapped over, so that its
-    /// cost is that of what differs from there, or goes on with the mapping of one that is gone.
+    /// cost is that of what differs from there, or goes on with the mapping of one that is gone, whose code
+    /// was at best compiled into `store`.
     ///
     /// # Errors
     /// If the host refuses the mapping.
-    pub fn of(pages: &Pages) -> Result<Self, MemoryError> {
+    pub fn of(pages: &Pages, store: &CodeStore) -> Result<Self, MemoryError> {
         let size = pages.count() as u64 * PAGE_SIZE;
         let mut ram = match pages.image() {
-            Some(image) => match image.take_spare() {
-                Some(Spare { mapping, known }) => Self::over(mapping, known),
+            Some(image) => match image.take_spare(store) {
+                Some(Spare {
+                    mapping,
+                    known,
+                    memory,
+                    code,
+                }) => Self {
+                    memory,
+                    low: size.min(map::LOW_RAM_MAX),
+                    known,
+                    retired: false,
+                    code,
+                    mapping: Some(mapping),
+                },
                 None => {
                     let failed = |source| MemoryError::Map { size, source };
                     let known = Known::new(image.pages.clone(), image.hashes.clone());
@@ -169,15 +184,23 @@ impl GuestRam {
             low,
             known,
             retired: false,
+            code: None,
             mapping: Some(mapping),
         }
     }
 
     /// Lets another RAM over the same image go on with the mapping as soon as this one is dropped: to find
     /// memory for thousands of pages again takes the host longer than to put back what they held. Whoever
-    /// calls this has told memory all that was written, and writes no more.
-    pub fn retire(&mut self) {
+    /// calls this has told memory all that was written, and writes no more. What was decoded of it goes
+    /// with it.
+    pub fn retire(&mut self, code: Option<CodeCache>) {
         self.retired = true;
+        self.code = code;
+    }
+
+    /// What was decoded of it by a machine that is gone.
+    pub fn take_code(&mut self) -> Option<CodeCache> {
+        self.code.take()
     }
 
     /// Takes over what memory knows to be written. An engine that knows more has told memory before.
@@ -265,7 +288,15 @@ impl Drop for GuestRam {
             let mut known = std::mem::take(&mut self.known);
             // An image must not keep itself.
             known.saved = known.saved.alone();
-            image.keep_spare(Spare { mapping, known });
+            // SAFETY: memory without any bytes needs no mapping.
+            let none = unsafe { Memory::new(std::ptr::null_mut(), 0, 0) };
+            let (memory, code) = (std::mem::replace(&mut self.memory, none), self.code.take());
+            image.keep_spare(Spare {
+                mapping,
+                known,
+                memory,
+                code,
+            });
         }
     }
 }
@@ -380,13 +411,13 @@ mod tests {
         let mut settled = plain.save();
         settled.settle();
         assert!(settled.image().is_some(), "the host has files of memory");
-        let mut rams = vec![GuestRam::of(&settled).unwrap()];
+        let mut rams = vec![GuestRam::of(&settled, &CodeStore::default()).unwrap()];
         for round in 0..40 {
             let from = stream.below(rams.len() as u64) as usize;
             write(&mut rams[from], &mut stream);
             let saved = rams[from].save();
             assert!(saved.image().is_some(), "what is saved knows its image");
-            let mut other = GuestRam::of(&saved).unwrap();
+            let mut other = GuestRam::of(&saved, &CodeStore::default()).unwrap();
             let mut copy = GuestRam::new(RAM_MIN).unwrap();
             copy.restore(&saved);
             let digest = copy.digest(|_, _| {});
@@ -399,13 +430,15 @@ mod tests {
                 // Whoever comes next goes on with its mapping.
                 let mut gone = rams.swap_remove(from);
                 write(&mut gone, &mut stream);
-                gone.retire();
+                gone.retire(None);
                 drop(gone);
                 let image = settled.image().unwrap();
-                image.keep_spare(image.take_spare().expect("it is kept"));
+                image.keep_spare(image.take_spare(&CodeStore::default()).expect("it is kept"));
             }
         }
-        assert!(content(&GuestRam::of(&settled).unwrap()) == content(&plain));
+        assert!(
+            content(&GuestRam::of(&settled, &CodeStore::default()).unwrap()) == content(&plain)
+        );
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
 
+use super::code::Stores;
 use crate::machine::{Beginning, ImageId, MachineConfig, MachineError};
 
 /// The most images whose beginnings are kept in memory.
@@ -45,6 +46,7 @@ impl fmt::Debug for Boots {
 struct Known {
     files: Option<Box<dyn BootFiles>>,
     images: Mutex<Images>,
+    code: Stores,
     executed: AtomicU64,
     loaded: AtomicU64,
     begun: AtomicU64,
@@ -99,6 +101,11 @@ impl Boots {
         let beginning = slot.get_or_init(make).clone();
         known.begun.fetch_add(beginning.is_some().into(), Relaxed);
         beginning
+    }
+
+    /// Where worlds with these boots leave their compiled code.
+    pub(super) fn left_code(&self) -> Option<&Stores> {
+        self.0.as_ref().map(|known| &known.code)
     }
 
     /// What they were good for so far; nothing if each machine executes its boot.

@@ -40,7 +40,7 @@ struct SavedWorld {
     events: Vec<WorldEvent>,
     chain: u128,
     /// Where compiled code is, which is no state: forks begin with it.
-    code: CodeStore,
+    code: Option<CodeStore>,
 }
 
 /// A node at a moment.
@@ -93,7 +93,7 @@ impl World {
             emitted: *emitted,
             events: events.clone(),
             chain: *chain,
-            code: code.clone(),
+            code: Some(CodeStore::clone(code)),
         };
         Ok(Checkpoint(Arc::new(saved)))
     }
@@ -168,7 +168,7 @@ impl World {
     /// As [`World::restore`].
     pub fn fork(config: WorldConfig, checkpoint: &Checkpoint) -> Result<Self, WorldError> {
         let pool = Pool::new(config.jobs);
-        let code = config.code_beside(&checkpoint.0.code);
+        let code = config.code(checkpoint.0.code.as_ref());
         let mut world = Self::off(config, pool, code)?;
         world.restore(checkpoint)?;
         Ok(world)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use chaosrun_x86::{CodeStore, CpuModel};
 
 use super::boots::Boots;
+use super::code::Code;
 pub use super::fabric::{Chance, Layer, LinkRule, LinkShape, Mac, NetworkConfig, Reach};
 use crate::devices::rtc;
 use crate::disk::Disk;
@@ -124,17 +125,9 @@ impl WorldConfig {
         nodes.any(|node| matches!(node.interleaving, Interleaving::Races { .. }))
     }
 
-    /// A place for compiled code.
-    pub(super) fn code(&self) -> CodeStore {
-        CodeStore::new(self.has_coverage(), self.has_pauses())
-    }
-
-    /// A place for compiled code in which there is what another world has, if it can be shared.
-    pub(super) fn code_beside(&self, other: &CodeStore) -> CodeStore {
-        let wanted = (self.has_coverage(), self.has_pauses());
-        match (other.has_coverage(), other.has_pauses()) == wanted {
-            true => other.for_others(),
-            false => self.code(),
-        }
+    /// A place for compiled code, in which there is what the world `beside` it has, if that can be shared.
+    pub(super) fn code(&self, beside: Option<&CodeStore>) -> Code {
+        let new = CodeStore::new(self.has_coverage(), self.has_pauses());
+        Code::like(new, beside, self.boots.left_code())
     }
 }

@@ -10,6 +10,7 @@ mod body;
 mod boots;
 mod checkpoint;
 pub mod clock;
+mod code;
 mod command;
 pub mod config;
 mod crew;
@@ -26,7 +27,7 @@ mod window;
 
 use std::sync::Arc;
 
-use chaosrun_x86::CodeStore;
+use code::Code;
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -132,7 +133,7 @@ pub struct World {
     tape: Arc<Tape>,
     pool: Pool,
     /// Where the exact engine keeps compiled code.
-    code: CodeStore,
+    code: Code,
     /// What nodes gave out at or behind the present moment.
     pending: Vec<Pending>,
     /// How many things nodes gave out so far.
@@ -170,14 +171,14 @@ impl World {
     }
 
     fn on(config: WorldConfig, pool: Pool) -> Result<Self, WorldError> {
-        let code = config.code();
+        let code = config.code(None);
         let mut world = Self::off(config, pool, code)?;
         world.start_all()?;
         Ok(world)
     }
 
     /// A world whose nodes are all off, with compiled code in `code`.
-    fn off(config: WorldConfig, pool: Pool, code: CodeStore) -> Result<Self, WorldError> {
+    fn off(config: WorldConfig, pool: Pool, code: Code) -> Result<Self, WorldError> {
         let WorldConfig {
             tape,
             nodes,
@@ -231,7 +232,7 @@ impl World {
             fabric: Fabric::new(networks, &members, tape),
             tape: Arc::clone(tape),
             pool,
-            code: CodeStore::default(),
+            code: Code::default(),
             pending: Vec::new(),
             emitted: 0,
             events: Vec::new(),
@@ -253,7 +254,10 @@ impl World {
     /// Has the exact engine compile what is executed from now on afresh, which pays when the nodes turn to
     /// something else for good, such as when they have booted; no effect on results.
     pub fn compile_afresh(&self) {
-        self.code.begin_afresh();
+        // Boots that are known were not compiled here, and the next world needs all that was.
+        if !self.code.has_heirs() {
+            self.code.begin_afresh();
+        }
     }
 
     /// How many nodes run at once from now on; no effect on results.

@@ -78,7 +78,9 @@ impl Beginning {
         if config.identity.is_none() || config.engine != EngineKind::Exact {
             return Ok(None);
         }
-        let nobody = nobody(config);
+        let mut nobody = nobody(config);
+        // Most of what a boot compiles is never executed again.
+        nobody.code = chaosrun_x86::CodeStore::new(false, config.code.has_pauses());
         let mut machine = Machine::new(&nobody)?;
         machine.stops_when_asked = true;
         machine.platform.outputs.keep_bytes_apart();

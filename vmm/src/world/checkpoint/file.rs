@@ -4,7 +4,7 @@
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
-use chaosrun_x86::{CodeStore, PAGE_SIZE};
+use chaosrun_x86::PAGE_SIZE;
 use serde::{Deserialize, Serialize};
 
 use super::{Checkpoint, SavedNode, SavedWorld};
@@ -92,7 +92,7 @@ impl Checkpoint {
             emitted: world.emitted,
             events: world.events,
             chain: world.chain,
-            code: CodeStore::default(),
+            code: None,
         })))
     }
 }
