@@ -253,10 +253,11 @@ fn ours(kernel: &[u8], initrd: &[u8], (compile_after, v3): (u8, bool), works: &[
     }
 }
 
-/// Its deterministic mode. None if it is not installed.
+/// Its deterministic mode. None if it is not installed, or stands still, as it does now and then.
 fn qemu(folder: &Path, v3: bool, works: &[Work]) -> Option<Times> {
-    let mut command = Command::new("qemu-system-x86_64");
+    let mut command = Command::new("timeout");
     command
+        .args(["--foreground", "--signal=KILL", "120", "qemu-system-x86_64"])
         .args(["-M", "microvm,acpi=on", "-m", "256M", "-accel", "tcg"])
         .args(["-cpu", if v3 { "max" } else { "Nehalem" }])
         .args([
@@ -286,7 +287,7 @@ fn native(folder: &Path, works: &[Work]) -> Times {
     timed(&mut command, works).expect("busybox is there")
 }
 
-/// Reads what a program says until it ends. None if it is not there.
+/// Reads what a program says until it ends. None if it is not there, or fails.
 fn timed(command: &mut Command, works: &[Work]) -> Option<Times> {
     let command = command
         .stdin(Stdio::null())
@@ -298,6 +299,6 @@ fn timed(command: &mut Command, works: &[Work]) -> Option<Times> {
     for line in output.lines().map_while(Result::ok) {
         watch.line(&line);
     }
-    child.wait().expect("it is a child of ours");
-    Some(watch.finish())
+    let status = child.wait().expect("it is a child of ours");
+    status.success().then(|| watch.finish())
 }
