@@ -65,6 +65,9 @@ pub struct Tape {
     /// The seed that decides everything at first, if that is another one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     first: Option<u64>,
+    /// Whether faults are drawn in storms.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    storms: bool,
 }
 
 impl Tape {
@@ -72,9 +75,7 @@ impl Tape {
     pub fn new(seed: u64) -> Self {
         Self {
             seed,
-            overrides: BTreeMap::new(),
-            sown: BTreeMap::new(),
-            first: None,
+            ..Self::default()
         }
     }
 
@@ -102,8 +103,7 @@ impl Tape {
             Some(seed) => Self {
                 seed,
                 overrides: self.overrides.clone(),
-                sown: BTreeMap::new(),
-                first: None,
+                ..Self::default()
             },
             None => self.clone(),
         }
@@ -112,6 +112,17 @@ impl Tape {
     /// Gives the decisions about `topic` a seed of their own.
     pub fn sow(&mut self, topic: Topic, seed: u64) {
         self.sown.insert(topic, seed);
+    }
+
+    /// Says whether faults are drawn in storms, close behind each other, instead of independently. That is up
+    /// to whoever draws them: streams are the same.
+    pub fn set_storms(&mut self, storms: bool) {
+        self.storms = storms;
+    }
+
+    /// See [`Self::set_storms`].
+    pub fn has_storms(&self) -> bool {
+        self.storms
     }
 
     /// The seed of the decisions about `topic`, as they are made now.

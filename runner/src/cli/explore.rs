@@ -306,6 +306,10 @@ fn search(
         stretch_ns: explore.checkpoint_every_ns,
         grid_ns: plan.run.hash_every_ns.max(1),
         end_ns,
+        quiet_ns: match plan.faults.schedule.is_empty() && plan.faults.random.is_empty() {
+            true => end_ns,
+            false => ready_ns.saturating_add(plan.faults.quiet_from_ns),
+        },
         seed: explore.seed,
         arms,
         goals: explore.goals.clone(),

@@ -10,6 +10,7 @@ use chaosrun_vmm::tape::{Stream, Tape, Topic};
 use serde::{Deserialize, Serialize};
 
 use crate::plan::Plan;
+use crate::plan::fault::Trigger;
 use crate::plan::model::{ExploreMode, Interleave};
 
 /// What is changed when a moment is gone on from.
@@ -21,6 +22,8 @@ pub enum Arm {
     Fresh,
     /// Other faults, and other weather on networks and disks.
     Faults,
+    /// Other faults, which come close behind each other.
+    Storms,
     /// Other random numbers for the guests.
     Inputs,
     /// Other turns of the vCPUs.
@@ -36,15 +39,25 @@ impl Arm {
         match self {
             Self::Fresh => "fresh",
             Self::Faults => "faults",
+            Self::Storms => "storms",
             Self::Inputs => "inputs",
             Self::Schedule => "schedule",
             Self::Everything => "everything",
         }
     }
 
+    /// What it is expected to be good for beyond what is new: bugs that need two faults at once show
+    /// nothing new on the way.
+    const fn promise(self) -> u128 {
+        match self {
+            Self::Storms => 8,
+            _ => 1,
+        }
+    }
+
     const fn topics(self) -> &'static [Topic] {
         match self {
-            Self::Faults => &[Topic::Faults],
+            Self::Faults | Self::Storms => &[Topic::Faults],
             Self::Inputs => &[Topic::Inputs],
             Self::Schedule => &[Topic::Schedule],
             Self::Fresh | Self::Everything => &Topic::ALL,
@@ -57,6 +70,9 @@ impl Arm {
         for topic in self.topics() {
             changed.sow(*topic, draws.below(SEEDS));
         }
+        if self.topics().contains(&Topic::Faults) {
+            changed.set_storms(self == Self::Storms);
+        }
         changed
     }
 
@@ -64,10 +80,14 @@ impl Arm {
     #[must_use]
     pub fn of(mode: ExploreMode, plan: &Plan) -> Vec<Self> {
         let all = match mode {
-            ExploreMode::Hybrid => {
-                &[Self::Faults, Self::Inputs, Self::Schedule, Self::Everything][..]
-            }
-            ExploreMode::Faults => &[Self::Faults],
+            ExploreMode::Hybrid => &[
+                Self::Faults,
+                Self::Storms,
+                Self::Inputs,
+                Self::Schedule,
+                Self::Everything,
+            ][..],
+            ExploreMode::Faults => &[Self::Faults, Self::Storms],
             ExploreMode::Inputs => &[Self::Inputs],
             ExploreMode::Schedule => &[Self::Schedule],
             ExploreMode::Random => &[],
@@ -80,6 +100,16 @@ impl Arm {
                 let faults = &plan.faults;
                 let any = !faults.schedule.is_empty() || !faults.random.is_empty();
                 any || !plan.networks.is_empty()
+            }
+            Self::Storms => {
+                let is_drawn = |trigger: &Trigger| {
+                    matches!(
+                        trigger,
+                        Trigger::Between { .. } | Trigger::Every { jitter_ns: 1.., .. }
+                    )
+                };
+                let mut scheduled = plan.faults.schedule.iter();
+                !plan.faults.random.is_empty() || scheduled.any(|one| is_drawn(&one.trigger))
             }
             _ => true,
         };
@@ -121,7 +151,7 @@ impl Arms {
             let tried = self.0.get(arm).copied().unwrap_or_default();
             let brought = u128::from(tried.new + 10 * tried.failed + 1);
             let cost = u128::from(tried.instructions / USUAL + 1);
-            let worth = (brought << 20) / cost;
+            let worth = (brought << 20) * arm.promise() / cost;
             if even {
                 1
             } else {

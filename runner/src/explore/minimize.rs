@@ -175,6 +175,7 @@ impl<E> Attempts<'_, E> {
             faults: seed,
             inputs: seed,
             schedule: seed,
+            storms: None,
         });
         Difference {
             faults: Some(steps),
@@ -294,6 +295,7 @@ mod tests {
                 faults: Some(1),
                 inputs: None,
                 schedule: None,
+                storms: None,
             }],
             duration_ns: 60_000_000_000,
         }

@@ -11,6 +11,7 @@ pub mod ground;
 pub mod minimize;
 pub mod saved;
 pub mod search;
+mod shares;
 pub mod summary;
 mod toward;
 pub mod tree;

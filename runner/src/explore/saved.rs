@@ -18,7 +18,7 @@ use crate::plan::model::Explore;
 /// The name of the file in the folder of an exploration.
 pub const NAME: &str = "checkpoint.json";
 /// Changes with what a [`Saved`] has.
-const FORMAT: u32 = 5;
+const FORMAT: u32 = 6;
 /// The largest file, in bytes.
 const BYTES_MAX: u64 = 1 << 30;
 
@@ -148,6 +148,7 @@ mod tests {
             stretch_ns: 5,
             grid_ns: 5,
             end_ns: 100,
+            quiet_ns: 100,
             seed: 6,
             arms: Vec::new(),
             goals: Vec::new(),

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::arm::{Arm, Arms};
 use super::assertions::Assertions;
 use super::cell::{Cell, Scheme};
+use super::shares::{STRIDE, Shares, Split};
 use super::toward::{Part, Toward};
 use super::tree::{MomentId, ROOT, Tree};
 use crate::outcome::summary::NetworkSummary;
@@ -28,12 +29,10 @@ const FRONTIER: u64 = 4;
 const TOWARD: u64 = 4;
 /// The most moments that are gone on from because code was executed there that was not before.
 const FRONTIER_MAX: usize = 1_000;
-/// One branch of so many belongs to a run of a fresh seed, and one to a run that goes on to the end from a
-/// moment of the tree.
-const RUNS: u64 = 8;
-/// How much longer such a branch is than others: few runs that get far soon find more than many that go on
-/// side by side.
-const STRIDE: u64 = 4;
+/// One of so many runs from moments of the tree goes on through the time without faults, as all of fresh
+/// seeds do, and moments in it are gone on from so much less often. A sound cluster executes most, and
+/// shows least.
+const CALM: u64 = 8;
 
 /// What a search does.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +48,8 @@ pub struct Settings {
     pub grid_ns: u64,
     /// When runs end, in nanoseconds of virtual time since power-on.
     pub end_ns: u64,
+    /// From when on faults are over, likewise; the end if they never are, or there are none.
+    pub quiet_ns: u64,
     /// The seed of the search.
     pub seed: u64,
     /// What is changed, besides trying fresh seeds.
@@ -70,7 +71,7 @@ pub struct Branch {
     /// What was changed.
     pub arm: Arm,
     /// Which of the runs that go on to the end it belongs to.
-    runner: Option<usize>,
+    runner: Option<u64>,
 }
 
 /// What a branch showed.
@@ -127,12 +128,17 @@ impl Elite {
     }
 
     /// How much it is worth to go on from here: more if that was done rarely, and few came here.
-    fn weight(&self, tree: &Tree, depth: u64) -> u64 {
-        if tree.get(self.moment).depth >= depth {
+    fn weight(&self, tree: &Tree, settings: &Settings) -> u64 {
+        if tree.get(self.moment).depth >= settings.depth {
             return 0;
         }
         let weight = (1 << 20) / (1 + self.chosen) / u64::from(1 + self.visits.max(1).ilog2());
-        weight.max(1)
+        let calm = if self.at_ns >= settings.quiet_ns {
+            CALM
+        } else {
+            1
+        };
+        (weight / calm).max(1)
     }
 
     fn rank(&self) -> (u64, u64) {
@@ -161,8 +167,8 @@ pub struct Found {
 /// branch has, in which nothing is seen of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Runner {
-    /// Where it is; none if another one begins.
-    at: Option<MomentId>,
+    /// Where it is.
+    at: MomentId,
     /// What was changed when it began.
     arm: Arm,
 }
@@ -216,8 +222,9 @@ pub struct Search {
     ways: BTreeSet<u32>,
     /// What came furthest toward each goal.
     toward: Vec<Toward<Elite>>,
-    /// The runs that go on to the end: at first those of fresh seeds, then those from moments of the tree.
-    runners: Vec<Runner>,
+    /// The runs that are under way. Those of fresh seeds have numbers below that of a round's branches.
+    runners: BTreeMap<u64, Runner>,
+    shares: Shares,
     draws: StreamState,
 }
 
@@ -243,7 +250,8 @@ impl Search {
             outcomes: sights.outcomes.clone(),
             ways: BTreeSet::new(),
             toward,
-            runners: Vec::new(),
+            runners: BTreeMap::new(),
+            shares: Shares::default(),
             draws,
         };
         search.scheme.learn(sights);
@@ -255,32 +263,38 @@ impl Search {
     pub fn plan(&mut self) -> Vec<Branch> {
         let mut draws = Tape::new(self.settings.seed).resume(&self.draws);
         let all = self.settings.branches;
-        let runs = all.div_ceil(RUNS);
-        let (fresh, long) = match self.settings.arms.is_empty() {
-            true => (all, 0),
-            // Of three branches one is left that is short.
-            false => (runs, runs.min(all.saturating_sub(2))),
+        let Split { fresh, long } = match self.settings.arms.is_empty() {
+            true => Split {
+                fresh: all,
+                long: 0,
+            },
+            false => self.shares.split(all),
         };
-        let begins = Runner {
-            at: None,
-            arm: Arm::Fresh,
-        };
-        self.runners.resize((fresh + long) as usize, begins);
-        let branch = |number| match self.runners.get(number).copied() {
-            Some(Runner { at: Some(at), arm }) => {
-                let tape = self.tree.get(at).tape.clone();
-                self.branch(at, tape, arm, Some(number))
-            }
-            Some(_) if number < fresh as usize => self.fresh(number, &mut draws),
-            begins => self.fork(begins.map(|_| number), &mut draws),
-        };
-        let branches = (0..all as usize).map(branch).collect();
+        let runners = (0..fresh).chain(all..all + long).map(Some);
+        let slots = runners.chain(std::iter::repeat(None)).take(all as usize);
+        let branches = slots.map(|runner| self.next(runner, &mut draws)).collect();
         self.draws = draws.state().clone();
         branches
     }
 
+    /// The next branch of a run, which may begin with it, or a short one.
+    fn next(&mut self, runner: Option<u64>, draws: &mut Stream) -> Branch {
+        if let Some(Runner { at, arm }) = runner.and_then(|number| self.runners.remove(&number)) {
+            let place = self.tree.get(at);
+            let is_calm = |at_ns| at_ns > self.settings.quiet_ns;
+            let got_calm = is_calm(place.at_ns) && !is_calm(self.tree.get(place.parent).at_ns);
+            if arm == Arm::Fresh || !got_calm || draws.below(CALM) == 0 {
+                return self.branch(at, place.tape.clone(), arm, runner);
+            }
+        }
+        match runner {
+            Some(number) if number < self.settings.branches => self.fresh(number, draws),
+            _ => self.fork(runner, draws),
+        }
+    }
+
     /// The beginning of a run of a fresh seed.
-    fn fresh(&self, runner: usize, draws: &mut Stream) -> Branch {
+    fn fresh(&self, runner: u64, draws: &mut Stream) -> Branch {
         let tape = &self.tree.get(ROOT).tape;
         // The very first one is the run that the scenario itself says.
         let tape = match self.rounds.is_empty() && runner == 0 {
@@ -291,7 +305,7 @@ impl Search {
     }
 
     /// A branch that changes something from a moment on.
-    fn fork(&mut self, runner: Option<usize>, draws: &mut Stream) -> Branch {
+    fn fork(&mut self, runner: Option<u64>, draws: &mut Stream) -> Branch {
         let from = self.choose(draws);
         let arm = self.arms.draw(&self.settings.arms, draws);
         let arm = arm.unwrap_or(Arm::Everything);
@@ -299,7 +313,7 @@ impl Search {
         self.branch(from, tape, arm, runner)
     }
 
-    fn branch(&self, from: MomentId, tape: Tape, arm: Arm, runner: Option<usize>) -> Branch {
+    fn branch(&self, from: MomentId, tape: Tape, arm: Arm, runner: Option<u64>) -> Branch {
         let strides = if runner.is_some() { STRIDE } else { 1 };
         let until = self.tree.get(from).at_ns + strides * self.settings.stretch_ns;
         let until = until.next_multiple_of(self.settings.grid_ns);
@@ -314,23 +328,23 @@ impl Search {
 
     /// Draws a moment to go on from.
     fn choose(&mut self, draws: &mut Stream) -> MomentId {
-        let (tree, depth) = (&self.tree, self.settings.depth);
+        let (tree, settings) = (&self.tree, &self.settings);
         if !self.toward.is_empty() && draws.below(TOWARD) == 0 {
             let goal = draws.below(self.toward.len() as u64) as usize;
             let mut moments: Vec<&mut Elite> = self.toward[goal].moments_mut().collect();
-            if let Some(moment) = draw(&mut moments, tree, depth, draws) {
+            if let Some(moment) = draw(&mut moments, tree, settings, draws) {
                 return moment;
             }
         }
         let mut frontier: Vec<&mut Elite> = self.frontier.values_mut().collect();
         if !frontier.is_empty()
             && draws.below(FRONTIER) == 0
-            && let Some(moment) = draw(&mut frontier, tree, depth, draws)
+            && let Some(moment) = draw(&mut frontier, tree, settings, draws)
         {
             return moment;
         }
         let mut cells: Vec<&mut Elite> = self.cells.values_mut().collect();
-        draw(&mut cells, tree, depth, draws).unwrap_or(ROOT)
+        draw(&mut cells, tree, settings, draws).unwrap_or(ROOT)
     }
 
     /// Takes what the branches of a round showed. For each the moment as which its end is kept, if it is.
@@ -374,17 +388,23 @@ impl Search {
             true => None,
             false => self.keep(branch, shown, outcomes > 0, way),
         };
-        if let Some(runner) = branch.runner {
-            self.runners[runner] = Runner {
-                at: kept.map(|(moment, _)| moment),
-                arm: branch.arm,
-            };
+        if let (Some(runner), Some((at, _))) = (branch.runner, kept) {
+            self.runners.insert(
+                runner,
+                Runner {
+                    at,
+                    arm: branch.arm,
+                },
+            );
         }
         let new_cell = kept.is_some_and(|(_, new)| new);
         round.new_cells += u64::from(new_cell);
         round.new_outcomes += outcomes;
         round.failed += u64::from(failed);
         let new = u64::from(new_cell) + outcomes + u64::from(way.is_some());
+        if branch.arm != Arm::Fresh {
+            self.shares.count(branch.runner.is_some(), new > 0);
+        }
         self.arms.count(branch.arm, shown.instructions, new, failed);
         kept.map(|(moment, _)| moment)
     }
@@ -493,7 +513,7 @@ impl Search {
         let elites = self.cells.values().chain(self.frontier.values());
         let elites = elites.chain(self.toward.iter().flat_map(Toward::moments));
         let elites = elites.map(|elite| elite.moment);
-        let runners = self.runners.iter().filter_map(|runner| runner.at);
+        let runners = self.runners.values().map(|runner| runner.at);
         elites.chain(runners).chain([ROOT]).collect()
     }
 
@@ -533,12 +553,12 @@ impl Search {
 fn draw(
     elites: &mut [&mut Elite],
     tree: &Tree,
-    depth: u64,
+    settings: &Settings,
     draws: &mut Stream,
 ) -> Option<MomentId> {
     let weights: Vec<u64> = elites
         .iter()
-        .map(|elite| elite.weight(tree, depth))
+        .map(|elite| elite.weight(tree, settings))
         .collect();
     let all = weights.iter().sum();
     if all == 0 {

@@ -94,9 +94,10 @@ impl Tree {
             faults: other(Topic::Faults),
             inputs: other(Topic::Inputs),
             schedule: other(Topic::Schedule),
+            storms: Some(tape.has_storms()).filter(|storms| *storms != place.tape.has_storms()),
         };
         let seeds = [fork.faults, fork.inputs, fork.schedule];
-        seeds.iter().any(Option::is_some).then_some(fork)
+        (seeds.iter().any(Option::is_some) || fork.storms.is_some()).then_some(fork)
     }
 }
 
@@ -124,6 +125,7 @@ mod tests {
             faults: None,
             inputs: None,
             schedule: None,
+            storms: None,
         };
         let expected = [
             Fork {

@@ -160,6 +160,9 @@ fn run(text: &mut String, run: &Run, seed: u64, forks: &[Fork], duration_ns: u64
                 let _ = write!(text, " {topic}={seed}");
             }
         }
+        if let Some(storms) = fork.storms {
+            let _ = write!(text, " storms=#{storms}");
+        }
         text.push('\n');
     }
     for Decision {

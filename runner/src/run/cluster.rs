@@ -178,6 +178,7 @@ fn node_config(plan: &Plan, node: &Node, image: &NodeImage) -> Result<NodeConfig
         interleaving: match node.interleave {
             Interleave::RoundRobin { quantum } => Interleaving::RoundRobin { quantum },
             Interleave::Random { min, max } => Interleaving::Random { min, max },
+            Interleave::Pct { depth, max } => Interleaving::Pct { depth, max },
             Interleave::Races { max } => Interleaving::Races { max },
         },
         model: match node.cpu {

@@ -95,7 +95,11 @@ fn sow(tape: &mut Tape, fork: &Fork) {
         faults,
         inputs,
         schedule,
+        storms,
     } = *fork;
+    if let Some(storms) = storms {
+        tape.set_storms(storms);
+    }
     let seeds = [
         (Topic::Faults, faults),
         (Topic::Inputs, inputs),

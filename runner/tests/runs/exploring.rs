@@ -86,6 +86,23 @@ fn a_race_that_needs_two_turns_to_end_at_the_right_instruction_is_found() {
 }
 
 #[test]
+fn a_race_is_found_by_priorities_wherever_the_run_is_interrupted() {
+    let explore = r#"mode="schedule" rounds=20 checkpoint-every="100ms""#;
+    let place = puzzle("lock-order", r#"vcpus 3; interleave "pct""#, explore);
+    let ran = place.run(&[]);
+    ran.exits(PROPERTY_FAILED)
+        .judges("two threads wait for each other", "fail");
+    let verify = [
+        "verify",
+        "out/findings/001/scenario.kdl",
+        "--restore",
+        "-n",
+        "2",
+    ];
+    place.ran(&mut chaosrun(&place, &verify)).exits(PASSED);
+}
+
+#[test]
 fn a_maze_is_solved_by_its_inputs_and_the_way_is_left_as_a_scenario() {
     let place = maze(r#"mode="inputs" rounds=150 branches=8"#);
     let ran = place.run(&[]);

@@ -5,10 +5,13 @@
 //! second one can run. A slice is state: stopping in its midst and going on is the same as never
 //! having stopped.
 
+mod pct;
+
 use serde::{Deserialize, Serialize};
 
 use crate::invariant::invariant;
 use crate::tape::{Stream, StreamState, Tape};
+use pct::Epoch;
 
 /// The most vCPUs of a machine.
 pub const VCPUS_MAX: u32 = 8;
@@ -33,6 +36,14 @@ pub enum Interleaving {
     /// so that another vCPU goes on in front of it.
     Races {
         /// The most instructions of a slice, and the most that it goes on.
+        max: u64,
+    },
+    /// By priorities that are drawn for an epoch, and change at fewer than `depth` points of it. Every
+    /// second point is in front of an atomic instruction of a program.
+    Pct {
+        /// How many orderings a bug may need.
+        depth: u8,
+        /// The most instructions of an epoch.
         max: u64,
     },
 }
@@ -61,12 +72,15 @@ const PHASES: [u32; 2] = [1_000, 20];
 /// The most instructions of a short slice.
 const SHORT: u64 = 2_000;
 
-/// A phase of [`Interleaving::Races`].
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Phase {
-    short: bool,
-    /// How many slices are to come.
-    left: u32,
+/// What lasts for many slices.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+enum Phase {
+    /// So many slices of all lengths are to come.
+    Mixed(u32),
+    /// So many short ones.
+    Short(u32),
+    /// An epoch of [`Interleaving::Pct`].
+    Ranked(Epoch),
 }
 
 /// The scheduler's state, all of which a snapshot needs besides the tape.
@@ -114,7 +128,7 @@ impl Scheduler {
             interleaving,
             current: 0,
             slice: Slice::Solo,
-            phase: Phase::default(),
+            phase: Phase::Mixed(0),
             switches: 0,
             lengths,
             picks,
@@ -168,7 +182,12 @@ impl Scheduler {
         let before = self.current;
         if runnable.is_power_of_two() {
             self.current = runnable.trailing_zeros();
-            self.slice = Slice::Solo;
+            let slice = std::mem::replace(&mut self.slice, Slice::Solo);
+            if let Phase::Ranked(epoch) = &mut self.phase {
+                epoch.parked.get_or_insert(slice);
+            }
+        } else if let Interleaving::Pct { depth, max } = self.interleaving {
+            self.rank(runnable, (depth, max));
         } else {
             self.contend(runnable);
         }
@@ -224,6 +243,20 @@ impl Scheduler {
         self.slice = self.draw_slice();
     }
 
+    /// Chooses among them by their priorities. A slice is the way to the next change of these, whoever runs.
+    fn rank(&mut self, runnable: u32, bounds: (u8, u64)) {
+        let mut epoch = match self.phase {
+            Phase::Ranked(epoch) => epoch,
+            _ => Epoch::default(),
+        };
+        self.slice = match epoch.parked.take().unwrap_or(self.slice) {
+            slice @ (Slice::Left(1..) | Slice::Sharp { more: 1.., .. }) => slice,
+            _ => epoch.next(self.current, bounds, &mut self.lengths, &mut self.picks),
+        };
+        self.current = epoch.first(runnable);
+        self.phase = Phase::Ranked(epoch);
+    }
+
     /// One of the vCPUs in `others`, which is not empty.
     fn successor(&mut self, others: u32) -> u32 {
         match self.interleaving {
@@ -253,17 +286,18 @@ impl Scheduler {
             }
             Interleaving::Random { min, max } => self.lengths.range(min.max(1), max.max(1)),
             Interleaving::Races { max } => return self.draw_race(max.max(1)),
+            Interleaving::Pct { .. } => unreachable!("its slices belong to an epoch"),
         })
     }
 
     fn draw_race(&mut self, max: u64) -> Slice {
-        if self.phase.left == 0 {
-            let short = self.lengths.below(2) == 0;
-            let left = PHASES[usize::from(!short)];
-            self.phase = Phase { short, left };
-        }
-        self.phase.left -= 1;
-        if self.phase.short {
+        self.phase = match self.phase {
+            Phase::Short(left @ 1..) => Phase::Short(left - 1),
+            Phase::Mixed(left @ 1..) => Phase::Mixed(left - 1),
+            _ if self.lengths.below(2) == 0 => Phase::Short(PHASES[0] - 1),
+            _ => Phase::Mixed(PHASES[1] - 1),
+        };
+        if let Phase::Short(_) = self.phase {
             return Slice::Left(self.lengths.range(1, SHORT.min(max)));
         }
         let magnitudes = u64::from(max.ilog2()) + 1;
@@ -377,7 +411,7 @@ mod tests {
         for round in 0..50_000 {
             let first = scheduler.turn(0b11).unwrap();
             assert!(!first.pauses, "it gets past where it paused");
-            time[usize::from(scheduler.phase.short)] += first.budget;
+            time[usize::from(matches!(scheduler.phase, Phase::Short(_)))] += first.budget;
             long += u64::from(first.budget > SHORT);
             scheduler.ran(first.budget);
             let next = scheduler.turn(0b11).unwrap();
@@ -408,6 +442,38 @@ mod tests {
             time[0].min(time[1]) > time.iter().sum::<u64>() / 5,
             "{time:?}"
         );
+    }
+
+    fn pct(seed: u64) -> Scheduler {
+        let pct = Interleaving::Pct {
+            depth: 3,
+            max: 1 << 20,
+        };
+        Scheduler::new(pct, &Tape::new(seed), "n/sched")
+    }
+
+    #[test]
+    fn the_vcpu_with_the_highest_priority_runs_as_soon_as_it_can() {
+        let mut firsts = 0;
+        for seed in 0..40 {
+            let mut scheduler = pct(seed);
+            let first = scheduler.turn(0b1111).unwrap();
+            firsts |= 1 << first.vcpu;
+            let second = scheduler.turn(0b1111 ^ 1 << first.vcpu).unwrap();
+            scheduler.ran(1);
+            // What it executes alone does not count.
+            scheduler.turn(1 << second.vcpu);
+            scheduler.ran(1 << 30);
+            let again = scheduler.turn(0b1111).unwrap();
+            assert_eq!((again.vcpu, again.budget), (first.vcpu, first.budget - 1));
+        }
+        assert_eq!(firsts, 0b1111);
+    }
+
+    #[test]
+    fn priorities_change_so_that_no_vcpu_waits_for_ever() {
+        let turns = run(&mut pct(1), 0xff, 300);
+        assert!((0..8).all(|vcpu| turns.iter().any(|turn| turn.0 == vcpu)));
     }
 
     #[test]

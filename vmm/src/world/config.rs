@@ -122,7 +122,12 @@ impl WorldConfig {
     /// Whether any node pauses in front of atomic instructions, which the code of all is made for then.
     fn has_pauses(&self) -> bool {
         let mut nodes = self.nodes.iter();
-        nodes.any(|node| matches!(node.interleaving, Interleaving::Races { .. }))
+        nodes.any(|node| {
+            matches!(
+                node.interleaving,
+                Interleaving::Races { .. } | Interleaving::Pct { .. }
+            )
+        })
     }
 
     /// A place for compiled code, in which there is what the world `beside` it has, if that can be shared.

@@ -162,6 +162,9 @@ fn node(node: &Node) -> String {
         let turns = match node.interleave {
             Interleave::RoundRobin { quantum } => format!("turns of {quantum}"),
             Interleave::Random { min, max } => format!("turns of {min}..{max}"),
+            Interleave::Pct { depth, max } => {
+                format!("PCT of depth {depth} in epochs of up to {max}")
+            }
             Interleave::Races { max } => format!("turns of up to {max} for races"),
         };
         parts.push(format!("{} vcpus in {turns}", node.vcpus));

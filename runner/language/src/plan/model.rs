@@ -224,6 +224,13 @@ pub enum Interleave {
         /// The longest turn.
         max: u64,
     },
+    /// By priorities that are drawn for an epoch, and change at a few points of it.
+    Pct {
+        /// There are fewer points than this.
+        depth: u8,
+        /// The longest epoch.
+        max: u64,
+    },
 }
 
 /// A node's place on a network.
@@ -511,6 +518,9 @@ pub struct Fork {
     /// The seed of the turns of vCPUs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<u64>,
+    /// Whether faults that are drawn come in storms.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storms: Option<bool>,
 }
 
 /// What exploration changes.

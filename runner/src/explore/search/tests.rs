@@ -88,6 +88,7 @@ impl Maze {
             stretch_ns: STRETCH,
             grid_ns: STRETCH,
             end_ns: 1_000,
+            quiet_ns: 1_000,
             seed,
             arms,
             goals: Vec::new(),

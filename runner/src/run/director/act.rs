@@ -49,6 +49,7 @@ impl Director<'_> {
         let event = self.event(action, &prepared, duration);
         let (record, fault) = (self.deeds.len(), event.clone());
         self.follow_up(id, source, &prepared, &event);
+        self.brew(at, &prepared);
         let missed = prepared.missed;
         self.ledger.begin(at, id, prepared.cost);
         self.last_fault = Some(self.last_fault.map_or(at, |last| last.max(at)));
@@ -151,6 +152,7 @@ impl Director<'_> {
     }
 
     pub(super) fn draw_range(&mut self, name: &str, range: &Range) -> u64 {
-        self.stream(name).range(range.min_ns, range.max_ns)
+        let drawn = self.stream(name).range(range.min_ns, range.max_ns);
+        self.shortened(drawn, range)
     }
 }

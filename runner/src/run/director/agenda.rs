@@ -1,9 +1,9 @@
 //! What will happen, in the order of its moments.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Something that will happen.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Item {
     /// All nodes are ready.
     Begin,
@@ -17,6 +17,8 @@ pub(super) enum Item {
     Every { trigger: usize, occurrence: u64 },
     /// A generator draws a fault.
     Generator(usize),
+    /// A storm has something happen that was to come later.
+    Gust,
     /// An active fault ends.
     End(u64),
     /// A node starts again, unless it has been started since the boot of this number.
@@ -60,6 +62,18 @@ impl Agenda {
     pub fn take(&mut self, chosen: impl Fn(&Item) -> bool) -> Vec<Item> {
         let taken = self.items.extract_if(.., |_, item| chosen(item));
         taken.map(|(_, item)| item).collect()
+    }
+
+    /// All items in order, those that are equal once.
+    pub fn distinct(&self) -> Vec<Item> {
+        let mut seen = BTreeSet::new();
+        let items = self.items.values().copied();
+        items.filter(|item| seen.insert(*item)).collect()
+    }
+
+    /// Takes the first item that is equal to this one.
+    pub fn take_first(&mut self, wanted: Item) {
+        self.items.extract_if(.., |_, item| *item == wanted).next();
     }
 
     /// Takes the first item that is due.

@@ -26,6 +26,7 @@ impl Director<'_> {
         let generator = &self.plan.faults.random[index];
         let kinds = generator.kinds.iter().copied();
         let possible: Vec<FaultKind> = kinds.filter(|kind| self.is_possible(*kind)).collect();
+        let possible = self.kinds_in_season(possible);
         if !possible.is_empty() {
             let choice = self.stream(&generator.name).below(possible.len() as u64);
             let kind = possible[choice as usize];

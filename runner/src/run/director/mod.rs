@@ -25,6 +25,7 @@ mod nodes;
 mod pick;
 mod prepare;
 mod redraw;
+mod storm;
 #[cfg(test)]
 mod tests;
 mod wall;
@@ -48,6 +49,7 @@ use effect::Undo;
 use errands::Errand;
 use guest::{Order, Sent};
 use nodes::Nodes;
+use storm::Storm;
 
 pub use errands::Ended;
 pub use words::kdl;
@@ -158,6 +160,7 @@ pub struct Director<'p> {
     composer: Composer,
     errands: Vec<Errand>,
     ledger: Ledger,
+    storm: Option<Storm>,
     next_id: u64,
     /// How often each fault of the plan has begun, or would have.
     begun: BTreeMap<String, u64>,
@@ -204,6 +207,7 @@ impl<'p> Director<'p> {
             composer: Composer::default(),
             errands: Vec::new(),
             ledger: Ledger::new(plan.faults.budget.clone()),
+            storm: None,
             next_id: 1,
             begun: BTreeMap::new(),
             last_fault: None,
@@ -331,6 +335,7 @@ impl<'p> Director<'p> {
                 occurrence,
             } => self.occasion(at, trigger, occurrence),
             Item::Generator(generator) => self.generate(at, generator),
+            Item::Gust => self.gust(at),
             Item::End(id) => self.end(at, id),
             Item::Start { node, boot } => {
                 if self.nodes.is_down_since(node, boot) {

@@ -39,7 +39,12 @@ impl Director<'_> {
             Pick::Majority => stream.range(size / 2 + 1, size),
         };
         let count = usize::try_from(count).ok()?;
-        (count > 0 && count <= able.len()).then(|| some_of(stream, &able, count))
+        if count == 1
+            && let Some(eye) = self.eye_among(&able)
+        {
+            return Some(vec![eye]);
+        }
+        (count > 0 && count <= able.len()).then(|| some_of(self.stream(name), &able, count))
     }
 
     /// Parts `members` into `count` groups, each with at least one of them.

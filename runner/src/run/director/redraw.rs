@@ -10,7 +10,8 @@ impl Director<'_> {
     /// From `now` on, choices are those of `tape`. If that has other faults, then what was drawn and has not
     /// happened yet is drawn again: else the next fault of each kind would be that of the old tape.
     pub fn decide_by(&mut self, now: u64, tape: &Tape) {
-        let others = tape.seed_of(Topic::Faults) != self.tape.seed_of(Topic::Faults);
+        let others = tape.seed_of(Topic::Faults) != self.tape.seed_of(Topic::Faults)
+            || tape.has_storms() != self.tape.has_storms();
         self.tape.clone_from(tape);
         for stream in self.streams.values_mut() {
             *stream = tape.resume(stream.state());
@@ -28,6 +29,7 @@ impl Director<'_> {
             for item in drawn {
                 self.draw_again(now, item);
             }
+            self.change_climate(now);
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod composer;
 mod full;
+mod storms;
 mod written;
 
 use chaosrun_chance::Chance;
@@ -38,7 +39,12 @@ fn plan_with(disk: &str, faults: &str) -> Plan {
 
 /// Lets a director run to the end and returns its deeds with their moments. Nodes boot in no time.
 fn play(plan: &Plan, seed: u64) -> Vec<(u64, Deed)> {
-    let mut director = Director::new(plan, &Tape::new(seed));
+    play_by(plan, &Tape::new(seed))
+}
+
+/// The same by any tape.
+fn play_by(plan: &Plan, tape: &Tape) -> Vec<(u64, Deed)> {
+    let mut director = Director::new(plan, tape);
     (0..plan.nodes.len()).for_each(|node| director.mounted(node));
     let mut deeds = Vec::new();
     for node in 0..5 {

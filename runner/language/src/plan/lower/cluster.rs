@@ -284,9 +284,10 @@ impl Lower<'_> {
         };
         let mode = block.text("mode").unwrap_or_default();
         let wrong: &[&str] = match mode {
-            "random" => &["quantum"],
-            "races" => &["quantum", "min"],
-            _ => &["min", "max"],
+            "random" => &["quantum", "depth"],
+            "races" => &["quantum", "min", "depth"],
+            "pct" => &["quantum", "min"],
+            _ => &["min", "max", "depth"],
         };
         for key in wrong.iter().filter(|k| block.has(k)) {
             self.push(
@@ -299,13 +300,20 @@ impl Lower<'_> {
                 )
                 .label(block.span_of(key), "unused")
                 .help(
-                    "`round-robin` has `quantum`, `random` has `min` and `max`, `races` has `max`",
+                    "`round-robin` has `quantum`, `random` has `min` and `max`, `races` has `max`, \
+                     `pct` has `depth` and `max`",
                 ),
             );
         }
         if mode == "races" {
             let max = block.unsigned("max").unwrap_or(1_000_000);
             return Interleave::Races { max };
+        }
+        if mode == "pct" {
+            return Interleave::Pct {
+                depth: block.unsigned("depth").unwrap_or(3) as u8,
+                max: block.unsigned("max").unwrap_or(1_000_000),
+            };
         }
         if mode != "random" {
             return Interleave::RoundRobin {

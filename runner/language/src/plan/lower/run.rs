@@ -112,6 +112,7 @@ impl Lower<'_> {
             faults: fork.unsigned("faults"),
             inputs: fork.unsigned("inputs"),
             schedule: fork.unsigned("schedule"),
+            storms: fork.field("storms").map(|_| fork.bool("storms")),
         };
         let mut forks: Vec<Fork> = block.blocks("fork").map(fork).collect();
         forks.sort_by_key(|fork| fork.at_ns);

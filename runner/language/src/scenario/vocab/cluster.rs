@@ -372,13 +372,14 @@ pub static INTERLEAVE: Section = Section {
     doc: "How the node's vcpus take turns: `round-robin` with a fixed number of \
         instructions each, `random` with a number drawn for each turn, or `races` with turns that bring \
         threads into each other's way: in some phases short ones, in others of any length, of which every \
-        second ends in front of an atomic instruction of a program.",
+        second ends in front of an atomic instruction of a program. With `pct` (probabilistic concurrency \
+        testing) they have priorities, which are drawn for an epoch and change at a few points of it.",
     args: &["mode"],
     variadic: false,
     groups: &[&[
         key(
             "mode",
-            Kind::Choice(&["round-robin", "random", "races"]),
+            Kind::Choice(&["round-robin", "random", "races", "pct"]),
             "Fixed or drawn turns.",
         )
         .default("round-robin"),
@@ -397,8 +398,14 @@ pub static INTERLEAVE: Section = Section {
         key(
             "max",
             Kind::Int(1, 1_000_000_000),
-            "The longest turn, in instructions; by default 20000 for `random` and 1000000 for `races`.",
+            "The longest turn or epoch, in instructions; by default 20000 for `random`, else 1000000.",
         ),
+        key(
+            "depth",
+            Kind::Int(1, 16),
+            "For `pct`: how many orderings of threads a bug may need.",
+        )
+        .default("3"),
     ]],
 };
 

@@ -311,6 +311,12 @@ pub static FORK: Section = Section {
             Kind::Int(0, i64::MAX),
             "The seed of the turns of vCPUs.",
         ),
+        key(
+            "storms",
+            Kind::Bool,
+            "Whether faults that are drawn come in storms: close behind each other, and mostly on one \
+            node. Kinds, targets, windows and the budget hold; `random` draws more than its rate says.",
+        ),
     ]],
 };
 
