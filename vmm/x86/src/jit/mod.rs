@@ -42,7 +42,7 @@
 //!   a jump that needs a shortcut, and a target has its place beside its code.
 //! - **`blocks`** has the machine's blocks by the numbers of code that is being executed; those of a page
 //!   that was unbound are taken out before a page is bound, and compiled code asks only for blocks of its
-//!   own page, which is bound, and is decoded if nobody has asked before.
+//!   own page, which is bound; one that nobody has asked for before is decoded.
 //! - **`adopted`** has valid blocks only ([`Jit::invalidate`]). A block gets code that was made from a
 //!   block of the same [shape](crate::block::Shape) at the same place: all bytes that a block depends on
 //!   are decoded ones.
