@@ -349,7 +349,7 @@ fn rounds(
         }
     };
     let explore = saved.explore.clone();
-    let shown = Shown::new(&sweep.selected.compiled.plan, &explore);
+    let shown = Shown::new(&sweep.selected.compiled.plan, &explore, &saved.search);
     let mut kept = Stopwatch::new(KEEP_NS);
     let mut reporter = Reporter::new(sweep, findings);
     let ended = loop {

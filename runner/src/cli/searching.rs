@@ -39,11 +39,13 @@ pub(super) struct Shown {
     name: String,
     bar: Option<ProgressBar>,
     began: Instant,
+    /// The branches that there were then, if the search was resumed.
+    before: u64,
     said: Cell<Duration>,
 }
 
 impl Shown {
-    pub fn new(plan: &Plan, explore: &Explore) -> Self {
+    pub fn new(plan: &Plan, explore: &Explore, search: &Search) -> Self {
         let name = match plan.variant.as_str() {
             "" => plan.name.clone(),
             variant => format!("{}[{variant}]", plan.name),
@@ -68,6 +70,7 @@ impl Shown {
             name,
             bar,
             began: now(),
+            before: search.branches,
             said: Cell::new(Duration::ZERO),
         }
     }
@@ -75,7 +78,7 @@ impl Shown {
     /// A round is over.
     pub fn round(&self, search: &Search) {
         let elapsed = self.began.elapsed();
-        let line = line(search, elapsed);
+        let line = line(search, self.before, elapsed);
         match &self.bar {
             Some(bar) => {
                 bar.set_position(search.rounds.len() as u64);
@@ -99,7 +102,7 @@ impl Shown {
             bar.finish_and_clear();
             show(None);
         }
-        let line = line(search, self.began.elapsed());
+        let line = line(search, self.before, self.began.elapsed());
         say(&format!(
             "chaosrun: explored {}: {line}; {ended}",
             self.name
@@ -108,11 +111,11 @@ impl Shown {
 }
 
 /// `192 branches (21 a second), 34 states, 1 finding; 12 ‰ are new; best: faults`.
-fn line(search: &Search, elapsed: Duration) -> String {
+fn line(search: &Search, before: u64, elapsed: Duration) -> String {
     let millis = u64::try_from(elapsed.as_millis())
         .unwrap_or(u64::MAX)
         .max(1);
-    let speed = search.branches.saturating_mul(10_000) / millis;
+    let speed = (search.branches - before).saturating_mul(10_000) / millis;
     let best = search.arms.0.iter().max_by_key(|(_, tried)| {
         (tried.new + 10 * tried.failed) * 1_000_000 / tried.branches.max(1)
     });

@@ -314,13 +314,14 @@ fn moment<'a>(
             "a way leads to one moment"
         );
         here = Arc::new(walked.moment);
+        // Those on the way, too: a search that is resumed has none, and would go each way from the root.
+        let mut kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let again = Kept {
+            moment: Arc::clone(&here),
+            used: round,
+        };
+        kept.entry(next).or_insert(again);
     }
-    let mut kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
-    let again = Kept {
-        moment: Arc::clone(&here),
-        used: round,
-    };
-    kept.entry(id).or_insert(again);
     Ok(here)
 }
 
