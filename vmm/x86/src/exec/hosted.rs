@@ -81,7 +81,7 @@ pub(crate) fn execute(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
             }
         }
     }
-    hosted.run(&mut frame);
+    hosted.run(ins, &mut frame);
     let before = cpu.mxcsr;
     if hosted.effects.needs != Needs::Nothing {
         cpu.take_exceptions(frame.mxcsr & EXCEPTIONS)?;

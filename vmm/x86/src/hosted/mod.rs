@@ -4,9 +4,12 @@
 //! All of them are defined to the last bit by the architecture, so that the host's own instruction is the
 //! shortest right implementation. A [`Hosted`] says where the operands of one instruction come from and go;
 //! a *stub* is a piece of code that loads them from a [`Frame`] into registers of its own choice, executes
-//! the instruction there, and puts the results back.
+//! the instruction there, and puts the results back. Hosts without them compute the same in `soft`.
 
+mod soft;
 mod stubs;
+
+use std::sync::LazyLock;
 
 use iced_x86::{
     CpuidFeature, EncodingKind, Instruction, InstructionInfoFactory, Mnemonic, OpAccess,
@@ -74,9 +77,26 @@ pub(crate) enum Needs {
 /// One instruction with its operands.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Hosted {
-    stub: stubs::Stub,
+    by: By,
     /// What it needs and does.
     pub effects: Effects,
+}
+
+/// What executes an instruction.
+#[derive(Debug, Clone, Copy)]
+enum By {
+    Stub(stubs::Stub),
+    Soft(soft::Soft),
+}
+
+/// Whether the host's own instructions are used. `CHAOSRUN_HOST_CPU=v2` in the environment has it do without,
+/// which changes nothing but the time that things take.
+pub(crate) fn host_has_them() -> bool {
+    static HAS: LazyLock<bool> = LazyLock::new(|| {
+        let is_masked = std::env::var_os("CHAOSRUN_HOST_CPU").is_some_and(|level| level == "v2");
+        !is_masked && crate::CpuModel::v3().missing().is_empty()
+    });
+    *HAS
 }
 
 /// What an instruction needs, reads and writes.
@@ -221,15 +241,21 @@ impl Hosted {
     pub(crate) fn of(ins: &Instruction) -> Option<Self> {
         let (effects, plain) = Effects::of(ins)?;
         let is_vector = effects.needs != Needs::Nothing;
-        let stub = stubs::stub(plain, &effects.operands, is_vector)?;
-        Some(Self { stub, effects })
+        let by = match host_has_them() {
+            true => By::Stub(stubs::stub(plain, &effects.operands, is_vector)?),
+            false => By::Soft(soft::Soft::of(ins)?),
+        };
+        Some(Self { by, effects })
     }
 
-    /// Executes the instruction. The host has to have it.
-    pub(crate) fn run(&self, frame: &mut Frame) {
-        // SAFETY: the stub was made for this instruction, reads and writes nothing but the frame, and leaves
-        // what a function has to leave as it was.
-        unsafe { (self.stub)(frame) }
+    /// Executes the instruction that it was made of.
+    pub(crate) fn run(&self, ins: &Instruction, frame: &mut Frame) {
+        match self.by {
+            // SAFETY: the host has the instruction. The stub reads and writes nothing but the frame, and
+            // leaves what a function has to leave as it was.
+            By::Stub(stub) => unsafe { stub(frame) },
+            By::Soft(soft) => soft.run(ins, &self.effects, frame),
+        }
     }
 }
 

@@ -60,6 +60,7 @@ fn general(ins: &Instruction) -> Option<Act> {
             size,
         }),
         Mnemonic::Shld | Mnemonic::Shrd if large => shift_double(ins),
+        Mnemonic::Tzcnt | Mnemonic::Lzcnt if !crate::hosted::host_has_them() => None,
         // A processor that does not have LZCNT and TZCNT ignores their prefix.
         Mnemonic::Bsf | Mnemonic::Tzcnt | Mnemonic::Bsr | Mnemonic::Lzcnt if large => {
             Some(Act::Scan {

@@ -12,7 +12,7 @@ use super::field;
 use super::running::Part;
 use crate::cpu::gpr;
 use crate::flags::{self, CF, SF, ZF};
-use crate::hosted::{Effects, Needs, Operand, put_memory_at};
+use crate::hosted::{Effects, Needs, Operand, host_has_them, put_memory_at};
 use crate::lower::{self, is_hosted};
 use crate::op::Op;
 
@@ -32,7 +32,7 @@ const ALL_OR_NONE: [u64; 2] = [0, flags::ARITHMETIC];
 impl HostedOp {
     /// The code of an instruction; `None` if its handler does it.
     pub(super) fn of(ins: &Instruction) -> Option<Self> {
-        if !is_hosted(ins) {
+        if !is_hosted(ins) || !host_has_them() {
             return None;
         }
         let (effects, mut instruction) = Effects::of(ins)?;

@@ -119,9 +119,9 @@ fn floats(asm: &mut Asm) {
 }
 
 fn zero_upper(asm: &mut Asm) {
-    dynasm!(asm ; .arch x64 ; vpxor xmm0, xmm0, xmm0);
+    dynasm!(asm ; .arch x64 ; xorps xmm0, xmm0);
     for number in 0..16 {
-        dynasm!(asm ; .arch x64 ; vmovdqu [rdi + field::ymm_high(number)], xmm0);
+        dynasm!(asm ; .arch x64 ; movups [rdi + field::ymm_high(number)], xmm0);
     }
     dynasm!(asm ; .arch x64 ; ret);
 }

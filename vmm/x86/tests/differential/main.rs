@@ -326,6 +326,20 @@ fn new_forms_of_x86_64_v3_are_the_same_on_every_host() {
 }
 
 #[test]
+fn a_host_without_x86_64_v3_makes_the_same_of_its_forms() {
+    let output = std::process::Command::new(std::env::current_exe().unwrap())
+        .args([
+            "--ignored",
+            "new_forms_of_x86_64_v3_are_the_same_on_every_host",
+        ])
+        .env("CHAOSRUN_HOST_CPU", "v2")
+        .env_remove("DIFF_WRITE")
+        .output();
+    let said = String::from_utf8(output.unwrap().stdout).unwrap();
+    assert!(said.contains("ok. 1 passed"), "{said}");
+}
+
+#[test]
 fn zeros_are_counted_as_by_the_processor() {
     if !has_v3() {
         return;
