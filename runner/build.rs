@@ -74,6 +74,7 @@ fn sdk(root: &Path) -> String {
 fn build(root: &Path, target: &Path) -> PathBuf {
     let variable = |name: &str| env::var_os(name).expect("cargo sets it");
     let recipe = Recipe {
+        more: &[],
         folder: &root.join("guests/init"),
         root,
         bin: "chaosrun-init",

@@ -24,6 +24,7 @@
 //! - [`lifecycle`]: the program is ready; something happened.
 //! - [`random`]: numbers that chaosrun chooses, and can choose differently in another run.
 //! - [`publish`] and [`history`]: what the host's checkers follow.
+//! - [`guide`]: states and goals for a search.
 //! - [`buggify!`]: rare behaviour that is legal, made frequent.
 //!
 //! Everything may be called from any thread, from any number of processes, and after `fork`.
@@ -33,6 +34,7 @@ extern crate alloc;
 
 mod buggify;
 mod catalogue;
+pub mod guide;
 pub mod history;
 pub mod lifecycle;
 #[cfg(feature = "std")]

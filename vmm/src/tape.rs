@@ -14,6 +14,7 @@
 //! stream 1, 2 and so on.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use chaosrun_chance::Chance;
 use rand_chacha::ChaCha8Rng;
@@ -68,6 +69,23 @@ pub struct Tape {
     /// Whether faults are drawn in storms.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     storms: bool,
+    /// Whether crashes wait for the worst moment.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    ambushes: bool,
+    /// Decisions that other seeds make; of two the later one counts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    redraws: Vec<Redraw>,
+}
+
+/// Decisions in a row that another seed makes. Unlike an override it needs no knowledge of what is asked for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Redraw {
+    /// The name of their stream.
+    pub stream: String,
+    /// Their numbers in it, from zero.
+    pub numbers: Range<u64>,
+    /// The seed.
+    pub seed: u64,
 }
 
 impl Tape {
@@ -103,6 +121,7 @@ impl Tape {
             Some(seed) => Self {
                 seed,
                 overrides: self.overrides.clone(),
+                redraws: self.redraws.clone(),
                 ..Self::default()
             },
             None => self.clone(),
@@ -123,6 +142,27 @@ impl Tape {
     /// See [`Self::set_storms`].
     pub fn has_storms(&self) -> bool {
         self.storms
+    }
+
+    /// Says whether crashes whose moments are drawn wait for what nodes do instead. That is up to whoever
+    /// draws them, too.
+    pub fn set_ambushes(&mut self, ambushes: bool) {
+        self.ambushes = ambushes;
+    }
+
+    /// See [`Self::set_ambushes`].
+    pub fn has_ambushes(&self) -> bool {
+        self.ambushes
+    }
+
+    /// Has another seed make some decisions. Overrides win over that.
+    pub fn redraw(&mut self, redraw: Redraw) {
+        self.redraws.push(redraw);
+    }
+
+    /// See [`Self::redraw`].
+    pub fn redraws(&self) -> &[Redraw] {
+        &self.redraws
     }
 
     /// The seed of the decisions about `topic`, as they are made now.
@@ -183,7 +223,12 @@ impl Tape {
         let mut rng = ChaCha8Rng::from_seed(key(self.seed_of(Topic::of(&state.name)), &state.name));
         rng.set_word_pos(u128::from(state.next) * 2);
         let overrides = self.overrides.get(&state.name).cloned().unwrap_or_default();
+        let redraws = self
+            .redraws
+            .iter()
+            .filter(|redraw| redraw.stream == state.name);
         Stream {
+            redraws: redraws.cloned().collect(),
             state: state.clone(),
             rng,
             overrides,
@@ -206,6 +251,7 @@ pub struct Stream {
     state: StreamState,
     rng: ChaCha8Rng,
     overrides: BTreeMap<u64, u64>,
+    redraws: Vec<Redraw>,
 }
 
 impl Stream {
@@ -266,18 +312,19 @@ impl Stream {
         if let Some(&value) = self.overrides.get(&decision) {
             return Err(value);
         }
-        if let Some(value) = accept(bits) {
-            return Ok(value);
-        }
-        let mut again = self.rng.clone();
-        let mut attempt = 0;
+        let has_it = |redraw: &&Redraw| redraw.numbers.contains(&decision);
+        let (mut again, mut attempt) = match (self.redraws.iter().rfind(has_it), accept(bits)) {
+            (Some(other), _) => (ChaCha8Rng::from_seed(key(other.seed, &other.stream)), 0),
+            (None, Some(value)) => return Ok(value),
+            (None, None) => (self.rng.clone(), 1),
+        };
         loop {
-            attempt += 1;
             again.set_stream(attempt);
             again.set_word_pos(u128::from(decision) * 2);
             if let Some(value) = accept(again.next_u64()) {
                 return Ok(value);
             }
+            attempt += 1;
         }
     }
 }
@@ -297,6 +344,28 @@ mod tests {
     fn first(tape: &Tape, name: &str, count: usize) -> Vec<u64> {
         let mut stream = tape.stream(name);
         (0..count).map(|_| stream.any()).collect()
+    }
+
+    #[test]
+    fn decisions_that_are_redrawn_are_those_of_the_other_seed_and_all_others_stay() {
+        let mut tape = Tape::new(1);
+        let mut expected = first(&tape, "a", 9);
+        for (numbers, seed) in [(2..6, 7), (5..7, 8)] {
+            let others = first(&Tape::new(seed), "a", 9);
+            numbers
+                .clone()
+                .for_each(|n| expected[n as usize] = others[n as usize]);
+            let stream = "a".to_owned();
+            tape.redraw(Redraw {
+                stream,
+                numbers,
+                seed,
+            });
+        }
+        tape.set("a", 3, 42);
+        expected[3] = 42;
+        assert_eq!(first(&tape, "a", 9), expected);
+        assert_eq!(first(&tape, "b", 9), first(&Tape::new(1), "b", 9));
     }
 
     #[test]

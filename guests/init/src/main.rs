@@ -19,6 +19,7 @@ mod files;
 mod full;
 mod gather;
 mod identity;
+mod kcov;
 mod keeper;
 mod lines;
 mod maelstrom;

@@ -13,6 +13,7 @@ use chaosrun_protocol::port::MARKER;
 use chaosrun_protocol::{InitReport, Message};
 
 use crate::family::{self, PASSES, Progress, Stopped};
+use crate::kcov;
 use crate::keeper::{Keeper, News};
 use crate::lines::{Lines, VARIABLES};
 use crate::notify::{self, Notify};
@@ -332,7 +333,14 @@ impl Workload {
         }
         // SAFETY: the function makes system calls only, which is allowed between fork and exec.
         unsafe { command.pre_exec(sys::become_leader) };
-        let (keeper, pid) = Keeper::start(move || Ok(command.spawn()?.id() as libc::pid_t))?;
+        let (keeper, pid) = Keeper::start(move || {
+            if kcov::is_offered()
+                && let Err(error) = kcov::trace(&mut command)
+            {
+                eprintln!("init: can't trace the kernel: {error}");
+            }
+            Ok(command.spawn()?.id() as libc::pid_t)
+        })?;
         self.outputs.extend(output);
         self.keeper = Some(keeper);
         Ok(pid)

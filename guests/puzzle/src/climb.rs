@@ -4,15 +4,16 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use chaosrun_sdk::{assert_unreachable, publish, random};
+use chaosrun_sdk::{assert_unreachable, guide, publish, random};
 use serde_json::json;
 
-const TOP: u64 = 150;
+const TOP: i64 = 150;
 /// How long a step takes.
 const STEP: Duration = Duration::from_millis(5);
 
 /// Climbs for ever.
 pub fn play() {
+    let how = std::env::args().nth(2).unwrap_or_default();
     let mut height = 0;
     loop {
         sleep(STEP);
@@ -21,7 +22,11 @@ pub fn play() {
         } else {
             height + 1
         };
-        publish("height", height);
+        match how.as_str() {
+            "guided" => guide::maximize("height", height),
+            "logged" => println!("at {height} m"),
+            _ => publish("height", height),
+        }
         if height == TOP {
             assert_unreachable!("the top is reached", &json!({ "height": TOP }));
             height = 0;

@@ -1,12 +1,14 @@
 //! Small programs that go wrong on one way of very many, for explorations to find it.
 //!
 //! ```text
-//! puzzle maze | climb | lost-update | half-made | lock-order | reuse | store right|unsynced|early|directory
+//! puzzle maze | climb [guided|logged] | safe | lost-update | half-made | lock-order | reuse
+//! puzzle store right|unsynced|early|directory
 //! ```
 
 mod climb;
 mod maze;
 mod races;
+mod safe;
 mod store;
 
 use std::process::ExitCode;
@@ -20,6 +22,7 @@ fn main() -> ExitCode {
     let play: fn() = match puzzle.as_str() {
         "maze" => maze::play,
         "climb" => climb::play,
+        "safe" => safe::play,
         "lost-update" => races::lost_update,
         "half-made" => races::half_made,
         "lock-order" => races::lock_order,

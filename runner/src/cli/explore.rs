@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
-use chaosrun_vmm::engine::EngineOptions;
+use chaosrun_protocol::port::COVERAGE_KERNEL;
+use chaosrun_vmm::engine::{self, EngineOptions};
 use miette::Diagnostic;
 use thiserror::Error;
 
@@ -20,8 +21,10 @@ use crate::explore::ground::{Ground, Source, Stop, Trouble};
 use crate::explore::saved::{Saved, hash_of};
 use crate::explore::search::{Search, Settings};
 use crate::explore::summary::summary;
+use crate::outcome::time::counted;
 use crate::plan::explore_by_default;
 use crate::plan::model::{Coverage, Engine, Explore, ExploreMode, Plan};
+use crate::run::End;
 use crate::run::campaign::TaskError;
 use crate::run::room::memory_to_take;
 
@@ -55,6 +58,9 @@ pub(super) struct Args {
     /// Stop after so many findings; 0 goes on to the last round.
     #[arg(long, value_name = "N")]
     stop_after: Option<u64>,
+    /// Stop after so many rounds in a row that brought nothing new.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    plateau: Option<u64>,
     /// How long the search may take on the host's clock, as in `10m`.
     #[arg(long, value_name = "TIME", value_parser = units::duration)]
     wall_limit: Option<u64>,
@@ -92,6 +98,12 @@ impl From<Mode> for ExploreMode {
 enum Covered {
     /// Branches of all programs, as the processor sees them.
     Cpu,
+    /// Those of kernels as well, but for handlers of interrupts.
+    Kernel,
+    /// What programs tell that were built with SanitizerCoverage.
+    Sancov,
+    /// What the kernel `tiny-kcov` tells.
+    Kcov,
     /// It does not count.
     None,
 }
@@ -100,6 +112,9 @@ impl From<Covered> for Coverage {
     fn from(covered: Covered) -> Self {
         match covered {
             Covered::Cpu => Self::Cpu,
+            Covered::Kernel => Self::Kernel,
+            Covered::Sancov => Self::Sancov,
+            Covered::Kcov => Self::Kcov,
             Covered::None => Self::None,
         }
     }
@@ -176,6 +191,7 @@ impl Args {
         set(&mut explore.seed, self.search_seed);
         set(&mut explore.stop_after, self.stop_after);
         set(&mut explore.wall_limit_ns, self.wall_limit);
+        explore.plateau = self.plateau.or(explore.plateau);
         if let Some(mode) = self.mode {
             explore.mode = mode.into();
         }
@@ -198,7 +214,11 @@ pub(super) fn run(
     let cut = interrupt::take();
     let mut reports = match &searched {
         Some((search, _)) => {
-            Reporter::new(sweep, &findings).report_all(search, explore.minimize && !cut)?
+            let most = match explore.stop_after {
+                0 => usize::MAX,
+                most => most as usize,
+            };
+            Reporter::new(sweep, &findings).report_all(search, explore.minimize && !cut, most)?
         }
         None => Vec::new(),
     };
@@ -283,23 +303,20 @@ fn search(
         plan,
         images: sweep.images,
         tape: &tape,
-        engine_options: EngineOptions {
-            coverage: explore.coverage == Coverage::Cpu,
-            ..sweep.engine_options
-        },
+        engine_options: sweep.engine_options,
         boots: sweep.boots,
     };
     let broken = |source| {
         let scenario = plan.name.clone();
         Failure::new(Exit::HostCannot, ExploreError::Failed { scenario, source })
     };
-    let mut ground = match Ground::new(source, sweep.jobs, memory_to_take(), &stop) {
+    let mut ground = match ground(source, explore.coverage, sweep.jobs, &stop) {
         Ok(Ok(ground)) => ground,
         // The run that is reported says why.
         Ok(Err(_)) | Err(Trouble::Stopped(_)) => return Ok(None),
         Err(Trouble::Failed(error)) => return Err(broken(error)),
     };
-    let (ready_ns, end_ns) = ground.span_ns();
+    let (ready_ns, end_ns) = ground.span_ns;
     let settings = Settings {
         branches: explore.branches,
         depth: explore.depth,
@@ -331,6 +348,68 @@ fn search(
     Ok(Some((saved.search, ended)))
 }
 
+/// Machines whose coverage is noted. Where guests are to tell it and don't, the processor looks itself.
+fn ground<'a>(
+    source: Source<'a>,
+    coverage: Coverage,
+    jobs: usize,
+    stop: Stop<'_>,
+) -> Result<Result<Ground<'a>, End>, Trouble> {
+    let engine_options = EngineOptions {
+        coverage: match coverage {
+            Coverage::None => engine::Covered::Nothing,
+            Coverage::Sancov | Coverage::Kcov => engine::Covered::Told,
+            Coverage::Cpu => engine::Covered::Programs,
+            Coverage::Kernel => engine::Covered::Kernel,
+        },
+        ..source.engine_options
+    };
+    let made = Ground::new(
+        Source {
+            engine_options,
+            ..source
+        },
+        jobs,
+        memory_to_take(),
+        stop,
+    )?;
+    let lacks = |kind| {
+        made.as_ref().is_ok_and(|made| {
+            let mut told = made.coverage.iter().filter_map(|gone| gone.told());
+            !told.any(|place| place & COVERAGE_KERNEL == kind)
+        })
+    };
+    let (instead, why) = match coverage {
+        Coverage::Sancov if lacks(0) => (
+            Coverage::Cpu,
+            "no program is built with `sancov`, so coverage is `cpu`",
+        ),
+        Coverage::Kcov if lacks(COVERAGE_KERNEL) => (
+            Coverage::Kernel,
+            "no node has the kernel `tiny-kcov`, so coverage is `kernel`",
+        ),
+        _ => return Ok(made),
+    };
+    say(&format!("chaosrun: {why}"));
+    drop(made);
+    ground(source, instead, jobs, stop)
+}
+
+/// Why a search that is between two rounds ends, if it does.
+fn end_of(search: &Search, explore: &Explore) -> Option<String> {
+    if search.rounds.len() as u64 >= explore.rounds {
+        return Some("all rounds were done".to_owned());
+    }
+    if explore.stop_after > 0 && search.found.len() as u64 >= explore.stop_after {
+        return Some("enough was found".to_owned());
+    }
+    let plateau = explore.plateau.filter(|most| search.plateau() >= *most)?;
+    Some(format!(
+        "{} brought nothing new",
+        counted(plateau, "round", "rounds")
+    ))
+}
+
 /// Goes on with a search until it ends, and tells why it did. How far it came is kept beside the reports,
 /// so that it can go on from there whatever happens.
 fn rounds(
@@ -352,25 +431,22 @@ fn rounds(
     let shown = Shown::new(&sweep.selected.compiled.plan, &explore, &saved.search);
     let mut kept = Stopwatch::new(KEEP_NS);
     let mut reporter = Reporter::new(sweep, findings);
-    let ended = loop {
-        let search = &mut saved.search;
-        if search.rounds.len() as u64 >= explore.rounds {
-            break "all rounds were done".to_owned();
-        }
-        if explore.stop_after > 0 && search.found.len() as u64 >= explore.stop_after {
-            break "enough was found".to_owned();
-        }
-        reporter.tell_news(search);
-        match crate::explore::round(search, ground, stop) {
-            Ok(()) => shown.round(search),
-            Err(Trouble::Stopped(why)) => break why,
-            Err(Trouble::Failed(error)) => return Err(error),
-        }
+    let mut search = saved.search.clone();
+    let mut between = |search: &Search| {
+        shown.round(search);
         if kept.is_over() {
+            saved.search.clone_from(search);
             keep(saved);
             kept = Stopwatch::new(KEEP_NS);
         }
+        let end = end_of(search, &explore);
+        if end.is_none() {
+            reporter.tell_news(search);
+        }
+        end
     };
+    let ended = ground.search(&mut search, &mut between, stop)?;
+    saved.search = search;
     keep(saved);
     if explore.minimize && !interrupt::is_set() {
         // That takes its time.

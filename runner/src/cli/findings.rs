@@ -10,12 +10,12 @@ use super::sweep::{Replays, Selected, Sweep};
 use super::{Exit, Failure, OrExit, interrupt};
 use crate::artifact::HostFiles;
 use crate::explore::minimize::Smallest;
-use crate::explore::search::Search;
+use crate::explore::search::{Search, Witness};
 use crate::explore::written::{Difference, scenario};
 use crate::outcome::Verdict;
 use crate::outcome::model::{ErrorCause, Report, ToolError};
 use crate::outcome::time::counted;
-use crate::plan::model::Fork;
+use crate::plan::model::{Fork, Redraw};
 use crate::plan::{Compiled, compile_all};
 use crate::property::Tally;
 use crate::scenario::load_text;
@@ -31,17 +31,17 @@ pub(super) struct Finding<'a> {
     pub property: String,
     /// From when on which seeds are others.
     pub forks: Vec<Fork>,
+    /// Which single decisions are others.
+    pub redraws: Vec<Redraw>,
     /// Who found it, as a sentence.
     pub by: String,
     /// In how many timelines it was seen.
     pub timelines: u64,
-    /// Whether it is to be made smaller.
-    pub minimize: bool,
     /// A file for its scenario besides the one among the reports.
     pub keep: Option<&'a Path>,
 }
 
-/// Reports what a search has found, each property once: what fails together with another one is told with it.
+/// Reports what a search has found. What fails together with another one is told with it.
 pub(super) struct Reporter<'a> {
     sweep: &'a Sweep<'a>,
     findings: &'a Places,
@@ -65,20 +65,24 @@ impl<'a> Reporter<'a> {
         let new = search.found.iter();
         let new = new.filter(|(property, _)| !self.told.contains(*property));
         let (property, found) =
-            new.min_by_key(|(property, found)| (found.round, found.at_ns, *property))?;
+            new.min_by_key(|(property, found)| (found.first.round, found.first.at_ns, *property))?;
         self.told.insert(property.clone());
         self.count += 1;
-        let finding = Finding {
+        let finding = self.finding(self.count, property, &found.first, found.branches);
+        Some((finding, found.first.round))
+    }
+
+    fn finding(&self, number: usize, property: &str, by: &Witness, timelines: u64) -> Finding<'a> {
+        Finding {
             sweep: self.sweep,
-            number: self.count,
-            property: property.clone(),
-            forks: found.forks.clone(),
-            by: format!("`chaosrun explore` found it in round {}.", found.round),
-            timelines: found.branches,
-            minimize: false,
+            number,
+            property: property.to_owned(),
+            forks: by.forks.clone(),
+            redraws: by.redraws.clone(),
+            by: format!("`chaosrun explore` found it in round {}.", by.round),
+            timelines,
             keep: None,
-        };
-        Some((finding, found.round))
+        }
     }
 
     /// Reports what is new while the search goes on, as it was found, so that nobody has to wait for the end
@@ -96,14 +100,43 @@ impl<'a> Reporter<'a> {
         }
     }
 
-    /// Reports all that the search has found when it is over, made smaller if that is wanted.
-    pub fn report_all(mut self, search: &Search, minimize: bool) -> Result<Vec<Report>, Failure> {
-        let mut reports = Vec::new();
-        while let Some((mut finding, _)) = self.next(search) {
-            finding.minimize = minimize;
-            let report = finding.report(self.findings)?;
+    /// Reports all that the search has found when it is over, made smaller if that is wanted. Then a property
+    /// is reported again, up to `most` findings, where it fails without a kind of fault that it needed
+    /// before.
+    pub fn report_all(
+        mut self,
+        search: &Search,
+        minimize: bool,
+        most: usize,
+    ) -> Result<Vec<Report>, Failure> {
+        let (mut reports, mut reduced) = (Vec::new(), Vec::new());
+        while let Some((finding, _)) = self.next(search) {
+            let smallest = match minimize {
+                true => finding.reduce(self.findings)?,
+                false => None,
+            };
+            let report = finding.report(self.findings, smallest.as_ref())?;
             self.told.extend(failed(&report));
             reports.push(report);
+            let kinds = smallest.map(|smallest| smallest.kinds());
+            reduced.extend(
+                kinds
+                    .filter(|kinds| !kinds.is_empty())
+                    .map(|kinds| (finding.property, vec![kinds])),
+            );
+        }
+        for (property, mut known) in reduced {
+            let found = &search.found[&property];
+            for witness in &found.others {
+                let finding = self.finding(reports.len() + 1, &property, witness, found.branches);
+                if reports.len() < most
+                    && let Some(smallest) = finding.reduce(self.findings)?
+                    && !known.iter().any(|known| known.is_subset(&smallest.kinds()))
+                {
+                    known.push(smallest.kinds());
+                    reports.push(finding.report(self.findings, Some(&smallest))?);
+                }
+            }
         }
         // Made smaller, fewer may be left than there were while the search went on.
         self.findings
@@ -114,29 +147,32 @@ impl<'a> Reporter<'a> {
 }
 
 impl Finding<'_> {
-    /// Runs it as a scenario of its own, in a folder of its own, and reports it.
-    pub fn report(&self, findings: &Places) -> Result<Report, Failure> {
-        let drawn = self.drawn();
+    /// Makes it smaller, if it can be.
+    pub fn reduce(&self, findings: &Places) -> Result<Option<Smallest>, Failure> {
         let folder = self.folder(findings);
         findings.prepare(&folder).or_exit(Exit::HostCannot)?;
-        let smallest = match self.minimize {
-            true => self.smallest(&folder, &drawn),
-            false => None,
-        };
-        let difference = smallest
-            .as_ref()
-            .map_or(&drawn, |smallest| &smallest.difference);
+        Ok(self.smallest(&folder, &self.drawn()))
+    }
+
+    /// Runs it as a scenario of its own, in a folder of its own, and reports it.
+    pub fn report(
+        &self,
+        findings: &Places,
+        smallest: Option<&Smallest>,
+    ) -> Result<Report, Failure> {
+        let drawn = self.drawn();
+        let difference = smallest.map_or(&drawn, |smallest| &smallest.difference);
         if let Some(file) = self.keep {
             let folder = file.parent().filter(|folder| *folder != Path::new(""));
             let folder = folder.unwrap_or(Path::new("."));
             findings.prepare(folder).or_exit(Exit::HostCannot)?;
-            let text = self.text(folder, difference, smallest.as_ref());
+            let text = self.text(folder, difference, smallest);
             write_text(file, &text).or_exit(Exit::HostCannot)?;
             say(&format!("chaosrun: kept as {}", file.display()));
         }
         // What was told of it earlier can be read until now.
         let places = findings.part(&self.name()).or_exit(Exit::HostCannot)?;
-        self.run_in(&places, difference, smallest.as_ref(), false)
+        self.run_in(&places, difference, smallest, false)
     }
 
     /// As [`Finding::report`], while something else is under way: as it was found, with a page of its own.
@@ -163,6 +199,8 @@ impl Finding<'_> {
             faults: None,
             seed: self.sweep.seeds[0],
             forks: self.forks.clone(),
+            redraws: self.redraws.clone(),
+            decisions: self.sweep.selected.compiled.plan.run.decisions.clone(),
             duration_ns: self.sweep.selected.compiled.plan.run.duration_ns,
         }
     }
@@ -217,7 +255,7 @@ impl Finding<'_> {
             None => format!("{}{variant}-finding-{}", plan.name, self.number),
         };
         let mut about = format!("`{}` fails here. {}\n", self.property, self.by);
-        if let Some(smallest) = smallest {
+        if let Some(smallest) = smallest.filter(|smallest| smallest.faults_before > 0) {
             let left = smallest.difference.faults.as_ref().map_or(0, Vec::len);
             let of = counted(smallest.faults_before as u64, "fault", "faults");
             about.push_str(&match smallest.complete {

@@ -50,8 +50,8 @@ pub(super) struct GuestArgs {
     /// Bind the machine to one of the host's processors, which changes nothing but speed.
     #[arg(long, value_name = "CPU")]
     pin: Option<u32>,
-    /// Give the guest an x86-64-v3 processor, with AVX2, FMA, BMI2 and the like. The host has to have them,
-    /// too.
+    /// Give the guest an x86-64-v3 processor, with AVX2, FMA, BMI2 and the like. On KVM the host has to
+    /// have them, too.
     #[arg(long)]
     avx2: bool,
     #[command(flatten)]

@@ -334,12 +334,13 @@ impl Options {
                 number: reports.len() + 1,
                 property: (*property).to_owned(),
                 forks: plan.run.forks.clone(),
+                redraws: plan.run.redraws.clone(),
                 by: format!("It was first seen in `{}` with seed {seed}.", plan.name),
                 timelines: 1,
-                minimize: true,
                 keep: keep.filter(|_| reports.is_empty()),
             };
-            reports.push(finding.report(&findings)?);
+            let smallest = finding.reduce(&findings)?;
+            reports.push(finding.report(&findings, smallest.as_ref())?);
         }
         let unwritten = places.write_documents(&reports).err();
         let document = Document::new(env!("CARGO_PKG_VERSION"), reports);

@@ -110,7 +110,7 @@ impl Shown {
     }
 }
 
-/// `192 branches (21 a second), 34 states, 1 finding; 12 ‰ are new; best: faults`.
+/// `192 branches (21 a second), 34 states (3 % of ends are new), 1 finding, best by faults`.
 fn line(search: &Search, before: u64, elapsed: Duration) -> String {
     let millis = u64::try_from(elapsed.as_millis())
         .unwrap_or(u64::MAX)
@@ -123,11 +123,12 @@ fn line(search: &Search, before: u64, elapsed: Duration) -> String {
         format!(", best by {}", arm.name())
     });
     format!(
-        "{} ({}.{} a second), {}, {}{best}",
+        "{} ({}.{} a second), {} ({} % of ends are new), {}{best}",
         counted(search.branches, "branch", "branches"),
         speed / 10,
         speed % 10,
-        counted(search.cells() as u64, "state", "states"),
+        counted(search.corpus.cells() as u64, "state", "states"),
+        search.corpus.news_per_mille().div_ceil(10),
         counted(search.found.len() as u64, "finding", "findings"),
     )
 }

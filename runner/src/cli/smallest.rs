@@ -46,14 +46,21 @@ impl Finding<'_> {
         let at_ns = at_ns.checked_sub(ready_ns)?;
         let mut steps = Step::of(&outcome);
         steps.retain(|step| step.at_ns <= at_ns);
-        let last_ns = steps.last()?.at_ns;
+        let last_ns = steps.last().map(|step| step.at_ns);
         // What fails when all is quiet may need all of the time until then, and behind it.
-        let behind_ns = (at_ns < plan.faults.quiet_from_ns)
-            .then_some((at_ns - last_ns) + (at_ns - last_ns) / 4 + LONGER_NS);
-        let from = Difference {
-            faults: Some(steps),
-            ..drawn.clone()
-        };
+        let behind_ns = last_ns
+            .filter(|_| at_ns < plan.faults.quiet_from_ns)
+            .map(|last_ns| (at_ns - last_ns) + (at_ns - last_ns) / 4 + LONGER_NS);
+        let mut from = drawn.clone();
+        if !steps.is_empty() {
+            from.faults = Some(steps);
+            for fork in &mut from.forks {
+                // These are about faults that are drawn.
+                (fork.storms, fork.ambushes) = (None, None);
+            }
+        } else if from.decisions.is_empty() && from.redraws.is_empty() {
+            return None;
+        }
         let minimized = self.minimize(folder, from, behind_ns);
         if interrupt::is_set() {
             // What was cut short shows nothing, and is no reason to believe that a fault is needed.
@@ -63,11 +70,24 @@ impl Finding<'_> {
             self.say_left(&trouble.to_string());
             None
         })?;
-        let left = smallest.difference.faults.as_ref().map_or(0, Vec::len);
+        let changed = |one: &Difference| one.decisions.len() + one.redraws.len();
+        let (left, of) = match &smallest.difference.faults {
+            Some(left) => (
+                left.len(),
+                counted(smallest.faults_before as u64, "fault", "faults"),
+            ),
+            None => (
+                changed(&smallest.difference),
+                counted(
+                    changed(drawn) as u64,
+                    "changed decision",
+                    "changed decisions",
+                ),
+            ),
+        };
         say(&format!(
-            "chaosrun: {} needs {left} of {} ({} tried)",
+            "chaosrun: {} needs {left} of {of} ({} tried)",
             self.property,
-            counted(smallest.faults_before as u64, "fault", "faults"),
             counted(smallest.tried as u64, "run", "runs"),
         ));
         Some(smallest)

@@ -204,7 +204,7 @@ impl Args {
                 faults: decides(Decides::Faults),
                 inputs: decides(Decides::Inputs),
                 schedule: decides(Decides::Schedule),
-                storms: None,
+                ..Fork::default()
             });
         }
         Ok(changed)

@@ -127,9 +127,9 @@ impl Folder {
         let finding = |(property, found): (&String, &Found)| {
             json!({
                 "property": property,
-                "at_ns": found.at_ns,
-                "round": found.round,
-                "arm": found.arm.name(),
+                "at_ns": found.first.at_ns,
+                "round": found.first.round,
+                "arm": found.first.arm.name(),
                 "told": told.get(property).map(|told| self.story(told)),
             })
         };

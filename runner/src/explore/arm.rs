@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 use crate::plan::Plan;
 use crate::plan::fault::Trigger;
 use crate::plan::model::{ExploreMode, Interleave};
+use crate::run::director::is_crash;
+use crate::scenario::vocab::FaultKind;
 
 /// What is changed when a moment is gone on from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -24,12 +26,16 @@ pub enum Arm {
     Faults,
     /// Other faults, which come close behind each other.
     Storms,
+    /// Other faults, with crashes that wait for the worst moment.
+    Ambushes,
     /// Other random numbers for the guests.
     Inputs,
     /// Other turns of the vCPUs.
     Schedule,
-    /// All of that.
+    /// Other seeds for everything.
     Everything,
+    /// A branch that brought something once more, but for one decision or a few in a row.
+    Decisions,
 }
 
 impl Arm {
@@ -40,6 +46,8 @@ impl Arm {
             Self::Fresh => "fresh",
             Self::Faults => "faults",
             Self::Storms => "storms",
+            Self::Ambushes => "ambushes",
+            Self::Decisions => "decisions",
             Self::Inputs => "inputs",
             Self::Schedule => "schedule",
             Self::Everything => "everything",
@@ -51,13 +59,17 @@ impl Arm {
     const fn promise(self) -> u128 {
         match self {
             Self::Storms => 8,
+            // They are over much sooner.
+            Self::Ambushes => 32,
             _ => 1,
         }
     }
 
-    const fn topics(self) -> &'static [Topic] {
+    /// What it has other seeds for.
+    pub(super) const fn topics(self) -> &'static [Topic] {
         match self {
-            Self::Faults | Self::Storms => &[Topic::Faults],
+            Self::Faults | Self::Storms | Self::Ambushes => &[Topic::Faults],
+            Self::Decisions => &[],
             Self::Inputs => &[Topic::Inputs],
             Self::Schedule => &[Topic::Schedule],
             Self::Fresh | Self::Everything => &Topic::ALL,
@@ -72,6 +84,7 @@ impl Arm {
         }
         if self.topics().contains(&Topic::Faults) {
             changed.set_storms(self == Self::Storms);
+            changed.set_ambushes(self == Self::Ambushes);
         }
         changed
     }
@@ -83,11 +96,12 @@ impl Arm {
             ExploreMode::Hybrid => &[
                 Self::Faults,
                 Self::Storms,
+                Self::Ambushes,
                 Self::Inputs,
                 Self::Schedule,
                 Self::Everything,
             ][..],
-            ExploreMode::Faults => &[Self::Faults, Self::Storms],
+            ExploreMode::Faults => &[Self::Faults, Self::Storms, Self::Ambushes],
             ExploreMode::Inputs => &[Self::Inputs],
             ExploreMode::Schedule => &[Self::Schedule],
             ExploreMode::Random => &[],
@@ -101,20 +115,35 @@ impl Arm {
                 let any = !faults.schedule.is_empty() || !faults.random.is_empty();
                 any || !plan.networks.is_empty()
             }
-            Self::Storms => {
-                let is_drawn = |trigger: &Trigger| {
-                    matches!(
-                        trigger,
-                        Trigger::Between { .. } | Trigger::Every { jitter_ns: 1.., .. }
-                    )
-                };
-                let mut scheduled = plan.faults.schedule.iter();
-                !plan.faults.random.is_empty() || scheduled.any(|one| is_drawn(&one.trigger))
-            }
+            Self::Storms => drawn_kinds(plan).next().is_some(),
+            Self::Ambushes => drawn_kinds(plan).any(is_crash),
             _ => true,
         };
-        all.iter().filter(possible).copied().collect()
+        let mut arms: Vec<Self> = all.iter().filter(possible).copied().collect();
+        if !arms.is_empty() {
+            arms.push(Self::Decisions);
+        }
+        arms
     }
+}
+
+/// The kinds of a plan's faults whose moments are drawn.
+fn drawn_kinds(plan: &Plan) -> impl Iterator<Item = FaultKind> {
+    let scheduled = plan.faults.schedule.iter().filter(|one| {
+        matches!(
+            one.trigger,
+            Trigger::Between { .. } | Trigger::Every { jitter_ns: 1.., .. }
+        )
+    });
+    let scheduled = scheduled
+        .flat_map(|one| &one.faults)
+        .map(|fault| fault.action.kind());
+    scheduled.chain(
+        plan.faults
+            .random
+            .iter()
+            .flat_map(|one| one.kinds.iter().copied()),
+    )
 }
 
 /// What an arm was good for so far.
@@ -135,9 +164,7 @@ pub struct Tried {
 pub struct Arms(pub BTreeMap<Arm, Tried>);
 
 /// Seeds are below this, so that people can read them.
-const SEEDS: u64 = 1_000_000_000;
-/// About what a branch costs, so that an arm without any is neither preferred nor left out.
-const USUAL: u64 = 100_000_000;
+pub(super) const SEEDS: u64 = 1_000_000_000;
 
 impl Arms {
     /// Draws one of `arms`, each with the chance of what it brought for its cost; a fifth of the draws does
@@ -147,11 +174,14 @@ impl Arms {
             return None;
         }
         let even = draws.below(5) == 0;
+        // What two branches cost, so that an arm without any is neither preferred nor left out.
+        let sum = |part: fn(&Tried) -> u64| u128::from(self.0.values().map(part).sum::<u64>());
+        let usual = 2 * sum(|tried| tried.instructions) / sum(|tried| tried.branches).max(1) + 1;
         let worth = |arm: &Arm| {
             let tried = self.0.get(arm).copied().unwrap_or_default();
             let brought = u128::from(tried.new + 10 * tried.failed + 1);
-            let cost = u128::from(tried.instructions / USUAL + 1);
-            let worth = (brought << 20) * arm.promise() / cost;
+            let cost = u128::from(tried.instructions) + usual;
+            let worth = (brought << 20) * arm.promise() * usual / cost;
             if even {
                 1
             } else {
@@ -187,8 +217,8 @@ mod tests {
     fn what_brings_more_is_tried_more_and_nothing_is_given_up() {
         let mut arms = Arms::default();
         for _ in 0..50 {
-            arms.count(Arm::Faults, USUAL, 3, false);
-            arms.count(Arm::Inputs, USUAL, 0, false);
+            arms.count(Arm::Faults, 1_000, 3, false);
+            arms.count(Arm::Inputs, 1_000, 0, false);
         }
         let mut draws = Tape::new(1).stream("draws");
         let all = [Arm::Faults, Arm::Inputs];

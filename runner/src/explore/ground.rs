@@ -1,20 +1,18 @@
 //! What a search explores: machines that go on from saved moments, on several threads.
-//!
-//! Moments that may be gone on from are kept in memory as long as there is room. What is not there is derived
-//! again by going the way that leads there, which gives the same moment, so that room makes no difference to
-//! what is found.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::mpsc::{self, Sender};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use chaosrun_vmm::engine::EngineOptions;
+use chaosrun_vmm::engine::{EngineOptions, Gone};
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::{Boots, Checkpoint, Crew, World};
 
 use super::assertions::Assertions;
-use super::search::{Branch, Shown};
-use super::tree::{MomentId, ROOT, Tree};
+use super::kept::Kept;
+use super::search::{Branch, Search, Shown};
+use super::tree::{MomentId, Place};
 use crate::artifact::node_image::NodeImage;
 use crate::plan::Plan;
 use crate::property::Tally;
@@ -68,7 +66,7 @@ impl Source<'_> {
     }
 }
 
-/// Why a round was not run to its end.
+/// Why work was not done to its end.
 #[derive(Debug, thiserror::Error)]
 pub enum Trouble {
     /// Whoever watches ended it, and why.
@@ -98,25 +96,53 @@ impl Watch for Asked<'_> {
     }
 }
 
-/// A moment in memory, and when it was used last.
-struct Kept<'a> {
-    moment: Arc<Moment<'a>>,
-    used: u64,
+/// A branch for a worker.
+struct Job<'a> {
+    /// The last moment on the way to its beginning that is in memory, and those that follow.
+    nearest: Arc<Moment<'a>>,
+    way: Vec<(MomentId, Place)>,
+    branch: Branch,
+    answer: Sender<Result<Done<'a>, Trouble>>,
 }
+
+/// What came of a [`Job`].
+struct Done<'a> {
+    /// The moments of its way: a search that is resumed has none, and would go each way from the root.
+    passed: Vec<(MomentId, Arc<Moment<'a>>)>,
+    end: Arc<Moment<'a>>,
+    shown: Shown,
+}
+
+impl<'a> Job<'a> {
+    fn run(&self, walker: &mut Walker<'a>, stop: Stop<'_>) -> Result<Done<'a>, Trouble> {
+        if let Some(why) = stop() {
+            return Err(Trouble::Stopped(why));
+        }
+        let (mut here, mut passed) = (Arc::clone(&self.nearest), Vec::new());
+        for (id, place) in &self.way {
+            here = Arc::new(go(walker, &here, &place.tape, place.at_ns, stop)?.moment);
+            assert_eq!(here.at_ns(), place.at_ns, "a way leads to one moment");
+            passed.push((*id, Arc::clone(&here)));
+        }
+        let Branch { tape, until_ns, .. } = &self.branch;
+        let (end, shown) = show(go(walker, &here, tape, *until_ns, stop)?);
+        Ok(Done { passed, end, shown })
+    }
+}
+
+/// Is shown a search between its rounds. A text ends it and says why.
+pub type Between<'a> = &'a mut dyn FnMut(&Search) -> Option<String>;
 
 /// See the module.
 pub struct Ground<'a> {
     walkers: Vec<Walker<'a>>,
-    kept: Mutex<BTreeMap<MomentId, Kept<'a>>>,
-    /// The ends of the last round's branches.
-    ends: Vec<Option<Arc<Moment<'a>>>>,
-    round: u64,
-    /// How many moments are kept at most, once that is known.
-    most: usize,
-    /// How much memory this process may take, in bytes.
-    memory: u64,
+    kept: Kept<Arc<Moment<'a>>>,
+    /// When all nodes were ready, and when runs end, in nanoseconds of virtual time since power-on.
+    pub span_ns: (u64, u64),
     /// What guests had shown when all were ready.
     pub sights: Sights,
+    /// Which ways their code had gone.
+    pub coverage: Vec<Gone>,
 }
 
 impl<'a> Ground<'a> {
@@ -131,83 +157,98 @@ impl<'a> Ground<'a> {
         memory: u64,
         stop: Stop<'_>,
     ) -> Result<Result<Self, End>, Trouble> {
-        let (walkers, root) = match begin(source, jobs, stop)? {
+        let (mut walkers, root) = match begin(source, jobs, stop)? {
             Ok(begun) => begun,
             Err(end) => return Ok(Err(end)),
         };
-        let sights = walkers[0].sights();
-        let root = Kept {
-            moment: Arc::new(root),
-            used: 0,
-        };
         Ok(Ok(Self {
+            span_ns: (root.at_ns(), walkers[0].end_ns()),
+            sights: walkers[0].sights(),
+            coverage: walkers[0].take_coverage(),
+            kept: Kept::new(Arc::new(root), memory),
             walkers,
-            kept: Mutex::new([(ROOT, root)].into()),
-            ends: Vec::new(),
-            round: 0,
-            most: usize::MAX,
-            memory,
-            sights,
         }))
     }
 
-    /// When all nodes were ready, and when runs end, in nanoseconds of virtual time since power-on.
-    #[must_use]
-    pub fn span_ns(&self) -> (u64, u64) {
-        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        (kept[&ROOT].moment.at_ns(), self.walkers[0].end_ns())
-    }
-
-    /// Runs the branches of a round. What they showed is in their order.
+    /// Goes on with a search until `between` or `stop` says why not, which is returned. Wherever it ends, it
+    /// can go on as if it had not.
     ///
     /// # Errors
-    /// If a world failed, or `stop` said so; the round is then as if it had not begun.
-    pub fn walk(
+    /// If a world failed.
+    pub fn search(
         &mut self,
-        tree: &Tree,
-        branches: &[Branch],
+        search: &mut Search,
+        between: Between<'_>,
         stop: Stop<'_>,
-    ) -> Result<Vec<Shown>, Trouble> {
-        self.round += 1;
-        let (round, kept) = (self.round, &self.kept);
-        let walk = |walker: &mut Walker<'a>, branch: &Branch| {
-            let from = moment(kept, tree, branch.from, round, walker, stop)?;
-            go(walker, &from, &branch.tape, branch.until_ns, stop)
-        };
-        let walked = each(&mut self.walkers, branches, &walk)?;
-        let (ends, shown) = walked.into_iter().map(show).unzip();
-        self.ends = ends;
-        Ok(shown)
+    ) -> Result<String, TaskError> {
+        let is_over = AtomicBool::new(false);
+        let stop = || stop().or_else(|| is_over.load(Ordering::Relaxed).then(String::new));
+        std::thread::scope(|scope| {
+            let (jobs, waiting) = mpsc::channel::<Job<'a>>();
+            let waiting = Arc::new(Mutex::new(waiting));
+            for (number, walker) in self.walkers.iter_mut().enumerate() {
+                let waiting = Arc::clone(&waiting);
+                let next = move || waiting.lock().ok()?.recv().ok();
+                let thread = std::thread::Builder::new().name(format!("explore-{number}"));
+                // What the host does not give is done without.
+                let _ = thread.spawn_scoped(scope, move || {
+                    while let Some(job) = next() {
+                        // Nobody waits for it any more if the search is over.
+                        let _ = job.answer.send(job.run(walker, &stop));
+                    }
+                });
+            }
+            // Jobs go with the last worker, so that nobody waits for their answers for ever.
+            drop(waiting);
+            let ended = lead(search, &mut self.kept, &jobs, between);
+            is_over.store(true, Ordering::Relaxed);
+            ended
+        })
     }
+}
 
-    /// Keeps the ends of the last round's branches that have a number, and of all moments those in `used`,
-    /// as far as there is room.
-    pub fn keep(&mut self, numbers: &[Option<MomentId>], used: &BTreeSet<MomentId>) {
-        let round = self.round;
-        let kept = self.kept.get_mut().unwrap_or_else(PoisonError::into_inner);
-        for (end, number) in self.ends.iter_mut().zip(numbers) {
-            if let (Some(moment), Some(number)) = (end.take(), number) {
-                let moment = Kept {
-                    moment,
-                    used: round,
-                };
-                kept.insert(*number, moment);
+/// Hands out the branches of a search, and shows it what came of them in their order.
+fn lead<'a>(
+    search: &mut Search,
+    kept: &mut Kept<Arc<Moment<'a>>>,
+    jobs: &Sender<Job<'a>>,
+    between: Between<'_>,
+) -> Result<String, TaskError> {
+    let mut awaited = VecDeque::new();
+    loop {
+        for branch in search.planned().range(awaited.len()..).cloned() {
+            let (nearest, way) = kept.nearest(&search.tree, branch.from);
+            let way = way
+                .into_iter()
+                .map(|id| (id, search.tree.get(id).clone()))
+                .collect();
+            let (answer, awaiting) = mpsc::channel();
+            let _ = jobs.send(Job {
+                nearest,
+                way,
+                branch,
+                answer,
+            });
+            awaited.push_back(awaiting);
+        }
+        if search.is_between_rounds() {
+            kept.tidy(&search.in_use(), resident());
+            if let Some(why) = between(search) {
+                return Ok(why);
             }
         }
-        kept.retain(|number, _| used.contains(number));
-        if resident() > self.memory {
-            // Memory that is free again stays with the process, so that it is counted in moments from now on.
-            self.most = self.most.min(kept.len() * 9 / 10).max(1);
-        }
-        let mut by_use: Vec<(u64, MomentId)> = kept
-            .iter()
-            .map(|(number, kept)| (kept.used, *number))
-            .collect();
-        by_use.sort_unstable();
-        let too_many = kept.len().saturating_sub(self.most);
-        let others = by_use.iter().filter(|(_, number)| *number != ROOT);
-        for (_, number) in others.take(too_many) {
-            kept.remove(number);
+        let Done { passed, end, shown } =
+            match awaited.pop_front().and_then(|first| first.recv().ok()) {
+                Some(Ok(done)) => done,
+                Some(Err(Trouble::Stopped(why))) => return Ok(why),
+                Some(Err(Trouble::Failed(error))) => return Err(error),
+                None => return Err(RunError::NoThread.into()),
+            };
+        for (id, moment) in passed
+            .into_iter()
+            .chain(search.admit(&shown).zip(Some(end)))
+        {
+            kept.add(id, moment);
         }
     }
 }
@@ -285,46 +326,6 @@ pub(crate) fn each<R: Send, W: Sync, T: Send>(
     trouble.map_or(Ok(done), Err)
 }
 
-/// A moment of the tree, which is derived again if it is not in memory.
-fn moment<'a>(
-    kept: &Mutex<BTreeMap<MomentId, Kept<'a>>>,
-    tree: &Tree,
-    id: MomentId,
-    round: u64,
-    walker: &mut Walker<'a>,
-    stop: Stop<'_>,
-) -> Result<Arc<Moment<'a>>, Trouble> {
-    let mut way = Vec::new();
-    let mut at = id;
-    let mut here = loop {
-        let mut kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(found) = kept.get_mut(&at) {
-            found.used = round;
-            break Arc::clone(&found.moment);
-        }
-        way.push(at);
-        at = tree.get(at).parent;
-    };
-    while let Some(next) = way.pop() {
-        let place = tree.get(next);
-        let walked = go(walker, &here, &place.tape, place.at_ns, stop)?;
-        assert_eq!(
-            walked.moment.at_ns(),
-            place.at_ns,
-            "a way leads to one moment"
-        );
-        here = Arc::new(walked.moment);
-        // Those on the way, too: a search that is resumed has none, and would go each way from the root.
-        let mut kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
-        let again = Kept {
-            moment: Arc::clone(&here),
-            used: round,
-        };
-        kept.entry(next).or_insert(again);
-    }
-    Ok(here)
-}
-
 /// Goes on from a moment by other decisions.
 pub(crate) fn go<'a>(
     walker: &mut Walker<'a>,
@@ -345,11 +346,13 @@ pub(crate) fn unless_stopped(walked: Walked<'_>) -> Result<Walked<'_>, Trouble> 
 }
 
 /// What a search is told of a branch, and its end.
-fn show(walked: Walked<'_>) -> (Option<Arc<Moment<'_>>>, Shown) {
+fn show(walked: Walked<'_>) -> (Arc<Moment<'_>>, Shown) {
     let Walked {
         end,
         moment,
         verdicts,
+        drawn,
+        crashes,
         sights,
         coverage,
         traffic,
@@ -376,6 +379,8 @@ fn show(walked: Walked<'_>) -> (Option<Arc<Moment<'_>>>, Shown) {
         at_ns,
         over: end.is_some(),
         tally,
+        drawn,
+        crashes,
         assertions: Assertions::of(&verdicts),
         failures: failures.collect(),
         sights,
@@ -384,5 +389,5 @@ fn show(walked: Walked<'_>) -> (Option<Arc<Moment<'_>>>, Shown) {
         faults,
         instructions,
     };
-    (Some(Arc::new(moment)), shown)
+    (Arc::new(moment), shown)
 }

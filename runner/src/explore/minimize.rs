@@ -7,8 +7,11 @@
 //! delta debugging does (Zeller and Hildebrandt, 2002), again in many ways. Nothing is believed: each step is
 //! a run that has to violate the same property.
 
+use std::collections::BTreeSet;
+
 use chaosrun_vmm::tape::{Stream, Tape};
 
+use super::simpler::simpler;
 use super::written::{Difference, Step};
 use crate::plan::model::Fork;
 
@@ -41,6 +44,15 @@ pub struct Smallest {
     pub tried: usize,
     /// Whether it was tried to do without each of the faults that are left. Else there was too much to try.
     pub complete: bool,
+}
+
+impl Smallest {
+    /// The kinds of the faults that are left.
+    #[must_use]
+    pub fn kinds(&self) -> BTreeSet<String> {
+        let steps = self.difference.faults.iter().flatten();
+        steps.map(|step| step.fault.name.clone()).collect()
+    }
 }
 
 /// Which of several differences is the first one that shows the finding.
@@ -85,6 +97,9 @@ pub fn minimize<E>(
     let mut best = search.fewer(few.unwrap_or(from))?;
     let complete = !search.enough;
     best = search.without_forks(best)?;
+    while let Some(plainer) = search.first(&simpler(&best))? {
+        best = plainer;
+    }
     best = search.rounder(best)?;
     Ok(Some(Smallest {
         difference: best,
@@ -175,13 +190,13 @@ impl<E> Attempts<'_, E> {
             faults: seed,
             inputs: seed,
             schedule: seed,
-            storms: None,
+            ..Fork::default()
         });
         Difference {
             faults: Some(steps),
-            seed: of.seed,
             forks: fork.into_iter().collect(),
             duration_ns: duration_ns.min(of.duration_ns),
+            ..of.clone()
         }
     }
 
@@ -245,7 +260,7 @@ impl<E> Attempts<'_, E> {
         for to in ROUNDINGS {
             let steps = best.faults.iter().flatten();
             let rounded: Vec<Step> = steps.map(|step| step.rounded(to)).collect();
-            if Some(&rounded) == best.faults.as_ref() {
+            if rounded == best.faults.as_deref().unwrap_or_default() {
                 continue;
             }
             match self.first(&with_faults(&best, std::iter::once(rounded)))? {
@@ -276,7 +291,7 @@ mod tests {
 
     use super::*;
     use crate::outcome::event::Fault;
-    use crate::plan::model::Fork;
+    use crate::plan::model::Redraw;
 
     fn steps(count: u64) -> Vec<Step> {
         let step = |number: u64| Step {
@@ -295,9 +310,10 @@ mod tests {
                 faults: Some(1),
                 inputs: None,
                 schedule: None,
-                storms: None,
+                ..Fork::default()
             }],
             duration_ns: 60_000_000_000,
+            ..Difference::default()
         }
     }
 
@@ -368,6 +384,38 @@ mod tests {
         let steps = found.and_then(|found| found.difference.faults);
         let at_ns = steps.expect("it shows with all")[0].at_ns;
         assert!(at_ns.is_multiple_of(100_000_000), "{at_ns}");
+    }
+
+    #[test]
+    fn decisions_targets_and_time_that_are_not_needed_go() {
+        let fault = Fault::new("pause", "node", &["a", "b", "c"]).lasting(64 * SECOND_NS);
+        let mut from = difference(vec![Step { at_ns: 0, fault }]);
+        let redraw = |number| Redraw {
+            stream: "s".to_owned(),
+            number,
+            count: 1,
+            seed: 1,
+        };
+        from.redraws = (0..11).map(redraw).collect();
+        let needed = [redraw(2), redraw(10)];
+        let hits = |Step { fault, .. }: &Step| {
+            fault.affected_nodes.contains(&"b".to_owned())
+                && fault.max_duration_ns > Some(3 * SECOND_NS)
+        };
+        let shows = |one: &Difference| {
+            needed.iter().all(|it| one.redraws.contains(it))
+                && one.faults.iter().flatten().any(hits)
+        };
+        let Ok(found) = minimize::<Infallible>(from, false, &mut |some| {
+            Ok(some
+                .iter()
+                .position(shows)
+                .map_or(First::None, First::Shows))
+        });
+        let found = found.expect("it shows with all").difference;
+        assert_eq!(found.redraws, needed);
+        let fault = Fault::new("pause", "node", &["b"]).lasting(4 * SECOND_NS);
+        assert_eq!(found.faults, Some(vec![Step { at_ns: 0, fault }]));
     }
 
     #[test]

@@ -8,29 +8,14 @@ pub mod arm;
 pub mod assertions;
 mod cell;
 pub mod ground;
+mod kept;
 pub mod minimize;
 pub mod saved;
 pub mod search;
 mod shares;
+mod simpler;
 pub mod summary;
 mod toward;
 pub mod tree;
 pub mod trials;
 pub mod written;
-
-use ground::{Ground, Stop, Trouble};
-use search::Search;
-
-/// Goes on with a search for one more round.
-///
-/// # Errors
-/// If a world failed or `stop` said so. The search is then as it was before the round.
-pub fn round(search: &mut Search, ground: &mut Ground<'_>, stop: Stop<'_>) -> Result<(), Trouble> {
-    let mut next = search.clone();
-    let branches = next.plan();
-    let shown = ground.walk(&next.tree, &branches, stop)?;
-    let kept = next.admit(&branches, &shown);
-    ground.keep(&kept, &next.in_use());
-    *search = next;
-    Ok(())
-}

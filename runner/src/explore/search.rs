@@ -1,34 +1,37 @@
 //! The search: from which moments it goes on, by which change, and what of that is kept.
 //!
-//! It is a function of its settings and of what branches showed. All branches of a round are chosen before
-//! any of them runs, and what they showed is taken in their order; so neither the number of workers nor
-//! their speed makes a difference. Whatever is random about it is drawn from a stream of the search's own
-//! seed.
+//! It is a function of its settings and of what branches showed. As many branches as a round has are planned
+//! at any time. What they showed is taken in their order, and for each the next one is planned; so neither
+//! the number of workers nor their speed makes a difference, and none waits for the end of a round. Whatever
+//! is random about it is drawn from a stream of the search's own seed.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod corpus;
+mod recent;
 
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use chaosrun_vmm::engine::Gone;
 use chaosrun_vmm::tape::{Stream, StreamState, Tape};
 use serde::{Deserialize, Serialize};
 
 use super::arm::{Arm, Arms};
 use super::assertions::Assertions;
-use super::cell::{Cell, Scheme};
 use super::shares::{STRIDE, Shares, Split};
-use super::toward::{Part, Toward};
+use super::toward::Part;
 use super::tree::{MomentId, ROOT, Tree};
 use crate::outcome::summary::NetworkSummary;
-use crate::plan::model::{Fork, Goal};
+use crate::plan::model::{Fork, Goal, Redraw};
 use crate::property::Tally;
+use crate::run::Drawn;
 use crate::run::sights::Sights;
+pub use corpus::Corpus;
+use corpus::News;
+use recent::Recent;
 
-/// The most cells that are told apart. With more, each is tried too rarely.
-const CELLS_MAX: usize = 2_000;
-/// One branch of so many that change something goes on from such a moment, if there is one.
-const FRONTIER: u64 = 4;
-/// One branch of so many goes on from a moment that came furthest toward a goal, if there is one.
-const TOWARD: u64 = 4;
-/// The most moments that are gone on from because code was executed there that was not before.
-const FRONTIER_MAX: usize = 1_000;
+/// The most timelines that are kept of those that violate one property.
+const WITNESSES: usize = 3;
+/// One of so many ambushes is gone on from after each of its branches. Its crashes are spent by then.
+const AFTERMATH: u64 = 4;
 /// One of so many runs from moments of the tree goes on through the time without faults, as all of fresh
 /// seeds do, and moments in it are gone on from so much less often. A sound cluster executes most, and
 /// shows least.
@@ -60,7 +63,7 @@ pub struct Settings {
 }
 
 /// A branch to run.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Branch {
     /// From where.
     pub from: MomentId,
@@ -90,7 +93,11 @@ pub struct Shown {
     /// What guests have shown of their state.
     pub sights: Sights,
     /// Which ways branches of their programs went, if that is looked at.
-    pub coverage: Vec<u32>,
+    pub coverage: Vec<Gone>,
+    /// What was decided in the branch.
+    pub drawn: Drawn,
+    /// How many crashes an ambush could bring about from its end.
+    pub crashes: u64,
     /// What networks carried in the branch.
     pub traffic: Vec<NetworkSummary>,
     /// How many faults there were.
@@ -99,68 +106,32 @@ pub struct Shown {
     pub instructions: u64,
 }
 
-/// The moment that stands for a cell: the one with the fewest faults, and of those the earliest.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Elite {
-    moment: MomentId,
-    faults: u64,
-    at_ns: u64,
-    sights: Sights,
-    /// How often it was gone on from.
-    chosen: u64,
-    /// How many branches came to the cell.
-    visits: u64,
-}
-
-impl Elite {
-    fn new(moment: MomentId, faults: u64, at_ns: u64, sights: &Sights) -> Self {
-        Self {
-            moment,
-            faults,
-            at_ns,
-            sights: Sights {
-                outcomes: BTreeSet::new(),
-                ..sights.clone()
-            },
-            chosen: 0,
-            visits: 1,
-        }
-    }
-
-    /// How much it is worth to go on from here: more if that was done rarely, and few came here.
-    fn weight(&self, tree: &Tree, settings: &Settings) -> u64 {
-        if tree.get(self.moment).depth >= settings.depth {
-            return 0;
-        }
-        let weight = (1 << 20) / (1 + self.chosen) / u64::from(1 + self.visits.max(1).ilog2());
-        let calm = if self.at_ns >= settings.quiet_ns {
-            CALM
-        } else {
-            1
-        };
-        (weight / calm).max(1)
-    }
-
-    fn rank(&self) -> (u64, u64) {
-        (self.faults, self.at_ns)
-    }
-}
-
 /// A property that was violated.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Found {
-    /// The moment from which the branch went on that violated it first.
+    /// The timeline that violated it first.
+    pub first: Witness,
+    /// A few that did later and have no fork in common, which may have other causes.
+    pub others: Vec<Witness>,
+    /// In how many branches it was violated.
+    pub branches: u64,
+}
+
+/// A timeline in which a property was violated.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Witness {
+    /// The moment from which its last branch went on.
     pub from: MomentId,
-    /// From when on which seeds are others, where it was violated first.
+    /// From when on which seeds are others.
     pub forks: Vec<Fork>,
+    /// Which single decisions are others.
+    pub redraws: Vec<Redraw>,
     /// When it was, in nanoseconds of virtual time since power-on.
     pub at_ns: u64,
     /// In which round, from one.
     pub round: u64,
-    /// What was changed in the branch that showed it.
+    /// What was changed in its last branch.
     pub arm: Arm,
-    /// In how many branches it was violated.
-    pub branches: u64,
 }
 
 /// A run that goes on to the end, whether it shows anything new or not: many bugs need more time than a
@@ -182,6 +153,8 @@ pub struct Round {
     pub new_outcomes: u64,
     /// Ways of branches in programs that none had gone before.
     pub new_ways: u64,
+    /// Branches that brought anything new, be it only a higher count.
+    pub fruitful: u64,
     /// Branches that violated a property.
     pub failed: u64,
     /// Cells there are now.
@@ -213,15 +186,13 @@ pub struct Search {
     pub traffic: Vec<NetworkSummary>,
     /// How many branches were run.
     pub branches: u64,
-    scheme: Scheme,
-    cells: BTreeMap<Cell, Elite>,
-    /// Moments in known cells that came there by what was not executed before, by the first such way.
-    frontier: BTreeMap<u32, Elite>,
-    outcomes: BTreeSet<u64>,
-    /// The ways that branches of programs went.
-    ways: BTreeSet<u32>,
-    /// What came furthest toward each goal.
-    toward: Vec<Toward<Elite>>,
+    /// What was seen, and where.
+    pub corpus: Corpus,
+    recent: Recent,
+    /// The branches that are to be run, in order.
+    planned: VecDeque<Branch>,
+    /// The round that is not over yet.
+    round: Round,
     /// The runs that are under way. Those of fresh seeds have numbers below that of a round's branches.
     runners: BTreeMap<u64, Runner>,
     shares: Shares,
@@ -233,8 +204,8 @@ impl Search {
     #[must_use]
     pub fn new(settings: Settings, tape: Tape, ready_ns: u64, sights: &Sights) -> Self {
         let draws = Tape::new(settings.seed).stream("search").state().clone();
-        let toward = settings.goals.iter().cloned().map(Toward::new).collect();
         let mut search = Self {
+            corpus: Corpus::new(&settings.goals, ready_ns, sights),
             settings,
             tree: Tree::new(tape, ready_ns),
             rounds: Vec::new(),
@@ -244,23 +215,41 @@ impl Search {
             assertions: Assertions::default(),
             traffic: Vec::new(),
             branches: 0,
-            scheme: Scheme::default(),
-            cells: BTreeMap::new(),
-            frontier: BTreeMap::new(),
-            outcomes: sights.outcomes.clone(),
-            ways: BTreeSet::new(),
-            toward,
+            recent: Recent::default(),
+            planned: VecDeque::new(),
+            round: Round::default(),
             runners: BTreeMap::new(),
             shares: Shares::default(),
             draws,
         };
-        search.scheme.learn(sights);
-        search.visit(Elite::new(ROOT, 0, ready_ns, sights));
+        (0..search.settings.branches).for_each(|slot| search.plan(slot));
         search
     }
 
-    /// The branches of the next round.
-    pub fn plan(&mut self) -> Vec<Branch> {
+    /// The branches that are to be run, as many as a round has.
+    #[must_use]
+    pub fn planned(&self) -> &VecDeque<Branch> {
+        &self.planned
+    }
+
+    /// Whether no round has begun that is not over.
+    #[must_use]
+    pub fn is_between_rounds(&self) -> bool {
+        self.branches.is_multiple_of(self.settings.branches)
+    }
+
+    /// How many rounds in a row have brought nothing new, up to now.
+    #[must_use]
+    pub fn plateau(&self) -> u64 {
+        self.rounds
+            .iter()
+            .rev()
+            .take_while(|round| round.fruitful == 0)
+            .count() as u64
+    }
+
+    /// Plans the branch that has this number in its round.
+    fn plan(&mut self, slot: u64) {
         let mut draws = Tape::new(self.settings.seed).resume(&self.draws);
         let all = self.settings.branches;
         let Split { fresh, long } = match self.settings.arms.is_empty() {
@@ -270,11 +259,13 @@ impl Search {
             },
             false => self.shares.split(all),
         };
-        let runners = (0..fresh).chain(all..all + long).map(Some);
-        let slots = runners.chain(std::iter::repeat(None)).take(all as usize);
-        let branches = slots.map(|runner| self.next(runner, &mut draws)).collect();
+        let runner = match slot < fresh {
+            true => Some(slot),
+            false => (slot < fresh + long).then_some(all + slot),
+        };
+        let branch = self.next(runner, &mut draws);
+        self.planned.push_back(branch);
         self.draws = draws.state().clone();
-        branches
     }
 
     /// The next branch of a run, which may begin with it, or a short one.
@@ -283,7 +274,13 @@ impl Search {
             let place = self.tree.get(at);
             let is_calm = |at_ns| at_ns > self.settings.quiet_ns;
             let got_calm = is_calm(place.at_ns) && !is_calm(self.tree.get(place.parent).at_ns);
-            if arm == Arm::Fresh || !got_calm || draws.below(CALM) == 0 {
+            let one_of = match arm {
+                Arm::Fresh => 1,
+                Arm::Ambushes => AFTERMATH,
+                _ if got_calm => CALM,
+                _ => 1,
+            };
+            if draws.below(one_of) == 0 {
                 return self.branch(at, place.tape.clone(), arm, runner);
             }
         }
@@ -297,7 +294,7 @@ impl Search {
     fn fresh(&self, runner: u64, draws: &mut Stream) -> Branch {
         let tape = &self.tree.get(ROOT).tape;
         // The very first one is the run that the scenario itself says.
-        let tape = match self.rounds.is_empty() && runner == 0 {
+        let tape = match self.branches == 0 && runner == 0 {
             true => tape.clone(),
             false => Arm::Fresh.change(tape, draws),
         };
@@ -306,15 +303,28 @@ impl Search {
 
     /// A branch that changes something from a moment on.
     fn fork(&mut self, runner: Option<u64>, draws: &mut Stream) -> Branch {
-        let from = self.choose(draws);
-        let arm = self.arms.draw(&self.settings.arms, draws);
-        let arm = arm.unwrap_or(Arm::Everything);
+        let arms = &self.settings.arms;
+        let mut arm = self.arms.draw(arms, draws).unwrap_or(Arm::Everything);
+        if arm == Arm::Decisions {
+            match self.recent.mutant(draws) {
+                Some(mutant) => return Branch { runner, ..mutant },
+                None => arm = arms[0],
+            }
+        }
+        let lair = (arm == Arm::Ambushes)
+            .then(|| self.recent.lair(draws))
+            .flatten();
+        let from = lair.unwrap_or_else(|| self.corpus.choose(&self.tree, &self.settings, draws));
         let tape = arm.change(&self.tree.get(from).tape, draws);
         self.branch(from, tape, arm, runner)
     }
 
     fn branch(&self, from: MomentId, tape: Tape, arm: Arm, runner: Option<u64>) -> Branch {
-        let strides = if runner.is_some() { STRIDE } else { 1 };
+        let strides = match (arm, runner) {
+            (Arm::Ambushes, _) => STRIDE / 2,
+            (_, Some(_)) => STRIDE,
+            (_, None) => 1,
+        };
         let until = self.tree.get(from).at_ns + strides * self.settings.stretch_ns;
         let until = until.next_multiple_of(self.settings.grid_ns);
         Branch {
@@ -326,51 +336,61 @@ impl Search {
         }
     }
 
-    /// Draws a moment to go on from.
-    fn choose(&mut self, draws: &mut Stream) -> MomentId {
-        let (tree, settings) = (&self.tree, &self.settings);
-        if !self.toward.is_empty() && draws.below(TOWARD) == 0 {
-            let goal = draws.below(self.toward.len() as u64) as usize;
-            let mut moments: Vec<&mut Elite> = self.toward[goal].moments_mut().collect();
-            if let Some(moment) = draw(&mut moments, tree, settings, draws) {
-                return moment;
-            }
+    /// Takes what the first of the planned branches showed, and plans another one. The moment as which its
+    /// end is kept, if it is.
+    pub fn admit(&mut self, shown: &Shown) -> Option<MomentId> {
+        let branch = self.planned.pop_front().expect("a round has a branch");
+        let slot = self.branches % self.settings.branches;
+        let mut news = self.corpus.notice(shown);
+        self.note_failures(&branch, shown);
+        let goes_on = shown.failures.is_empty() && !shown.over;
+        let kept = goes_on
+            .then(|| self.keep(&branch, shown, &mut news))
+            .flatten();
+        self.count(&branch, shown, news);
+        if self.is_between_rounds() {
+            self.round.cells = self.corpus.cells() as u64;
+            self.rounds.push(std::mem::take(&mut self.round));
         }
-        let mut frontier: Vec<&mut Elite> = self.frontier.values_mut().collect();
-        if !frontier.is_empty()
-            && draws.below(FRONTIER) == 0
-            && let Some(moment) = draw(&mut frontier, tree, settings, draws)
-        {
-            return moment;
-        }
-        let mut cells: Vec<&mut Elite> = self.cells.values_mut().collect();
-        draw(&mut cells, tree, settings, draws).unwrap_or(ROOT)
-    }
-
-    /// Takes what the branches of a round showed. For each the moment as which its end is kept, if it is.
-    pub fn admit(&mut self, branches: &[Branch], shown: &[Shown]) -> Vec<Option<MomentId>> {
-        assert_eq!(branches.len(), shown.len(), "each branch showed something");
-        let mut round = Round::default();
-        let pairs = branches.iter().zip(shown);
-        let kept = pairs.map(|(branch, shown)| self.take(branch, shown, &mut round));
-        let kept = kept.collect();
-        round.cells = self.cells.len() as u64;
-        self.rounds.push(round);
+        self.plan(slot);
         kept
     }
 
-    fn take(&mut self, branch: &Branch, shown: &Shown, round: &mut Round) -> Option<MomentId> {
+    /// Keeps the end of a branch if it is worth going on from, or belongs to a run.
+    fn keep(&mut self, branch: &Branch, shown: &Shown, news: &mut News) -> Option<MomentId> {
+        let (begins, ends) = (self.tree.get(ROOT).at_ns, self.settings.end_ns);
+        let left = Part {
+            ns: ends.saturating_sub(shown.at_ns),
+            of_ns: ends.saturating_sub(begins),
+        };
+        let mut add = || self.tree.add(branch.from, branch.tape.clone(), shown.at_ns);
+        let kept = self.corpus.offer(shown, news, left, &mut add);
+        let at = kept.or_else(|| branch.runner.map(|_| add()))?;
+        if let Some(runner) = branch.runner {
+            let arm = branch.arm;
+            self.runners.insert(runner, Runner { at, arm });
+        }
+        if self.tree.get(at).depth < self.settings.depth {
+            self.recent.add_lair(at, shown.crashes);
+        }
+        if news.count() > 0 {
+            self.recent
+                .add_fruitful(branch, &shown.drawn, &self.settings.arms);
+        }
+        Some(at)
+    }
+
+    /// Adds a branch to all sums.
+    fn count(&mut self, branch: &Branch, shown: &Shown, news: News) {
+        let (round, failed) = (&mut self.round, !shown.failures.is_empty());
         self.branches += 1;
         round.instructions += shown.instructions;
         round.virtual_ns += shown.at_ns.saturating_sub(self.tree.get(branch.from).at_ns);
-        let before = self.outcomes.len();
-        self.outcomes.extend(&shown.sights.outcomes);
-        let outcomes = (self.outcomes.len() - before) as u64;
-        let mut ways = shown.coverage.iter().copied();
-        let way = ways.find(|way| !self.ways.contains(way));
-        let before = self.ways.len();
-        self.ways.extend(&shown.coverage);
-        round.new_ways += (self.ways.len() - before) as u64;
+        round.new_ways += news.ways;
+        round.new_cells += u64::from(news.cell);
+        round.new_outcomes += news.outcomes;
+        round.fruitful += u64::from(news.count() > 0);
+        round.failed += u64::from(failed);
         if let Some(tally) = &shown.tally {
             self.tally.merge(tally);
         }
@@ -381,198 +401,63 @@ impl Search {
             let both = self.traffic.iter_mut().zip(&shown.traffic);
             both.for_each(|(all, own)| all.add(own));
         }
-        let failed = !shown.failures.is_empty();
-        self.note_failures(branch, shown);
-        let ends = failed || shown.over;
-        let kept = match ends {
-            true => None,
-            false => self.keep(branch, shown, outcomes > 0, way),
-        };
-        if let (Some(runner), Some((at, _))) = (branch.runner, kept) {
-            self.runners.insert(
-                runner,
-                Runner {
-                    at,
-                    arm: branch.arm,
-                },
-            );
-        }
-        let new_cell = kept.is_some_and(|(_, new)| new);
-        round.new_cells += u64::from(new_cell);
-        round.new_outcomes += outcomes;
-        round.failed += u64::from(failed);
-        let new = u64::from(new_cell) + outcomes + u64::from(way.is_some());
         if branch.arm != Arm::Fresh {
-            self.shares.count(branch.runner.is_some(), new > 0);
+            self.shares.count(branch.runner.is_some(), news.count() > 0);
         }
-        self.arms.count(branch.arm, shown.instructions, new, failed);
-        kept.map(|(moment, _)| moment)
-    }
-
-    /// Keeps the end of a branch if it is worth going on from, and tells whether its cell is a new one.
-    /// `way` is one that no branch of a program has gone before.
-    fn keep(
-        &mut self,
-        branch: &Branch,
-        shown: &Shown,
-        new_outcomes: bool,
-        way: Option<u32>,
-    ) -> Option<(MomentId, bool)> {
-        if self.scheme.learn(&shown.sights) {
-            self.sort_anew();
-        }
-        let cell = self.scheme.cell(&shown.sights);
-        let known = self.cells.get_mut(&cell);
-        let new = known.is_none();
-        let better = known.is_none_or(|elite| {
-            elite.visits += 1;
-            (shown.faults, shown.at_ns) < elite.rank()
-        });
-        let stands = better || new_outcomes;
-        let way = way.filter(|_| !stands && self.frontier.len() < FRONTIER_MAX);
-        let left = self.left(shown.at_ns);
-        let goals = self.toward.iter_mut();
-        let further = goals.filter_map(|goal| Some((goal.look(&shown.sights, left)?, goal)));
-        let further: Vec<_> = further.collect();
-        if !stands && way.is_none() && further.is_empty() && branch.runner.is_none() {
-            return None;
-        }
-        let tape = branch.tape.clone();
-        let moment = self.tree.add(branch.from, tape, shown.at_ns);
-        let elite = Elite::new(moment, shown.faults, shown.at_ns, &shown.sights);
-        for (value, goal) in further {
-            goal.keep(value, left, elite.clone());
-        }
-        if stands {
-            self.visit(elite);
-        } else if let Some(way) = way {
-            self.frontier.insert(way, elite);
-        }
-        Some((moment, new))
-    }
-
-    /// How much of a run is to come after a moment.
-    fn left(&self, at_ns: u64) -> Part {
-        let (begins, ends) = (self.tree.get(ROOT).at_ns, self.settings.end_ns);
-        Part {
-            ns: ends.saturating_sub(at_ns),
-            of_ns: ends.saturating_sub(begins),
-        }
-    }
-
-    /// A moment stands for its cell from now on.
-    fn visit(&mut self, mut elite: Elite) {
-        let cell = self.scheme.cell(&elite.sights);
-        if let Some(before) = self.cells.get(&cell) {
-            elite.visits = before.visits;
-        }
-        self.cells.insert(cell, elite);
-        while self.cells.len() > CELLS_MAX && self.scheme.coarsen() {
-            self.sort_anew();
-        }
-    }
-
-    /// Puts moments into cells again, after the scheme has changed.
-    fn sort_anew(&mut self) {
-        for elite in std::mem::take(&mut self.cells).into_values() {
-            let cell = self.scheme.cell(&elite.sights);
-            match self.cells.get_mut(&cell) {
-                None => {
-                    self.cells.insert(cell, elite);
-                }
-                Some(other) => {
-                    let (visits, chosen) =
-                        (other.visits + elite.visits, other.chosen + elite.chosen);
-                    if elite.rank() < other.rank() {
-                        *other = elite;
-                    }
-                    (other.visits, other.chosen) = (visits, chosen);
-                }
-            }
-        }
+        self.arms
+            .count(branch.arm, shown.instructions, news.count(), failed);
     }
 
     fn note_failures(&mut self, branch: &Branch, shown: &Shown) {
         for (property, at_ns) in &shown.failures {
-            let first = || Found {
+            let redraws = branch.tape.redraws().iter().map(|redraw| Redraw {
+                stream: redraw.stream.clone(),
+                number: redraw.numbers.start,
+                count: redraw.numbers.end - redraw.numbers.start,
+                seed: redraw.seed,
+            });
+            let witness = Witness {
                 from: branch.from,
                 forks: self.tree.forks(branch.from, &branch.tape),
+                redraws: redraws.collect(),
                 at_ns: *at_ns,
                 round: self.rounds.len() as u64 + 1,
                 arm: branch.arm,
-                branches: 0,
             };
-            let found = self.found.entry(property.clone()).or_insert_with(first);
+            let found = self.found.entry(property.clone()).or_insert_with(|| Found {
+                first: witness.clone(),
+                others: Vec::new(),
+                branches: 0,
+            });
             found.branches += 1;
+            let is_kin = |known: &Witness| known.forks.first() == witness.forks.first();
+            if found.others.len() + 1 < WITNESSES
+                && !is_kin(&found.first)
+                && !found.others.iter().any(is_kin)
+            {
+                found.others.push(witness);
+            }
         }
     }
 
     /// The moments that may be gone on from.
     #[must_use]
     pub fn in_use(&self) -> BTreeSet<MomentId> {
-        let elites = self.cells.values().chain(self.frontier.values());
-        let elites = elites.chain(self.toward.iter().flat_map(Toward::moments));
-        let elites = elites.map(|elite| elite.moment);
+        let kept = self.corpus.moments().chain(self.recent.moments());
         let runners = self.runners.values().map(|runner| runner.at);
-        elites.chain(runners).chain([ROOT]).collect()
-    }
-
-    /// How many ways branches of programs went.
-    #[must_use]
-    pub fn ways(&self) -> usize {
-        self.ways.len()
-    }
-
-    /// The goals, each with how far it was come, if a node has shown it at all.
-    pub fn furthest(&self) -> impl Iterator<Item = (&Goal, Option<i64>)> {
-        let goals = self.toward.iter();
-        goals.map(|toward| (&toward.goal, toward.furthest))
-    }
-
-    /// How many cells there are.
-    #[must_use]
-    pub fn cells(&self) -> usize {
-        self.cells.len()
-    }
-
-    /// How likely it is that another branch comes to a new cell, in thousandths: the part of the cells'
-    /// visits that are the only one (Good and Turing's estimate).
-    #[must_use]
-    pub fn news_per_mille(&self) -> u64 {
-        let visits: u64 = self.cells.values().map(|elite| elite.visits).sum();
-        let once = self
-            .cells
-            .values()
-            .filter(|elite| elite.visits == 1)
-            .count();
-        once as u64 * 1000 / visits.max(1)
+        let planned = self.planned.iter().map(|branch| branch.from);
+        kept.chain(runners).chain(planned).chain([ROOT]).collect()
     }
 }
 
-/// Draws one of some moments by their weights, and notes that. None if none may be gone on from.
-fn draw(
-    elites: &mut [&mut Elite],
-    tree: &Tree,
-    settings: &Settings,
-    draws: &mut Stream,
-) -> Option<MomentId> {
-    let weights: Vec<u64> = elites
-        .iter()
-        .map(|elite| elite.weight(tree, settings))
-        .collect();
-    let all = weights.iter().sum();
-    if all == 0 {
-        return None;
-    }
-    let mut left = draws.below(all);
-    let chosen = weights.iter().position(|&weight| {
+/// Draws the number of one of some weights, each as likely as it is large. None if all are zero.
+fn by_weight(mut weights: impl Iterator<Item = u64> + Clone, draws: &mut Stream) -> Option<usize> {
+    let mut left = draws.below(weights.clone().sum());
+    weights.position(|weight| {
         let found = left < weight;
         left = left.saturating_sub(weight);
         found
-    });
-    let elite = &mut elites[chosen?];
-    elite.chosen += 1;
-    Some(elite.moment)
+    })
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! What reports say of a search.
 
+use chaosrun_protocol::{HIGHEST, LOWEST};
+
 use super::search::Search;
 use super::tree::{MomentId, Tree};
 use crate::outcome::summary::{
@@ -44,13 +46,13 @@ pub fn summary(search: &Search, explore: &Explore, ended: &str) -> Exploration {
         .iter()
         .map(|(property, found)| ViolationSummary {
             property: property.clone(),
-            from: listed(&search.tree, found.from) as u64,
-            at_ns: found.at_ns,
+            from: listed(&search.tree, found.first.from) as u64,
+            at_ns: found.first.at_ns,
         });
-    let goals = search.furthest().map(|(goal, value)| GoalSummary {
+    let goals = search.corpus.furthest().map(|(goal, value)| GoalSummary {
         goal: match goal.way {
-            Way::Highest => format!("highest {}", goal.value),
-            Way::Lowest => format!("lowest {}", goal.value),
+            Way::Highest => format!("highest {}", goal.value.trim_start_matches(HIGHEST)),
+            Way::Lowest => format!("lowest {}", goal.value.trim_start_matches(LOWEST)),
         },
         value,
     });
@@ -60,11 +62,11 @@ pub fn summary(search: &Search, explore: &Explore, ended: &str) -> Exploration {
         seed: explore.seed.to_string(),
         branches: search.branches,
         checkpoints: search.tree.count() as u64,
-        cells: search.cells() as u64,
-        coverage: search.ways() as u64,
+        cells: search.corpus.cells() as u64,
+        coverage: search.corpus.ways() as u64,
         virtual_time_ns: search.rounds.iter().map(|round| round.virtual_ns).sum(),
         instructions: search.rounds.iter().map(|round| round.instructions).sum(),
-        news_per_mille: search.news_per_mille(),
+        news_per_mille: search.corpus.news_per_mille(),
         networks: search.traffic.clone(),
         arms: arms.collect(),
         rounds: rounds.collect(),

@@ -95,9 +95,9 @@ impl Tree {
             inputs: other(Topic::Inputs),
             schedule: other(Topic::Schedule),
             storms: Some(tape.has_storms()).filter(|storms| *storms != place.tape.has_storms()),
+            ambushes: Some(tape.has_ambushes()).filter(|now| *now != place.tape.has_ambushes()),
         };
-        let seeds = [fork.faults, fork.inputs, fork.schedule];
-        (seeds.iter().any(Option::is_some) || fork.storms.is_some()).then_some(fork)
+        (Fork { at_ns: 0, ..fork } != Fork::default()).then_some(fork)
     }
 }
 
@@ -120,13 +120,7 @@ mod tests {
         tree.add(ROOT, sown(&first, Topic::Faults, 9), 250);
         let b = tree.add(a, faults.clone(), 300);
         let forks = tree.forks(b, &sown(&faults, Topic::Inputs, 4));
-        let none = Fork {
-            at_ns: 0,
-            faults: None,
-            inputs: None,
-            schedule: None,
-            storms: None,
-        };
+        let none = Fork::default();
         let expected = [
             Fork {
                 faults: Some(2),

@@ -6,7 +6,7 @@ use std::path::{Component, Path, PathBuf};
 
 use crate::outcome::event::{EventKind, Fault};
 use crate::plan::Plan;
-use crate::plan::model::{Decision, Fork, Run};
+use crate::plan::model::{Decision, Fork, Redraw, Run};
 use crate::run::Outcome;
 use crate::run::director::kdl;
 use crate::scenario::scalar::duration_range;
@@ -65,7 +65,7 @@ impl Step {
 }
 
 /// What makes the difference.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct Difference {
     /// The faults, if they are written out; else the scenario's own are drawn.
     pub faults: Option<Vec<Step>>,
@@ -73,6 +73,10 @@ pub struct Difference {
     pub seed: u64,
     /// From when on which seeds are others.
     pub forks: Vec<Fork>,
+    /// Single decisions that are made in advance.
+    pub decisions: Vec<Decision>,
+    /// Single decisions that other seeds make.
+    pub redraws: Vec<Redraw>,
     /// How long it runs, in nanoseconds from when all nodes are ready.
     pub duration_ns: u64,
 }
@@ -101,12 +105,7 @@ pub fn scenario(
     if !plan.variant.is_empty() {
         let _ = write!(text, " variant={:?}", plan.variant);
     }
-    let Difference {
-        faults,
-        seed,
-        forks,
-        duration_ns,
-    } = difference;
+    let faults = &difference.faults;
     let without = match faults {
         Some(_) => "explore,faults,run",
         None => "explore,run",
@@ -128,22 +127,30 @@ pub fn scenario(
         }
         let _ = writeln!(text, "        quiet {:?}\n    }}\n", duration(quiet));
     }
-    run(&mut text, &plan.run, *seed, forks, *duration_ns);
+    run(&mut text, &plan.run, difference);
     text.push_str("}\n");
     text
 }
 
-fn run(text: &mut String, run: &Run, seed: u64, forks: &[Fork], duration_ns: u64) {
+fn run(text: &mut String, run: &Run, difference: &Difference) {
+    let Difference {
+        faults: _,
+        seed,
+        forks,
+        decisions,
+        redraws,
+        duration_ns,
+    } = difference;
     let _ = write!(
         text,
         "    run duration={:?} seed={seed} hash-every={:?}",
-        duration(duration_ns),
+        duration(*duration_ns),
         duration(run.hash_every_ns)
     );
     if !run.stop_on_failure {
         text.push_str(" stop-on-failure=#false");
     }
-    if forks.is_empty() && run.decisions.is_empty() {
+    if forks.is_empty() && decisions.is_empty() && redraws.is_empty() {
         text.push('\n');
         return;
     }
@@ -160,8 +167,10 @@ fn run(text: &mut String, run: &Run, seed: u64, forks: &[Fork], duration_ns: u64
                 let _ = write!(text, " {topic}={seed}");
             }
         }
-        if let Some(storms) = fork.storms {
-            let _ = write!(text, " storms=#{storms}");
+        for (manner, is_on) in [("storms", fork.storms), ("ambushes", fork.ambushes)] {
+            if let Some(is_on) = is_on {
+                let _ = write!(text, " {manner}=#{is_on}");
+            }
         }
         text.push('\n');
     }
@@ -169,11 +178,23 @@ fn run(text: &mut String, run: &Run, seed: u64, forks: &[Fork], duration_ns: u64
         stream,
         number,
         value,
-    } in &run.decisions
+    } in decisions
     {
         let _ = writeln!(
             text,
             "        decide {stream:?} number={number} value={value}"
+        );
+    }
+    for Redraw {
+        stream,
+        number,
+        count,
+        seed,
+    } in redraws
+    {
+        let _ = writeln!(
+            text,
+            "        redraw {stream:?} number={number} count={count} seed={seed}"
         );
     }
     text.push_str("    }\n");
@@ -208,14 +229,19 @@ mod tests {
             stop_on_failure: true,
             wall_limit_ns: 0,
             forks: Vec::new(),
+            decisions: Vec::new(),
+            redraws: Vec::new(),
+        };
+        let difference = Difference {
             decisions: vec![Decision {
                 stream: "n1/sdk/".to_owned(),
                 number: 3,
                 value: 7,
             }],
+            ..Difference::default()
         };
         let mut text = String::new();
-        super::run(&mut text, &run, 5, &[], 1_000_000_000);
+        super::run(&mut text, &run, &difference);
         assert!(
             text.contains(r#"decide "n1/sdk/" number=3 value=7"#),
             "{text}"

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use chaosrun_vmm::CpuModel;
 use chaosrun_vmm::disk::{Base, Content, Disk, DiskConfig, DiskError, LATENCY};
-use chaosrun_vmm::engine::{EngineKind, EngineOptions};
+use chaosrun_vmm::engine::{Covered, EngineKind, EngineOptions};
 use chaosrun_vmm::machine::Interleaving;
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::config::{
@@ -134,7 +134,13 @@ fn config(
         networks.push(network_config(plan, network, captures, before)?);
     }
     let mut nodes = Vec::new();
+    let explore = plan.explore.as_ref();
+    let covered = explore.and_then(|explore| plan.node_sets.get(explore.coverage_on.as_ref()?));
     for (node, image) in plan.nodes.iter().zip(images) {
+        let mut engine_options = engine_options;
+        if covered.is_some_and(|covered| !covered.contains(&node.name)) {
+            engine_options.coverage = Covered::Nothing;
+        }
         nodes.push(NodeConfig {
             engine_options,
             ..node_config(plan, node, image)?

@@ -13,6 +13,10 @@ use super::outcome::{End, Outcome};
 use crate::plan::Plan;
 use crate::plan::model::Fork;
 
+/// How often disks are looked at while a crash waits for unflushed writes, in nanoseconds. It is no whole
+/// millisecond, with which programs would keep in step.
+const LOOK_NS: u64 = 930_000;
+
 /// What a run needs.
 pub struct Setup<'a> {
     /// What to do.
@@ -76,6 +80,9 @@ pub enum RunError {
     /// A run was to go on from a moment to which it does not come.
     #[error("what was kept is of a run of another plan")]
     OtherCourse,
+    /// There is nobody to run it.
+    #[error("the host gives no thread for it")]
+    NoThread,
 }
 
 /// Runs a plan to its end.
@@ -96,9 +103,13 @@ fn sow(tape: &mut Tape, fork: &Fork) {
         inputs,
         schedule,
         storms,
+        ambushes,
     } = *fork;
     if let Some(storms) = storms {
         tape.set_storms(storms);
+    }
+    if let Some(ambushes) = ambushes {
+        tape.set_ambushes(ambushes);
     }
     let seeds = [
         (Topic::Faults, faults),
@@ -244,6 +255,9 @@ impl<'a> Drive<'a> {
 
     /// Shows the mind what the world did.
     pub(super) fn show(&mut self) {
+        if self.mind.director().awaits_writes() {
+            self.world.tell_unflushed();
+        }
         let events = self.world.take_events();
         if let Some(shown) = &mut self.shown {
             shown.push(Shown::new(self.world.now(), &events));
@@ -263,7 +277,18 @@ impl<'a> Drive<'a> {
     /// The next moment at which something besides the world has to act; after now.
     fn next_moment(&self) -> u64 {
         let now = self.now();
-        let own = [Some(self.next_hash), Some(self.pause), self.next_fork()].into_iter();
+        let look = self
+            .mind
+            .director()
+            .awaits_writes()
+            .then(|| now.saturating_add(LOOK_NS));
+        let own = [
+            look,
+            Some(self.next_hash),
+            Some(self.pause),
+            self.next_fork(),
+        ]
+        .into_iter();
         let own = own.flatten().filter(|moment| *moment > now);
         let next = self.mind.next_moment().into_iter().chain(own).min();
         next.unwrap_or_else(|| now.saturating_add(1))

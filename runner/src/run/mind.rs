@@ -20,7 +20,7 @@ use super::outcome::{End, Outcome};
 use super::prospects::Prospects;
 use super::readiness::Readiness;
 use super::record::{Record, fault};
-use super::sights::Sights;
+use super::sights::{Logs, Sights};
 use crate::outcome::event::EventKind;
 use crate::plan::Plan;
 use crate::property::checker::Line;
@@ -67,6 +67,7 @@ pub(super) struct Mind<'a> {
     unhealed: Vec<String>,
     /// What guests have shown of their state.
     sights: Sights,
+    logs: Logs,
     /// Whether it keeps what reports need of consoles and events.
     keeps: bool,
 }
@@ -114,6 +115,7 @@ impl<'a> Mind<'a> {
             failed: false,
             unhealed: Vec::new(),
             sights: Sights::default(),
+            logs: Logs::of(plan),
             keeps: true,
         }
     }
@@ -152,6 +154,11 @@ impl<'a> Mind<'a> {
         &self.sights
     }
 
+    /// Who decides about faults.
+    pub fn director(&self) -> &Director<'a> {
+        &self.director
+    }
+
     /// How many faults there were.
     pub fn fault_count(&self) -> u64 {
         self.record.faults.values().sum()
@@ -179,7 +186,7 @@ impl<'a> Mind<'a> {
     }
 
     /// How long all nodes have been ready.
-    fn since_ready(&self) -> u64 {
+    pub fn since_ready(&self) -> u64 {
         let ready = self.ready_ns;
         ready.map_or(0, |ready| self.now_ns.saturating_sub(ready))
     }
@@ -368,6 +375,9 @@ impl<'a> Mind<'a> {
         match event.kind {
             WorldEventKind::Machine(event) => self.heard(time, node, event),
             WorldEventKind::Stopped(stop) => self.stopped(time, node, &stop),
+            WorldEventKind::Unflushed { bytes } => {
+                self.director.unflushed(self.since_ready(), node, bytes)
+            }
             WorldEventKind::Started => {
                 self.prospects.started(node);
                 let change = if self.lives[node].started() {
@@ -448,6 +458,10 @@ impl<'a> Mind<'a> {
             let since = time.saturating_sub(ready);
             self.director.observe(since, node, Happening::Console(line));
         }
+        if line.ended {
+            self.director.news(self.since_ready(), node, line.text);
+            self.sights.read(node, line.text, &self.logs);
+        }
         if let Some(line) = recorded(line) {
             self.seq += 1;
             if self.keeps {
@@ -464,6 +478,11 @@ impl<'a> Mind<'a> {
         }
         let (pid, kinds) = decode(bytes);
         for kind in kinds {
+            if let ObservationKind::Event { name, .. }
+            | ObservationKind::Publish { key: name, .. } = &kind
+            {
+                self.director.news(self.since_ready(), node, name);
+            }
             let became_ready = match &kind {
                 ObservationKind::Setup { .. } => self.readiness.set_up(node, pid.unwrap_or(0)),
                 ObservationKind::Event { name, details } => {

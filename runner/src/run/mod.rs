@@ -40,10 +40,10 @@ pub use kept::{Halt, Kept};
 pub use outcome::{End, Lost, Outcome};
 pub use ready::ReadyRuns;
 pub use travel::Traveller;
-pub use walk::{Moment, Start, Walked, Walker};
+pub use walk::{Drawn, Moment, Start, Walked, Walker};
 
 use crate::plan::Plan;
-use chaosrun_vmm::tape::Tape;
+use chaosrun_vmm::tape::{Redraw, Tape};
 
 /// What decides a run of a plan with this seed.
 #[must_use]
@@ -51,6 +51,13 @@ pub fn tape(plan: &Plan, seed: u64) -> Tape {
     let mut tape = Tape::new(seed);
     for decision in &plan.run.decisions {
         tape.set(&decision.stream, decision.number, decision.value);
+    }
+    for redraw in &plan.run.redraws {
+        tape.redraw(Redraw {
+            stream: redraw.stream.clone(),
+            numbers: redraw.number..redraw.number.saturating_add(redraw.count),
+            seed: redraw.seed,
+        });
     }
     if let Some(first) = plan.ready.seed {
         tape.begin_by(first);

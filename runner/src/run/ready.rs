@@ -135,6 +135,7 @@ fn name(task: &Task<'_>) -> Option<String> {
                 forks: _,
                 // Are in the tape.
                 decisions: _,
+                redraws: _,
             },
         // Are in what the nodes boot.
         guests: _,

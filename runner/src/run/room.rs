@@ -8,7 +8,8 @@ pub fn resident() -> u64 {
     pages.unwrap_or(0u64).saturating_mul(4096)
 }
 
-/// Half of the memory that the host has to give now, in bytes; 4 GiB where it does not tell.
+/// Half of the memory that the host has to give now, or of what a container may have, in bytes; 4 GiB where
+/// the host does not tell.
 #[must_use]
 pub fn memory_to_take() -> u64 {
     let all = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
@@ -16,5 +17,11 @@ pub fn memory_to_take() -> u64 {
         .lines()
         .find_map(|line| line.strip_prefix("MemAvailable:"));
     let kib = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<u64>().ok());
-    kib.map_or(4 << 30, |kib| kib * 1024 / 2)
+    let limits = [
+        "/sys/fs/cgroup/memory.max",
+        "/sys/fs/cgroup/memory/memory.limit_in_bytes",
+    ];
+    let limit = |file| std::fs::read_to_string(file).ok()?.trim().parse().ok();
+    let limits = limits.into_iter().filter_map(limit);
+    limits.fold(kib.map_or(8 << 30, |kib| kib * 1024), u64::min) / 2
 }

@@ -1,10 +1,13 @@
 //! What guests have shown of their state, by which an exploration tells moments apart.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::plan::Plan;
 use crate::property::observation::{NodeChange, ObservationKind, Published};
+use crate::property::pattern::Matcher;
 
 /// How many published values are looked at. Guests could make up any number of names.
 const VALUES_MAX: usize = 1_000;
@@ -40,6 +43,21 @@ fn short_hash(text: &str) -> u64 {
     u64::from_le_bytes(*first)
 }
 
+/// The patterns by which values are read from consoles, with the names of these.
+#[derive(Debug, Clone)]
+pub(super) struct Logs(Arc<[(String, Matcher)]>);
+
+impl Logs {
+    /// Those that a plan's search names. They were checked when it was made.
+    pub fn of(plan: &Plan) -> Self {
+        let all = plan.explore.iter().flat_map(|explore| &explore.logs);
+        Self(
+            all.filter_map(|(name, pattern)| Some((name.clone(), Matcher::new(pattern).ok()?)))
+                .collect(),
+        )
+    }
+}
+
 /// See the module.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sights {
@@ -52,6 +70,21 @@ pub struct Sights {
 }
 
 impl Sights {
+    /// Takes notice of a line of a node's console.
+    pub(super) fn read(&mut self, node: usize, line: &str, logs: &Logs) {
+        for (name, pattern) in logs.0.iter() {
+            if let Some(found) = pattern.find(line) {
+                let value = found
+                    .parse()
+                    .map_or_else(|_| Value::Text(short_hash(found)), Value::Number);
+                self.values
+                    .entry(name.clone())
+                    .or_default()
+                    .insert(node, value);
+            }
+        }
+    }
+
     /// Takes notice of something that happened on a node.
     pub(super) fn observe(&mut self, node: usize, kind: &ObservationKind) {
         match kind {

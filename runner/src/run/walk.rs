@@ -1,12 +1,17 @@
 //! Going on from saved moments of a run, again and again, each time by other decisions.
 
-use chaosrun_vmm::tape::Tape;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use chaosrun_vmm::engine::Gone;
+use chaosrun_vmm::tape::{Tape, Topic};
 use chaosrun_vmm::world::{Checkpoint, World};
 
 use super::decisions::{Decision, Noted};
 use super::drive::{Drive, RunError, Setup, Watch};
 use super::jumps::Bookmark;
 use super::kept::{SHOWN_MAX, Shown};
+use super::mind::Mind;
 use super::outcome::End;
 use super::report::networks;
 use super::sights::Sights;
@@ -60,6 +65,9 @@ pub struct Walker<'a> {
     drive: Drive<'a>,
 }
 
+/// The numbers of decisions that were taken, by stream.
+pub type Drawn = BTreeMap<String, Range<u64>>;
+
 /// What came of going on from a moment.
 pub struct Walked<'a> {
     /// How the run ended, if it did.
@@ -72,7 +80,11 @@ pub struct Walked<'a> {
     pub sights: Sights,
     /// Which ways the branches of their programs went since the moment that was gone on from, if that is
     /// noted: see [`World::take_coverage`](chaosrun_vmm::world::World::take_coverage).
-    pub coverage: Vec<u32>,
+    pub coverage: Vec<Gone>,
+    /// What was decided on the way about faults, the numbers of programs and the turns of vCPUs.
+    pub drawn: Drawn,
+    /// How many crashes an ambush could bring about from there.
+    pub crashes: u64,
     /// What networks carried on the way.
     pub traffic: Vec<NetworkSummary>,
     /// How many faults there were since all nodes were ready.
@@ -211,7 +223,7 @@ impl<'a> Walker<'a> {
         self.drive.branch(&from.0, tape)?;
         // Else the plan's own seeds would decide again from its next fork on.
         self.drive.forks = &[];
-        self.go_on(until_ns, watch)
+        self.go_on(from, until_ns, watch)
     }
 
     /// As [`Walker::walk`], but the plan's own seeds decide from each of its forks on, as in the run itself.
@@ -226,11 +238,17 @@ impl<'a> Walker<'a> {
         watch: &mut dyn Watch,
     ) -> Result<Walked<'a>, RunError> {
         self.drive.branch(&from.0, tape)?;
-        self.go_on(until_ns, watch)
+        self.go_on(from, until_ns, watch)
     }
 
-    fn go_on(&mut self, until_ns: u64, watch: &mut dyn Watch) -> Result<Walked<'a>, RunError> {
+    fn go_on(
+        &mut self,
+        from: &Moment<'a>,
+        until_ns: u64,
+        watch: &mut dyn Watch,
+    ) -> Result<Walked<'a>, RunError> {
         let drive = &mut self.drive;
+        let first = positions(&mut drive.world, &from.0.mind);
         let before = drive.world.retired();
         let carried = networks(self.plan, &drive.world.counters());
         // What was executed before is another walk's.
@@ -246,7 +264,19 @@ impl<'a> Walker<'a> {
         }
         let paused = || End::Stopped("it is a part of a run".to_owned());
         let verdicts = drive.mind.verdicts(&end.clone().unwrap_or_else(paused));
+        let last = positions(&mut drive.world, &drive.mind).into_iter();
+        let drawn = last.filter_map(|(stream, next)| {
+            // Of a node that was booting it is not known how many turns it had had.
+            let unknown = (Topic::of(&stream) != Topic::Schedule).then_some(0);
+            let first = first.get(&stream).copied().or(unknown)?;
+            (first < next).then_some((stream, first..next))
+        });
         Ok(Walked {
+            drawn: drawn.collect(),
+            crashes: drive
+                .mind
+                .director()
+                .crashes_at_hand(drive.mind.since_ready()),
             end,
             moment: Moment(drive.mark()?),
             verdicts,
@@ -268,9 +298,21 @@ impl<'a> Walker<'a> {
         self.drive.mind.end_ns()
     }
 
+    /// Which ways code went since the last walk, or since power-on.
+    pub fn take_coverage(&mut self) -> Vec<Gone> {
+        self.drive.world.take_coverage()
+    }
+
     /// What guests have shown of their state up to now.
     #[must_use]
     pub fn sights(&self) -> Sights {
         self.drive.mind.sights().clone()
     }
+}
+
+/// The number of the next decision of streams, by their names.
+fn positions(world: &mut World, mind: &Mind<'_>) -> BTreeMap<String, u64> {
+    let of_nodes = (0..mind.plan.nodes.len()).flat_map(|node| world.drawn(node));
+    let all = of_nodes.chain(mind.director().drawn().cloned());
+    all.map(|state| (state.name, state.next)).collect()
 }

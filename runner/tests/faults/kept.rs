@@ -35,6 +35,7 @@ fn runs_that_go_on_elsewhere_come_to_the_same() {
     // Some moments are before it and some behind it.
     compiled.plan.run.forks.push(Fork {
         storms: None,
+        ambushes: None,
         at_ns: 100 * MILLI,
         faults: Some(3),
         inputs: Some(5),

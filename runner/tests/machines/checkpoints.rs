@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use chaosrun_vmm::disk::{Disk, DiskFault, DiskFaultKind};
+use chaosrun_vmm::engine::Covered;
 use chaosrun_vmm::machine::{Interleaving, MachineEvent};
 use chaosrun_vmm::tape::{Stream, Tape};
 use chaosrun_vmm::time::VirtTime;
@@ -338,6 +339,12 @@ fn a_checkpoint_from_a_file_is_of_the_same_cluster_or_refused() {
 
 #[test]
 fn coverage_follows_from_what_is_executed_and_changes_nothing() {
+    let (programs, all) = (ways(Covered::Programs), ways(Covered::Kernel));
+    assert!(all > 2 * programs, "{programs} and {all}");
+}
+
+/// How many ways are gone in a while, which are the same however that is done.
+fn ways(covered: Covered) -> usize {
     let setup = Setup {
         vcpus: [1, 2, 1],
         interleaving: Interleaving::default(),
@@ -358,15 +365,18 @@ fn coverage_follows_from_what_is_executed_and_changes_nothing() {
         pass(&mut world, &until);
         let before = world.take_coverage();
         let checkpoint = world.checkpoint().unwrap();
+        // Each branch of a search begins so.
+        world.restore(&checkpoint).unwrap();
         let shown = pass(&mut world, &then);
         (world, checkpoint, before, shown)
     };
-    let (mut world, checkpoint, before, shown) = run(setup, true);
+    let (mut world, checkpoint, before, shown) = run(setup, covered);
     let ways = world.take_coverage();
     assert!(ways.len() > 500, "{} ways", ways.len());
+    assert!(ways.iter().any(|gone| gone.times > 1));
     assert!(ways != before, "a moment has its own");
     // Neither whether it is noted makes a difference, nor what is compiled, nor on how many threads.
-    let (mut without, _, nothing, same) = run(setup, false);
+    let (mut without, _, nothing, same) = run(setup, Covered::Nothing);
     assert!(shown == same && nothing.is_empty() && without.take_coverage().is_empty());
     for (compile_after, jobs) in [(0, 1), (1, 2)] {
         let other = Setup {
@@ -374,15 +384,16 @@ fn coverage_follows_from_what_is_executed_and_changes_nothing() {
             jobs,
             ..setup
         };
-        let (mut other, _, early, same) = run(other, true);
+        let (mut other, _, early, same) = run(other, covered);
         assert!(shown == same && early == before, "{compile_after}, {jobs}");
         assert!(other.take_coverage() == ways, "{compile_after}, {jobs}");
     }
     // A fork has its own, and so has a world that goes back.
-    let mut fork = World::fork(config(setup, true), &checkpoint).unwrap();
+    let mut fork = World::fork(config(setup, covered), &checkpoint).unwrap();
     pass(&mut fork, &then);
     assert!(world.take_coverage().is_empty() && fork.take_coverage() == ways);
     world.restore(&checkpoint).unwrap();
     pass(&mut world, &then);
     assert!(world.take_coverage() == ways);
+    ways.len()
 }

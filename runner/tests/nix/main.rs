@@ -58,6 +58,7 @@ impl World {
                 source: None,
                 bin: format!("chaosrun-{name}"),
                 features: Vec::new(),
+                sancov: false,
             };
             guest::build(&store, &wanted).expect("the guest can be built")
         });

@@ -13,11 +13,12 @@ const USAGE: Option<i32> = Some(2);
 
 /// One of the small programs that go wrong on one way of very many, on a node with these keys besides.
 fn puzzle(name: &str, node: &str, explore: &str) -> Place {
-    let guest = guest("puzzle");
+    let (guest, args) = (guest("puzzle"), name.replace(' ', r#"" ""#));
+    let name = name.replace(' ', "-");
     Place::new(&format!(
         r#"scenario "{name}" schema=1 {{
     kernel "tiny"
-    guest "puzzle" crate="{guest}" {{ args "{name}"; }}
+    guest "puzzle" crate="{guest}" {{ args "{args}"; }}
     node "n1" {{ guest "puzzle"; memory "64MiB"; {node} }}
     properties {{ assertions; }}
     run duration="2s" hash-every="20ms"
@@ -70,6 +71,98 @@ fn a_published_value_is_driven_to_where_chance_never_brings_it() {
 }
 
 #[test]
+fn a_program_names_its_goal_itself_or_shows_it_in_its_log() {
+    let log = r#"highest="height" { log "height" console="/at ([0-9]+) m/"; }"#;
+    for (name, goal) in [("climb guided", ""), ("climb logged", log)] {
+        let explore =
+            format!(r#"mode="inputs" checkpoint-every="20ms" rounds=400 minimize=#false {goal}"#);
+        let place = puzzle(name, "", &explore);
+        let ran = place.run(&[]);
+        ran.exits(PROPERTY_FAILED)
+            .judges("the top is reached", "fail");
+        assert_eq!(
+            ran.report()["exploration"]["goals"][0]["goal"],
+            "highest height"
+        );
+    }
+}
+
+#[test]
+fn coverage_opens_a_safe_that_tells_nothing_and_changed_decisions_are_gone_again() {
+    let scenario = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/puzzles/safe.kdl");
+    let place = Place::new("");
+    let search = |coverage| {
+        let mut command = chaosrun(&place, &["explore", "--out", "out", "--coverage", coverage]);
+        place.ran(command.arg(&scenario))
+    };
+    let ways = ["sancov", "cpu"].map(|coverage| {
+        let ran = search(coverage);
+        ran.exits(PROPERTY_FAILED)
+            .judges("the safe is open", "fail");
+        let found = fs::read_to_string(place.path("out/findings/001/scenario.kdl")).unwrap();
+        assert!(found.contains(r#"redraw "n1/sdk/""#), "{found}");
+        ran.report()["exploration"]["coverage"].as_u64()
+    });
+    assert!(
+        ways[0] < ways[1],
+        "the processor sees libraries, too: {ways:?}"
+    );
+    search("none").exits(PASSED);
+}
+
+#[test]
+fn coverage_that_nobody_tells_is_the_processors_and_a_plateau_ends_a_search() {
+    let ways = [("sancov", "cpu"), ("kcov", "kernel")].map(|(asked, instead)| {
+        let place = puzzle(
+            "safe",
+            "",
+            &format!(r#"mode="random" coverage="{asked}" plateau=3"#),
+        );
+        let ran = place.run(&["--replay", "none"]);
+        ran.exits(PASSED)
+            .says(&format!("so coverage is `{instead}`"))
+            .says("3 rounds brought nothing new");
+        ran.report()["exploration"]["coverage"].as_u64()
+    });
+    assert!(Some(0) < ways[0] && ways[0] < ways[1], "{ways:?}");
+}
+
+#[test]
+fn only_the_coverage_of_chosen_nodes_counts() {
+    let busy = r#"node "n2" { guest "busy"; memory "64MiB"; }"#;
+    let busy = format!(
+        r#"guest "busy" crate="{}" {{ args "climb" "logged"; }}; {busy}"#,
+        guest("puzzle")
+    );
+    let ways = ["n1", "all"].map(|on| {
+        let place = puzzle(
+            "safe",
+            "",
+            &format!(r#"rounds=1 coverage-on="{on}"; {busy}"#),
+        );
+        place.run(&["--replay", "none"]).exits(PASSED).report()["exploration"]["coverage"].as_u64()
+    });
+    assert!(Some(0) < ways[0] && ways[0] < ways[1], "{ways:?}");
+}
+
+#[test]
+#[ignore = "builds the kernel tiny-kcov, which takes minutes"]
+fn a_kernel_with_kcov_tells_what_it_does_for_a_program() {
+    let ways = ["climb", "climb logged"].map(|name| {
+        let place = puzzle(name, r#"kernel "tiny-kcov""#, r#"coverage="kcov" rounds=2"#);
+        place.run(&[]).exits(PASSED);
+        let all = searched(&place.path("out"))["corpus"]["ways"].take();
+        let all = all.as_object().unwrap();
+        assert!(
+            all.keys().all(|way| way.parse::<u32>().unwrap() >> 16 == 3),
+            "the kernel told all"
+        );
+        all.len()
+    });
+    assert!(ways[1] > ways[0] + 50, "a console takes code: {ways:?}");
+}
+
+#[test]
 fn a_race_that_needs_two_turns_to_end_at_the_right_instruction_is_found() {
     // Turns of any length need a hundred branches and more.
     let explore = r#"mode="schedule" rounds=2 checkpoint-every="100ms""#;
@@ -104,7 +197,7 @@ fn a_race_is_found_by_priorities_wherever_the_run_is_interrupted() {
 
 #[test]
 fn a_maze_is_solved_by_its_inputs_and_the_way_is_left_as_a_scenario() {
-    let place = maze(r#"mode="inputs" rounds=150 branches=8"#);
+    let place = maze(r#"mode="inputs" rounds=400 branches=8"#);
     let ran = place.run(&[]);
     ran.exits(PROPERTY_FAILED)
         .judges("the last room is reached", "fail");
@@ -148,6 +241,81 @@ fn what_is_not_durable_is_lost_in_some_timeline_and_what_is_never() {
     lost.exits(PROPERTY_FAILED)
         .judges("monotonic: kept", "fail");
     search("right", "3").exits(PASSED);
+}
+
+/// A store that loses what it has told of, whichever of two kinds of faults hits it.
+fn forgetful(until: &str, rest: &str) -> Place {
+    let stores = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/puzzles/stores.kdl");
+    Place::new(&format!(
+        r#"scenario "forgetful" schema=1 {{
+    include {stores:?} variant="directory" without="faults,run,explore"
+    faults {{
+        between "20ms" "{until}" {{ kill "n1" restart-after="10ms"; }}
+        between "20ms" "{until}" {{ power-loss "n1" restart-after="10ms"; }}
+        quiet "200ms"
+    }}
+    {rest}
+}}"#
+    ))
+}
+
+#[test]
+fn a_property_is_found_once_for_each_kind_of_fault_that_breaks_it() {
+    let place = forgetful(
+        "400ms",
+        r#"run duration="1s"; explore mode="random" rounds=1 branches=4 stop-after=0"#,
+    );
+    let kinds = |seed: u64| {
+        let args = [
+            "explore",
+            "test.kdl",
+            "--out",
+            "out",
+            "--search-seed",
+            &seed.to_string(),
+        ];
+        let ran = place.ran(&mut chaosrun(&place, &args));
+        let is_by_kill = |number| {
+            let text = ran.file(&format!("findings/{number:03}/scenario.kdl"));
+            String::from_utf8(text).unwrap().contains("{ kill ")
+        };
+        (1..=ran.exits(PROPERTY_FAILED).reports().len())
+            .map(is_by_kill)
+            .collect::<Vec<_>>()
+    };
+    // Now and then all timelines that are kept have the same one.
+    let several = (1..8).map(kinds).find(|kinds| kinds.len() > 1);
+    assert!(
+        matches!(several.as_deref(), Some([a, b]) if a != b),
+        "{several:?}"
+    );
+}
+
+#[test]
+fn storms_and_ambushes_are_the_same_wherever_the_run_is_interrupted() {
+    let moments = ["", "storms=#true", "ambushes=#true"].map(|manner| {
+        let place = forgetful("3s", &format!(
+            r#"run duration="3500ms" stop-on-failure=#false {{ fork "30ms" faults=3 {manner}; }}"#
+        ));
+        let verify = ["verify", "test.kdl", "--restore", "-n", "2"];
+        place.ran(&mut chaosrun(&place, &verify)).exits(PASSED);
+        let events = String::from_utf8(place.run(&[]).file("events.jsonl")).unwrap();
+        place
+            .ran(&mut chaosrun(
+                &place,
+                &["reproduce", "out", "--boot", "fresh"],
+            ))
+            .exits(PASSED);
+        let first = events
+            .lines()
+            .find(|line| line.contains("fault_injector"))
+            .unwrap();
+        serde_json::from_str::<Value>(first).unwrap()["vtime_ns"].as_u64()
+    });
+    assert!(
+        moments[1] < moments[0] && moments[2] < moments[0],
+        "faults come sooner: {moments:?}"
+    );
 }
 
 #[test]

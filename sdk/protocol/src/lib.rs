@@ -20,6 +20,7 @@ pub mod port;
 pub mod report;
 
 pub use message::{
-    Assertion, DecodeError, Envelope, Kind, Message, OpKind, Operation, Site, Value,
+    Assertion, DecodeError, Envelope, HIGHEST, Kind, LOWEST, Message, OpKind, Operation, Site,
+    Value,
 };
 pub use report::InitReport;

@@ -18,6 +18,10 @@ pub const MAX_NAME: usize = 512;
 /// The longest JSON text of a message, in bytes of UTF-8.
 pub const MAX_JSON: usize = 32 * 1024;
 
+/// How the names of published numbers begin that a search is to drive up.
+pub const HIGHEST: &str = "highest:";
+/// How the names of those begin that it is to drive down.
+pub const LOWEST: &str = "lowest:";
 /// How many bytes few envelopes have more of.
 const USUAL_SIZE: usize = 256;
 

@@ -21,6 +21,11 @@
 pub const PORT: u16 = 0x150;
 /// How many ports from [`PORT`] on belong to the SDK, and are opened to programs by init.
 pub const PORT_COUNT: u16 = 8;
+/// Where instrumented code tells that a place was reached, by a write of 32 bits: a number of the place in
+/// the lowest 16, [`COVERAGE_KERNEL`], and how often in the highest 8. It has no effect on the machine.
+pub const COVERAGE_PORT: u16 = PORT + 4;
+/// Is set in what is written to [`COVERAGE_PORT`] if the place is in the kernel.
+pub const COVERAGE_KERNEL: u32 = 1 << 16;
 /// The first four bytes of a call block: "CRK1".
 pub const MAGIC: u32 = 0x314b_5243;
 /// The version of the block's layout.

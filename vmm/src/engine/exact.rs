@@ -14,11 +14,6 @@ const NO_AVX: EngineError = EngineError::Lacks {
     engine: "exact",
     what: "AVX: the model of its processor is x86-64-v2",
 };
-const HOST_LACKS: EngineError = EngineError::Lacks {
-    engine: "exact",
-    what: "an x86-64-v3 processor on this host, which has none itself: \
-           its own executes AVX2, FMA, F16C, BMI2, LZCNT, MOVBE, AES and PCLMULQDQ",
-};
 
 /// The vCPUs of one machine as software CPUs.
 pub(super) struct Exact {
@@ -29,17 +24,7 @@ pub(super) struct Exact {
 
 impl Exact {
     /// Compiled code is in `store`, and a block is compiled after `compile_after` executions.
-    ///
-    /// # Errors
-    /// If the model has what this processor does not execute.
-    pub(super) fn new(
-        model: &CpuModel,
-        store: &CodeStore,
-        compile_after: u8,
-    ) -> Result<Self, EngineError> {
-        if !model.missing().is_empty() {
-            return Err(HOST_LACKS);
-        }
+    pub(super) fn new(model: &CpuModel, store: &CodeStore, compile_after: u8) -> Self {
         let model = CpuModel {
             open_ports: Some(OpenPorts {
                 from: PORT,
@@ -55,7 +40,7 @@ impl Exact {
         let mut code = CodeCache::new();
         code.compile_after(compile_after);
         code.share(store);
-        Ok(Self { cpus, code })
+        Self { cpus, code }
     }
 
     fn cpu(&self, vcpu: u32) -> &Cpu {

@@ -13,6 +13,7 @@ mod probe;
 use chaosrun_x86::{
     Activity, Bus, CodeCache, CodeStore, CpuModel, CpuState, Exit, Memory, SavedCpu, Watched,
 };
+pub use chaosrun_x86::{Covered, Gone};
 use serde::{Deserialize, Serialize};
 
 /// The engines that there are.
@@ -38,10 +39,10 @@ pub struct EngineOptions {
     /// After how many executions the exact engine compiles a block of the guest's code to the host's; 0 for
     /// never. It changes nothing but the time that things take.
     pub compile_after: u8,
-    /// Whether the exact engine notes which ways the conditional branches of programs go, for
+    /// Of which code the exact engine notes which ways it goes, for
     /// [`World::take_coverage`](crate::world::World::take_coverage). It changes nothing but the time that
     /// things take.
-    pub coverage: bool,
+    pub coverage: Covered,
 }
 
 impl EngineOptions {
@@ -50,7 +51,7 @@ impl EngineOptions {
         allow_nondeterminism: true,
         patience_ms: 10,
         compile_after: CodeCache::COMPILE_AFTER,
-        coverage: false,
+        coverage: Covered::Nothing,
     };
 }
 
@@ -60,7 +61,7 @@ impl Default for EngineOptions {
             allow_nondeterminism: false,
             patience_ms: 10_000,
             compile_after: CodeCache::COMPILE_AFTER,
-            coverage: false,
+            coverage: Covered::Nothing,
         }
     }
 }
@@ -328,7 +329,7 @@ pub fn build(
 ) -> Result<Box<dyn Engine>, EngineError> {
     match kind {
         EngineKind::Exact => {
-            let exact = exact::Exact::new(model, code, options.compile_after)?;
+            let exact = exact::Exact::new(model, code, options.compile_after);
             Ok(Box::new(exact))
         }
         EngineKind::Kvm => build_kvm(model, options),

@@ -25,7 +25,7 @@ pub(super) struct Code {
 impl Code {
     /// Code that is made as that of `new` is: that of the world `beside` it, one of `stores`, or else `new`.
     pub fn like(new: CodeStore, beside: Option<&CodeStore>, stores: Option<&Stores>) -> Self {
-        let making = |store: &CodeStore| (store.has_coverage(), store.has_pauses());
+        let making = |store: &CodeStore| (store.covered(), store.has_pauses());
         let fits = |store: &CodeStore| making(store) == making(&new);
         let beside = beside.filter(|beside| fits(beside));
         let lent = stores.filter(|_| beside.is_none()).map(|stores| {
@@ -61,6 +61,7 @@ impl Deref for Code {
 #[cfg(test)]
 mod tests {
     use chaosrun_x86::CodeCache;
+    use chaosrun_x86::Covered::{Nothing, Programs};
 
     use super::*;
 
@@ -68,13 +69,13 @@ mod tests {
     fn code_goes_to_the_next_world_that_makes_it_alike_once_its_own_is_gone() {
         let left = Stores::default();
         let code = |coverage| Code::like(CodeStore::new(coverage, false), None, Some(&left));
-        let (first, mut cache) = (code(false), CodeCache::new());
+        let (first, mut cache) = (code(Nothing), CodeCache::new());
         cache.share(&first);
-        assert!(!cache.is_of(&code(false)));
+        assert!(!cache.is_of(&code(Nothing)));
         drop(first);
-        assert!(!cache.is_of(&code(true)));
-        assert!(cache.is_of(&code(false)));
-        let many: Vec<Code> = (0..3 * APART).map(|_| code(false)).collect();
+        assert!(!cache.is_of(&code(Programs)));
+        assert!(cache.is_of(&code(Nothing)));
+        let many: Vec<Code> = (0..3 * APART).map(|_| code(Nothing)).collect();
         assert!(many.iter().filter(|code| cache.is_of(code)).count() >= 3);
     }
 }

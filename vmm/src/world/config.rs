@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chaosrun_x86::{CodeStore, CpuModel};
+use chaosrun_x86::{CodeStore, Covered, CpuModel};
 
 use super::boots::Boots;
 use super::code::Code;
@@ -114,9 +114,10 @@ pub struct WorldConfig {
 }
 
 impl WorldConfig {
-    /// Whether coverage is noted, which machines that share code do all or none.
-    fn has_coverage(&self) -> bool {
-        self.nodes.iter().any(|node| node.engine_options.coverage)
+    /// Of what coverage is noted, which is the same for machines that share code.
+    fn covered(&self) -> Covered {
+        let each = self.nodes.iter().map(|node| node.engine_options.coverage);
+        each.max().unwrap_or_default()
     }
 
     /// Whether any node pauses in front of atomic instructions, which the code of all is made for then.
@@ -132,7 +133,7 @@ impl WorldConfig {
 
     /// A place for compiled code, in which there is what the world `beside` it has, if that can be shared.
     pub(super) fn code(&self, beside: Option<&CodeStore>) -> Code {
-        let new = CodeStore::new(self.has_coverage(), self.has_pauses());
+        let new = CodeStore::new(self.covered(), self.has_pauses());
         Code::like(new, beside, self.boots.left_code())
     }
 }

@@ -25,4 +25,10 @@ pub enum WorldEventKind {
     Stopped(Stop),
     /// The machine was switched on, for the first time or again.
     Started,
+    /// Its disks have writes that a loss of power would take. That is told only on
+    /// [request](super::World::tell_unflushed).
+    Unflushed {
+        /// How many bytes.
+        bytes: u64,
+    },
 }

@@ -35,6 +35,11 @@ impl NodeConfig {
         code: &CodeStore,
         boots: &Boots,
     ) -> Blueprint {
+        // Code that is shared counts for all, so that a node that is left out counts where nobody looks.
+        let code = match self.engine_options.coverage == code.covered() {
+            true => code.clone(),
+            false => code.for_others(),
+        };
         Blueprint {
             name: self.name.clone(),
             nics: self.nics.iter().map(|nic| nic.network).collect(),
@@ -44,7 +49,7 @@ impl NodeConfig {
             maker: Box::new(Arc::new(Factory {
                 config: self,
                 tape: RwLock::new(Arc::clone(tape)),
-                code: code.clone(),
+                code,
                 boots: boots.clone(),
                 image: OnceLock::new(),
             })),

@@ -45,7 +45,7 @@ pub use node::{NodeCounters, Status};
 pub use window::WINDOW_MAX_NS;
 
 use crate::affinity::{self, NoProcessor};
-use crate::engine::EngineError;
+use crate::engine::{EngineError, Gone};
 use crate::machine::{Awaited, Component, Hit, Input, Machine, MachineError, StateHash};
 pub use crate::shelf::UnpackError;
 use crate::tape::{StreamState, Tape};
@@ -276,6 +276,20 @@ impl World {
         std::mem::take(&mut self.events)
     }
 
+    /// Adds an event at the present moment for each node whose disks have writes that are not flushed.
+    pub fn tell_unflushed(&mut self) {
+        for (index, node) in self.nodes.iter_mut().enumerate() {
+            let disks = (0..).map_while(|disk| Some(node.disk_mut(disk)?.unflushed()));
+            if let bytes @ 1.. = disks.flatten().map(|(_, length)| length).sum() {
+                self.events.push(WorldEvent {
+                    time: self.now,
+                    node: Some(index),
+                    kind: WorldEventKind::Unflushed { bytes },
+                });
+            }
+        }
+    }
+
     /// What a node is doing.
     pub fn status(&self, node: usize) -> Option<Status> {
         self.nodes.get(node).map(Node::status)
@@ -303,10 +317,10 @@ impl World {
         self.nodes.iter().map(Node::retired).sum()
     }
 
-    /// The ways that conditional branches of the nodes' programs went since the last time, as ascending
-    /// numbers, if [`EngineOptions::coverage`](crate::engine::EngineOptions::coverage) is set: `2 n` if
-    /// branch `n` was not taken, and `2 n + 1` if it was. What is executed decides them, and nothing else.
-    pub fn take_coverage(&mut self) -> Vec<u32> {
+    /// The ways that the nodes' code went since the last time, ascending, as far as
+    /// [`EngineOptions::coverage`](crate::engine::EngineOptions::coverage) says. What is executed since the
+    /// world was made or put back decides them, and nothing else.
+    pub fn take_coverage(&mut self) -> Vec<Gone> {
         self.code.take_coverage()
     }
 

@@ -14,6 +14,7 @@ use super::fabric::Arrival;
 use super::node::{Node, Status};
 use super::pool::{Done, Job};
 use super::{World, WorldError, WorldEvent, WorldEventKind};
+use crate::engine::Covered;
 use crate::invariant::invariant;
 use crate::machine::{Input, Output, OutputKind, Stop};
 use crate::time::VirtTime;
@@ -57,7 +58,11 @@ impl World {
         let jobs = self.prepare(end);
         // Code can only settle while none is executed, which hardly ever happens once several threads run.
         self.code.settle_waiting();
-        let done = self.pool.run(jobs);
+        let done = match self.code.covered() {
+            Covered::Nothing | Covered::Told => self.pool.run(jobs),
+            // All count in one place, where threads would lose each other's counts.
+            Covered::Programs | Covered::Kernel => jobs.into_iter().map(Job::run).collect(),
+        };
         let mut result = Ok(());
         for done in done {
             result = result.and(self.absorb(done));

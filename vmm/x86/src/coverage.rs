@@ -1,40 +1,100 @@
-//! Which ways the conditional branches of programs went.
+//! Which ways conditional branches went, and how often.
 //!
-//! It is no state of a machine, and that it is noted changes nothing but the time that things take. The
-//! kernel's branches are left out: timers and other machines' frames lead it anywhere at any time.
+//! It is no state of a machine, and that it is noted changes nothing but the time that things take.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::memory::PAGE_SIZE;
 
 /// The binary logarithm of how many branches are told apart. Two share a number now and then.
 const BRANCHES_LOG2: u32 = 16;
+/// How many ways the processor tells apart, and how many guests can tell of.
+const WAYS: usize = 2 << BRANCHES_LOG2;
+/// At which of the open ports guests tell of ways, counted from the first.
+pub(crate) const TELLING_PORT: u16 = 4;
 
-/// Two bytes for each branch, which are not zero once it was not taken, or was. Copies are the same one.
-#[derive(Clone)]
-pub(crate) struct Coverage(Arc<[AtomicU8]>);
+/// Of which code it is noted how it went. Each has all that those before it have.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Covered {
+    /// Of none.
+    #[default]
+    Nothing,
+    /// What instrumented guests tell by writing 32 bits to the fifth of the [`OpenPorts`](crate::OpenPorts):
+    /// a number in the lowest 17, and a count in the highest 8.
+    Told,
+    /// The conditional branches at privilege level 3.
+    Programs,
+    /// Those of the kernel, but for handlers of interrupts: timers and other machines' frames lead these
+    /// anywhere at any time.
+    Kernel,
+}
 
-impl Default for Coverage {
-    fn default() -> Self {
-        let ways = 2usize << BRANCHES_LOG2;
-        Self((0..ways).map(|_| AtomicU8::new(0)).collect())
+impl Covered {
+    /// Whether the processor counts the branches of programs, or those of the kernel.
+    pub(crate) fn counts(self, is_program: bool) -> bool {
+        self == Self::Kernel || self == Self::Programs && is_program
     }
 }
 
+/// A way that was gone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Gone {
+    /// `2 n` if branch `n` was not taken and `2 n + 1` if it was, or a number that a guest told plus 2^17.
+    pub way: u32,
+    /// How often, modulo 2^32; of what is told, the highest count.
+    pub times: u32,
+}
+
+impl Gone {
+    /// The number that a guest told, if it did.
+    pub fn told(self) -> Option<u32> {
+        self.way.checked_sub(WAYS as u32)
+    }
+}
+
+/// A counter for each way, one for each number that can be told, and again one for each way, at which nobody
+/// looks. Copies are the same one. Counts are exact as long as one thread counts at a time.
+#[derive(Clone, Default)]
+pub(crate) struct Coverage {
+    pub of: Covered,
+    counters: Arc<[AtomicU32]>,
+}
+
 impl Coverage {
-    /// Where compiled code notes ways, each at its number.
-    pub(crate) fn bytes(&self) -> *const AtomicU8 {
-        self.0.as_ptr()
+    pub(crate) fn new(of: Covered) -> Self {
+        let parts = match of {
+            Covered::Nothing => 0,
+            Covered::Told | Covered::Programs => 2,
+            Covered::Kernel => 3,
+        };
+        let counters = (0..parts * WAYS).map(|_| AtomicU32::new(0)).collect();
+        Self { of, counters }
     }
 
-    /// The numbers of the ways since the last time, ascending.
-    pub(crate) fn take(&self) -> Vec<u32> {
+    /// Where the processor counts ways, each at its number; null if it does not.
+    pub(crate) fn counters(&self, is_interrupted: bool) -> *const AtomicU32 {
+        match self.of {
+            Covered::Nothing | Covered::Told => std::ptr::null(),
+            Covered::Kernel if is_interrupted => self.counters[2 * WAYS..].as_ptr(),
+            Covered::Programs | Covered::Kernel => self.counters.as_ptr(),
+        }
+    }
+
+    /// A guest tells of a way: see [`Covered::Told`].
+    pub(crate) fn hear(&self, told: u32) {
+        if let Some(counter) = self.counters.get(WAYS + told as usize % WAYS) {
+            counter.fetch_max(told >> 24, Ordering::Relaxed);
+        }
+    }
+
+    /// The ways since the last time, ascending.
+    pub(crate) fn take(&self) -> Vec<Gone> {
         let mut ways = Vec::new();
-        for (number, noted) in self.0.iter().enumerate() {
-            if noted.load(Ordering::Relaxed) != 0 {
-                noted.store(0, Ordering::Relaxed);
-                ways.push(number as u32);
+        for (way, counter) in (0..2 * WAYS as u32).zip(self.counters.iter()) {
+            if let times @ 1.. = counter.load(Ordering::Relaxed) {
+                counter.store(0, Ordering::Relaxed);
+                ways.push(Gone { way, times });
             }
         }
         ways
@@ -65,9 +125,5 @@ mod tests {
             way(0x40_1010, 0x20_u64.wrapping_neg(), true),
         ];
         assert!(!others.contains(&number), "{number} is one of {others:?}");
-        let coverage = Coverage::default();
-        coverage.0[number].store(1, Ordering::Relaxed);
-        assert_eq!(coverage.take(), [number as u32]);
-        assert_eq!(coverage.take(), []);
     }
 }

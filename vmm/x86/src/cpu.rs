@@ -1,7 +1,7 @@
 //! The CPU: its state, its caches and what the machine does with it from outside.
 
 use std::ptr::{NonNull, null};
-use std::sync::atomic::AtomicU8;
+use std::sync::atomic::AtomicU32;
 
 use crate::block::Block;
 use crate::flags::{self, Lazy};
@@ -105,8 +105,8 @@ pub struct Cpu {
     pub(crate) code_page: u64,
     /// What to add to a linear address in it to get its offset in the host mapping.
     pub(crate) code_add: u64,
-    /// Where it is noted which ways branches of programs go, or null.
-    pub(crate) covered: *const AtomicU8,
+    /// Where it is counted which ways branches go, or null.
+    pub(crate) covered: *const AtomicU32,
     /// All ones in 64-bit mode; 32 bits otherwise.
     pub(crate) linear_mask: u64,
     pub(crate) mode: Mode,
@@ -149,6 +149,9 @@ pub struct Cpu {
     pub(crate) fault: Fault,
     pub(crate) fault_is_stack: bool,
     pub(crate) window_wanted: bool,
+    /// Whether an interrupt came since the last IRET or SYSRET, and since it was put back. Only coverage
+    /// depends on it.
+    pub(crate) is_interrupted: bool,
     /// Accesses to the bus since power-on; only differences count.
     pub(crate) bus_calls: u64,
     /// Data breakpoints that the current instruction has hit, or a MOV SS in front of it.
@@ -214,6 +217,7 @@ impl Cpu {
             shifted: 0,
             running: Running::default(),
             covered: null(),
+            is_interrupted: false,
             linear_mask: u64::from(u32::MAX),
             mode: Mode::default(),
             mode_key: 0,
@@ -465,7 +469,7 @@ impl Cpu {
     /// that it executes nothing.
     pub(crate) fn attach_code(&mut self, code: &mut CodeCache) {
         code.follow(self.memory());
-        self.covered = code.jit.store().covered();
+        self.covered = code.jit.store().coverage().counters(self.is_interrupted);
         self.mode.pauses = code.jit.store().has_pauses();
         self.code = Some(NonNull::from(code));
     }

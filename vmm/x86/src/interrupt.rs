@@ -45,7 +45,16 @@ impl Cpu {
         })
     }
 
+    /// A handler of an interrupt is over, if there was one.
+    #[inline]
+    pub(crate) fn cover_again(&mut self) {
+        if std::mem::take(&mut self.is_interrupted) {
+            self.covered = self.code().jit.store().coverage().counters(false);
+        }
+    }
+
     fn wake(&mut self) {
+        self.is_interrupted = true;
         if self.system.activity == Activity::Halted {
             self.system.activity = Activity::Running;
         }

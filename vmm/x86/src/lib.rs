@@ -63,6 +63,7 @@ mod watched;
 mod word;
 
 pub use bus::{Access, Bus};
+pub use coverage::{Covered, Gone};
 pub use cpu::Cpu;
 pub use cpuid::PHYSICAL_BITS;
 pub use exit::{Exit, Unimplemented};

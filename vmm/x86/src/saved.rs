@@ -100,6 +100,8 @@ impl Cpu {
             watched: _,
             glanced: _,
             glimpsed: _,
+            // Is for coverage, which begins anew where a CPU is put back.
+            is_interrupted: _,
             // Only differences count.
             bus_calls: _,
             // Lead to compiled code, and are looked at anew before each use.
@@ -132,6 +134,7 @@ impl Cpu {
             tlb,
         } = saved;
         self.window_wanted = false;
+        self.is_interrupted = false;
         self.set_state(state);
         self.tlb.restore(tlb);
         self.code_page = *code_page;

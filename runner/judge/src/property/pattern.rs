@@ -41,6 +41,19 @@ impl Matcher {
         })
     }
 
+    /// What the first group matches in a text, of those that match; else what the whole pattern does.
+    #[must_use]
+    pub fn find<'a>(&'a self, text: &'a str) -> Option<&'a str> {
+        match self {
+            Self::Text(own) => text.contains(own.as_str()).then_some(own.as_str()),
+            Self::Regex { regex, .. } => {
+                let groups = regex.captures(text)?;
+                let first = groups.iter().skip(1).flatten().next();
+                Some(first.or(groups.get(0))?.as_str())
+            }
+        }
+    }
+
     /// Whether a piece of a line shows the pattern.
     ///
     /// It is seen as soon as it is there, as in a prompt that no newline follows. Only a regular

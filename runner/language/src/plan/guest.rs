@@ -19,6 +19,9 @@ pub enum Program {
         bin: String,
         /// Cargo features, sorted.
         features: Vec<String>,
+        /// Whether it is built with SanitizerCoverage.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        sancov: bool,
     },
     /// A static executable.
     Binary {

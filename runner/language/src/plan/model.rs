@@ -184,9 +184,9 @@ pub enum CpuLevel {
 }
 
 impl CpuLevel {
-    /// Whether it is what nodes have unless they say otherwise.
+    /// Whether it is what a plan means that says nothing of it.
     #[must_use]
-    pub fn is_usual(&self) -> bool {
+    pub fn is_implied(&self) -> bool {
         *self == Self::V2
     }
 }
@@ -276,7 +276,7 @@ pub struct Node {
     /// Processors.
     pub vcpus: u32,
     /// What its processors are.
-    #[serde(default, skip_serializing_if = "CpuLevel::is_usual")]
+    #[serde(default, skip_serializing_if = "CpuLevel::is_implied")]
     pub cpu: CpuLevel,
     /// How they take turns.
     pub interleave: Interleave,
@@ -491,6 +491,22 @@ pub struct Run {
     /// Single decisions that no seed makes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub decisions: Vec<Decision>,
+    /// Decisions that other seeds make.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub redraws: Vec<Redraw>,
+}
+
+/// Random choices in a row that another seed makes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Redraw {
+    /// The name of the stream that they are drawn from, as in docs/DETERMINISM.md.
+    pub stream: String,
+    /// The number of the first one in the stream, from 0.
+    pub number: u64,
+    /// How many they are.
+    pub count: u64,
+    /// The seed.
+    pub seed: u64,
 }
 
 /// A single random choice that is made in advance.
@@ -505,7 +521,7 @@ pub struct Decision {
 }
 
 /// A moment from which on random choices are drawn from other seeds. Those without one go on as before.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Fork {
     /// The moment, from when all nodes are ready.
     pub at_ns: u64,
@@ -521,6 +537,9 @@ pub struct Fork {
     /// Whether faults that are drawn come in storms.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storms: Option<bool>,
+    /// Whether crashes whose moments are drawn wait for what nodes do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ambushes: Option<bool>,
 }
 
 /// What exploration changes.
@@ -545,6 +564,12 @@ pub enum ExploreMode {
 pub enum Coverage {
     /// Which ways the conditional branches of programs go, as the processor sees them.
     Cpu,
+    /// Those of kernels as well.
+    Kernel,
+    /// What programs tell that were built with SanitizerCoverage.
+    Sancov,
+    /// What kernels with KCOV tell.
+    Kcov,
     /// Nothing.
     None,
 }
@@ -592,9 +617,18 @@ pub struct Explore {
     pub depth: u64,
     /// What counts as new ground, besides what guests show of their state.
     pub coverage: Coverage,
+    /// The set of nodes whose coverage counts, if not that of all does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub coverage_on: Option<String>,
     /// Values that are to be as high or as low as possible.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub goals: Vec<Goal>,
+    /// Patterns of consoles whose last matches count as published values, by the names of these.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub logs: BTreeMap<String, Pattern>,
+    /// Stops after so many rounds in a row without anything new.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plateau: Option<u64>,
     /// The seed of the search.
     pub seed: u64,
     /// How far apart checkpoints are.

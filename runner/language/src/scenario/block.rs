@@ -296,7 +296,7 @@ pub const MADE_OF: &[&str] = &[
     "packages",
     "image",
 ];
-const OF_CRATES: &[&str] = &["bin", "features"];
+const OF_CRATES: &[&str] = &["bin", "features", "sancov"];
 
 /// Joins two blocks: what `over` says wins over `base`. Things with names are joined by name, other
 /// things of which there may be several are added, and the rest is replaced.

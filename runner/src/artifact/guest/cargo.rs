@@ -16,6 +16,9 @@ use crate::artifact::{Product, Workshop, tools};
 /// How many lines of cargo's messages are shown.
 const SHOWN_LINES: usize = 60;
 
+/// What instrumented code calls.
+const SANCOV: &str = include_str!("../../../../sdk/sancov.s");
+
 /// A program with its sources.
 pub(super) struct Build<'a> {
     wanted: &'a Crate,
@@ -57,6 +60,7 @@ impl<'a> Build<'a> {
             place.push(0);
             place.extend(part.bytes());
         }
+        place.extend(self.wanted.sancov.then_some(1));
         let bin: String = self
             .wanted
             .bin
@@ -80,6 +84,9 @@ impl<'a> Build<'a> {
         add(&self.sources.blake3);
         add(&self.wanted.bin);
         add(&self.wanted.features.join(","));
+        if self.wanted.sancov {
+            add(SANCOV);
+        }
         add(&self.compiler()?);
         Ok(hasher.finalize().to_hex().to_string())
     }
@@ -118,7 +125,11 @@ impl<'a> Build<'a> {
     pub(super) fn run(&self, workshop: &Workshop<'_>) -> Result<Product, ArtifactError> {
         let target = self.target_directory(workshop);
         fs::create_dir_all(&target).map_err(ArtifactError::io("create", &target))?;
-        let how = self.how(&target);
+        let more = match self.wanted.sancov {
+            true => instrumenting(&target)?,
+            false => Vec::new(),
+        };
+        let how = self.how(&target, &more);
         let mut command = tools::command("cargo");
         how.tell(&mut command);
         if !self.wanted.features.is_empty() {
@@ -150,17 +161,20 @@ impl<'a> Build<'a> {
     fn target_directory(&self, workshop: &Workshop<'_>) -> PathBuf {
         let root = self.sources.root.as_os_str().as_encoded_bytes();
         let name = format!("{:.16}", blake3::hash(root).to_hex());
-        workshop.build.join(name)
+        workshop
+            .build
+            .join(name + if self.wanted.sancov { "-sancov" } else { "" })
     }
 
     /// How the program is built, with cargo's results in `target`.
-    fn how<'b>(&'b self, target: &'b Path) -> Recipe<'b> {
+    fn how<'b>(&'b self, target: &'b Path, more: &'b [String]) -> Recipe<'b> {
         Recipe {
             folder: &self.folder,
             root: &self.sources.root,
             bin: &self.wanted.bin,
             target,
             symbols: true,
+            more,
         }
     }
 
@@ -171,6 +185,24 @@ impl<'a> Build<'a> {
             log,
         }
     }
+}
+
+/// The flags by which a stable compiler builds with SanitizerCoverage. What they link is put into `target`.
+fn instrumenting(target: &Path) -> Result<Vec<String>, ArtifactError> {
+    // cargo goes by the flags, and not by what is in the file.
+    let file = target.join(format!(
+        "{:.16}.s",
+        blake3::hash(SANCOV.as_bytes()).to_hex()
+    ));
+    if !fs::read(&file).is_ok_and(|there| there == SANCOV.as_bytes()) {
+        fs::write(&file, SANCOV).map_err(ArtifactError::io("write", &file))?;
+    }
+    Ok(vec![
+        "-Cpasses=sancov-module".to_owned(),
+        "-Cllvm-args=-sanitizer-coverage-level=3".to_owned(),
+        "-Cllvm-args=-sanitizer-coverage-trace-pc".to_owned(),
+        format!("-Clink-arg={}", file.display()),
+    ])
 }
 
 /// cargo's messages from the first error on; what it compiled before is of no interest.

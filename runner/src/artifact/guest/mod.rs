@@ -28,6 +28,8 @@ pub struct Crate {
     pub bin: String,
     /// Cargo features.
     pub features: Vec<String>,
+    /// Whether it is built with SanitizerCoverage.
+    pub sancov: bool,
 }
 
 /// Returns the executable of a crate: static, without symbols, the same bytes wherever the project
@@ -36,14 +38,13 @@ pub struct Crate {
 /// # Errors
 /// The sources are not those of the plan, cargo is missing, or it fails; its messages are in the error.
 pub fn build(store: &Store, wanted: &Crate) -> Result<Vec<u8>, ArtifactError> {
-    let whole = with_symbols(store, wanted)?;
     let built = cargo::Build::new(wanted)?;
+    let recipe = built.recipe()?;
+    let whole = whole(store, &built, &recipe)?;
     // Symbols would be copied by each node at each boot.
-    let path = store.obtain(
-        &format!("guest-{}", built.name()),
-        &built.recipe()?,
-        &|workshop| stripped(&whole, workshop),
-    )?;
+    let path = store.obtain(&format!("guest-{}", built.name()), &recipe, &|workshop| {
+        stripped(&whole, workshop)
+    })?;
     fs::read(&path).map_err(ArtifactError::io("read", &path))
 }
 
@@ -53,11 +54,14 @@ pub fn build(store: &Store, wanted: &Crate) -> Result<Vec<u8>, ArtifactError> {
 /// As [`build`].
 pub fn with_symbols(store: &Store, wanted: &Crate) -> Result<PathBuf, ArtifactError> {
     let built = cargo::Build::new(wanted)?;
-    store.obtain(
-        &format!("symbols-{}", built.name()),
-        &built.recipe()?,
-        &|workshop| built.run(workshop),
-    )
+    whole(store, &built, &built.recipe()?)
+}
+
+/// A program as cargo makes it.
+fn whole(store: &Store, built: &cargo::Build<'_>, recipe: &str) -> Result<PathBuf, ArtifactError> {
+    store.obtain(&format!("symbols-{}", built.name()), recipe, &|workshop| {
+        built.run(workshop)
+    })
 }
 
 /// A program without its symbols.

@@ -25,6 +25,8 @@ pub struct Recipe<'a> {
     pub target: &'a Path,
     /// Whether it has symbols, lines and types for debuggers. Its code is the same.
     pub symbols: bool,
+    /// What else the compiler is told.
+    pub more: &'a [String],
 }
 
 impl Recipe<'_> {
@@ -72,6 +74,7 @@ impl Recipe<'_> {
             remap(self.folder, "/src");
         }
         remap(self.target, "/target");
+        flags.extend_from_slice(self.more);
         flags
     }
 }

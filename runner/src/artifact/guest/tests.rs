@@ -45,6 +45,7 @@ fn app(root: &Path) -> Crate {
         source: None,
         bin: "app".to_owned(),
         features: Vec::new(),
+        sancov: false,
     }
 }
 

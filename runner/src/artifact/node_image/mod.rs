@@ -474,8 +474,9 @@ impl<'a> Images<'a> {
                 source,
                 bin,
                 features,
+                sancov,
             } => {
-                let wanted = self.wanted(source, bin, features)?;
+                let wanted = self.wanted(source, bin, features, *sancov)?;
                 let path = guest::with_symbols(self.store, &wanted)?;
                 (path, guest::project(&wanted.folder))
             }
@@ -494,12 +495,14 @@ impl<'a> Images<'a> {
         source: &Artifact,
         bin: &str,
         features: &[String],
+        sancov: bool,
     ) -> Result<guest::Crate, ArtifactError> {
         Ok(guest::Crate {
             folder: self.contents.path(source, "the crate")?,
             source: Some(source.hash().to_owned()),
             bin: bin.to_owned(),
             features: features.to_vec(),
+            sancov,
         })
     }
 
@@ -513,8 +516,9 @@ impl<'a> Images<'a> {
                 source,
                 bin,
                 features,
+                sancov,
             } => {
-                let wanted = self.wanted(source, bin, features)?;
+                let wanted = self.wanted(source, bin, features, *sancov)?;
                 guest::build(self.store, &wanted)?.into()
             }
             Program::Binary { file } | Program::Initrd { file } | Program::Image { file } => {

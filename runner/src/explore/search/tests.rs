@@ -9,6 +9,7 @@ use crate::run::sights::Value;
 const SIZE: i64 = 12;
 const MOVES: u64 = 6;
 const STRETCH: u64 = 10;
+const STREAM: &str = "n1/sdk/moves";
 const LAST: i64 = 5;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,7 +29,7 @@ impl Walker {
             return;
         }
         let mut moves = tape.resume(&StreamState {
-            name: "n1/sdk/moves".to_owned(),
+            name: STREAM.to_owned(),
             next: self.step,
         });
         for _ in 0..MOVES {
@@ -102,20 +103,20 @@ impl Maze {
     }
 
     fn round(&mut self) {
-        let branches = self.search.plan();
-        let ends = branches.iter().map(|branch| {
+        for _ in 0..self.search.settings.branches {
+            let branch = &self.search.planned()[0];
             let mut walker = self.moments[&branch.from];
-            let from_ns = self.search.tree.get(branch.from).at_ns;
+            let (first, from_ns) = (walker.step, self.search.tree.get(branch.from).at_ns);
             for _ in 0..(branch.until_ns - from_ns) / STRETCH {
                 walker.go(&branch.tape);
             }
-            (walker, walker.shown(branch.until_ns, self.patience))
-        });
-        let (walkers, shown): (Vec<_>, Vec<_>) = ends.unzip();
-        let kept = self.search.admit(&branches, &shown);
-        let kept = kept.iter().zip(walkers);
-        self.moments
-            .extend(kept.filter_map(|(id, walker)| Some(((*id)?, walker))));
+            let mut shown = walker.shown(branch.until_ns, self.patience);
+            if first < walker.step {
+                shown.drawn.insert(STREAM.to_owned(), first..walker.step);
+            }
+            self.moments
+                .extend(self.search.admit(&shown).zip(Some(walker)));
+        }
     }
 
     fn solve(&mut self, rounds: u64) -> bool {
@@ -145,11 +146,29 @@ fn what_takes_long_in_one_state_is_found() {
 
 #[test]
 fn what_was_found_is_found_again_on_the_way_that_is_kept() {
-    let mut maze = Maze::new(3, vec![Arm::Inputs]);
+    let mut maze = Maze::new(3, vec![Arm::Inputs, Arm::Decisions]);
     assert!(maze.solve(400));
-    let found = &maze.search.found["goal"];
+    let found = &maze.search.found["goal"].first;
     let mut walker = maze.moments[&ROOT];
     let mut tape = maze.search.tree.get(ROOT).tape.clone();
+    assert!(
+        !found.redraws.is_empty(),
+        "single decisions were changed on the way"
+    );
+    for Redraw {
+        stream,
+        number,
+        count,
+        seed,
+    } in found.redraws.clone()
+    {
+        let numbers = number..number + count;
+        tape.redraw(chaosrun_vmm::tape::Redraw {
+            stream,
+            numbers,
+            seed,
+        });
+    }
     let mut forks = found.forks.iter().peekable();
     for at_ns in (0..found.at_ns).step_by(STRETCH as usize) {
         if let Some(fork) = forks.next_if(|fork| fork.at_ns == at_ns) {
@@ -163,7 +182,7 @@ fn what_was_found_is_found_again_on_the_way_that_is_kept() {
 
 #[test]
 fn a_search_that_was_written_down_goes_on_as_if_it_had_not_been() {
-    let arms = || vec![Arm::Faults, Arm::Inputs];
+    let arms = || vec![Arm::Faults, Arm::Inputs, Arm::Decisions];
     let mut whole = Maze::new(2, arms());
     let mut parted = Maze::new(2, arms());
     for round in 0..60 {
@@ -188,5 +207,19 @@ fn what_may_be_gone_on_from_is_in_use_and_the_rest_is_not() {
         assert!(used.iter().all(|id| maze.moments.contains_key(id)));
     }
     assert!(maze.search.in_use().len() < maze.search.tree.count());
-    assert!(maze.search.news_per_mille() <= 1000);
+}
+
+#[test]
+fn a_way_is_news_again_only_when_it_is_gone_about_twice_as_often_as_ever() {
+    let mut corpus = Corpus::default();
+    let news = [2, 3, 1, 4, 7, 200, 9_000].map(|times| {
+        let coverage = vec![Gone { way: 5, times }];
+        corpus
+            .notice(&Shown {
+                coverage,
+                ..Shown::default()
+            })
+            .count()
+    });
+    assert_eq!((news, corpus.ways()), ([1, 0, 0, 1, 0, 1, 0], 1));
 }

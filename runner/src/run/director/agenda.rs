@@ -19,6 +19,10 @@ pub(super) enum Item {
     Generator(usize),
     /// A storm has something happen that was to come later.
     Gust,
+    /// An ambush begins.
+    Lurk,
+    /// An ambush has a crash happen to this node that was to come later.
+    Pounce(usize),
     /// An active fault ends.
     End(u64),
     /// A node starts again, unless it has been started since the boot of this number.
@@ -64,11 +68,15 @@ impl Agenda {
         taken.map(|(_, item)| item).collect()
     }
 
+    /// All items in order.
+    pub fn all(&self) -> impl Iterator<Item = Item> {
+        self.items.values().copied()
+    }
+
     /// All items in order, those that are equal once.
     pub fn distinct(&self) -> Vec<Item> {
         let mut seen = BTreeSet::new();
-        let items = self.items.values().copied();
-        items.filter(|item| seen.insert(*item)).collect()
+        self.all().filter(|item| seen.insert(*item)).collect()
     }
 
     /// Takes the first item that is equal to this one.

@@ -13,6 +13,7 @@
 
 mod act;
 mod agenda;
+mod ambush;
 mod budget;
 mod composer;
 mod draw;
@@ -33,7 +34,7 @@ mod words;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use chaosrun_vmm::tape::{Stream, Tape};
+use chaosrun_vmm::tape::{Stream, StreamState, Tape};
 use chaosrun_vmm::world::Command;
 
 use crate::outcome::event::Fault as FaultEvent;
@@ -43,6 +44,7 @@ use crate::property::checker::Line;
 use crate::property::pattern::Matcher;
 use crate::scenario::vocab::FaultKind;
 use agenda::{Agenda, Item};
+use ambush::Ambush;
 use budget::Ledger;
 use composer::Composer;
 use effect::Undo;
@@ -51,6 +53,7 @@ use guest::{Order, Sent};
 use nodes::Nodes;
 use storm::Storm;
 
+pub use ambush::is_crash;
 pub use errands::Ended;
 pub use words::kdl;
 
@@ -161,6 +164,7 @@ pub struct Director<'p> {
     errands: Vec<Errand>,
     ledger: Ledger,
     storm: Option<Storm>,
+    ambush: Ambush,
     next_id: u64,
     /// How often each fault of the plan has begun, or would have.
     begun: BTreeMap<String, u64>,
@@ -208,6 +212,7 @@ impl<'p> Director<'p> {
             errands: Vec::new(),
             ledger: Ledger::new(plan.faults.budget.clone()),
             storm: None,
+            ambush: Ambush::default(),
             next_id: 1,
             begun: BTreeMap::new(),
             last_fault: None,
@@ -218,6 +223,7 @@ impl<'p> Director<'p> {
             unhealed: Vec::new(),
         };
         director.schedule_all();
+        director.lurk(0);
         director
     }
 
@@ -231,6 +237,11 @@ impl<'p> Director<'p> {
     #[must_use]
     pub fn last_fault(&self) -> Option<u64> {
         self.last_fault
+    }
+
+    /// How far the streams are from which faults were drawn.
+    pub fn drawn(&self) -> impl Iterator<Item = &StreamState> {
+        self.streams.values().map(Stream::state)
     }
 
     /// Whether a fault goes on.
@@ -336,6 +347,8 @@ impl<'p> Director<'p> {
             } => self.occasion(at, trigger, occurrence),
             Item::Generator(generator) => self.generate(at, generator),
             Item::Gust => self.gust(at),
+            Item::Lurk => self.lurk(at),
+            Item::Pounce(node) => self.pounce(at, node),
             Item::End(id) => self.end(at, id),
             Item::Start { node, boot } => {
                 if self.nodes.is_down_since(node, boot) {
@@ -479,6 +492,7 @@ impl<'p> Director<'p> {
         for node in self.nodes.down() {
             self.start_node(node);
         }
+        self.ambush = Ambush::default();
         self.assert_calm();
         self.deeds.push(Deed::Quiet);
         self.end_test();

@@ -39,10 +39,11 @@ impl Director<'_> {
             Pick::Majority => stream.range(size / 2 + 1, size),
         };
         let count = usize::try_from(count).ok()?;
+        let prey = self.ambush.prey.filter(|prey| able.contains(prey));
         if count == 1
-            && let Some(eye) = self.eye_among(&able)
+            && let Some(one) = prey.or_else(|| self.eye_among(&able))
         {
-            return Some(vec![eye]);
+            return Some(vec![one]);
         }
         (count > 0 && count <= able.len()).then(|| some_of(self.stream(name), &able, count))
     }

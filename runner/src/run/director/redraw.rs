@@ -11,7 +11,8 @@ impl Director<'_> {
     /// happened yet is drawn again: else the next fault of each kind would be that of the old tape.
     pub fn decide_by(&mut self, now: u64, tape: &Tape) {
         let others = tape.seed_of(Topic::Faults) != self.tape.seed_of(Topic::Faults)
-            || tape.has_storms() != self.tape.has_storms();
+            || tape.has_storms() != self.tape.has_storms()
+            || tape.has_ambushes() != self.tape.has_ambushes();
         self.tape.clone_from(tape);
         for stream in self.streams.values_mut() {
             *stream = tape.resume(stream.state());
@@ -30,6 +31,7 @@ impl Director<'_> {
                 self.draw_again(now, item);
             }
             self.change_climate(now);
+            self.lurk(now);
         }
     }
 

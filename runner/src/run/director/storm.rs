@@ -12,6 +12,7 @@ use chaosrun_vmm::tape::Stream;
 
 use super::Director;
 use super::agenda::Item;
+use super::ambush::is_crash;
 use super::prepare::Prepared;
 use crate::plan::fault::Trigger;
 use crate::plan::model::Range;
@@ -100,7 +101,7 @@ impl Director<'_> {
     }
 
     /// Whether the moment that was drawn for an item could have been this earlier one.
-    fn could_be_at(&self, at: u64, item: Item) -> bool {
+    pub(super) fn could_be_at(&self, at: u64, item: Item) -> bool {
         let faults = &self.plan.faults;
         let earliest = match item {
             Item::Generator(generator) => faults.random[generator].start_ns,
@@ -126,6 +127,9 @@ impl Director<'_> {
 
     /// Those of a generator's kinds of which its next fault is one.
     pub(super) fn kinds_in_season(&mut self, all: Vec<FaultKind>) -> Vec<FaultKind> {
+        if self.ambush.prey.is_some() {
+            return all.into_iter().filter(|kind| is_crash(*kind)).collect();
+        }
         if !self.tape.has_storms() {
             return all;
         }
@@ -147,10 +151,14 @@ impl Director<'_> {
         (nodes.contains(&eye) && self.stream(STREAM).below(2) == 0).then_some(eye)
     }
 
-    /// How long something takes for which `drawn` was drawn evenly. With storms it is often much shorter, or
-    /// nothing would ever recover.
+    /// How long something takes for which `drawn` was drawn evenly. In storms and ambushes it is often much
+    /// shorter, or nothing would ever recover.
     pub(super) fn shortened(&mut self, drawn: u64, range: &Range) -> u64 {
-        if !self.tape.has_storms() || self.stream(STREAM).below(3) == 0 {
+        if self.is_back_at_once() {
+            return range.min_ns;
+        }
+        let is_hasty = self.tape.has_storms() || self.ambush.prey.is_some();
+        if !is_hasty || self.stream(STREAM).below(3) == 0 {
             return drawn;
         }
         range.min_ns + of_any_magnitude(self.stream(STREAM), drawn - range.min_ns)

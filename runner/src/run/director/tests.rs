@@ -1,5 +1,6 @@
 //! The director against plans made of real scenarios.
 
+mod ambushes;
 mod composer;
 mod full;
 mod storms;

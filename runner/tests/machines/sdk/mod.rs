@@ -33,6 +33,7 @@ fn program(name: &str) -> Vec<u8> {
         source: None,
         bin: format!("chaosrun-{name}"),
         features: Vec::new(),
+        sancov: false,
     };
     guest::build(&store(), &wanted).unwrap_or_else(|error| panic!("{name}: {error:?}"))
 }

@@ -80,7 +80,8 @@ impl Beginning {
         }
         let mut nobody = nobody(config);
         // Most of what a boot compiles is never executed again.
-        nobody.code = chaosrun_x86::CodeStore::new(false, config.code.has_pauses());
+        nobody.code =
+            chaosrun_x86::CodeStore::new(chaosrun_x86::Covered::Nothing, config.code.has_pauses());
         let mut machine = Machine::new(&nobody)?;
         machine.stops_when_asked = true;
         machine.platform.outputs.keep_bytes_apart();

@@ -164,14 +164,18 @@ fn fall_through(cpu: &mut Cpu, at: At) -> Flow {
     Flow::Block
 }
 
-/// Notes which way a branch went, if it is one of a program.
+/// Counts which way a branch went, if it is one of those that are looked at.
 #[cold]
 fn cover(cpu: &mut Cpu, at: At, taken: bool) {
-    if cpu.cpl == 3 {
+    if cpu.code().jit.store().covered().counts(cpu.cpl == 3) {
         let behind = cpu.regs[slot::RIP].wrapping_add(at.disp as u64);
         let number = way(behind, at.imm.wrapping_sub(at.disp as u64), taken);
-        // SAFETY: it has a byte for each number, and lives as long as the code that is being executed.
-        unsafe { (*cpu.covered.add(number)).store(1, Ordering::Relaxed) };
+        // SAFETY: it has a counter for each number, and lives as long as the code that is being executed.
+        let counter = unsafe { &*cpu.covered.add(number) };
+        counter.store(
+            counter.load(Ordering::Relaxed).wrapping_add(1),
+            Ordering::Relaxed,
+        );
     }
 }
 

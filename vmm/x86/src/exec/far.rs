@@ -427,6 +427,7 @@ impl Cpu {
 /// IRET, IRETD and IRETQ (Intel SDM vol. 2, IRET). Task returns and virtual-8086 mode are not
 /// implemented.
 pub(crate) fn iret(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+    cpu.cover_again();
     let size = match ins.code() {
         Code::Iretw => 2,
         Code::Iretd => 4,

@@ -62,6 +62,7 @@ pub(crate) fn sysret(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
         return Err(cpu.raise(vector::UD));
     }
     cpu.check_privilege()?;
+    cpu.cover_again();
     let long = ins.mnemonic() == Mnemonic::Sysretq;
     let target = cpu.regs[gpr::RCX];
     if long && !crate::mmu::is_canonical(target) {

@@ -3,6 +3,7 @@
 use iced_x86::{Code, Instruction, Mnemonic, OpKind};
 
 use super::{Decoded, Done};
+use crate::coverage::TELLING_PORT;
 use crate::cpu::{Cpu, gpr, seg};
 use crate::flags;
 use crate::interrupt::Source;
@@ -485,6 +486,10 @@ pub(crate) fn port(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
         cpu.write_register(register, u64::from(value));
     } else {
         let value = cpu.read_register(register) as u32;
+        let open = cpu.model.open_ports.as_ref();
+        if open.is_some_and(|open| port.wrapping_sub(open.from) == TELLING_PORT) {
+            cpu.code().jit.store().coverage().hear(value);
+        }
         cpu.on_bus(|bus, at| bus.write_port(at, port, size, value));
     }
     Ok(Done::Sync)

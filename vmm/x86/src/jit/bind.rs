@@ -311,7 +311,7 @@ impl Jit {
             ops,
             code,
             second,
-            covers: is_program && self.store.has_coverage(),
+            covers: self.store.covered().counts(is_program),
             taken_follows: taken_follows(block),
         };
         let made = compile::compile(&subject, places)?;

@@ -153,7 +153,9 @@ impl Emitter<'_> {
             let not_taken = way(behind, op.imm.wrapping_sub(op.disp as u64), false) as i32;
             self.set(code);
             asm!(self, movzx eax, al; mov rcx, QWORD [rdi + field::COVERED]);
-            asm!(self, mov BYTE [rax + rcx + not_taken], 1);
+            let first = not_taken * 4;
+            asm!(self, lea rcx, [rcx + rax * 4 + first]; mov eax, DWORD [rcx]);
+            asm!(self, lea eax, [rax + 1]; mov DWORD [rcx], eax);
         }
     }
 

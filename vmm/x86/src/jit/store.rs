@@ -11,7 +11,7 @@
 //! list until then.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, TryLockError};
 
 use super::Target;
@@ -20,7 +20,7 @@ use super::owed::Owed;
 use super::region::Region;
 use super::site::{Lead, Site, set_jump};
 use crate::block::{Block, Shape};
-use crate::coverage::Coverage;
+use crate::coverage::{Coverage, Covered, Gone};
 use crate::memory::PageBytes;
 use crate::op::OpFn;
 use crate::tlb::CODE_PAGES;
@@ -34,8 +34,8 @@ const PATIENCE: usize = 2048;
 #[derive(Clone, Default)]
 pub struct CodeStore {
     shared: Arc<Shared>,
-    /// Where code notes which ways branches of programs go. All that share code have one, or none has.
-    coverage: Option<Coverage>,
+    /// Where code notes which ways branches go. All that share code look at the same ones.
+    coverage: Coverage,
     /// Whether CPUs may pause in front of atomic instructions.
     pauses: bool,
 }
@@ -134,12 +134,12 @@ impl std::fmt::Debug for CodeStore {
 }
 
 impl CodeStore {
-    /// A store for machines of which it is noted which ways the conditional branches of their programs go, or
+    /// A store for machines of whose code so much is `covered`, and
     /// which may [pause](crate::Cpu::pause_at_atomics).
-    pub fn new(coverage: bool, pauses: bool) -> Self {
+    pub fn new(covered: Covered, pauses: bool) -> Self {
         Self {
             shared: Arc::default(),
-            coverage: coverage.then(Coverage::default),
+            coverage: Coverage::new(covered),
             pauses,
         }
     }
@@ -148,7 +148,7 @@ impl CodeStore {
     pub fn for_others(&self) -> Self {
         Self {
             shared: Arc::clone(&self.shared),
-            coverage: self.coverage.as_ref().map(|_| Coverage::default()),
+            coverage: Coverage::new(self.covered()),
             pauses: self.pauses,
         }
     }
@@ -158,26 +158,20 @@ impl CodeStore {
         self.pauses
     }
 
-    /// Whether coverage is noted.
-    pub fn has_coverage(&self) -> bool {
-        self.coverage.is_some()
+    /// Of what coverage is noted.
+    pub fn covered(&self) -> Covered {
+        self.coverage.of
     }
 
-    /// The ways that branches went since the last time, as ascending numbers below 2^17; none if that is not
-    /// noted. The same programs that do the same have the same ones, wherever they are loaded. No machine
-    /// runs meanwhile.
-    pub fn take_coverage(&self) -> Vec<u32> {
-        self.coverage
-            .as_ref()
-            .map(Coverage::take)
-            .unwrap_or_default()
+    /// The ways that were gone since the last time, ascending. The same programs that do the same have the
+    /// same ones, wherever they are loaded. Counts are exact if machines ran one at a time; none runs
+    /// meanwhile.
+    pub fn take_coverage(&self) -> Vec<Gone> {
+        self.coverage.take()
     }
 
-    /// Where coverage is noted, or null.
-    pub(crate) fn covered(&self) -> *const AtomicU8 {
-        self.coverage
-            .as_ref()
-            .map_or(std::ptr::null(), Coverage::bytes)
+    pub(crate) fn coverage(&self) -> &Coverage {
+        &self.coverage
     }
 
     /// Code is executed only by whoever has what this returns.

@@ -11,6 +11,7 @@ mod compiled_faults;
 mod compiled_flags;
 mod compiled_rows;
 mod compiled_v3;
+mod coverage;
 mod double_fault;
 mod exceptions;
 mod generated;

@@ -23,7 +23,8 @@ fn pauses(piece: u64, compile_after: u8) -> Vec<(u64, u64)> {
     let (mut m, p) = Machine::user(body);
     m.change(|state| state.gpr[reg::RSP] -= 64);
     m.code.compile_after(compile_after);
-    m.code.share(&CodeStore::new(false, true));
+    m.code
+        .share(&CodeStore::new(chaosrun_x86::Covered::Nothing, true));
     let mut found = Vec::new();
     while found.len() < 200 {
         m.cpu.pause_at_atomics(true);
@@ -60,11 +61,13 @@ fn programs_pause_in_front_of_each_atomic_instruction_however_they_are_run() {
 #[test]
 fn the_kernel_does_not_pause_and_nobody_does_unasked() {
     let (mut m, _) = Machine::kernel(body);
-    m.code.share(&CodeStore::new(false, true));
+    m.code
+        .share(&CodeStore::new(chaosrun_x86::Covered::Nothing, true));
     m.cpu.pause_at_atomics(true);
     assert_eq!(m.run(1000), Exit::Budget);
     let (mut m, _) = Machine::user(body);
     m.change(|state| state.gpr[reg::RSP] -= 64);
-    m.code.share(&CodeStore::new(false, true));
+    m.code
+        .share(&CodeStore::new(chaosrun_x86::Covered::Nothing, true));
     assert_eq!(m.run(1000), Exit::Budget);
 }

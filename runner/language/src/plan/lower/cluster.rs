@@ -202,6 +202,7 @@ impl Lower<'_> {
         });
         let workloads = self.workloads(block);
         self.check_mounts(block, &disks, &workloads, kernel.name);
+        let engine = engine(block.text("engine").or_else(|| body.text("engine")));
         Node {
             name: String::new(),
             memory_bytes,
@@ -211,11 +212,12 @@ impl Lower<'_> {
                 .unwrap_or(1),
             cpu: match block.text("cpu") {
                 Some("v3") => CpuLevel::V3,
+                None if engine == Engine::Exact => CpuLevel::V3,
                 _ => CpuLevel::V2,
             },
             interleave: self.interleave(block),
             instructions_per_us: block.unsigned("speed").unwrap_or(1000),
-            engine: engine(block.text("engine").or_else(|| body.text("engine"))),
+            engine,
             pin: block
                 .ints("pin")
                 .into_iter()

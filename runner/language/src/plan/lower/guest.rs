@@ -103,6 +103,7 @@ impl Lower<'_> {
                     source: artifact,
                     bin: block.text("bin").unwrap_or(&package).to_owned(),
                     features: sorted(block.texts("features")),
+                    sancov: block.bool("sancov"),
                 }
             }
             "binary" => Program::Binary { file: artifact },
@@ -118,6 +119,7 @@ impl Lower<'_> {
         for (key, of, others) in [
             ("bin", "crates", &["crate"][..]),
             ("features", "crates", &["crate"]),
+            ("sancov", "crates", &["crate"]),
             ("without", "packages", &["packages"]),
             ("root", "directories, packages and images", trees),
             ("tests", "directories, packages and images", trees),

@@ -106,6 +106,7 @@ pub(super) fn lower(
     let run = ctx.run(body);
     let faults = ctx.faults(body, run.duration_ns);
     let properties = ctx.properties(body, run.duration_ns, &faults);
+    let explore = ctx.explore(body);
     ctx.placeholders(&nodes);
     ctx.unused(body);
     let plan = Plan {
@@ -125,7 +126,7 @@ pub(super) fn lower(
         faults,
         properties,
         run,
-        explore: run::explore(body),
+        explore,
         shard: run::shard(body),
     };
     Compiled {

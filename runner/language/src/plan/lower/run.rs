@@ -1,11 +1,12 @@
 //! Readiness, the run, exploration, shards.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Lower;
 use crate::plan::model::{
-    Coverage, Decision, Explore, ExploreMode, Fork, Goal, Ready, ReadySignal, Run, Shard, ShardBy,
-    Way,
+    Coverage, Decision, Explore, ExploreMode, Fork, Goal, Ready, ReadySignal, Redraw, Run, Shard,
+    ShardBy, Way,
 };
 use crate::scenario::block::{Block, Datum};
 use crate::scenario::codes;
@@ -113,6 +114,7 @@ impl Lower<'_> {
             inputs: fork.unsigned("inputs"),
             schedule: fork.unsigned("schedule"),
             storms: fork.field("storms").map(|_| fork.bool("storms")),
+            ambushes: fork.field("ambushes").map(|_| fork.bool("ambushes")),
         };
         let mut forks: Vec<Fork> = block.blocks("fork").map(fork).collect();
         forks.sort_by_key(|fork| fork.at_ns);
@@ -121,8 +123,15 @@ impl Lower<'_> {
             number: decision.unsigned("number").unwrap_or(0),
             value: decision.unsigned("value").unwrap_or(0),
         };
+        let redraw = |redraw: &Arc<Block>| Redraw {
+            stream: redraw.text("stream").unwrap_or_default().to_owned(),
+            number: redraw.unsigned("number").unwrap_or(0),
+            count: redraw.unsigned("count").unwrap_or(1),
+            seed: redraw.unsigned("seed").unwrap_or(0),
+        };
         Run {
             forks,
+            redraws: block.blocks("redraw").map(redraw).collect(),
             decisions: block.blocks("decide").map(decision).collect(),
             // A duration that can't be read has been told; the default keeps it from causing others.
             duration_ns: block.amount("duration").unwrap_or(30_000_000_000),
@@ -133,11 +142,30 @@ impl Lower<'_> {
             wall_limit_ns: block.amount("wall-limit").unwrap_or(0),
         }
     }
-}
 
-/// The search for other timelines.
-pub(super) fn explore(body: &Block) -> Option<Explore> {
-    body.block("explore").map(|block| searched(block))
+    /// The search for other timelines.
+    pub(super) fn explore(&mut self, body: &Block) -> Option<Explore> {
+        let block = body.block("explore")?;
+        let mut explore = searched(block);
+        if block.has("coverage-on") {
+            explore.coverage_on = self.nodes_of(block, "coverage-on");
+        }
+        for log in block.blocks("log") {
+            if let (Some(name), Some(pattern)) = (log.text("name"), self.pattern(log, "console"))
+                && explore.logs.insert(name.to_owned(), pattern).is_some()
+            {
+                self.push(
+                    Diag::error(
+                        codes::CONFLICTING_KEYS,
+                        format!("`{name}` has two patterns"),
+                    )
+                    .label(log.span, "the second one")
+                    .help("give it another name, or join both with `|`"),
+                );
+            }
+        }
+        Some(explore)
+    }
 }
 
 /// The search of a scenario that says nothing about it.
@@ -160,8 +188,14 @@ fn searched(block: &Block) -> Explore {
         depth: block.unsigned("depth").unwrap_or(0),
         coverage: match block.text("coverage") {
             Some("none") => Coverage::None,
+            Some("kernel") => Coverage::Kernel,
+            Some("sancov") => Coverage::Sancov,
+            Some("kcov") => Coverage::Kcov,
             _ => Coverage::Cpu,
         },
+        coverage_on: None,
+        logs: BTreeMap::new(),
+        plateau: block.unsigned("plateau"),
         goals: [("highest", Way::Highest), ("lowest", Way::Lowest)]
             .into_iter()
             .flat_map(|(key, way)| {

@@ -144,6 +144,12 @@ pub static GUEST: Section = Section {
              or the one named like the package.",
         ),
         key("features", Kind::Texts, "Cargo features to turn on.").many(),
+        key(
+            "sancov",
+            Kind::Bool,
+            "Whether the crate is built with SanitizerCoverage, for a [search](EXPLORING.md#coverage).",
+        )
+        .default("false"),
         key("binary", Kind::Path, "A static executable."),
         key(
             "initrd",
@@ -476,9 +482,9 @@ const MACHINE: &[Key] = &[
         "cpu",
         Kind::Choice(&["v2", "v3"]),
         "The level of x86-64 that the processors have. `v3` has AVX2, FMA, BMI2 and the \
-         like, which some programs demand; the host has to have them, too.",
-    )
-    .default("v2"),
+         like, which some programs demand, and is what nodes on the exact engine have, on any host. Those on \
+         KVM have `v2` unless they say otherwise.",
+    ),
     key(
         "interleave",
         Kind::Block(&INTERLEAVE),

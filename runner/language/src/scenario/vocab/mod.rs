@@ -20,7 +20,9 @@ pub use kinds::{
 };
 pub use network::{LINK, NETWORK};
 pub use property::PROPERTIES;
-pub use root::{AXIS, DECIDE, EXPLORE, FORK, INCLUDE, MATRIX, READY, ROOT, RUN, SHARD, VARIANT};
+pub use root::{
+    AXIS, DECIDE, EXPLORE, FORK, INCLUDE, LOG, MATRIX, READY, REDRAW, ROOT, RUN, SHARD, VARIANT,
+};
 
 /// What kind of thing a name refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -250,6 +250,55 @@ pub static RUN: Section = Section {
              failure needs.",
         )
         .many(),
+        key(
+            "redraw",
+            Kind::Block(&REDRAW),
+            "A few random choices that another seed makes. `chaosrun explore` writes this, too.",
+        )
+        .many(),
+    ]],
+};
+
+/// Decisions of another seed.
+pub static REDRAW: Section = Section {
+    name: "redraw",
+    doc: "Random choices in a row that another seed makes. All others stay as they are.",
+    args: &["stream"],
+    variadic: false,
+    groups: &[&[
+        key(
+            "stream",
+            Kind::Text,
+            "Their [stream](DETERMINISM.md#streams), e.g. `n1/sdk/moves`.",
+        )
+        .required(),
+        key(
+            "number",
+            Kind::Int(0, i64::MAX),
+            "Which choice of that stream is the first, from 0.",
+        )
+        .required(),
+        key("count", Kind::Int(1, i64::MAX), "How many they are.").default("1"),
+        key("seed", Kind::Int(0, i64::MAX), "The seed that makes them.").required(),
+    ]],
+};
+
+/// State that is read from consoles.
+pub static LOG: Section = Section {
+    name: "log",
+    doc: "State that a program shows in its log, for programs that know nothing of the SDK. To the search \
+        the last match on each node is a published value: what the first group matched, or else the \
+        whole pattern. Whole numbers can be driven by `highest` and `lowest`.",
+    args: &["name"],
+    variadic: false,
+    groups: &[&[
+        key("name", Kind::Text, "The name of the value.").required(),
+        key(
+            "console",
+            Kind::Pattern,
+            "What a line shows, e.g. `/became (leader|follower)/`.",
+        )
+        .required(),
     ]],
 };
 
@@ -317,6 +366,12 @@ pub static FORK: Section = Section {
             "Whether faults that are drawn come in storms: close behind each other, and mostly on one \
             node. Kinds, targets, windows and the budget hold; `random` draws more than its rate says.",
         ),
+        key(
+            "ambushes",
+            Kind::Bool,
+            "Whether crashes whose moments are drawn wait for a node that has unflushed writes, or has just \
+            told something rare. The same holds as in storms.",
+        ),
     ]],
 };
 
@@ -356,12 +411,20 @@ pub static EXPLORE: Section = Section {
         .default("64"),
         key(
             "coverage",
-            Kind::Choice(&["cpu", "none"]),
+            Kind::Choice(&["cpu", "kernel", "sancov", "kcov", "none"]),
             "What counts as new ground, besides what guests show of their state: `cpu` for branches of \
              programs that go another way than ever before, which the processor itself sees in all \
-             programs, whatever they are written in.",
+             programs, whatever they are written in; `kernel` for those of kernels as well; `sancov` and \
+             `kcov` for what instrumented programs and kernels tell. [More](EXPLORING.md#coverage).",
         )
         .default("cpu"),
+ key("coverage-on", Kind::Names(Ref::Selector), "The nodes whose coverage counts; without it, all."),
+        key("log", Kind::Block(&LOG), "State that is read from consoles.").many(),
+        key(
+            "plateau",
+            Kind::Int(1, 1_000_000_000),
+            "Stops after so many rounds in a row that brought nothing new.",
+        ),
         key(
             "highest",
             Kind::Texts,

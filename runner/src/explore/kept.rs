@@ -1,0 +1,91 @@
+//! The moments of a search that are in memory.
+//!
+//! They stay as long as there is room. What is not there is derived again by going the way that leads there,
+//! which gives the same moment, so that room makes no difference to what is found.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::tree::{MomentId, ROOT, Tree};
+
+/// See the module.
+pub(super) struct Kept<M> {
+    /// Each with when it was used last.
+    moments: BTreeMap<MomentId, (M, u64)>,
+    uses: u64,
+    /// How many are kept at most, once that is known.
+    most: usize,
+    /// If the process takes more bytes than these, fewer are kept.
+    memory: u64,
+}
+
+impl<M: Clone> Kept<M> {
+    /// The root alone, in a process that may take so many bytes.
+    pub fn new(root: M, memory: u64) -> Self {
+        Self {
+            moments: [(ROOT, (root, 0))].into(),
+            uses: 0,
+            most: usize::MAX,
+            memory,
+        }
+    }
+
+    pub fn add(&mut self, id: MomentId, moment: M) {
+        self.moments.entry(id).or_insert((moment, self.uses));
+    }
+
+    /// The last moment on the way to `id` that is here, and those that follow it up to `id`.
+    pub fn nearest(&mut self, tree: &Tree, mut id: MomentId) -> (M, Vec<MomentId>) {
+        self.uses += 1;
+        let mut way = Vec::new();
+        loop {
+            if let Some((moment, used)) = self.moments.get_mut(&id) {
+                *used = self.uses;
+                way.reverse();
+                return (moment.clone(), way);
+            }
+            way.push(id);
+            id = tree.get(id).parent;
+        }
+    }
+
+    /// Keeps only those that are `wanted`, as far as there is room now that the process takes `resident`
+    /// bytes.
+    pub fn tidy(&mut self, wanted: &BTreeSet<MomentId>, resident: u64) {
+        self.moments.retain(|id, _| wanted.contains(id));
+        if resident > self.memory {
+            // Memory that is free again stays with the process, so that only further growth tells anything.
+            self.memory = resident + resident / 100;
+            self.most = self.most.min(self.moments.len() * 9 / 10).max(1);
+        }
+        let others = self.moments.iter().filter(|(id, _)| **id != ROOT);
+        let mut by_use: Vec<_> = others.map(|(id, (_, used))| (*used, *id)).collect();
+        by_use.sort_unstable();
+        for (_, id) in by_use
+            .iter()
+            .take(self.moments.len().saturating_sub(self.most))
+        {
+            self.moments.remove(id);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chaosrun_vmm::tape::Tape;
+
+    use super::*;
+
+    #[test]
+    fn without_room_what_was_not_used_goes_and_no_more_as_long_as_the_process_does_not_grow() {
+        let (mut tree, mut kept) = (Tree::new(Tape::new(1), 0), Kept::new(ROOT, 1000));
+        for id in 1..20 {
+            kept.add(tree.add(id - 1, Tape::new(1), 0), id);
+        }
+        kept.nearest(&tree, 1);
+        for _ in 0..50 {
+            kept.tidy(&(0..20).collect(), 1001);
+        }
+        assert_eq!(kept.nearest(&tree, 3), (1, vec![2, 3]));
+        assert_eq!(kept.nearest(&tree, 4), (4, vec![]));
+    }
+}
