@@ -20,6 +20,7 @@ mod guest;
 #[path = "../../tests/machines/packages.rs"]
 #[allow(dead_code, reason = "shared with the tests")]
 mod packages;
+mod programs;
 
 /// How often everything is measured.
 const RUNS: usize = 3;
@@ -56,8 +57,14 @@ const WORKS: [(&str, &str); 13] = [
 /// A word that has everything done by an x86-64-v3 processor, with a program that makes use of it.
 const V3: &str = "v3";
 
-/// What is measured.
-const WAYS: [&str; 4] = ["chaosrun", "interpreted", "QEMU", "native"];
+/// A word that has the works of large programs done instead.
+const PROGRAMS: &str = "programs";
+
+/// The memory of machines in MiB.
+const MEMORY: u64 = 1536;
+
+/// What is measured. `TCG` is QEMU without its deterministic mode.
+const WAYS: [&str; 5] = ["chaosrun", "interpreted", "QEMU", "native", "TCG"];
 
 /// What the kernel does against flaws of processors depends on their model, and is left out in all machines.
 const CMDLINE: &str = "console=ttyS0 panic=-1 quiet mitigations=off";
@@ -77,17 +84,26 @@ fn main() {
         .filter(|word| !word.starts_with('-'))
         .collect();
     let v3 = words.iter().any(|word| word == V3);
-    let words = words.into_iter().filter(|word| word != V3);
+    let large = words.iter().any(|word| word == PROGRAMS);
+    let words = words
+        .into_iter()
+        .filter(|word| word != V3 && word != PROGRAMS);
     let (ways, wanted): (Vec<String>, Vec<String>) =
         words.partition(|word| WAYS.contains(&word.as_str()));
     let is_wanted = |name: &str| wanted.is_empty() || wanted.iter().any(|word| name.contains(word));
-    let works: Vec<Work> = WORKS
-        .into_iter()
+    let works: Vec<Work> = if large { &programs::WORKS[..] } else { &WORKS }
+        .iter()
+        .copied()
         .filter(|(name, _)| is_wanted(name))
         .collect();
     let folder = tempfile::tempdir().expect("a temporary folder");
     let folder = folder.path();
-    build(folder, v3);
+    let inner = folder.join(FOLDER);
+    std::fs::create_dir(&inner).expect("a temporary folder");
+    build(&inner, v3);
+    if large {
+        programs::build(&inner);
+    }
     let (kernel, initrd) = (guest::kernel("debian"), initrd(folder, &works));
     for (name, content) in [("kernel", &kernel), ("initrd", &initrd)] {
         std::fs::write(folder.join(name), content).expect("a temporary file");
@@ -96,10 +112,11 @@ fn main() {
     let measure = |way: usize| match way {
         0 => Some(ours(EngineOptions::default().compile_after)),
         1 => Some(ours(0)),
-        2 => qemu(folder, v3, &works),
-        _ => Some(native(folder, &works)),
+        2 => qemu(folder, v3, &["-icount", "shift=0,sleep=off"], &works),
+        3 => Some(native(&inner, large, &works)),
+        _ => qemu(folder, v3, &[], &works),
     };
-    let mut all: [Vec<Times>; 4] = Default::default();
+    let mut all: [Vec<Times>; 5] = Default::default();
     for _ in 0..RUNS {
         for (way, times) in all.iter_mut().enumerate() {
             if ways.is_empty() || ways.iter().any(|name| name == WAYS[way]) {
@@ -111,9 +128,9 @@ fn main() {
 }
 
 /// Prints seconds, and ratios to what is first; below them the geometric means of these.
-fn table(works: &[Work], all: &[Vec<Times>; 4]) {
+fn table(works: &[Work], all: &[Vec<Times>; 5]) {
     println!("| work | {} | to QEMU | to native |", WAYS.join(" | "));
-    println!("|---|---|---|---|---|---|---|");
+    println!("|---|---|---|---|---|---|---|---|");
     let (mut to_qemu, mut to_native) = (Vec::new(), Vec::new());
     for (name, _) in works {
         let seconds = all.each_ref().map(|runs| median(runs, name));
@@ -132,7 +149,7 @@ fn table(works: &[Work], all: &[Vec<Times>; 4]) {
         let logarithms = ratios.iter().map(|ratio| ratio.ln()).sum::<f64>();
         shown((!ratios.is_empty()).then(|| (logarithms / ratios.len() as f64).exp()))
     });
-    println!("| geometric mean | | | | | {} |", means.join(" | "));
+    println!("| geometric mean | | | | | | {} |", means.join(" | "));
 }
 
 fn shown(ratio: Option<f64>) -> String {
@@ -166,19 +183,25 @@ fn mark(name: &str) -> String {
     format!("[begins] {name}")
 }
 
-/// Does all works when it boots, each between two marks, and restarts the machine.
+/// Does all works, each between two marks, up to the first one that fails.
+fn script(works: &[Work]) -> String {
+    let each = works.iter().map(|(name, command)| {
+        format!(
+            "echo '{}'\n{{ {command}; }} > /dev/null || exit\n",
+            mark(name)
+        )
+    });
+    format!("{}echo '{}'\n", each.collect::<String>(), mark("end"))
+}
+
+/// Has all of a folder, does the works when it boots, and restarts the machine.
 fn initrd(folder: &Path, works: &[Work]) -> Vec<u8> {
-    let mut script = format!("cd /{FOLDER}\n");
-    for (name, command) in works {
-        script += &format!("echo '{}'\n{{ {command}; }} > /dev/null\n", mark(name));
-    }
-    script += &format!("echo '{}'\nreboot -f\n", mark("end"));
+    let script = format!(
+        "ip link set lo up\ncd /{FOLDER}\n({})\nreboot -f\n",
+        script(works)
+    );
     let mut root = guest::busybox_root(&script);
-    for name in ["work", "busybox"] {
-        let content = std::fs::read(folder.join(name)).expect("it was built");
-        root.file(format!("{FOLDER}/{name}"), 0o755, content)
-            .expect("the path is good");
-    }
+    root.tree(folder).expect("it was built");
     guest::pack(&root)
 }
 
@@ -225,6 +248,7 @@ impl<'a> Stopwatch<'a> {
 fn ours(kernel: &[u8], initrd: &[u8], (compile_after, v3): (u8, bool), works: &[Work]) -> Times {
     let mut config = MachineConfig {
         initrd: Some(initrd),
+        memory: MEMORY << 20,
         cmdline: CMDLINE.to_owned(),
         engine_options: EngineOptions {
             compile_after,
@@ -253,12 +277,19 @@ fn ours(kernel: &[u8], initrd: &[u8], (compile_after, v3): (u8, bool), works: &[
     }
 }
 
-/// Its deterministic mode. None if it is not installed, or stands still, as it does now and then.
-fn qemu(folder: &Path, v3: bool, works: &[Work]) -> Option<Times> {
+/// With these options besides. None if it is not installed, or stands still, as it does now and then.
+fn qemu(folder: &Path, v3: bool, more: &[&str], works: &[Work]) -> Option<Times> {
     let mut command = Command::new("timeout");
     command
         .args(["--foreground", "--signal=KILL", "120", "qemu-system-x86_64"])
-        .args(["-M", "microvm,acpi=on", "-m", "256M", "-accel", "tcg"])
+        .args([
+            "-M",
+            "microvm,acpi=on",
+            "-m",
+            &MEMORY.to_string(),
+            "-accel",
+            "tcg",
+        ])
         .args(["-cpu", if v3 { "max" } else { "Nehalem" }])
         .args([
             "-nographic",
@@ -268,7 +299,7 @@ fn qemu(folder: &Path, v3: bool, works: &[Work]) -> Option<Times> {
             "stdio",
         ])
         .args(["-append", CMDLINE])
-        .args(["-icount", "shift=0,sleep=off"])
+        .args(more)
         .arg("-kernel")
         .arg(folder.join("kernel"))
         .arg("-initrd")
@@ -276,14 +307,14 @@ fn qemu(folder: &Path, v3: bool, works: &[Work]) -> Option<Times> {
     timed(&mut command, works)
 }
 
-fn native(folder: &Path, works: &[Work]) -> Times {
-    let mut script = String::new();
-    for (name, command) in works {
-        script += &format!("echo '{}'\n{{ {command}; }} > /dev/null\n", mark(name));
-    }
-    script += &format!("echo '{}'\n", mark("end"));
+fn native(folder: &Path, as_root: bool, works: &[Work]) -> Times {
     let mut command = Command::new("./busybox");
-    command.args(["sh", "-c", &script]).current_dir(folder);
+    if as_root {
+        command.args(["unshare", "-r", "./busybox"]);
+    }
+    command
+        .args(["sh", "-c", &script(works)])
+        .current_dir(folder);
     timed(&mut command, works).expect("busybox is there")
 }
 

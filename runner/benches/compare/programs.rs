@@ -1,0 +1,58 @@
+//! Works of large programs from Debian's packages, which execute much code a few times.
+
+use std::path::Path;
+use std::process::Command;
+
+use chaosrun::artifact::{self, Progress, Store};
+
+use crate::{Work, packages};
+
+/// Their commands change the root, which natively takes a namespace of users.
+pub const WORKS: [Work; 5] = [
+    (
+        "SQLite: 100,000 rows, an index, a join",
+        "./busybox chroot debian /usr/bin/sqlite3 :memory: 'create table t as select value a, \
+         hex(value * 7919 % 100003) b from generate_series(1, 100000); create index i on t(b); \
+         select count(*) from t x join t y on x.b = y.b'",
+    ),
+    (
+        "jq: JSON of 50,000 objects",
+        "./busybox chroot debian /usr/bin/jq -n \
+         '[range(50000) | {a: ., b: [tostring]}] | tojson | fromjson | length'",
+    ),
+    (
+        "start of Python, with asyncio",
+        "./busybox chroot debian /usr/bin/python3 -B -c 'import asyncio, json'",
+    ),
+    (
+        "start of a JVM",
+        "java=/usr/lib/jvm/default-java; LD_LIBRARY_PATH=$java/lib \
+         ./busybox chroot debian $java/bin/java -Xmx64m -XX:ActiveProcessorCount=1 --list-modules",
+    ),
+    ("Go: 4,000 requests to a web server", "GOMAXPROCS=1 ./web"),
+];
+
+/// Puts the programs into the folder.
+pub fn build(folder: &Path) {
+    let names = ["sqlite3", "jq", "python3", "default-jre-headless"].map(str::to_owned);
+    let store = Store::open(Progress::Silent).expect("there is a cache");
+    let tree = artifact::packages::tree(&store, &names).expect("Debian has them");
+    let mut copy = Command::new("cp");
+    copy.arg("-a").arg(tree.path).arg(folder.join("debian"));
+    let (go, root) = packages::go();
+    let mut go = Command::new(go);
+    go.envs(root.map(|root| ("GOROOT", root)))
+        .env("CGO_ENABLED", "0")
+        .args(["build", "-o"])
+        .arg(folder.join("web"))
+        .arg(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/benches/compare/web.go"
+        ));
+    for mut command in [copy, go] {
+        assert!(
+            command.status().is_ok_and(|status| status.success()),
+            "{command:?}"
+        );
+    }
+}
