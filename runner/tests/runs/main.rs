@@ -18,6 +18,7 @@ mod independence;
 mod kept_root;
 mod maelstrom;
 mod operators;
+mod processors;
 mod program;
 mod recordings;
 mod selection;

@@ -241,9 +241,11 @@ impl Hosted {
     pub(crate) fn of(ins: &Instruction) -> Option<Self> {
         let (effects, plain) = Effects::of(ins)?;
         let is_vector = effects.needs != Needs::Nothing;
-        let by = match host_has_them() {
-            true => By::Stub(stubs::stub(plain, &effects.operands, is_vector)?),
-            false => By::Soft(soft::Soft::of(ins)?),
+        let stub = host_has_them().then(|| stubs::stub(plain, &effects.operands, is_vector));
+        // A host may give no memory for code, which must make no difference to guests.
+        let by = match stub.flatten() {
+            Some(stub) => By::Stub(stub),
+            None => By::Soft(soft::Soft::of(ins)?),
         };
         Some(Self { by, effects })
     }

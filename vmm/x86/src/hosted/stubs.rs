@@ -149,15 +149,20 @@ fn map() -> Option<(*mut u8, *const u8)> {
     // SAFETY: new mappings of a new file that nobody else has.
     unsafe {
         let file = libc::memfd_create(NAME.as_ptr(), libc::MFD_CLOEXEC);
-        if file < 0 || libc::ftruncate(file, ROOM as libc::off_t) != 0 {
+        if file < 0 {
+            return None;
+        }
+        if libc::ftruncate(file, ROOM as libc::off_t) != 0 {
+            libc::close(file);
             return None;
         }
         let view = |protection| {
             let view = libc::mmap(null_mut(), ROOM, protection, libc::MAP_SHARED, file, 0);
             (view != libc::MAP_FAILED).then_some(view.cast::<u8>())
         };
-        let writable = view(libc::PROT_READ | libc::PROT_WRITE);
+        // This one first, since it is what hosts forbid, and they are asked again and again.
         let executable = view(libc::PROT_READ | libc::PROT_EXEC);
+        let writable = executable.and_then(|_| view(libc::PROT_READ | libc::PROT_WRITE));
         libc::close(file);
         Some((writable?, executable?.cast_const()))
     }

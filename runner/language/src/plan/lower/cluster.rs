@@ -212,7 +212,7 @@ impl Lower<'_> {
                 .unwrap_or(1),
             cpu: match block.text("cpu") {
                 Some("v3") => CpuLevel::V3,
-                None if engine == Engine::Exact => CpuLevel::V3,
+                None if engine != Engine::Kvm => CpuLevel::V3,
                 _ => CpuLevel::V2,
             },
             interleave: self.interleave(block),

@@ -482,8 +482,8 @@ const MACHINE: &[Key] = &[
         "cpu",
         Kind::Choice(&["v2", "v3"]),
         "The level of x86-64 that the processors have. `v3` has AVX2, FMA, BMI2 and the \
-         like, which some programs demand, and is what nodes on the exact engine have, on any host. Those on \
-         KVM have `v2` unless they say otherwise.",
+         like, which some programs demand, and which the exact engine has on any host. It is the default, \
+         unless the scenario says `engine \"kvm\"`.",
     ),
     key(
         "interleave",
