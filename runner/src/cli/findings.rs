@@ -194,7 +194,7 @@ impl Finding<'_> {
     }
 
     /// What makes the difference where it was found.
-    fn drawn(&self) -> Difference {
+    pub(super) fn drawn(&self) -> Difference {
         Difference {
             faults: None,
             seed: self.sweep.seeds[0],

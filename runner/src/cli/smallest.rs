@@ -11,7 +11,8 @@ use super::findings::{Finding, compiled};
 use super::interrupt;
 use super::progress::{say, show};
 use super::recorded::Quiet;
-use crate::explore::ground::{Source, Trouble};
+use crate::explore::burst::{Burst, CRASHES};
+use crate::explore::ground::{Source, Stop, Trouble};
 use crate::explore::minimize::{First, Smallest, minimize};
 use crate::explore::trials::{Trial, Trials};
 use crate::explore::written::{Difference, Step};
@@ -28,6 +29,9 @@ const LONGER_NS: u64 = 1_000_000_000;
 /// of that, it is as many as `RUNS` of them take.
 const INSTRUCTIONS: u64 = 32_000_000_000;
 const RUNS: u64 = 60;
+/// In how many ways a burst is tried at most, for twice those instructions: most are of boots, which cost
+/// nothing.
+const BURSTS: usize = 1024;
 
 impl Finding<'_> {
     /// The smallest difference that shows it; none if it is not shown by faults that are written out.
@@ -61,7 +65,7 @@ impl Finding<'_> {
         } else if from.decisions.is_empty() && from.redraws.is_empty() {
             return None;
         }
-        let minimized = self.minimize(folder, from, behind_ns);
+        let minimized = self.minimize(folder, from, at_ns, behind_ns);
         if interrupt::is_set() {
             // What was cut short shows nothing, and is no reason to believe that a fault is needed.
             return None;
@@ -123,6 +127,7 @@ impl Finding<'_> {
         &self,
         folder: &Path,
         from: Difference,
+        at_ns: u64,
         behind_ns: Option<u64>,
     ) -> Result<Option<Smallest>, Trouble> {
         let Some(first) = self.trial(folder, &from, behind_ns) else {
@@ -156,13 +161,49 @@ impl Finding<'_> {
             tried += some.len();
             Ok(first.found.map_or(First::None, First::Shows))
         };
-        let smallest = minimize(from, behind_ns.is_some(), &mut shows);
-        reducing.finish();
-        let smallest = smallest?;
+        let burst = behind_ns.and_then(|_| Burst::of(from.faults.as_ref()?, at_ns));
+        let mut smallest = minimize(from, behind_ns.is_some(), &mut shows)?;
+        if let (Some(smallest), Some(burst)) = (&mut smallest, burst)
+            && smallest.difference.faults.iter().flatten().count() > CRASHES
+        {
+            reducing.try_with(CRASHES, tried);
+            self.try_burst(folder, &mut trials, (&burst, at_ns), smallest, &stop)?;
+        }
+        drop(reducing);
         if smallest.is_none() && !interrupt::is_set() {
             self.say_left("they do not show it by themselves");
         }
         Ok(smallest)
+    }
+
+    /// Makes a burst that came before a failure at `at_ns` the `smallest`, if it shows that by itself.
+    fn try_burst(
+        &self,
+        folder: &Path,
+        trials: &mut Trials,
+        (burst, at_ns): (&Burst, u64),
+        smallest: &mut Smallest,
+        stop: Stop<'_>,
+    ) -> Result<(), Trouble> {
+        let behind_ns = Some((at_ns - burst.last_ns()) * 3 / 2 + LONGER_NS / 10);
+        let (like, mut spent) = (self.drawn(), 0);
+        let ways: Vec<Difference> = burst.ways(&like).take(BURSTS).collect();
+        for some in ways.chunks(BURSTS / 64) {
+            let each: Vec<_> = some
+                .iter()
+                .map(|one| self.trial(folder, one, behind_ns))
+                .collect();
+            let first = trials.first(&each, &self.property, stop)?;
+            smallest.tried += first.found.map_or(some.len(), |found| found + 1);
+            spent += first.instructions;
+            if let Some(found) = first.found {
+                (smallest.difference, smallest.complete) = (some[found].clone(), false);
+            }
+            if first.found.is_some() || spent > 2 * INSTRUCTIONS {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// A scenario with a difference; none if it can't be run like the others.
@@ -224,9 +265,11 @@ impl Reducing {
             ));
         }
     }
+}
 
-    fn finish(self) {
-        if let Some(bar) = self.0 {
+impl Drop for Reducing {
+    fn drop(&mut self) {
+        if let Some(bar) = &self.0 {
             bar.finish_and_clear();
             show(None);
         }

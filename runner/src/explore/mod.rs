@@ -6,6 +6,7 @@
 
 pub mod arm;
 pub mod assertions;
+pub mod burst;
 mod cell;
 pub mod ground;
 mod kept;
