@@ -300,7 +300,8 @@ impl Options {
         })
     }
 
-    /// Makes the violations of `properties` in a recorded run smaller, with their reports in `folder`.
+    /// Makes the violations of `properties` in a recorded run smaller, with their reports in `folder` unless
+    /// `--out` names one that this is not in.
     pub(super) fn minimize(
         &mut self,
         one: Selected,
@@ -310,7 +311,20 @@ impl Options {
         keep: Option<&Path>,
     ) -> Result<Exit, Failure> {
         let seed = recording.tape.seed();
-        (self.seed, self.out) = (Some(seed), Some(folder));
+        self.seed = Some(seed);
+        // A folder of reports is emptied, which must not take what is being reduced.
+        let whole = |path: &Path| {
+            path.canonicalize()
+                .or_else(|_| std::path::absolute(path))
+                .ok()
+        };
+        let inner = folder.parent().and_then(whole).or_else(|| whole(&folder));
+        self.out.take_if(|out| {
+            inner
+                .zip(whole(out))
+                .is_some_and(|(inner, out)| inner.starts_with(out))
+        });
+        self.out.get_or_insert(folder);
         let selected = [one];
         let plan = &selected[0].compiled.plan;
         let places = Places::new(self.out.as_deref(), plan, false, &mut BTreeSet::new());

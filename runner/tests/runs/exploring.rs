@@ -292,6 +292,19 @@ fn a_property_is_found_once_for_each_kind_of_fault_that_breaks_it() {
 }
 
 #[test]
+fn what_is_reduced_goes_where_it_is_wanted_but_not_over_its_recording() {
+    let place = forgetful("400ms", r#"run duration="1s""#);
+    place.run(&[]).exits(PROPERTY_FAILED);
+    for (out, used) in [("out", "out/minimal"), ("elsewhere", "elsewhere")] {
+        place.ran(&mut chaosrun(&place, &["minimize", "out", "--out", out]));
+        assert!(
+            place.path(used).join("findings/001/scenario.kdl").exists(),
+            "{out}"
+        );
+    }
+}
+
+#[test]
 fn storms_and_ambushes_are_the_same_wherever_the_run_is_interrupted() {
     let moments = ["", "storms=#true", "ambushes=#true"].map(|manner| {
         let place = forgetful("3s", &format!(
