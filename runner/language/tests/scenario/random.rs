@@ -89,6 +89,7 @@ const LEFT_OUT: &[&str] = &[
     "mount",
     "filesystem",
     "features",
+    "sancov",
     "mode",
     "interleave",
     "tag",
