@@ -26,6 +26,9 @@ pub fn lossy(bytes: &[u8], max_bytes: usize) -> String {
 /// Terminal escape sequences are removed, line ends become `⏎`, tabs become spaces, and every other
 /// control or direction-changing character is written as `\u{…}`.
 pub fn line(text: &str, max_chars: usize) -> String {
+    if text.len() <= max_chars && text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+        return text.to_owned();
+    }
     let mut safe = String::new();
     let mut shown = 0;
     let plain = without_escapes(

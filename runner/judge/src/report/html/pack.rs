@@ -40,7 +40,8 @@ pub(super) fn json_block(value: &Value) -> String {
 
 /// JSON, compressed by zlib and in base64.
 pub(super) fn compressed(value: &Value) -> io::Result<String> {
-    let mut encoder = ZlibEncoder::new(Vec::new(), Compression::default());
+    // People wait for this at the end of each sweep.
+    let mut encoder = ZlibEncoder::new(Vec::new(), Compression::new(2));
     encoder.write_all(value.to_string().as_bytes())?;
     Ok(base64(&encoder.finish()?))
 }

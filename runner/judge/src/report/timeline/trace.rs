@@ -4,9 +4,11 @@
 //! what it said and what it sent and received are its threads, faults are spans of it, and values that
 //! programs publish are its counters. Messages are flows from one thread to another.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::json;
 
 use super::{KINDS, MarkKind, Timeline};
 use crate::outcome::text;
@@ -137,6 +139,17 @@ impl Timeline {
 
     /// Messages: what was sent and what was received are spans of no length to speak of, which a flow joins.
     fn flows<W: Write>(&self, trace: &mut Trace<W>, texts: &[&str]) -> io::Result<()> {
+        #[derive(Serialize)]
+        struct Span<'a> {
+            dur: f64,
+            args: BTreeMap<&'a str, &'a str>,
+        }
+        #[derive(Serialize)]
+        struct Flow {
+            cat: &'static str,
+            id: usize,
+            bp: &'static str,
+        }
         for (id, message) in self.messages.iter().enumerate() {
             let text = texts[message.text];
             let ends = [
@@ -151,10 +164,14 @@ impl Timeline {
             for (side, end) in ends.into_iter().enumerate() {
                 let Some((at, node)) = end else { continue };
                 let thread = thread(process(Some(node)), Row::Messages);
-                let args = json!({ words[side]: other[side] });
-                trace.add("X", thread, at, text, json!({ "dur": 0.001, "args": args }))?;
+                let args = BTreeMap::from([(words[side], other[side])]);
+                trace.add("X", thread, at, text, Span { dur: 0.001, args })?;
                 if message.arrives.is_some() {
-                    let binds = json!({ "cat": "message", "id": id, "bp": "e" });
+                    let binds = Flow {
+                        cat: "message",
+                        id,
+                        bp: "e",
+                    };
                     trace.add(["s", "f"][side], thread, at, "message", binds)?;
                 }
             }
@@ -185,6 +202,18 @@ fn micros(ns: u64) -> f64 {
     ns as f64 / 1000.0
 }
 
+/// An event of the format. There are too many to make a JSON value of each.
+#[derive(Serialize)]
+struct Entry<'a, More> {
+    ph: &'a str,
+    pid: usize,
+    tid: usize,
+    ts: f64,
+    name: &'a str,
+    #[serde(flatten)]
+    more: More,
+}
+
 /// A file of events that is being written.
 struct Trace<W> {
     out: W,
@@ -204,13 +233,16 @@ impl<W: Write> Trace<W> {
         (pid, tid): (usize, usize),
         at: u64,
         name: &str,
-        more: Value,
+        more: impl Serialize,
     ) -> io::Result<()> {
-        let mut event =
-            json!({ "ph": phase, "pid": pid, "tid": tid, "ts": micros(at), "name": name });
-        if let (Some(event), Value::Object(more)) = (event.as_object_mut(), more) {
-            event.extend(more);
-        }
+        let event = Entry {
+            ph: phase,
+            pid,
+            tid,
+            ts: micros(at),
+            name,
+            more,
+        };
         let between = if std::mem::take(&mut self.first) {
             "\n"
         } else {
@@ -229,7 +261,7 @@ impl<W: Write> Trace<W> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
+    use serde_json::Value;
 
     use super::super::messages::Message;
     use super::*;
