@@ -13,12 +13,14 @@ use crate::{report, sys};
 
 const DIRECTORY: &str = "/dev/disk/by-id";
 
-/// Makes a link for each disk that has a serial number.
+/// Makes a link for each disk that has a serial number, and has requests go straight to it.
 pub fn name_all() {
     let Ok(disks) = fs::read_dir("/sys/block") else {
         return;
     };
     for disk in disks.flatten() {
+        // As with NVMe, there is no head for which to sort them. Some kernels have no schedulers anyway.
+        let _ = fs::write(disk.path().join("queue/scheduler"), "none");
         let serial = fs::read_to_string(disk.path().join("serial")).unwrap_or_default();
         if let Some(name) = link_name(&serial) {
             let device = Path::new("/dev").join(disk.file_name());

@@ -12,9 +12,9 @@ use crate::sys;
 /// Opens the SDK's ports, for this process and all of its descendants, where the processor does not let every
 /// program use them. The marker tells them; it is removed again if nobody listens at the port.
 pub fn open() {
-    let opened = sys::open_ports(PORT.into(), PORT_COUNT.into());
-    if let Err(error) = opened
-        && !chaosrun_sdk::__private::is_open()
+    // The kernel has work with such a permission at each switch between tasks.
+    if !chaosrun_sdk::__private::is_open()
+        && let Err(error) = sys::open_ports(PORT.into(), PORT_COUNT.into())
     {
         eprintln!(
             "init: the kernel does not give programs I/O ports (CONFIG_X86_IOPL_IOPERM), so that this node \
