@@ -121,14 +121,23 @@ impl<T> Tree<T> {
 }
 
 impl<T: Clone> Tree<T> {
+    /// Sets values whose indices ascend, and comes by each node once for that.
+    ///
+    /// # Panics
+    /// As [`Self::place`].
+    pub fn set_all(&mut self, mut values: Vec<(u64, Option<T>)>) {
+        if let Some((last, _)) = values.last() {
+            self.grow(height_for(*last));
+            set_below(&mut self.root, self.height, &mut values);
+        }
+    }
+
     /// The place of the value at an index, for changing it.
     ///
     /// # Panics
     /// If the index has more than 56 bits, which no page has.
     pub fn place(&mut self, index: u64) -> &mut Option<T> {
-        assert!(index >> INDEX_BITS == 0, "there is no page {index:#x}");
-        let bits = u64::BITS - index.leading_zeros();
-        self.grow(bits.div_ceil(BITS).saturating_sub(1));
+        self.grow(height_for(index));
         let mut child = &mut self.root;
         let mut level = self.height;
         loop {
@@ -151,6 +160,33 @@ impl<T: Clone + Shared> Tree<T> {
         a.grow(b.height);
         b.grow(a.height);
         compare(a.root.as_ref(), b.root.as_ref(), a.height, 0, differs);
+    }
+}
+
+fn height_for(index: u64) -> u32 {
+    assert!(index >> INDEX_BITS == 0, "there is no page {index:#x}");
+    (u64::BITS - index.leading_zeros())
+        .div_ceil(BITS)
+        .saturating_sub(1)
+}
+
+fn set_below<T: Clone>(child: &mut Child<T>, level: u32, values: &mut [(u64, Option<T>)]) {
+    match child.get_or_insert_with(|| Node::empty(level)) {
+        Node::Inner(children) => {
+            let children = Arc::make_mut(children);
+            for some in values.chunk_by_mut(|a, b| digit(a.0, level) == digit(b.0, level)) {
+                set_below(&mut children[digit(some[0].0, level)], level - 1, some);
+            }
+        }
+        Node::Last(old) => {
+            // A value that is replaced is not copied first, which would wait for memory.
+            *old = Arc::new(std::array::from_fn(|place| {
+                let new = values
+                    .iter_mut()
+                    .find(|(index, _)| digit(*index, 0) == place);
+                new.map_or_else(|| old[place].clone(), |(_, value)| value.take())
+            }));
+        }
     }
 }
 

@@ -23,7 +23,7 @@ use super::file::{FileError, load, open, replace, seal};
 /// The version changes with what a [`KeptMachine`] has.
 const KIND: Kind = Kind {
     magic: *b"CRMACH\r\n",
-    version: 1,
+    version: 2,
 };
 /// The largest file, in bytes.
 const FILE_MAX: u64 = 64 << 30;

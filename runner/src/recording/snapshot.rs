@@ -16,7 +16,7 @@ use crate::run::{Kept, Outcome};
 /// The version changes with what a [`Snapshot`] has.
 const KIND: Kind = Kind {
     magic: *b"CRSNAP\r\n",
-    version: 2,
+    version: 3,
 };
 /// The largest file, in bytes.
 const FILE_MAX: u64 = 64 << 30;

@@ -7,6 +7,7 @@ use chaosrun_x86::{
 
 use super::{Engine, EngineError, SavedVcpu};
 use crate::last_words::LastWords;
+use crate::ram::Heritage;
 
 /// The component of XCR0 for the upper halves of the YMM registers.
 const XCR0_AVX: u64 = 1 << 2;
@@ -25,14 +26,7 @@ pub(super) struct Exact {
 impl Exact {
     /// Compiled code is in `store`, and a block is compiled after `compile_after` executions.
     pub(super) fn new(model: &CpuModel, store: &CodeStore, compile_after: u8) -> Self {
-        let model = CpuModel {
-            open_ports: Some(OpenPorts {
-                from: PORT,
-                count: PORT_COUNT,
-                name: SIGNATURE.to_owned(),
-            }),
-            ..model.clone()
-        };
+        let model = with_open_ports(model);
         let mut cpus: Vec<Cpu> = (0..model.cpus)
             .map(|id| Cpu::new(id, model.clone()))
             .collect();
@@ -43,12 +37,39 @@ impl Exact {
         Self { cpus, code }
     }
 
+    /// The same, but for the state of its CPUs, out of what one has left that was made alike.
+    pub(super) fn heir(
+        heritage: Heritage,
+        model: &CpuModel,
+        store: &CodeStore,
+        compile_after: u8,
+    ) -> Option<Self> {
+        let Heritage { mut code, cpus } = heritage;
+        let is_alike = *cpus.first()?.model() == with_open_ports(model)
+            && code.compiles_after() == compile_after;
+        is_alike.then(|| {
+            code.share(store);
+            Self { cpus, code }
+        })
+    }
+
     fn cpu(&self, vcpu: u32) -> &Cpu {
         &self.cpus[vcpu as usize]
     }
 
     fn cpu_mut(&mut self, vcpu: u32) -> &mut Cpu {
         &mut self.cpus[vcpu as usize]
+    }
+}
+
+fn with_open_ports(model: &CpuModel) -> CpuModel {
+    CpuModel {
+        open_ports: Some(OpenPorts {
+            from: PORT,
+            count: PORT_COUNT,
+            name: SIGNATURE.to_owned(),
+        }),
+        ..model.clone()
     }
 }
 
@@ -176,12 +197,11 @@ impl Engine for Exact {
         Ok(())
     }
 
-    fn take_code(&mut self) -> Option<CodeCache> {
-        Some(std::mem::take(&mut self.code))
-    }
-
-    fn inherit_code(&mut self, code: CodeCache) {
-        self.code.inherit(code);
+    fn bequeath(&mut self) -> Option<Heritage> {
+        Some(Heritage {
+            code: std::mem::take(&mut self.code),
+            cpus: std::mem::take(&mut self.cpus),
+        })
     }
 
     fn collect_dirty(&mut self, _memory: &mut Memory) -> Result<(), EngineError> {

@@ -13,6 +13,8 @@ mod probe;
 use chaosrun_x86::{
     Activity, Bus, CodeCache, CodeStore, CpuModel, CpuState, Exit, Memory, SavedCpu, Watched,
 };
+
+use crate::ram::Heritage;
 pub use chaosrun_x86::{Covered, Gone};
 use serde::{Deserialize, Serialize};
 
@@ -269,14 +271,10 @@ pub trait Engine: Send {
     /// If the engine itself failed.
     fn collect_dirty(&mut self, memory: &mut Memory) -> Result<(), EngineError>;
 
-    /// Gives away what it has made of the code in memory, if it makes anything of that.
-    fn take_code(&mut self) -> Option<CodeCache> {
+    /// Gives away what it has learnt of memory, if anything. It is not used again.
+    fn bequeath(&mut self) -> Option<Heritage> {
         None
     }
-
-    /// Takes what another engine has made of the code in the memory that is this one's now; no effect on
-    /// results.
-    fn inherit_code(&mut self, _code: CodeCache) {}
 
     /// Has [`Self::run`] return with [`Exit::Watched`] whenever `vcpu` executes, reads or writes this, until
     /// it is put back or its state is set. The guest's debug registers are used for it.
@@ -334,6 +332,17 @@ pub fn build(
         }
         EngineKind::Kvm => build_kvm(model, options),
     }
+}
+
+/// An exact engine for a RAM that another one has left, if that was alike. Its vCPUs have to be restored.
+pub(crate) fn inherit(
+    heritage: Heritage,
+    model: &CpuModel,
+    options: &EngineOptions,
+    code: &CodeStore,
+) -> Option<Box<dyn Engine>> {
+    let exact = exact::Exact::heir(heritage, model, code, options.compile_after)?;
+    Some(Box::new(exact))
 }
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]

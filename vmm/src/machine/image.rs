@@ -48,7 +48,8 @@ impl ImageId {
             external_input: _,
         } = config;
         let devices = config.virtio().len() as u64;
-        let hash = |bytes: &[u8]| *blake3::hash(bytes).as_bytes();
+        // Each node of each run asks, of many megabytes.
+        let hash = xxhash_rust::xxh3::xxh3_128;
         let parts = (
             hash(kernel),
             initrd.map(hash),

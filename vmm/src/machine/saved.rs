@@ -9,7 +9,7 @@ use super::platform::{Platform, PlatformState};
 use super::sched::SchedState;
 use super::stop::Stop;
 use crate::disk::Disk;
-use crate::engine::{self, EngineError, SavedVcpu};
+use crate::engine::{self, EngineError, EngineKind, SavedVcpu};
 use crate::ram::{GuestRam, Pages};
 use crate::tape::{StreamState, Tape};
 
@@ -170,12 +170,16 @@ impl Machine {
         booted: &Booted,
     ) -> Result<Self, MachineError> {
         let model = config.processor();
-        let mut engine =
-            engine::build(config.engine, &model, &config.engine_options, &config.code)?;
-        let mut ram = GuestRam::of(pages, &config.code)?;
-        if let Some(code) = ram.take_code() {
-            engine.inherit_code(code);
-        }
+        let (options, code) = (&config.engine_options, &config.code);
+        let mut ram = GuestRam::of(pages, code)?;
+        let heritage = ram
+            .take_heritage()
+            .filter(|_| config.engine == EngineKind::Exact);
+        let engine =
+            match heritage.and_then(|heritage| engine::inherit(heritage, &model, options, code)) {
+                Some(heir) => heir,
+                None => engine::build(config.engine, &model, options, code)?,
+            };
         Ok(Self::assemble(config, engine, ram, booted.clone()))
     }
 
@@ -222,7 +226,7 @@ impl Drop for Machine {
     fn drop(&mut self) {
         let known = !self.poisoned && !std::thread::panicking();
         if known && self.engine.collect_dirty(&mut self.ram).is_ok() {
-            self.ram.retire(self.engine.take_code());
+            self.ram.retire(self.engine.bequeath());
         }
     }
 }

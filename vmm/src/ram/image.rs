@@ -7,7 +7,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use chaosrun_x86::{CodeCache, CodeStore, Memory, PAGE_SIZE};
+use chaosrun_x86::{CodeCache, CodeStore, Cpu, Memory, PAGE_SIZE};
 use vm_memory::{FileOffset, MmapRegion};
 
 use super::Known;
@@ -21,14 +21,21 @@ const SPARE_PAGES: usize = 1 << 14;
 /// The most such mappings, each of which may have megabytes of decoded code.
 const SPARES: usize = 16;
 
+/// What an engine has learnt of a RAM, which saves the next one time and has no effect on results.
+pub struct Heritage {
+    /// What was decoded of it.
+    pub code: CodeCache,
+    /// The CPUs that executed that, with their large tables.
+    pub cpus: Vec<Cpu>,
+}
+
 /// A mapping of the image that nobody uses any more, and what it holds.
 pub(super) struct Spare {
     pub mapping: MmapRegion<()>,
     pub known: Known,
     /// The same as processors used it, which knows where code was decoded.
     pub memory: Memory,
-    /// That code.
-    pub code: Option<CodeCache>,
+    pub heritage: Option<Heritage>,
 }
 
 /// The content of a RAM, which never changes.
@@ -86,7 +93,12 @@ impl RamImage {
     /// A mapping that somebody has used, at best with code of this store.
     pub fn take_spare(&self, store: &CodeStore) -> Option<Spare> {
         let mut spares = self.spares();
-        let fits = |spare: &Spare| spare.code.as_ref().is_some_and(|code| code.is_of(store));
+        let fits = |spare: &Spare| {
+            spare
+                .heritage
+                .as_ref()
+                .is_some_and(|left| left.code.is_of(store))
+        };
         let best = (0..spares.len()).max_by_key(|index| fits(&spares[*index]))?;
         Some(spares.remove(best))
     }

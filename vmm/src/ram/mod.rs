@@ -12,8 +12,9 @@ mod pages;
 
 use std::ops::{Deref, DerefMut};
 
-use chaosrun_x86::{CodeCache, CodeStore, Memory, PAGE_SIZE};
+use chaosrun_x86::{CodeStore, Memory, PAGE_SIZE, PageContent};
 use hashes::PageHashes;
+pub use image::Heritage;
 use image::Spare;
 pub use pages::Pages;
 use vm_memory::MmapRegion;
@@ -114,8 +115,8 @@ pub struct GuestRam {
     known: Known,
     /// Whether another RAM may go on with the mapping.
     retired: bool,
-    /// What was decoded of it, on its way from one machine to the next.
-    code: Option<CodeCache>,
+    /// What was learnt of it, on its way from one machine to the next.
+    heritage: Option<Heritage>,
     // `memory` points into this mapping, which is there as long as the RAM is.
     mapping: Option<MmapRegion<()>>,
 }
@@ -150,13 +151,13 @@ impl GuestRam {
                     mapping,
                     known,
                     memory,
-                    code,
+                    heritage,
                 }) => Self {
                     memory,
                     low: size.min(map::LOW_RAM_MAX),
                     known,
                     retired: false,
-                    code,
+                    heritage,
                     mapping: Some(mapping),
                 },
                 None => {
@@ -184,23 +185,23 @@ impl GuestRam {
             low,
             known,
             retired: false,
-            code: None,
+            heritage: None,
             mapping: Some(mapping),
         }
     }
 
     /// Lets another RAM over the same image go on with the mapping as soon as this one is dropped: to find
     /// memory for thousands of pages again takes the host longer than to put back what they held. Whoever
-    /// calls this has told memory all that was written, and writes no more. What was decoded of it goes
+    /// calls this has told memory all that was written, and writes no more. What was learnt of it goes
     /// with it.
-    pub fn retire(&mut self, code: Option<CodeCache>) {
+    pub fn retire(&mut self, heritage: Option<Heritage>) {
         self.retired = true;
-        self.code = code;
+        self.heritage = heritage;
     }
 
-    /// What was decoded of it by a machine that is gone.
-    pub fn take_code(&mut self) -> Option<CodeCache> {
-        self.code.take()
+    /// What was learnt of it by a machine that is gone.
+    pub fn take_heritage(&mut self) -> Option<Heritage> {
+        self.heritage.take()
     }
 
     /// Takes over what memory knows to be written. An engine that knows more has told memory before.
@@ -217,7 +218,11 @@ impl GuestRam {
     /// since then.
     pub fn digest(&mut self, mut changed: impl FnMut(u64, u128)) -> u128 {
         self.collect();
-        for index in self.known.unhashed.take() {
+        let all = self.known.unhashed.take();
+        for (number, &index) in all.iter().enumerate() {
+            if let Some(next) = all.get(number + 1) {
+                PageContent::default().fetch_beside(self.memory.page(offset(*next)));
+            }
             let bytes = self.memory.page(offset(index));
             if let Some(hash) = self.known.hashes.update(index.into(), bytes) {
                 changed(index.into(), hash);
@@ -236,10 +241,9 @@ impl GuestRam {
     /// was written since then.
     pub fn save(&mut self) -> Pages {
         self.collect();
-        for index in self.known.unsaved.take() {
-            let bytes = self.memory.page(offset(index));
-            self.known.saved.update(index, bytes);
-        }
+        self.known
+            .saved
+            .update(&self.known.unsaved.take(), &self.memory);
         self.known.saved.clone()
     }
 
@@ -259,8 +263,16 @@ impl GuestRam {
         let known = &mut self.known;
         let unsaved = &mut known.unsaved;
         (known.saved).differences(pages, &mut |index| unsaved.insert(index));
-        for index in unsaved.take() {
-            if self.memory.put_back(offset(index), pages.get(index)) {
+        let all: Vec<_> = unsaved
+            .take()
+            .into_iter()
+            .map(|index| (index, pages.get(index)))
+            .collect();
+        for (number, &(index, content)) in all.iter().enumerate() {
+            if let Some((next, content)) = all.get(number + 1) {
+                content.fetch_beside(self.memory.page(offset(*next)));
+            }
+            if self.memory.put_back(offset(index), content) {
                 known.unhashed.insert(index);
                 known.touched.insert(index);
             }
@@ -290,12 +302,15 @@ impl Drop for GuestRam {
             known.saved = known.saved.alone();
             // SAFETY: memory without any bytes needs no mapping.
             let none = unsafe { Memory::new(std::ptr::null_mut(), 0, 0) };
-            let (memory, code) = (std::mem::replace(&mut self.memory, none), self.code.take());
+            let (memory, heritage) = (
+                std::mem::replace(&mut self.memory, none),
+                self.heritage.take(),
+            );
             image.keep_spare(Spare {
                 mapping,
                 known,
                 memory,
-                code,
+                heritage,
             });
         }
     }

@@ -52,14 +52,23 @@ impl Page {
             ..PageContent::default()
         };
         let lines: &[LineBytes] = bytes.as_chunks().0;
-        let Some(patched) = below.differences(bytes, LINES_MAX) else {
+        let near = Some(below).filter(|below| !below.is_far_from(bytes));
+        let Some(patched) = near.and_then(|near| near.differences(bytes, LINES_MAX)) else {
             let is_zero = PageContent::default().differences(bytes, 0) == Some(0);
-            return (!is_zero).then(|| Self::Whole(Arc::new(*bytes)));
+            return (!is_zero).then(|| Self::Whole(shared(bytes)));
         };
         if patched == 0 {
             return base.cloned().map(Self::Whole);
         }
-        let own = || (0..64).filter(|line| patched >> line & 1 != 0);
+        let own = || {
+            let mut left = patched;
+            // Of a known length, so that room for them is made once.
+            (0..patched.count_ones()).map(move |_| {
+                let line = left.trailing_zeros() as usize;
+                left &= left - 1;
+                line
+            })
+        };
         if let Some(Self::Patched(patch)) = before
             && patch.patched == patched
             && own().map(|line| &lines[line]).eq(patch.lines.iter())
@@ -95,6 +104,13 @@ impl Page {
             Self::Patched(_) => Arc::new(self.content().bytes()),
         }
     }
+}
+
+/// A copy that does not go by way of the stack, as that of `Arc::new` does.
+fn shared(bytes: &PageBytes) -> Arc<PageBytes> {
+    Arc::<[u8]>::from(&bytes[..])
+        .try_into()
+        .expect("it is as long")
 }
 
 #[cfg(test)]

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use chaosrun_x86::{PageBytes, PageContent};
+use chaosrun_x86::{Memory, PageBytes, PageContent};
 
 use super::image::RamImage;
+use super::offset;
 use super::page::Page;
 use crate::shelf::{Packing, Places, Shelf, UnpackError};
 use crate::tree::{Tree, same};
@@ -75,13 +76,26 @@ impl Pages {
         *self.held.place(index.into()) = Some(Page::Whole(bytes));
     }
 
-    /// Notes what a page holds now. What did not change is shared with what it was.
-    pub(super) fn update(&mut self, index: u32, bytes: &PageBytes) {
-        let before = self.held.get(index.into());
-        let after = Page::after(before, bytes);
-        if !same(before, after.as_ref()) {
-            *self.held.place(index.into()) = after;
+    /// Notes what pages of memory hold now, whose indices ascend. What did not change is shared with what it
+    /// was.
+    pub(super) fn update(&mut self, indices: &[u32], memory: &Memory) {
+        let all: Vec<_> = indices
+            .iter()
+            .map(|index| (*index, self.held.get((*index).into())))
+            .collect();
+        let mut changes = Vec::with_capacity(all.len());
+        for (number, &(index, before)) in all.iter().enumerate() {
+            if let Some((next, page)) = all.get(number + 1) {
+                page.map(Page::content)
+                    .unwrap_or_default()
+                    .fetch_beside(memory.page(offset(*next)));
+            }
+            let after = Page::after(before, memory.page(offset(index)));
+            if !same(before, after.as_ref()) {
+                changes.push((index.into(), after));
+            }
         }
+        self.held.set_all(changes);
     }
 
     /// What it holds, for a file.

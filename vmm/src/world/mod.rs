@@ -26,6 +26,7 @@ mod tests;
 mod window;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use code::Code;
 use serde::Serialize;
@@ -560,11 +561,18 @@ impl World {
 
     /// Switches all nodes on, at time zero.
     fn start_all(&mut self) -> Result<(), WorldError> {
-        for (index, result) in self
-            .each(|node| node.start(VirtTime(0)))
-            .into_iter()
-            .enumerate()
-        {
+        // Two worlds that begin at once would wait for each other at each image that has to be read or booted.
+        static IS_ODD: AtomicBool = AtomicBool::new(false);
+        let backwards = IS_ODD.fetch_not(Ordering::Relaxed);
+        if backwards {
+            self.nodes.reverse();
+        }
+        let mut results = self.each(|node| node.start(VirtTime(0)));
+        if backwards {
+            self.nodes.reverse();
+            results.reverse();
+        }
+        for (index, result) in results.into_iter().enumerate() {
             self.started(index, result)?;
         }
         Ok(())

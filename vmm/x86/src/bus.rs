@@ -34,7 +34,7 @@ pub trait Bus {
     fn apic_enabled(&mut self, _: &mut Access) -> bool {
         true
     }
-    /// The time stamp counter before IA32_TSC_ADJUST is added.
+    /// The time stamp counter before IA32_TSC_ADJUST is added. It can't stop the CPU.
     fn read_tsc(&mut self, at: &mut Access) -> u64;
     /// IA32_TSC_ADJUST changed to `adjust`, so that TSC deadlines lie elsewhere in time now.
     fn tsc_adjusted(&mut self, at: &mut Access, adjust: u64);

@@ -358,6 +358,12 @@ impl Cpu {
 
     /// Replaces the architectural state and empties the translation caches.
     pub fn set_state(&mut self, state: &CpuState) {
+        self.flush_tlb();
+        self.set_registers(state);
+    }
+
+    /// Replaces the architectural state, and leaves the TLB to the caller.
+    pub(crate) fn set_registers(&mut self, state: &CpuState) {
         self.regs = [0; slot::COUNT];
         self.regs[..16].copy_from_slice(&state.gpr);
         self.rip = state.rip;
@@ -393,7 +399,6 @@ impl Cpu {
         self.budget = 0;
         self.reserve = 0;
         self.string_bytes = state.string_bytes;
-        self.flush_tlb();
         self.update_mode();
     }
 

@@ -38,7 +38,7 @@ impl PageContent<'_> {
         let (mut all, mut count) = (0, 0);
         let lines = page.as_chunks().0.iter().zip(self.wanted());
         for (index, (line, wanted)) in lines.enumerate() {
-            if line != wanted {
+            if differ(line, wanted) {
                 all |= 1 << index;
                 count += 1;
                 if count > most {
@@ -47,6 +47,24 @@ impl PageContent<'_> {
             }
         }
         Some(all)
+    }
+
+    /// Whether a page holds something else all over, as far as a few samples tell.
+    pub fn is_far_from(&self, page: &PageBytes) -> bool {
+        let base = self.base.unwrap_or(&ZEROS).as_chunks().0;
+        let differs = |line: &usize| differ(&page.as_chunks().0[*line], &base[*line]);
+        self.patched == 0 && SAMPLES.iter().all(differs)
+    }
+
+    /// Has the host begin to fetch this and a page with which it will soon be compared.
+    pub fn fetch_beside(&self, page: &PageBytes) {
+        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+        for bytes in self.base.into_iter().chain([page]) {
+            for line in SAMPLES {
+                // SAFETY: it is only a hint, and all hosts have SSE.
+                unsafe { _mm_prefetch::<_MM_HINT_T0>(bytes[line * 64..].as_ptr().cast()) };
+            }
+        }
     }
 
     /// Makes a page hold this. Returns whether it held something else.
@@ -62,7 +80,7 @@ impl PageContent<'_> {
         }
         let mut changed = false;
         for (line, wanted) in page.as_chunks_mut().0.iter_mut().zip(self.wanted()) {
-            if line != wanted {
+            if differ(line, wanted) {
                 *line = *wanted;
                 changed = true;
             }
@@ -85,7 +103,19 @@ impl PageContent<'_> {
     }
 }
 
-const ZEROS: PageBytes = [0; PAGE_SIZE as usize];
+/// Lines of a page, at distances that no array of structures has.
+const SAMPLES: [usize; 5] = [0, 1, 18, 39, 60];
+
+/// `!=` would call a function for each line.
+#[inline(always)]
+fn differ(a: &LineBytes, b: &LineBytes) -> bool {
+    let both = a.as_chunks().0.iter().zip(b.as_chunks().0);
+    both.fold(0, |all, (a, b)| {
+        all | u64::from_ne_bytes(*a) ^ u64::from_ne_bytes(*b)
+    }) != 0
+}
+
+static ZEROS: PageBytes = [0; PAGE_SIZE as usize];
 
 /// The start of the region above the 32-bit device hole.
 const HIGH_START: u64 = 1 << 32;

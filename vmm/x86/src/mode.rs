@@ -196,6 +196,14 @@ impl Cpu {
     pub(crate) fn flush_address_space(&mut self) {
         self.tlb.flush_address_space();
         self.code_page = u64::MAX;
+        self.thin_tlb();
+    }
+
+    /// Forgets all translations if they are many, as the CPU turns to something else.
+    pub(crate) fn thin_tlb(&mut self) {
+        if self.tlb.is_crowded() {
+            self.flush_tlb();
+        }
     }
 }
 

@@ -158,6 +158,7 @@ impl Cpu {
             return self.deliver_debug();
         }
         self.system.activity = Activity::Halted;
+        self.thin_tlb();
         Some(Exit::Halt)
     }
 

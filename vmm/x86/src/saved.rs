@@ -135,7 +135,8 @@ impl Cpu {
         } = saved;
         self.window_wanted = false;
         self.is_interrupted = false;
-        self.set_state(state);
+        self.glimpsed = false;
+        self.set_registers(state);
         self.tlb.restore(tlb);
         self.code_page = *code_page;
         self.code_add = *code_add;

@@ -4,16 +4,23 @@
 //! holds decides when page tables are read again, which the guest can observe through accessed and
 //! dirty bits.
 
+mod positions;
+mod saved;
 mod shortcuts;
 
-use serde::{Deserialize, Serialize};
-
 use crate::memory::PAGE_SIZE;
+use positions::Positions;
+pub(crate) use saved::SavedTlb;
 pub(crate) use shortcuts::{CODE_PAGES, Shortcut, Shortcuts};
 
-/// Entries per kind of access and privilege: Linux spreads what it uses all the time over hundreds of
-/// pages.
-pub(crate) const ENTRIES: usize = 1024;
+/// Entries per kind of access and privilege. Linux uses hundreds of pages all the time, which would keep
+/// displacing each other in fewer.
+pub(crate) const ENTRIES: usize = 4096;
+/// One for each kind of access and privilege.
+const TABLES: usize = 6;
+const ALL: usize = TABLES * ENTRIES;
+/// With more entries of the supervisor, most are of what it did long ago. They would be in each checkpoint.
+const CROWDED: usize = 2048;
 
 /// The tag of an empty entry; bit 0 keeps every fast comparison from matching.
 const EMPTY: u64 = u64::MAX;
@@ -44,111 +51,130 @@ pub(crate) enum Kind {
     Execute = 2,
 }
 
-/// A bit for each entry.
-type Bits = [[[u64; ENTRIES / 64]; 2]; 3];
+impl Kind {
+    /// That of the entry at a position among all.
+    fn at(position: usize) -> Self {
+        [Self::Read, Self::Write, Self::Execute][position / ENTRIES / 2]
+    }
+}
 
-/// The translations of one CPU, by kind of access and privilege (0 supervisor, 1 user).
-#[repr(C)]
+/// The translations of one CPU.
 pub(crate) struct Tlb {
-    entries: [[[Entry; ENTRIES]; 2]; 3],
+    /// By [`position`].
+    entries: Box<[Entry; ALL]>,
     /// The binary logarithm of the size of the page that an entry is a part of: INVLPG forgets all
     /// of a large page. [`GLOBAL`] may be set beside it.
-    spans: [[[u8; ENTRIES]; 2]; 3],
-    /// A bit for each entry that may be in use. It only saves a search and is no state of its own.
-    used: Bits,
-    /// The same for those that are not global, which are few.
-    local: Bits,
-    /// A bit for each [`region`] in which there may be large pages. It only saves a search, too.
+    spans: [u8; ALL],
+    /// The entries in use. Like all below it only saves a search, and is kept up by [`Self::set`].
+    used: Positions,
+    /// Those that are not global.
+    local: Positions,
+    /// Those for stores that are not [`SLOW`].
+    open: Positions,
+    /// How many are in use, by privilege.
+    counts: [usize; 2],
+    /// The sum of their hashes.
+    digest: u64,
+    /// A bit for each [`region`] in which there may be large pages.
     large: u64,
     /// By privilege, once compiled code has run with it.
     shortcuts: [Option<Box<Shortcuts>>; 2],
 }
 
-/// What is in a TLB: only the entries in use, which are few.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SavedTlb {
-    /// The position among all entries, the size, the tag without [`SLOW`], and what to add.
-    entries: Vec<(u16, u8, u64, u64)>,
-}
-
-impl SavedTlb {
-    /// Whether all of it has a place, and all translations lead to pages that are `inside`.
-    pub(crate) fn fits(&self, inside: impl Fn(u64) -> bool) -> bool {
-        self.entries.iter().all(|&(place, span, tag, add)| {
-            usize::from(place) < 3 * 2 * ENTRIES
-                && index(tag) == usize::from(place) % ENTRIES
-                && (12..=30).contains(&(span & !GLOBAL))
-                && tag.is_multiple_of(PAGE_SIZE)
-                && inside(tag.wrapping_add(add))
-        })
-    }
-}
-
 impl Tlb {
     pub(crate) fn new() -> Box<Self> {
         Box::new(Self {
-            entries: [[[NONE; ENTRIES]; 2]; 3],
-            spans: [[[0; ENTRIES]; 2]; 3],
-            used: [[[0; ENTRIES / 64]; 2]; 3],
-            local: [[[0; ENTRIES / 64]; 2]; 3],
+            entries: vec![NONE; ALL].try_into().expect("they are so many"),
+            spans: [0; ALL],
+            used: Positions::NONE,
+            local: Positions::NONE,
+            open: Positions::NONE,
+            counts: [0; 2],
+            digest: 0,
             large: 0,
             shortcuts: [None, None],
         })
     }
 
+    /// Replaces an entry.
+    #[inline]
+    fn set(&mut self, position: usize, entry: Entry, span: u8) {
+        if let Some(old) = self.held(position) {
+            self.digest = self.digest.wrapping_sub(old.digest());
+            self.counts[privilege(position)] -= 1;
+            self.forget_shortcut(position);
+        }
+        (self.entries[position], self.spans[position]) = (entry, span);
+        if let Some(new) = self.held(position) {
+            self.digest = self.digest.wrapping_add(new.digest());
+            self.counts[privilege(position)] += 1;
+            self.large |= large(entry.tag, span);
+        }
+        self.used.set(position, entry.tag != EMPTY);
+        self.local
+            .set(position, entry.tag != EMPTY && span & GLOBAL == 0);
+        if Kind::at(position) == Kind::Write {
+            self.open.set(position, entry.tag & SLOW == 0);
+        }
+    }
+
+    fn forget_shortcut(&mut self, position: usize) {
+        if let Some(shortcuts) = &mut self.shortcuts[privilege(position)] {
+            shortcuts.forget(Kind::at(position), position % ENTRIES);
+        }
+    }
+
+    /// Does something with the position of each of some entries, which may be to change it.
+    fn each(&mut self, of: impl Fn(&Self) -> &Positions, mut work: impl FnMut(&mut Self, usize)) {
+        let mut next = 0;
+        while let Some(position) = of(self).first_from(next) {
+            work(self, position);
+            next = position + 1;
+        }
+    }
+
     /// Forgets every translation.
     pub(crate) fn flush(&mut self) {
-        self.forget(self.used, |_, _| true);
+        self.each(|tlb| &tlb.used, |tlb, position| tlb.set(position, NONE, 0));
         self.large = 0;
     }
 
     /// Forgets the translations that are not global.
     pub(crate) fn flush_address_space(&mut self) {
-        let local = std::mem::take(&mut self.local);
-        self.forget(local, |_, span| span & GLOBAL == 0);
+        self.each(|tlb| &tlb.local, |tlb, position| tlb.set(position, NONE, 0));
     }
 
-    /// Forgets some of these entries, by their tags and the sizes of their pages.
-    fn forget(&mut self, among: Bits, goes: impl Fn(u64, u8) -> bool) {
-        let entries = self.entries.as_flattened_mut().as_flattened_mut();
-        let spans = self.spans.as_flattened().as_flattened();
-        let used = self.used.as_flattened_mut().as_flattened_mut();
-        in_use(among.as_flattened().as_flattened()).for_each(|position| {
-            if goes(entries[position].tag, spans[position]) {
-                entries[position] = NONE;
-                changed(&mut self.shortcuts, position);
-                used[position / 64] &= !(1 << (position % 64));
-            }
-        });
+    /// Whether it had better forget everything, which a processor may do at any time (Intel SDM vol. 3,
+    /// 4.10.2.2).
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.counts[0] > CROWDED
     }
 
     /// Forgets the translation of the page that `linear` is in, all of it if it is a large one
     /// (Intel SDM vol. 3, 4.10.4.1).
     pub(crate) fn flush_page(&mut self, linear: u64) {
-        if self.large & region(linear) != 0 {
-            self.forget(self.used, |tag, span| {
-                tag != EMPTY && (tag ^ linear) >> (span & !GLOBAL) == 0
-            });
-        }
-        let page = linear & !(PAGE_SIZE - 1);
-        for (number, table) in self.entries.as_flattened_mut().iter_mut().enumerate() {
-            let entry = &mut table[index(linear)];
-            if entry.tag & !SLOW == page {
-                *entry = NONE;
-                changed(&mut self.shortcuts, number * ENTRIES + index(linear));
+        let forget = |tlb: &mut Self, position: usize| {
+            let tag = tlb.entries[position].tag;
+            if tag != EMPTY && (tag ^ linear) >> (tlb.spans[position] & !GLOBAL) == 0 {
+                tlb.set(position, NONE, 0);
             }
+        };
+        if self.large & region(linear) != 0 {
+            self.each(|tlb| &tlb.used, forget);
+        } else {
+            (0..TABLES).for_each(|table| forget(self, table * ENTRIES + index(linear)));
         }
     }
 
     pub(crate) fn table(&self, kind: Kind, user: bool) -> *const Entry {
-        self.entries[kind as usize][usize::from(user)].as_ptr()
+        self.entries[position(kind, user, 0)..].as_ptr()
     }
 
     /// What to add to `linear` to get its offset in the host mapping, if that is known.
     #[inline]
     pub(crate) fn find(&self, kind: Kind, user: bool, linear: u64) -> Option<u64> {
-        let entry = &self.entries[kind as usize][usize::from(user)][index(linear)];
-        (entry.tag != EMPTY && entry.tag & !SLOW == linear & !(PAGE_SIZE - 1)).then_some(entry.add)
+        let entry = &self.entries[position(kind, user, linear)];
+        (entry.tag & !SLOW == linear & !(PAGE_SIZE - 1)).then_some(entry.add)
     }
 
     /// Remembers a translation in a page of `1 << span` bytes, or a global one with [`GLOBAL`]. `fast` is
@@ -178,22 +204,17 @@ impl Tlb {
         let page = linear & !(PAGE_SIZE - 1);
         let add = (offset & !(PAGE_SIZE - 1)).wrapping_sub(page);
         let tag = if fast { page } else { page | SLOW };
-        let (kind, user, index) = (kind as usize, usize::from(user), index(linear));
-        self.entries[kind][user][index] = Entry { tag, add };
-        changed(&mut self.shortcuts, (kind * 2 + user) * ENTRIES + index);
-        self.spans[kind][user][index] = span;
-        self.used[kind][user][index / 64] |= 1 << (index % 64);
-        self.local[kind][user][index / 64] |= u64::from(span & GLOBAL == 0) << (index % 64);
-        self.large |= large(linear, span);
+        self.set(position(kind, user, linear), Entry { tag, add }, span);
     }
 
     /// Lets stores use the translation of the page at `linear` without further ado, if there is
     /// one.
     pub(crate) fn unprotect(&mut self, user: bool, linear: u64) {
         let page = linear & !(PAGE_SIZE - 1);
-        let entry = &mut self.entries[Kind::Write as usize][usize::from(user)][index(linear)];
-        if entry.tag == page | SLOW {
-            entry.tag = page;
+        let position = position(Kind::Write, user, linear);
+        if self.entries[position].tag == page | SLOW {
+            self.entries[position].tag = page;
+            self.open.set(position, true);
         }
     }
 
@@ -217,17 +238,14 @@ impl Tlb {
     }
 
     fn protect_where(&mut self, chosen: impl Fn(Entry) -> bool) {
-        let entries = self.entries[Kind::Write as usize].as_flattened_mut();
-        for position in in_use(self.used[Kind::Write as usize].as_flattened()) {
-            let entry = &mut entries[position];
-            if chosen(*entry) && entry.tag & SLOW == 0 {
-                entry.tag |= SLOW;
-                changed(
-                    &mut self.shortcuts,
-                    Kind::Write as usize * 2 * ENTRIES + position,
-                );
+        let protect = |tlb: &mut Self, position: usize| {
+            if chosen(tlb.entries[position]) {
+                tlb.entries[position].tag |= SLOW;
+                tlb.open.set(position, false);
+                tlb.forget_shortcut(position);
             }
-        }
+        };
+        self.each(|tlb| &tlb.open, protect);
     }
 
     /// The shortcuts of a privilege, for code that is executed at `linear`, in a page of the store, and was
@@ -240,9 +258,8 @@ impl Tlb {
         (linear, add): (u64, u64),
     ) -> &Shortcuts {
         let shortcuts = self.shortcuts[usize::from(user)].get_or_insert_with(Shortcuts::new);
-        let entries = &self.entries[Kind::Execute as usize][usize::from(user)];
         if !shortcuts.has_code(page, linear)
-            && entries[index(linear)] == (Entry { tag: linear, add })
+            && self.entries[position(Kind::Execute, user, linear)] == (Entry { tag: linear, add })
         {
             shortcuts.add_code(page, linear);
         }
@@ -253,7 +270,7 @@ impl Tlb {
     /// the host has offset 0.
     pub(crate) fn shorten(&mut self, kind: Kind, user: bool, linear: u64, ram: *mut u8) {
         let linear = linear & !(PAGE_SIZE - 1);
-        let entry = self.entries[kind as usize][usize::from(user)][index(linear)];
+        let entry = self.entries[position(kind, user, linear)];
         if let Some(shortcuts) = &mut self.shortcuts[usize::from(user)]
             && entry.tag == linear
         {
@@ -262,68 +279,47 @@ impl Tlb {
         }
     }
 
+    /// The host address of `size` bytes of data, at most a page, if a shortcut leads to all of them.
+    #[inline]
+    pub(crate) fn by_shortcut(
+        &self,
+        kind: Kind,
+        user: bool,
+        linear: u64,
+        size: u64,
+    ) -> Option<*mut u8> {
+        let shortcut = self.shortcuts[usize::from(user)]
+            .as_ref()?
+            .data(kind, linear);
+        let distance = linear.wrapping_sub(shortcut.linear);
+        (distance <= PAGE_SIZE - size).then(|| (shortcut.host + distance as usize) as *mut u8)
+    }
+
     /// Forgets all shortcuts to data.
     pub(crate) fn forget_shortcuts(&mut self) {
-        for shortcuts in self.shortcuts.iter_mut().flatten() {
-            shortcuts.forget_data();
-        }
+        let forget = |tlb: &mut Self, position| {
+            if Kind::at(position) != Kind::Execute {
+                tlb.forget_shortcut(position);
+            }
+        };
+        self.each(|tlb| &tlb.used, forget);
     }
 
     /// Forgets the shortcuts to pages of the store that are not what the page of RAM with an index is `bound`
     /// to any more, and tells how many.
     pub(crate) fn forget_unbound(&mut self, bound: impl Fn(u64) -> u32) -> u64 {
-        let both = self
-            .shortcuts
-            .iter_mut()
-            .zip(&self.entries[Kind::Execute as usize]);
-        let forgotten = both.filter_map(|(shortcuts, entries)| {
-            let frame = |entry: Entry| entry.tag.wrapping_add(entry.add) / PAGE_SIZE;
-            Some(
-                shortcuts
-                    .as_mut()?
-                    .forget_unbound(|index| bound(frame(entries[index]))),
-            )
-        });
-        forgotten.sum()
-    }
-
-    /// The entries that are not empty: the position among all, the size, the tag without [`SLOW`], and what
-    /// to add.
-    fn held(&self) -> impl Iterator<Item = (u16, u8, u64, u64)> {
-        let entries = self.entries.as_flattened().as_flattened();
-        let spans = self.spans.as_flattened().as_flattened();
-        in_use(self.used.as_flattened().as_flattened()).filter_map(|position| {
-            let Entry { tag, add } = entries[position];
-            (tag != EMPTY).then_some((position as u16, spans[position], tag & !SLOW, add))
-        })
-    }
-
-    /// A copy of what it holds.
-    pub(crate) fn save(&self) -> SavedTlb {
-        SavedTlb {
-            entries: self.held().collect(),
+        let mut forgotten = 0;
+        for position in self.used.all_from(position(Kind::Execute, false, 0)) {
+            let Entry { tag, add } = self.entries[position];
+            if let Some(shortcuts) = &mut self.shortcuts[privilege(position)]
+                && let page @ 1.. = shortcuts.holder(position % ENTRIES)
+                && page != bound(tag.wrapping_add(add) / PAGE_SIZE)
+            {
+                shortcuts.forget(Kind::Execute, position % ENTRIES);
+                forgotten += 1;
+            }
         }
-    }
-
-    /// Puts back what was held. All stores take the slow path once.
-    pub(crate) fn restore(&mut self, saved: &SavedTlb) {
-        self.flush();
-        let writes = Kind::Write as usize * 2 * ENTRIES..(Kind::Write as usize + 1) * 2 * ENTRIES;
-        let entries = self.entries.as_flattened_mut().as_flattened_mut();
-        let spans = self.spans.as_flattened_mut().as_flattened_mut();
-        let used = self.used.as_flattened_mut().as_flattened_mut();
-        for &(place, span, tag, add) in &saved.entries {
-            let position = usize::from(place);
-            let slow = if writes.contains(&position) { SLOW } else { 0 };
-            entries[position] = Entry {
-                tag: tag | slow,
-                add,
-            };
-            spans[position] = span;
-            self.large |= large(tag, span);
-            used[position / 64] |= 1 << (position % 64);
-        }
-        self.local = self.used;
+        forgotten
     }
 
     /// Whether what it holds may be used as it is: all translations lead to pages that `is_ram`, and stores
@@ -334,24 +330,12 @@ impl Tlb {
         is_ram: impl Fn(u64) -> bool,
         free: impl Fn(u64) -> bool,
     ) -> bool {
-        let kinds = self.entries.iter().enumerate();
-        kinds.into_iter().all(|(kind, entries)| {
-            let held = entries.as_flattened().iter();
-            held.filter(|entry| entry.tag != EMPTY).all(|entry| {
-                let offset = (entry.tag & !SLOW).wrapping_add(entry.add);
-                let unwatched = kind == Kind::Write as usize && entry.tag & SLOW == 0;
-                is_ram(offset) && (!unwatched || free(offset))
-            })
+        self.used.all_from(0).all(|position| {
+            let Entry { tag, add } = self.entries[position];
+            let offset = (tag & !SLOW).wrapping_add(add);
+            let unwatched = Kind::at(position) == Kind::Write && tag & SLOW == 0;
+            is_ram(offset) && (!unwatched || free(offset))
         })
-    }
-
-    /// Feeds the architecturally relevant content to `sink`.
-    pub(crate) fn hash_into(&self, sink: &mut dyn FnMut(&[u8])) {
-        for (position, span, tag, add) in self.held() {
-            sink(&(u32::from(position) | u32::from(span) << 16).to_le_bytes());
-            sink(&tag.to_le_bytes());
-            sink(&add.to_le_bytes());
-        }
     }
 }
 
@@ -365,24 +349,15 @@ fn large(linear: u64, span: u8) -> u64 {
     region(linear) * u64::from(u32::from(span & !GLOBAL) > PAGE_SIZE.trailing_zeros())
 }
 
-/// The positions of the bits that are set.
-fn in_use(words: &[u64]) -> impl Iterator<Item = usize> {
-    words.iter().enumerate().flat_map(|(word, &bits)| {
-        let mut left = bits;
-        std::iter::from_fn(move || {
-            let bit = (left != 0).then(|| left.trailing_zeros())?;
-            left &= left - 1;
-            Some(word * 64 + bit as usize)
-        })
-    })
+/// Where among all entries the one for an access is.
+#[inline]
+fn position(kind: Kind, user: bool, linear: u64) -> usize {
+    (kind as usize * 2 + usize::from(user)) * ENTRIES + index(linear)
 }
 
-/// The entry at a position among all is another one, so that its shortcut goes.
-fn changed(shortcuts: &mut [Option<Box<Shortcuts>>; 2], position: usize) {
-    if let Some(shortcuts) = &mut shortcuts[position / ENTRIES % 2] {
-        let kind = [Kind::Read, Kind::Write, Kind::Execute][position / ENTRIES / 2];
-        shortcuts.forget(kind, position % ENTRIES);
-    }
+/// 0 for an entry of the supervisor, and 1 for one of programs.
+fn privilege(position: usize) -> usize {
+    position / ENTRIES % 2
 }
 
 #[inline(always)]

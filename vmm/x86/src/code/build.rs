@@ -24,7 +24,7 @@ pub(crate) fn build(
 ) -> Option<DecodedBlock> {
     let mut builder = Builder {
         page_position: key >> 4 & (PAGE_SIZE - 1),
-        ops: Vec::new(),
+        ops: Vec::with_capacity(16),
         instructions: Vec::new(),
         last: Instruction::default(),
     };

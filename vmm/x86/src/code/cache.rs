@@ -25,6 +25,13 @@ struct Entry {
     block: *const Block,
 }
 
+impl Entry {
+    /// Takes its place among others, which are in the order of their keys.
+    fn join(self, others: &mut Vec<Self>) {
+        others.insert(others.partition_point(|other| other.key < self.key), self);
+    }
+}
+
 /// A block whose only instruction ends in the page at offset `second`.
 #[derive(Clone, Copy)]
 struct Spanning {
@@ -106,7 +113,7 @@ impl Blocks {
             return Some(known);
         }
         let blocks = self.pages.get(&(key >> 4 & !(PAGE_SIZE - 1)))?;
-        let found = blocks.iter().find(|entry| entry.key == key)?.block;
+        let found = blocks[blocks.binary_search_by_key(&key, |entry| entry.key).ok()?].block;
         self.remember(found);
         Some(found)
     }
@@ -129,9 +136,9 @@ impl Blocks {
             blocks.iter().all(|other| other.key != key),
             "a place has one block for each mode"
         );
-        blocks.push(entry);
+        entry.join(blocks);
         if let Some(second) = decoded.second_page {
-            self.pages.entry(second).or_default().push(entry);
+            entry.join(self.pages.entry(second).or_default());
             self.seconds.insert(block, second);
         }
         self.instructions.extend(decoded.instructions);

@@ -12,7 +12,7 @@ use iced_x86::{Instruction, Mnemonic, Register};
 use super::operand::mask;
 use super::{Decoded, Done};
 use crate::cpu::{Cpu, gpr, seg, slot};
-use crate::flags::{DF, Lazy, borrows};
+use crate::flags::{DF, Lazy, TF, borrows};
 use crate::memory::PAGE_SIZE;
 use crate::mmu::{Place, Res};
 use crate::tlb::Kind;
@@ -141,7 +141,7 @@ impl Cpu {
     /// charged by iterations, so that a trap is never between an iteration and its charge. Not so if somebody
     /// outside of the machine waits for data, which must not change what a run costs.
     fn steps_iterations(&self) -> bool {
-        self.rflags & crate::flags::TF != 0 || self.watches_data() && self.watched.is_none()
+        self.rflags & TF != 0 || self.watches_data() && self.watched.is_none()
     }
 
     /// The instructions that may still be charged, the one being executed included.
@@ -155,9 +155,9 @@ impl Cpu {
         bytes.div_ceil(shape.size)
     }
 
-    /// Charges the bytes of `count` iterations.
-    fn charge(&mut self, shape: &Shape, count: u64) {
-        let bytes = self.string_bytes + count * shape.size;
+    /// Charges bytes that iterations have processed.
+    fn charge(&mut self, bytes: u64) {
+        let bytes = self.string_bytes + bytes;
         self.string_bytes = bytes % CHARGE;
         self.budget -= (bytes / CHARGE) as i64;
     }
@@ -244,7 +244,7 @@ fn repeat_in_bulk(cpu: &mut Cpu, shape: &Shape, one: Iteration, bulk: Bulk) -> R
             // nothing.
             cpu.budget -= 1;
         } else {
-            cpu.charge(shape, done);
+            cpu.charge(done * shape.size);
         }
     }
 }
@@ -406,17 +406,20 @@ fn stos_bulk(cpu: &mut Cpu, shape: &Shape, most: u64) -> Res<u64> {
     // SAFETY: the range lies within a page of the mapping, which nothing else refers to now.
     let range =
         unsafe { std::slice::from_raw_parts_mut(cpu.ram.add(target as usize), bytes as usize) };
-    let pattern = cpu.regs[gpr::RAX].to_le_bytes();
-    let pattern = &pattern[..shape.size as usize];
-    if pattern.iter().all(|&byte| byte == pattern[0]) {
-        range.fill(pattern[0]);
-    } else {
-        range
-            .chunks_exact_mut(pattern.len())
-            .for_each(|chunk| chunk.copy_from_slice(pattern));
-    }
+    fill(range, cpu.regs[gpr::RAX], shape.size);
     cpu.advance(gpr::RDI, shape, count);
     Ok(count)
+}
+
+/// Fills memory with the lowest `size` bytes of a value.
+fn fill(range: &mut [u8], value: u64, size: u64) {
+    let differences = value ^ u64::from_le_bytes([value as u8; 8]);
+    if differences << (64 - 8 * size) == 0 {
+        return range.fill(value as u8);
+    }
+    for chunk in range.chunks_exact_mut(size as usize) {
+        chunk.copy_from_slice(&value.to_le_bytes()[..size as usize]);
+    }
 }
 
 fn lods_one(cpu: &mut Cpu, shape: &Shape) -> Res<bool> {
@@ -495,6 +498,39 @@ fn outs_one(cpu: &mut Cpu, shape: &Shape) -> Res<bool> {
 }
 
 impl Cpu {
+    /// All of REP MOVS or REP STOS with addresses of 64 bits and no segment, if it goes upwards within pages
+    /// of data and the budget covers it. Else nothing is done but what the handler would begin with.
+    #[inline]
+    pub(crate) fn repeat_at_once(&mut self, size: u64, copies: bool) -> Option<()> {
+        let bytes = self.regs[gpr::RCX].saturating_mul(size);
+        let is_simple = bytes <= PAGE_SIZE && self.rflags & (DF | TF) == 0;
+        if !is_simple || ((self.string_bytes + bytes) / CHARGE) as i64 > self.budget {
+            return None;
+        }
+        if bytes == 0 {
+            return Some(());
+        }
+        let (from, to, len) = (self.regs[gpr::RSI], self.regs[gpr::RDI], bytes as usize);
+        if copies {
+            let source = self.reach_soon(from, bytes, Kind::Read)?;
+            let target = self.reach_soon(to, bytes, Kind::Write)?;
+            if target.addr().wrapping_sub(source.addr()) < len {
+                return None;
+            }
+            // SAFETY: both ranges lie within a page of the mapping.
+            unsafe { std::ptr::copy(source, target, len) };
+            self.regs[gpr::RSI] = from.wrapping_add(bytes);
+        } else {
+            let target = self.reach_soon(to, bytes, Kind::Write)?;
+            // SAFETY: the range lies within a page of the mapping, which nothing else refers to now.
+            let range = unsafe { std::slice::from_raw_parts_mut(target, len) };
+            fill(range, self.regs[gpr::RAX], size);
+        }
+        (self.regs[gpr::RDI], self.regs[gpr::RCX]) = (to.wrapping_add(bytes), 0);
+        self.charge(bytes);
+        Some(())
+    }
+
     /// Whether memory accesses need no checks beyond translation.
     fn plain_access(&self) -> bool {
         !self.watches_data() && !self.checks_alignment() && self.rough_segments == 0

@@ -527,22 +527,29 @@ pub(crate) fn cpuid(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
 
 /// RDTSC and RDTSCP.
 pub(crate) fn rdtsc(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
-    if cpu.system.cr4 & cr4::TSD != 0 && cpu.cpl != 0 {
-        return Err(cpu.raise_gp());
+    match cpu.read_time(ins.mnemonic() == Mnemonic::Rdtscp) {
+        true => Ok(Done::Next),
+        false => Err(cpu.raise_gp()),
     }
-    let value = cpu.read_tsc();
-    cpu.write_edx_eax(value);
-    if ins.mnemonic() == Mnemonic::Rdtscp {
-        let aux = cpu.system.msrs.tsc_aux as u32;
-        cpu.set_reg(gpr::RCX as u8 * 8, aux);
-    }
-    Ok(Done::Next)
 }
 
 impl Cpu {
+    /// Does what RDTSC or RDTSCP does. Returns `false` if it is forbidden.
+    pub(crate) fn read_time(&mut self, with_aux: bool) -> bool {
+        if self.system.cr4 & cr4::TSD != 0 && self.cpl != 0 {
+            return false;
+        }
+        let value = self.read_tsc();
+        self.write_edx_eax(value);
+        if with_aux {
+            self.set_reg(gpr::RCX as u8 * 8, self.system.msrs.tsc_aux as u32);
+        }
+        true
+    }
+
     /// The time stamp counter as this CPU sees it.
     pub(crate) fn read_tsc(&mut self) -> u64 {
-        let tsc = self.on_bus(|bus, at| bus.read_tsc(at));
+        let tsc = self.on_bus(|bus, at| bus.read_tsc(&mut { *at }));
         tsc.wrapping_add(self.system.msrs.tsc_adjust)
     }
 }

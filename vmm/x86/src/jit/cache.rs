@@ -80,13 +80,9 @@ impl CodeCache {
         self.jit.forgive();
     }
 
-    /// Takes what another cache has made of a memory that is this one's from now on, if it would have made
-    /// the same.
-    pub fn inherit(&mut self, mut other: Self) {
-        if other.jit.after() == self.jit.after() {
-            other.share(self.jit.store());
-            *self = other;
-        }
+    /// What [`Self::compile_after`] has set.
+    pub fn compiles_after(&self) -> u8 {
+        self.jit.after()
     }
 
     /// What was done with compiled code so far.

@@ -3,6 +3,7 @@
 
 use iced_x86::{Code, Instruction, Mnemonic, OpKind, Register};
 
+use super::errand::Errand;
 use super::float;
 use super::hosted::HostedOp;
 use super::select::Act;
@@ -121,7 +122,7 @@ fn system(ins: &Instruction) -> Option<Act> {
                 size: operand_size(ins, 0),
             })
         }
-        _ => None,
+        _ => Errand::of(ins).map(Act::Errand),
     }
 }
 

@@ -61,11 +61,8 @@ pub(super) fn enter(asm: &mut Asm) {
         ; mov r10, rax
         ; pop rax
         ; mov rdi, rbx
-        ; mov r9, QWORD [BYTE rdi + field::BUDGET]
     );
-    for (register, host) in HOMES {
-        instruction(asm, 8, &[0x8b], host, slot(register));
-    }
+    load(asm);
     dynasm!(asm ; .arch x64 ; jmp rax);
 }
 
@@ -74,7 +71,6 @@ pub(super) fn enter(asm: &mut Asm) {
 pub(super) fn leave(asm: &mut Asm) {
     dynasm!(asm
         ; .arch x64
-        ; mov QWORD [BYTE rdi + field::BUDGET], r9
         ; test BYTE [BYTE rdi + field::USABLE], Part::Floats as i8
         ; jz >none
         ; push rax
@@ -84,9 +80,7 @@ pub(super) fn leave(asm: &mut Asm) {
         ; or DWORD [rdi + field::MXCSR], eax
         ; none:
     );
-    for (register, host) in HOMES {
-        instruction(asm, 8, &[0x89], host, slot(register));
-    }
+    store(asm);
     dynasm!(asm
         ; .arch x64
         ; add rdi, DWORD -field::BIAS
@@ -104,6 +98,22 @@ pub(super) fn leave(asm: &mut Asm) {
         ; pop rbp
         ; pop rbx
     );
+}
+
+/// Moves the registers and the budget from the CPU to their homes.
+pub(super) fn load(asm: &mut Asm) {
+    dynasm!(asm ; .arch x64 ; mov r9, QWORD [BYTE rdi + field::BUDGET]);
+    for (register, host) in HOMES {
+        instruction(asm, 8, &[0x8b], host, slot(register));
+    }
+}
+
+/// The other way round.
+pub(super) fn store(asm: &mut Asm) {
+    dynasm!(asm ; .arch x64 ; mov QWORD [BYTE rdi + field::BUDGET], r9);
+    for (register, host) in HOMES {
+        instruction(asm, 8, &[0x89], host, slot(register));
+    }
 }
 
 fn slot(register: usize) -> Operand {

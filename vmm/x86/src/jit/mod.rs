@@ -83,6 +83,7 @@ mod counts;
 mod decoded;
 mod emit;
 mod encode;
+mod errand;
 mod field;
 mod flagging;
 mod float;

@@ -237,6 +237,7 @@ impl Emitter<'_> {
                 let stub = self.stubs.zero_upper;
                 asm!(self, call extern stub);
             }
+            Act::Errand(errand) => self.errand(index, errand),
             Act::SwapGs => self.swap_gs(index),
             Act::ClearDirection => asm!(self, and DWORD [rdi + field::RFLAGS], !flags::DF as i32),
             Act::XmmSet { dst, from, size } => self.xmm_set(index, dst, from, size),

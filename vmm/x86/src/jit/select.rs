@@ -8,6 +8,7 @@ use iced_x86::{Code, Instruction, Mnemonic, OpKind};
 use super::arith::{Bit, Shift};
 use super::binary::Binary;
 use super::decoded::{self, Place};
+use super::errand::Errand;
 use super::float::{Float, FloatOp};
 use super::hosted::HostedOp;
 use super::sse::XmmOp;
@@ -116,6 +117,7 @@ pub(super) enum Act {
     SetInterrupts,
     ClearDirection,
     SwapGs,
+    Errand(Errand),
     /// MOV from a segment register to a general one.
     ReadSegment {
         dst: u8,

@@ -14,7 +14,7 @@ use super::emit::Asm;
 use super::homes::{self, MXCSR_FLAGS, STACK};
 use super::memory::{self, Piece};
 use super::running::Part;
-use super::{Landings, Site, Target, branch, field, flagging, link};
+use super::{Landings, Site, Target, branch, errand, field, flagging, link};
 use crate::memory::PAGE_SIZE;
 use crate::tlb::Shortcuts;
 
@@ -23,6 +23,8 @@ pub(super) struct Stubs {
     /// By [`Access`], behind a lookup that has missed, with CL the size; RAX host address. Changes RCX. May
     /// fail.
     pub missed: [usize; 2],
+    /// Call the [`errand::FUNCTIONS`] with CL. They change all that has no home, and may fail.
+    pub errands: [usize; 4],
     /// Has the host raise floating-point flags for the guest. Changes RDX. Fails if SSE is off, or MXCSR has
     /// other masks or another rounding than usual.
     pub floats: usize,
@@ -72,6 +74,7 @@ fn build() -> Option<Stubs> {
     let missed = [Access::Read, Access::Write].map(|how| stub(&|asm| access::missed(asm, how)));
     let stubs = Stubs {
         missed,
+        errands: errand::FUNCTIONS.map(|function| stub(&|asm| errand::stub(asm, function))),
         floats: stub(&floats),
         zero_upper: stub(&zero_upper),
         ret: stub(&|asm| ret(asm, missed[Access::Read as usize])),

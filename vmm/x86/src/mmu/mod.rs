@@ -336,6 +336,13 @@ impl Cpu {
         Some(unsafe { self.ram.add(offset as usize) })
     }
 
+    /// The same, by a shortcut if there is one.
+    #[inline]
+    pub(crate) fn reach_soon(&mut self, linear: u64, size: u64, kind: Kind) -> Option<*mut u8> {
+        let known = self.tlb.by_shortcut(kind, self.cpl == 3, linear, size);
+        known.or_else(|| self.reach(linear, size, kind == Kind::Write))
+    }
+
     /// Lets later stores to the page take the fast path if nothing speaks against it.
     fn speed_up(&mut self, linear: u64, user: bool, place: Place) {
         if let Place::Ram(offset) = place

@@ -53,15 +53,9 @@ impl Shortcuts {
     pub(super) fn new() -> Box<Self> {
         // SAFETY: it is made of integers. It is too large to be made on the stack.
         let mut new = unsafe { Box::<Self>::new_zeroed().assume_init() };
-        new.forget_data();
+        // Zeros are for page 0, and so lead nowhere at all other indices.
+        new.data[0] = [Shortcut::none(0); 2];
         new
-    }
-
-    /// Forgets all that lead to data.
-    pub(super) fn forget_data(&mut self) {
-        for (index, both) in self.data.iter_mut().enumerate() {
-            *both = [Shortcut::none(index); 2];
-        }
     }
 
     /// Forgets the one of an entry.
@@ -72,17 +66,14 @@ impl Shortcuts {
         }
     }
 
-    /// Forgets those to code unless `bound` gives their page of the store for the index of their entry, and
-    /// tells how many.
-    pub(super) fn forget_unbound(&mut self, bound: impl Fn(usize) -> u32) -> u64 {
-        let mut forgotten = 0;
-        for index in 0..ENTRIES {
-            if self.holders[index] != 0 && self.holders[index] != bound(index) {
-                self.forget(Kind::Execute, index);
-                forgotten += 1;
-            }
-        }
-        forgotten
+    /// The page of the store that has a shortcut by an entry for instructions, or 0.
+    pub(super) fn holder(&self, index: usize) -> u32 {
+        self.holders[index]
+    }
+
+    /// The one that may lead to data.
+    pub(super) fn data(&self, kind: Kind, linear: u64) -> Shortcut {
+        self.data[index(linear)][kind as usize]
     }
 
     pub(super) fn add_data(&mut self, kind: Kind, shortcut: Shortcut) {

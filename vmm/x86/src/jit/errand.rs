@@ -1,0 +1,87 @@
+//! Instructions for which compiled code calls a function and goes on, since kernels execute them all the
+//! time. To leave for their handlers and to come back would take several times as long.
+
+use dynasmrt::{DynasmApi, DynasmLabelApi, dynasm};
+use iced_x86::{Instruction, Mnemonic, OpKind, Register};
+
+use super::emit::{Asm, Emitter, JE, Tail, asm};
+use super::{field, homes};
+use crate::cpu::Cpu;
+
+/// What a function does. None of them looks at the arithmetic flags, or at where the instruction is.
+#[derive(Clone, Copy)]
+pub(super) enum Errand {
+    /// RDTSC, or RDTSCP.
+    ReadTime { with_aux: bool },
+    /// REP STOS of elements of so many bytes.
+    Fill(u8),
+    /// REP MOVS, likewise.
+    Copy(u8),
+}
+
+/// Returns `false` if it is left to the handler.
+type Function = extern "sysv64" fn(&mut Cpu, u32) -> bool;
+
+/// By the numbers of their stubs.
+pub(super) const FUNCTIONS: [Function; 4] = [
+    read_time::<false>,
+    read_time::<true>,
+    repeat::<false>,
+    repeat::<true>,
+];
+
+impl Errand {
+    pub(super) fn of(ins: &Instruction) -> Option<Self> {
+        use Mnemonic::*;
+        let is_plain = ins.has_rep_prefix()
+            && ins.op0_kind() == OpKind::MemoryESRDI
+            && ins.segment_prefix() == Register::None;
+        let size = ins.memory_size().size() as u8;
+        match ins.mnemonic() {
+            Rdtsc => Some(Self::ReadTime { with_aux: false }),
+            Rdtscp => Some(Self::ReadTime { with_aux: true }),
+            Stosb | Stosw | Stosd | Stosq if is_plain => Some(Self::Fill(size)),
+            Movsb | Movsw | Movsd | Movsq if is_plain => Some(Self::Copy(size)),
+            _ => None,
+        }
+    }
+}
+
+extern "sysv64" fn read_time<const WITH_AUX: bool>(cpu: &mut Cpu, rest: u32) -> bool {
+    cpu.rest = rest as u8;
+    cpu.read_time(WITH_AUX)
+}
+
+extern "sysv64" fn repeat<const COPIES: bool>(cpu: &mut Cpu, size: u32) -> bool {
+    cpu.repeat_at_once(size.into(), COPIES).is_some()
+}
+
+/// See [`Stubs::errands`](super::stubs::Stubs::errands).
+pub(super) fn stub(asm: &mut Asm, function: Function) {
+    homes::store(asm);
+    dynasm!(asm
+        ; .arch x64
+        ; mov rbx, rdi
+        ; mov rbp, r10
+        ; add rdi, DWORD -field::BIAS
+        ; movzx esi, cl
+        ; call extern function as usize
+        ; mov rdi, rbx
+        ; mov r10, rbp
+    );
+    homes::load(asm);
+    dynasm!(asm ; .arch x64 ; test al, al ; ret);
+}
+
+impl Emitter<'_> {
+    pub(super) fn errand(&mut self, index: usize, errand: Errand) {
+        let (number, argument) = match errand {
+            Errand::ReadTime { with_aux } => (usize::from(with_aux), self.ops[index].rest),
+            Errand::Fill(size) => (2, size),
+            Errand::Copy(size) => (3, size),
+        };
+        let stub = self.stubs.errands[number];
+        asm!(self, mov cl, argument as i8; call extern stub);
+        self.jump(JE, Tail::Handler(index));
+    }
+}
