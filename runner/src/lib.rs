@@ -16,3 +16,8 @@ pub mod starter;
 
 pub use chaosrun_judge::{outcome, property, report};
 pub use chaosrun_language::{plan, scenario};
+
+/// Checkpoints and boots are made of many thousand pages. The C library's allocator asks the kernel for
+/// memory a few of them at a time, and gives it back as soon.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -12,8 +12,7 @@ use chaosrun::run::{Progress, Setup, Watch, cluster, run};
 use chaosrun::scenario::load_text;
 use chaosrun::scenario::source::Language;
 use chaosrun_vmm::tape::Tape;
-
-use super::RUNS;
+use chaosrun_vmm::world::World;
 
 /// Seconds of virtual time after everybody is ready.
 const SPAN: u32 = 10;
@@ -60,19 +59,19 @@ impl Watch for Stopwatch {
     }
 }
 
-/// Prints medians for both kernels, on one thread.
-pub fn report() {
+/// Prints medians of so many runs for both kernels, on one thread.
+pub fn report(times: usize) {
     for kernel in ["tiny", "debian"] {
         let compiled = compiled(&SCENARIO.replace("KERNEL", kernel));
-        let mut runs: Vec<(Duration, u64)> = (0..RUNS).map(|_| once(&compiled)).collect();
+        let mut runs: Vec<(Duration, u64)> = (0..times).map(|_| once(&compiled)).collect();
         runs.sort_unstable();
-        let (took, instructions) = runs[RUNS / 2];
+        let (took, instructions) = runs[times / 2];
         let seconds = took.as_secs_f64();
         println!(
             "cluster, {kernel}: {:.1} virtual seconds per second, {:.0} MIPS ({:.1} to {:.1})",
             f64::from(SPAN) / seconds,
             instructions as f64 / seconds / 1e6,
-            f64::from(SPAN) / runs[RUNS - 1].0.as_secs_f64(),
+            f64::from(SPAN) / runs[times - 1].0.as_secs_f64(),
             f64::from(SPAN) / runs[0].0.as_secs_f64(),
         );
     }
@@ -80,19 +79,23 @@ pub fn report() {
 
 /// The time that the virtual seconds took, and the instructions of all nodes in them.
 fn once(compiled: &Compiled) -> (Duration, u64) {
-    let store = Store::open(Told::Silent).expect("there is a cache");
-    let images = node_images(&store, &compiled.plan, &compiled.origins).expect("it can be built");
     let tape = Tape::new(1);
-    let world = cluster::world(&compiled.plan, &images, &tape, Means::default());
     let setup = Setup {
         plan: &compiled.plan,
         tape: &tape,
-        world: world.expect("the cluster is possible"),
+        world: world(compiled, &tape, Means::default()),
     };
     let mut watch = Stopwatch::default();
     run(setup, &mut watch).expect("the world works");
     let ready = watch.ready.expect("the nodes get ready");
     (ready.elapsed(), watch.after - watch.before)
+}
+
+/// Its world at power-on.
+pub fn world(compiled: &Compiled, tape: &Tape, means: Means<'_>) -> World {
+    let store = Store::open(Told::Silent).expect("there is a cache");
+    let images = node_images(&store, &compiled.plan, &compiled.origins).expect("it can be built");
+    cluster::world(&compiled.plan, &images, tape, means).expect("the cluster is possible")
 }
 
 /// The plan of a scenario whose crates are those of `guests`.

@@ -44,7 +44,7 @@ fn main() {
         ("tiny", || boot("tiny")),
         ("debian", || boot("debian")),
         ("memory", memory::report),
-        ("cluster", cluster::report),
+        ("cluster", || cluster::report(RUNS)),
         ("threads", threads::report),
     ];
     for (name, case) in cases {

@@ -105,12 +105,12 @@ fn schedule(stream: &mut Stream) -> Vec<(u64, Option<Command>)> {
 
 /// What a world shows at a moment: its state hash, and what happened since the one before.
 #[derive(PartialEq, Eq)]
-struct Shown {
+pub struct Shown {
     chain: u128,
     events: Vec<WorldEvent>,
 }
 
-fn pass(world: &mut World, (time, command): &(u64, Option<Command>)) -> Shown {
+pub fn pass(world: &mut World, (time, command): &(u64, Option<Command>)) -> Shown {
     while world.now().0 < *time {
         world.step(VirtTime(*time)).expect("the engines work");
     }

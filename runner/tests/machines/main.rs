@@ -17,6 +17,7 @@ mod nodes;
 mod packages;
 mod programs;
 mod races;
+mod round_trips;
 mod sdk;
 mod software;
 mod world;

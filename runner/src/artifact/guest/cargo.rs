@@ -94,12 +94,13 @@ impl<'a> Build<'a> {
     /// What the compiler says about itself, in the project's folder, where a toolchain may be chosen.
     fn compiler(&self) -> Result<String, ArtifactError> {
         let mut said = String::new();
-        for program in ["cargo", "rustc"] {
+        // Asked for more, cargo starts a dozen programs to tell of the host.
+        for (program, option) in [("cargo", "-V"), ("rustc", "-vV")] {
             if !tools::is_installed(program) {
                 return Err(self.no_cargo(program));
             }
             let mut command = tools::command(program);
-            command.arg("-vV").current_dir(&self.folder);
+            command.arg(option).current_dir(&self.folder);
             clean_environment(&mut command);
             let output = tools::output(&mut command)
                 .map_err(ArtifactError::io("run", Path::new(program)))?;
