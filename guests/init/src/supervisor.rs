@@ -313,6 +313,7 @@ impl Supervisor {
                     restart: node::Restart::Never,
                     ready: None,
                     needs: Vec::new(),
+                    covered: false,
                 };
                 self.workloads.push(Workload::errand(workload, id));
                 Ok(true)

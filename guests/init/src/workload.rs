@@ -9,6 +9,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use chaosrun_protocol::node::{self, Ready, Restart};
+use chaosrun_protocol::port::COVERAGE_PORT;
 use chaosrun_protocol::port::MARKER;
 use chaosrun_protocol::{InitReport, Message};
 
@@ -333,7 +334,11 @@ impl Workload {
         }
         // SAFETY: the function makes system calls only, which is allowed between fork and exec.
         unsafe { command.pre_exec(sys::become_leader) };
+        let is_covered = config.covered;
         let (keeper, pid) = Keeper::start(move || {
+            if is_covered && let Err(error) = sys::open_ports(COVERAGE_PORT.into(), 1) {
+                eprintln!("init: `covered` needs a kernel with CONFIG_X86_IOPL_IOPERM: {error}");
+            }
             if kcov::is_offered()
                 && let Err(error) = kcov::trace(&mut command)
             {

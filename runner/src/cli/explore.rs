@@ -359,6 +359,9 @@ fn ground<'a>(
         coverage: match coverage {
             Coverage::None => engine::Covered::Nothing,
             Coverage::Sancov | Coverage::Kcov => engine::Covered::Told,
+            Coverage::Cpu if source.plan.guests.values().any(|guest| guest.covered) => {
+                engine::Covered::Chosen
+            }
             Coverage::Cpu => engine::Covered::Programs,
             Coverage::Kernel => engine::Covered::Kernel,
         },

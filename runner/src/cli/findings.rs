@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use super::artifact::open_store;
 use super::diagnostics::cached_kernels;
 use super::out::{Places, write_text};
 use super::progress::say;
 use super::sweep::{Replays, Selected, Sweep};
 use super::{Exit, Failure, OrExit, interrupt};
 use crate::artifact::HostFiles;
+use crate::artifact::node_image::{NodeImage, node_images};
 use crate::explore::minimize::Smallest;
 use crate::explore::search::{Search, Witness};
 use crate::explore::written::{Difference, scenario};
@@ -151,7 +153,11 @@ impl Finding<'_> {
     pub fn reduce(&self, findings: &Places) -> Result<Option<Smallest>, Failure> {
         let folder = self.folder(findings);
         findings.prepare(&folder).or_exit(Exit::HostCannot)?;
-        Ok(self.smallest(&folder, &self.drawn()))
+        let mut smallest = self.smallest(&folder, &self.drawn());
+        if let Some(smallest) = &mut smallest {
+            self.leave_nodes_out(&folder, &mut smallest.difference);
+        }
+        Ok(smallest)
     }
 
     /// Runs it as a scenario of its own, in a folder of its own, and reports it.
@@ -197,6 +203,7 @@ impl Finding<'_> {
     pub(super) fn drawn(&self) -> Difference {
         Difference {
             faults: None,
+            left_out: Vec::new(),
             seed: self.sweep.seeds[0],
             forks: self.forks.clone(),
             redraws: self.redraws.clone(),
@@ -223,8 +230,10 @@ impl Finding<'_> {
             hash: blake3::hash(text.as_bytes()).to_hex().to_string(),
             compiled,
         };
+        let images = self.images(&selected.compiled)?;
         let sweep = Sweep {
             selected: &selected,
+            images: &images,
             places,
             seeds: vec![difference.seed],
             elsewhere: Tally::default(),
@@ -237,6 +246,14 @@ impl Finding<'_> {
         let mut report = reports.pop().expect("a run has a report");
         self.settle(&mut report, smallest);
         Ok(report)
+    }
+
+    /// What the nodes of one of its scenarios boot. Each knows the others.
+    pub(super) fn images(&self, compiled: &Compiled) -> Result<Vec<NodeImage>, Failure> {
+        if compiled.plan.nodes.len() == self.sweep.images.len() {
+            return Ok(self.sweep.images.to_vec());
+        }
+        node_images(&open_store()?, &compiled.plan, &compiled.origins).or_exit(Exit::HostCannot)
     }
 
     pub(super) fn text(

@@ -50,10 +50,10 @@ pub(super) struct GuestArgs {
     /// Bind the machine to one of the host's processors, which changes nothing but speed.
     #[arg(long, value_name = "CPU")]
     pin: Option<u32>,
-    /// Give the guest an x86-64-v3 processor, with AVX2, FMA, BMI2 and the like. On KVM the host has to
-    /// have them, too.
-    #[arg(long)]
-    avx2: bool,
+    /// Give the guest an x86-64-v3 processor, with AVX2, FMA, BMI2 and the like, as the exact engine does by
+    /// default; `--avx2=false` gives it x86-64-v2. On KVM the host has to have them, too.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    avx2: Option<bool>,
     #[command(flatten)]
     stopping: StoppingArgs,
 }
@@ -174,7 +174,7 @@ impl Guest {
             cmdline: self.args.cmdline.clone(),
             memory: self.args.memory,
             vcpus: self.args.vcpus,
-            avx2: self.args.avx2,
+            avx2: self.args.avx2.unwrap_or(self.engine == EngineKind::Exact),
             engine: self.engine,
             interleaving: self.args.interleave,
             seed: self.args.seed.unwrap_or(0),

@@ -319,11 +319,18 @@ impl Options {
                 .ok()
         };
         let inner = folder.parent().and_then(whole).or_else(|| whole(&folder));
-        self.out.take_if(|out| {
+        let refused = self.out.take_if(|out| {
             inner
                 .zip(whole(out))
                 .is_some_and(|(inner, out)| inner.starts_with(out))
         });
+        if let Some(out) = refused {
+            say(&format!(
+                "chaosrun: {} has the recording, so reports go to {}",
+                out.display(),
+                folder.display()
+            ));
+        }
         self.out.get_or_insert(folder);
         let selected = [one];
         let plan = &selected[0].compiled.plan;

@@ -11,16 +11,16 @@ use super::findings::{Finding, compiled};
 use super::interrupt;
 use super::progress::{say, show};
 use super::recorded::Quiet;
-use crate::explore::burst::{Burst, CRASHES};
-use crate::explore::ground::{Source, Stop, Trouble};
+use crate::explore::burst::Burst;
+use crate::explore::ground::{Source, Trouble};
 use crate::explore::minimize::{First, Smallest, minimize};
 use crate::explore::trials::{Trial, Trials};
 use crate::explore::written::{Difference, Step};
 use crate::outcome::time::counted;
 use crate::plan::model::Engine;
 use crate::property::Judgement;
-use crate::run::Outcome;
 use crate::run::campaign::{Leg, Task, campaign};
+use crate::run::{End, Outcome};
 
 /// A try may go on for so much longer after its last fault than the run in which the property failed, in
 /// nanoseconds.
@@ -29,9 +29,8 @@ const LONGER_NS: u64 = 1_000_000_000;
 /// of that, it is as many as `RUNS` of them take.
 const INSTRUCTIONS: u64 = 32_000_000_000;
 const RUNS: u64 = 60;
-/// In how many ways a burst is tried at most, for twice those instructions: most are of boots, which cost
-/// nothing.
-const BURSTS: usize = 1024;
+/// Without how many nodes it is tried at most, by up to two whole runs each.
+const NODES: usize = 8;
 
 impl Finding<'_> {
     /// The smallest difference that shows it; none if it is not shown by faults that are written out.
@@ -104,14 +103,45 @@ impl Finding<'_> {
         ));
     }
 
-    /// What comes of its run as it was drawn.
-    fn outcome(&self, folder: &Path, drawn: &Difference) -> Option<Outcome> {
-        let mut plan = compiled(folder, &self.text(folder, drawn, None))?.plan;
+    /// Does without the nodes that nothing names and the failure does not need.
+    pub(super) fn leave_nodes_out(&self, folder: &Path, difference: &mut Difference) {
+        let fails = |difference: &Difference| {
+            let outcome = self.outcome(folder, difference)?;
+            let is_violated = Judgement::violated(&outcome.judgements, &self.property).is_some();
+            (is_violated || outcome.end == End::Complete).then_some(is_violated)
+        };
+        for node in self.sweep.images.iter().rev().take(NODES) {
+            let mut fewer = difference.clone();
+            fewer.left_out.insert(0, node.node.clone());
+            // What fails even so does since the node is missing, which is another failure.
+            let undisturbed = Difference {
+                faults: Some(Vec::new()),
+                decisions: Vec::new(),
+                redraws: Vec::new(),
+                ..fewer.clone()
+            };
+            if !interrupt::is_set()
+                && fails(&fewer) == Some(true)
+                && fails(&undisturbed) == Some(false)
+            {
+                say(&format!(
+                    "chaosrun: {} does not need {}",
+                    self.property, node.node
+                ));
+                *difference = fewer;
+            }
+        }
+    }
+
+    /// What comes of a run from power-on; none if its scenario has mistakes.
+    fn outcome(&self, folder: &Path, difference: &Difference) -> Option<Outcome> {
+        let compiled = compiled(folder, &self.text(folder, difference, None))?;
+        let (images, mut plan) = (self.images(&compiled).ok()?, compiled.plan);
         plan.run.stop_on_failure = true;
-        let tape = crate::run::tape(&plan, drawn.seed);
+        let tape = crate::run::tape(&plan, difference.seed);
         let task = Task {
             plan: &plan,
-            images: self.sweep.images,
+            images: &images,
             tape: &tape,
             engine_options: self.sweep.engine_options,
             captures: None,
@@ -146,8 +176,8 @@ impl Finding<'_> {
         };
         let reducing = Reducing::new(&self.property);
         let (mut spent, mut tried, mut most) = (0, 0, 0);
-        let mut shows = |some: &[Difference]| -> Result<First, Trouble> {
-            if spent > most {
+        let mut shows = |some: &[Difference], behind_ns, budgets: u64| -> Result<First, Trouble> {
+            if spent > budgets * most {
                 return Ok(First::Unknown);
             }
             reducing.try_with(some[0].faults.as_ref().map_or(0, Vec::len), tried);
@@ -162,48 +192,21 @@ impl Finding<'_> {
             Ok(first.found.map_or(First::None, First::Shows))
         };
         let burst = behind_ns.and_then(|_| Burst::of(from.faults.as_ref()?, at_ns));
-        let mut smallest = minimize(from, behind_ns.is_some(), &mut shows)?;
-        if let (Some(smallest), Some(burst)) = (&mut smallest, burst)
-            && smallest.difference.faults.iter().flatten().count() > CRASHES
-        {
-            reducing.try_with(CRASHES, tried);
-            self.try_burst(folder, &mut trials, (&burst, at_ns), smallest, &stop)?;
+        let mut smallest = minimize(from, behind_ns.is_some(), &mut |some| {
+            shows(some, behind_ns, 1)
+        })?;
+        if let (Some(smallest), Some(burst)) = (&mut smallest, burst) {
+            let behind_ns = Some((at_ns - burst.last_ns()) * 3 / 2 + LONGER_NS / 10);
+            // Most of their instructions are of boots, which cost nothing.
+            burst.reduce(&self.drawn(), smallest, &mut |some| {
+                shows(some, behind_ns, 3)
+            })?;
         }
         drop(reducing);
         if smallest.is_none() && !interrupt::is_set() {
             self.say_left("they do not show it by themselves");
         }
         Ok(smallest)
-    }
-
-    /// Makes a burst that came before a failure at `at_ns` the `smallest`, if it shows that by itself.
-    fn try_burst(
-        &self,
-        folder: &Path,
-        trials: &mut Trials,
-        (burst, at_ns): (&Burst, u64),
-        smallest: &mut Smallest,
-        stop: Stop<'_>,
-    ) -> Result<(), Trouble> {
-        let behind_ns = Some((at_ns - burst.last_ns()) * 3 / 2 + LONGER_NS / 10);
-        let (like, mut spent) = (self.drawn(), 0);
-        let ways: Vec<Difference> = burst.ways(&like).take(BURSTS).collect();
-        for some in ways.chunks(BURSTS / 64) {
-            let each: Vec<_> = some
-                .iter()
-                .map(|one| self.trial(folder, one, behind_ns))
-                .collect();
-            let first = trials.first(&each, &self.property, stop)?;
-            smallest.tried += first.found.map_or(some.len(), |found| found + 1);
-            spent += first.instructions;
-            if let Some(found) = first.found {
-                (smallest.difference, smallest.complete) = (some[found].clone(), false);
-            }
-            if first.found.is_some() || spent > 2 * INSTRUCTIONS {
-                break;
-            }
-        }
-        Ok(())
     }
 
     /// A scenario with a difference; none if it can't be run like the others.

@@ -188,15 +188,7 @@ impl Arms {
                 worth.clamp(1, 1 << 40) as u64
             }
         };
-        let all = arms.iter().map(worth).sum();
-        let mut left = draws.below(all);
-        for arm in arms {
-            match left.checked_sub(worth(arm)) {
-                Some(rest) => left = rest,
-                None => return Some(*arm),
-            }
-        }
-        arms.last().copied()
+        Some(arms[by_weight(arms.iter().map(worth), draws)?])
     }
 
     /// Counts a branch.
@@ -207,6 +199,19 @@ impl Arms {
         tried.new += new;
         tried.failed += u64::from(failed);
     }
+}
+
+/// Draws the number of one of some weights, each as likely as it is large. None if all are zero.
+pub(super) fn by_weight(
+    mut weights: impl Iterator<Item = u64> + Clone,
+    draws: &mut Stream,
+) -> Option<usize> {
+    let mut left = draws.below(weights.clone().sum());
+    weights.position(|weight| {
+        let found = left < weight;
+        left = left.saturating_sub(weight);
+        found
+    })
 }
 
 #[cfg(test)]

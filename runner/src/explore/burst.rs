@@ -8,13 +8,16 @@ use std::collections::BTreeSet;
 
 use chaosrun_vmm::tape::Tape;
 
+use super::minimize::{AT_ONCE, First, Shows, Smallest};
 use super::written::{Difference, Step};
 use crate::plan::model::Fork;
 use crate::run::director::is_crash;
 use crate::scenario::vocab::FaultKind;
 
 /// The most crashes of a burst.
-pub const CRASHES: usize = 3;
+const CRASHES: usize = 3;
+/// In how many ways it is tried at most.
+const WAYS: usize = 1024;
 /// How long before the failure they are at most, in nanoseconds.
 const BEFORE_NS: u64 = 3_000_000_000;
 /// The first one is tried up to so many microseconds after all nodes are ready.
@@ -53,8 +56,37 @@ impl Burst {
         self.crashes.last().map_or(0, |step| step.at_ns)
     }
 
+    /// Takes the place of the `smallest` so far if that has more faults than a burst can, and one of many
+    /// runs `like` this shows the finding.
+    ///
+    /// # Errors
+    /// As `shows`.
+    pub fn reduce<E>(
+        &self,
+        like: &Difference,
+        smallest: &mut Smallest,
+        shows: Shows<'_, E>,
+    ) -> Result<(), E> {
+        if smallest.difference.faults.iter().flatten().count() <= CRASHES {
+            return Ok(());
+        }
+        let ways: Vec<Difference> = self.ways(like).take(WAYS).collect();
+        for some in ways.chunks(AT_ONCE) {
+            match shows(some)? {
+                First::None => smallest.tried += some.len(),
+                First::Unknown => break,
+                First::Shows(found) => {
+                    smallest.tried += found + 1;
+                    (smallest.difference, smallest.complete) = (some[found].clone(), false);
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Endlessly many runs like `of` that have nothing but these crashes.
-    pub fn ways(&self, of: &Difference) -> impl Iterator<Item = Difference> {
+    fn ways(&self, of: &Difference) -> impl Iterator<Item = Difference> {
         let mut draws = Tape::new(0).stream("burst");
         std::iter::repeat_with(move || {
             let (first_ns, mut roles) = (draws.range(1, LATEST_US) * 1_000, self.nodes.clone());
@@ -90,6 +122,42 @@ impl Burst {
 mod tests {
     use super::*;
     use crate::outcome::event::Fault;
+
+    #[test]
+    fn many_faults_give_way_to_a_burst_that_hits_a_rare_moment() {
+        let kill = |second: u64| Step {
+            at_ns: second * 1_000_000_000,
+            fault: Fault::new("kill", "node", &["a"]),
+        };
+        let steps = [1, 2, 3, 9].map(kill).to_vec();
+        let burst = Burst::of(&steps, steps[3].at_ns).unwrap();
+        let left = |window: std::ops::Range<u64>| {
+            let difference = Difference {
+                faults: Some(steps.clone()),
+                ..Difference::default()
+            };
+            let mut smallest = Smallest {
+                difference,
+                faults_before: 4,
+                tried: 0,
+                complete: true,
+            };
+            let hits = |one: &Difference| {
+                one.faults
+                    .iter()
+                    .flatten()
+                    .any(|step| window.contains(&step.at_ns))
+            };
+            let mut shows = |some: &[Difference]| {
+                Ok(some.iter().position(hits).map_or(First::None, First::Shows))
+            };
+            burst
+                .reduce::<()>(&Difference::default(), &mut smallest, &mut shows)
+                .unwrap();
+            smallest.difference.faults.unwrap().len()
+        };
+        assert_eq!((left(50_000_000..53_000_000), left(0..0)), (1, 4));
+    }
 
     #[test]
     fn the_last_crashes_stay_as_far_apart_and_hit_nodes_in_every_role() {

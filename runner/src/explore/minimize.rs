@@ -23,7 +23,7 @@ const FEW: [(usize, usize); 3] = [(0, 4), (1, 32), (6, 64)];
 /// In how many ways it is tried to do without some of the faults, and without forks.
 const WITHOUT: usize = 16;
 /// So many are tried at once.
-const AT_ONCE: usize = 16;
+pub(super) const AT_ONCE: usize = 16;
 /// Moments and durations are rounded down to these, in nanoseconds, as long as that does no harm.
 const ROUNDINGS: [u64; 3] = [1_000_000, 10_000_000, 100_000_000];
 /// The shortest and the longest time between two faults that are moved, in nanoseconds.

@@ -14,7 +14,7 @@ use chaosrun_vmm::engine::Gone;
 use chaosrun_vmm::tape::{Stream, StreamState, Tape};
 use serde::{Deserialize, Serialize};
 
-use super::arm::{Arm, Arms};
+use super::arm::{Arm, Arms, by_weight};
 use super::assertions::Assertions;
 use super::shares::{STRIDE, Shares, Split};
 use super::toward::Part;
@@ -448,16 +448,6 @@ impl Search {
         let planned = self.planned.iter().map(|branch| branch.from);
         kept.chain(runners).chain(planned).chain([ROOT]).collect()
     }
-}
-
-/// Draws the number of one of some weights, each as likely as it is large. None if all are zero.
-fn by_weight(mut weights: impl Iterator<Item = u64> + Clone, draws: &mut Stream) -> Option<usize> {
-    let mut left = draws.below(weights.clone().sum());
-    weights.position(|weight| {
-        let found = left < weight;
-        left = left.saturating_sub(weight);
-        found
-    })
 }
 
 #[cfg(test)]

@@ -69,6 +69,8 @@ impl Step {
 pub struct Difference {
     /// The faults, if they are written out; else the scenario's own are drawn.
     pub faults: Option<Vec<Step>>,
+    /// The nodes that are not there.
+    pub left_out: Vec<String>,
     /// The seed.
     pub seed: u64,
     /// From when on which seeds are others.
@@ -110,7 +112,11 @@ pub fn scenario(
         Some(_) => "explore,faults,run",
         None => "explore,run",
     };
-    let _ = writeln!(text, " without={without:?}\n");
+    let _ = writeln!(text, " without={without:?}");
+    for node in &difference.left_out {
+        let _ = writeln!(text, "    leave-out {node:?}");
+    }
+    text.push('\n');
     if let Some(steps) = faults {
         let quiet = plan
             .run
@@ -135,6 +141,7 @@ pub fn scenario(
 fn run(text: &mut String, run: &Run, difference: &Difference) {
     let Difference {
         faults: _,
+        left_out: _,
         seed,
         forks,
         decisions,

@@ -106,21 +106,17 @@ const ENABLE_YMM: [u8; 23] = [
 ];
 
 #[test]
-fn avx2_is_there_on_request() {
+fn avx2_is_there_by_default_and_on_kvm_on_request() {
     let world = World::new();
     let guest = world.guest(&[
         ENABLE_YMM.to_vec(),
         bare::print("enabled\n"),
         bare::power_off(),
     ]);
-    let exact = world.run(&["boot", guest, "--avx2"]);
-    if std::arch::is_x86_feature_detected!("avx2") {
-        assert_exit(&exact, 0, &["powered off"]);
-        assert_eq!(stdout(&exact), "enabled\n");
-    } else {
-        assert_exit(&exact, 69, &["an x86-64-v3 processor"]);
-    }
-    let without = world.run(&["boot", guest]);
+    let exact = world.run(&["boot", guest, "--engine", "exact"]);
+    assert_exit(&exact, 0, &["powered off"]);
+    assert_eq!(stdout(&exact), "enabled\n");
+    let without = world.run(&["boot", guest, "--avx2=false"]);
     assert_eq!(stdout(&without), "", "XSETBV refuses it");
     let report = doctor(&world);
     if !has_kvm(&report) {

@@ -146,6 +146,43 @@ fn only_the_coverage_of_chosen_nodes_counts() {
 }
 
 #[test]
+fn only_the_coverage_of_chosen_programs_counts_however_they_are_executed() {
+    let ways = |covered: [bool; 2], options: &[&str]| {
+        let ([first, second], puzzle) = (covered, guest("puzzle"));
+        let place = Place::new(&format!(
+            r#"scenario "chosen" schema=1 {{
+    kernel "tiny"
+    guest "safe" crate="{puzzle}" covered=#{first} {{ args "safe"; }}
+    guest "climb" crate="{puzzle}" covered=#{second} {{ args "climb" "logged"; }}
+    node "n1" {{ guest "safe"; guest "climb"; memory "64MiB"; }}
+    run duration="200ms"
+    explore rounds=1
+}}"#
+        ));
+        place.run(options).exits(PASSED).report()["exploration"]["coverage"].as_u64()
+    };
+    let [one, both, all] = [[true, false], [true; 2], [false; 2]].map(|covered| ways(covered, &[]));
+    assert!(
+        Some(0) < one && one < both && both < all,
+        "init is one, too: {one:?} {both:?} {all:?}"
+    );
+    assert_eq!(ways([true, false], &["--interpret"]), one);
+}
+
+#[test]
+fn a_lost_update_is_found_by_few_turns_that_end_in_front_of_stores() {
+    let explore = r#"mode="schedule" rounds=6 checkpoint-every="100ms""#;
+    let place = puzzle("lost-update", r#"vcpus 2; interleave "pct""#, explore);
+    place.run(&[]).exits(PROPERTY_FAILED);
+    let events = |options: &[&str]| {
+        let mut again = chaosrun(&place, &["out/findings/001/scenario.kdl", "--out", "again"]);
+        place.ran(again.args(options)).exits(PROPERTY_FAILED);
+        fs::read(place.path("again/events.jsonl")).unwrap()
+    };
+    assert!(events(&[]) == events(&["--interpret"]));
+}
+
+#[test]
 #[ignore = "builds the kernel tiny-kcov, which takes minutes"]
 fn a_kernel_with_kcov_tells_what_it_does_for_a_program() {
     let ways = ["climb", "climb logged"].map(|name| {
@@ -302,6 +339,53 @@ fn what_is_reduced_goes_where_it_is_wanted_but_not_over_its_recording() {
             "{out}"
         );
     }
+}
+
+#[test]
+fn a_finding_does_without_nodes_that_have_no_part_in_it() {
+    let place = forgetful(
+        "400ms",
+        r#"run duration="1s"; node "idle" replicas=2 { memory "64MiB"; }"#,
+    );
+    place.run(&[]).exits(PROPERTY_FAILED);
+    place
+        .ran(&mut chaosrun(&place, &["minimize", "out"]))
+        .says("does not need idle1");
+    let found = place.path("out/minimal/findings/001");
+    let has = |node: &str| found.join(format!("consoles/{node}.log")).exists();
+    assert_eq!(["n1", "idle1", "idle2"].map(has), [true, false, false]);
+    place
+        .ran(chaosrun(&place, &["reproduce"]).arg(&found))
+        .exits(PASSED);
+}
+
+#[test]
+fn a_node_stays_without_which_it_fails_anyway() {
+    let place = Place::new(
+        r#"scenario "lonely" schema=1 {
+    kernel "tiny"
+    network "lan"
+    guest "ping" {
+        packages "busybox-static"
+        command "busybox" "sh" "-c" "sleep 1; ping -c1 -W1 n2 || echo alone; sleep 9"
+    }
+    node "n1" { guest "ping"; network "lan"; }
+    node "n2" { network "lan"; }
+    ready after="500ms"
+    faults { at "10ms" { loss from="n1" chance="100%" for="3s"; }; quiet "100ms"; }
+    properties { never "alone" console="alone"; }
+    run duration="4s"
+}"#,
+    );
+    place.run(&[]).exits(PROPERTY_FAILED);
+    place
+        .ran(&mut chaosrun(&place, &["minimize", "out"]))
+        .says("needs 1 of 1");
+    assert!(
+        place
+            .path("out/minimal/findings/001/consoles/n2.log")
+            .exists()
+    );
 }
 
 #[test]

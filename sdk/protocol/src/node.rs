@@ -126,6 +126,9 @@ pub struct Workload {
     /// The workloads of the node that have to be ready before it starts. Each of them has a `ready`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub needs: Vec<String>,
+    /// Whether it is given the port for coverage, by which the processor tells it from other programs.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub covered: bool,
 }
 
 /// How to find out that a program is ready.
@@ -215,6 +218,7 @@ mod tests {
                 restart: Restart::OnFailure,
                 ready: Some(Ready::Port(7000)),
                 needs: vec!["other".to_string()],
+                covered: true,
             }],
         };
         let text = config.to_json();

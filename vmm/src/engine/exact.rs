@@ -5,7 +5,7 @@ use chaosrun_x86::{
     Activity, Bus, CodeCache, CodeStore, Cpu, CpuModel, CpuState, Exit, Memory, OpenPorts, Watched,
 };
 
-use super::{Engine, EngineError, SavedVcpu};
+use super::{Contact, Engine, EngineError, SavedVcpu};
 use crate::last_words::LastWords;
 use crate::ram::Heritage;
 
@@ -180,8 +180,14 @@ impl Engine for Exact {
         Ok(())
     }
 
-    fn pause_at_atomics(&mut self, vcpu: u32, wanted: bool) {
-        self.cpu_mut(vcpu).pause_at_atomics(wanted);
+    fn pause_at(&mut self, vcpu: u32, wanted: Option<Contact>) {
+        self.cpu_mut(vcpu)
+            .pause_at_atomics(wanted == Some(Contact::Synchronization));
+        if wanted == Some(Contact::SharedStore)
+            && let (before, [own, behind @ ..]) = self.cpus.split_at_mut(vcpu as usize)
+        {
+            own.pause_at_stores(before.iter().chain(&*behind));
+        }
     }
 
     fn glance(&mut self, vcpu: u32, addresses: &[u64]) {

@@ -47,6 +47,15 @@ pub struct EngineOptions {
     pub coverage: Covered,
 }
 
+/// Instructions by which threads of programs get into each other's way.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum Contact {
+    /// Atomic ones, and calls of futex.
+    Synchronization,
+    /// Stores to pages that another vCPU uses, too.
+    SharedStore,
+}
+
 impl EngineOptions {
     /// For a guest that may be stopped anywhere: soon, since its timers tick only then.
     pub const NONDETERMINISTIC: Self = Self {
@@ -289,9 +298,9 @@ pub trait Engine: Send {
         })
     }
 
-    /// Has [`Self::run`] return with [`Exit::Paused`] in front of the next atomic instruction of a program,
-    /// or not. An engine that can't stop there does not.
-    fn pause_at_atomics(&mut self, vcpu: u32, wanted: bool) {
+    /// Has the next [`Self::run`] return with [`Exit::Paused`] in front of such an instruction, if any is
+    /// wanted. An engine that can't stop there does not.
+    fn pause_at(&mut self, vcpu: u32, wanted: Option<Contact>) {
         let _ = (vcpu, wanted);
     }
 

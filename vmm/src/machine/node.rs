@@ -420,7 +420,7 @@ impl Machine {
         let mut exit = self.deliver(vcpu)?;
         if exit.is_none() && self.engine.activity(vcpu) == Activity::Running {
             let budget = self.prepare_wishes(vcpu, budget);
-            self.engine.pause_at_atomics(vcpu, pauses);
+            self.engine.pause_at(vcpu, pauses);
             exit = Some(
                 self.engine
                     .run(vcpu, &mut self.ram, &mut self.platform, budget)?,

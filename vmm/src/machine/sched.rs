@@ -9,6 +9,7 @@ mod pct;
 
 use serde::{Deserialize, Serialize};
 
+use crate::engine::Contact;
 use crate::invariant::invariant;
 use crate::tape::{Stream, StreamState, Tape};
 use pct::Epoch;
@@ -32,14 +33,14 @@ pub enum Interleaving {
         max: u64,
     },
     /// What brings threads into each other's way. In some phases slices are short and end anywhere. In
-    /// others they are of all lengths, and every second one goes on up to an atomic instruction of a program,
+    /// others they are of all lengths, and most go on up to a [`Contact`],
     /// so that another vCPU goes on in front of it.
     Races {
         /// The most instructions of a slice, and the most that it goes on.
         max: u64,
     },
-    /// By priorities that are drawn for an epoch, and change at fewer than `depth` points of it. Every
-    /// second point is in front of an atomic instruction of a program.
+    /// By priorities that are drawn for an epoch, and change at fewer than `depth` points of it. Most
+    /// points are in front of a [`Contact`].
     Pct {
         /// How many orderings a bug may need.
         depth: u8,
@@ -62,8 +63,20 @@ enum Slice {
     Solo,
     /// So many instructions are left.
     Left(u64),
-    /// After so many instructions it goes on up to an atomic one, or for so many more.
-    Sharp { left: u64, more: u64 },
+    /// After so many instructions it goes on up to a contact, or for so many more.
+    Sharp { left: u64, more: u64, to: Contact },
+}
+
+impl Slice {
+    /// So many instructions, after which three of four go on up to a contact, for at most `more`.
+    fn draw(left: u64, more: u64, draws: &mut Stream) -> Self {
+        let to = match draws.below(4) {
+            0 => return Self::Left(left),
+            1 => Contact::SharedStore,
+            _ => Contact::Synchronization,
+        };
+        Self::Sharp { left, more, to }
+    }
 }
 
 /// How many slices a phase of [`Interleaving::Races`] has if they are short, and if they are not. Both take
@@ -113,8 +126,8 @@ pub struct Turn {
     pub vcpu: u32,
     /// The most instructions that it may run before the scheduler has to be asked again.
     pub budget: u64,
-    /// Whether its slice ends in front of the next atomic instruction of a program.
-    pub pauses: bool,
+    /// In front of what its slice ends sooner.
+    pub pauses: Option<Contact>,
     /// Whether another vCPU ran before.
     pub switched: bool,
 }
@@ -194,9 +207,9 @@ impl Scheduler {
         let switched = self.current != before;
         self.switches += u64::from(switched);
         let (budget, pauses) = match self.slice {
-            Slice::Solo => (u64::MAX, false),
-            Slice::Sharp { left: 0, more } => (more, true),
-            Slice::Left(left) | Slice::Sharp { left, .. } => (left, false),
+            Slice::Solo => (u64::MAX, None),
+            Slice::Sharp { left: 0, more, to } => (more, Some(to)),
+            Slice::Left(left) | Slice::Sharp { left, .. } => (left, None),
         };
         // A vCPU that halted or waits for its start would execute what is not its program.
         assert!(
@@ -220,6 +233,7 @@ impl Scheduler {
             Slice::Sharp {
                 left: 0,
                 more: left,
+                ..
             }
             | Slice::Left(left)
             | Slice::Sharp { left, .. } => *left = left.saturating_sub(instructions),
@@ -301,12 +315,8 @@ impl Scheduler {
             return Slice::Left(self.lengths.range(1, SHORT.min(max)));
         }
         let magnitudes = u64::from(max.ilog2()) + 1;
-        let kind = self.lengths.below(2 * magnitudes);
-        let left = self.lengths.range(1, (1 << (kind / 2)).min(max));
-        match kind % 2 {
-            0 => Slice::Sharp { left, more: max },
-            _ => Slice::Left(left),
-        }
+        let most = 1 << self.lengths.below(magnitudes);
+        Slice::draw(self.lengths.range(1, most), max, &mut self.lengths)
     }
 }
 
@@ -356,7 +366,7 @@ mod tests {
             Some(Turn {
                 vcpu: 2,
                 budget: u64::MAX,
-                pauses: false,
+                pauses: None,
                 switched: true
             })
         );
@@ -410,7 +420,7 @@ mod tests {
         let mut time = [0, 0];
         for round in 0..50_000 {
             let first = scheduler.turn(0b11).unwrap();
-            assert!(!first.pauses, "it gets past where it paused");
+            assert!(first.pauses.is_none(), "it gets past where it paused");
             time[usize::from(matches!(scheduler.phase, Phase::Short(_)))] += first.budget;
             long += u64::from(first.budget > SHORT);
             scheduler.ran(first.budget);
@@ -418,7 +428,7 @@ mod tests {
             if next.vcpu != first.vcpu {
                 continue;
             }
-            assert!(next.pauses);
+            assert!(next.pauses.is_some());
             scheduler.ran(next.budget / 2);
             match round % 2 {
                 0 => {
@@ -427,7 +437,7 @@ mod tests {
                 }
                 _ => {
                     let rest = scheduler.turn(0b11).unwrap();
-                    assert_eq!((rest.vcpu, rest.pauses), (next.vcpu, true));
+                    assert_eq!((rest.vcpu, rest.pauses), (next.vcpu, next.pauses));
                     scheduler.ran(rest.budget);
                     given_up += 1;
                 }

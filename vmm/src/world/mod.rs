@@ -561,7 +561,7 @@ impl World {
 
     /// Switches all nodes on, at time zero.
     fn start_all(&mut self) -> Result<(), WorldError> {
-        // Two worlds that begin at once would wait for each other at each image that has to be read or booted.
+        // Two worlds that begin at once would wait for each other at each image that is read or booted.
         static IS_ODD: AtomicBool = AtomicBool::new(false);
         let backwards = IS_ODD.fetch_not(Ordering::Relaxed);
         if backwards {

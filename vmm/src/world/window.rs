@@ -61,7 +61,7 @@ impl World {
         let done = match self.code.covered() {
             Covered::Nothing | Covered::Told => self.pool.run(jobs),
             // All count in one place, where threads would lose each other's counts.
-            Covered::Programs | Covered::Kernel => jobs.into_iter().map(Job::run).collect(),
+            _ => jobs.into_iter().map(Job::run).collect(),
         };
         let mut result = Ok(());
         for done in done {

@@ -23,7 +23,10 @@ pub enum Covered {
     /// What instrumented guests tell by writing 32 bits to the fifth of the [`OpenPorts`](crate::OpenPorts):
     /// a number in the lowest 17, and a count in the highest 8.
     Told,
-    /// The conditional branches at privilege level 3.
+    /// The conditional branches of the programs to which the kernel has given that port, by the bitmap in the
+    /// TSS. Threads and children inherit that, also behind an exec.
+    Chosen,
+    /// All conditional branches at privilege level 3.
     Programs,
     /// Those of the kernel, but for handlers of interrupts: timers and other machines' frames lead these
     /// anywhere at any time.
@@ -33,7 +36,7 @@ pub enum Covered {
 impl Covered {
     /// Whether the processor counts the branches of programs, or those of the kernel.
     pub(crate) fn counts(self, is_program: bool) -> bool {
-        self == Self::Kernel || self == Self::Programs && is_program
+        self == Self::Kernel || self >= Self::Chosen && is_program
     }
 }
 
@@ -66,18 +69,18 @@ impl Coverage {
         let parts = match of {
             Covered::Nothing => 0,
             Covered::Told | Covered::Programs => 2,
-            Covered::Kernel => 3,
+            Covered::Chosen | Covered::Kernel => 3,
         };
         let counters = (0..parts * WAYS).map(|_| AtomicU32::new(0)).collect();
         Self { of, counters }
     }
 
     /// Where the processor counts ways, each at its number; null if it does not.
-    pub(crate) fn counters(&self, is_interrupted: bool) -> *const AtomicU32 {
+    pub(crate) fn counters(&self, is_ignored: bool) -> *const AtomicU32 {
         match self.of {
             Covered::Nothing | Covered::Told => std::ptr::null(),
-            Covered::Kernel if is_interrupted => self.counters[2 * WAYS..].as_ptr(),
-            Covered::Programs | Covered::Kernel => self.counters.as_ptr(),
+            Covered::Chosen | Covered::Kernel if is_ignored => self.counters[2 * WAYS..].as_ptr(),
+            _ => self.counters.as_ptr(),
         }
     }
 

@@ -55,6 +55,8 @@ pub(crate) enum Fault {
     Exception { vector: u8, error: Option<u32> },
     /// A memory operand with a non-canonical address: #SS or #GP, as the operand decides.
     NotCanonical,
+    /// A store in front of which the CPU is to pause. The guest does not hear of it.
+    Contested,
     /// The CPU does not implement what the guest asks for.
     Unimplemented(String),
 }
@@ -160,6 +162,8 @@ pub struct Cpu {
     pub(crate) no_step_trap: bool,
     /// Whether it pauses in front of the next atomic instruction of a program.
     pub(crate) pauses: bool,
+    /// The offsets of the pages in front of stores to which it pauses, ascending.
+    pub(crate) contested: Vec<u64>,
     /// A single-step trap is due because of what SYSCALL or SYSRET put into TF.
     pub(crate) trap_due: bool,
     /// The #DB being delivered does not set RF in its frame.
@@ -247,6 +251,7 @@ impl Cpu {
             watch_hits: 0,
             no_step_trap: false,
             pauses: false,
+            contested: Vec::new(),
             trap_due: false,
             debug_trap: false,
             spares_code: false,
@@ -474,9 +479,9 @@ impl Cpu {
     /// that it executes nothing.
     pub(crate) fn attach_code(&mut self, code: &mut CodeCache) {
         code.follow(self.memory());
-        self.covered = code.jit.store().coverage().counters(self.is_interrupted);
         self.mode.pauses = code.jit.store().has_pauses();
         self.code = Some(NonNull::from(code));
+        self.choose_counters();
     }
 
     /// Gets ready for executing compiled code, which does not change meanwhile.

@@ -1,5 +1,6 @@
 //! Delivery of interrupts and exceptions through the IDT (Intel SDM vol. 3, 6.10 to 6.14).
 
+use crate::coverage::{Covered, TELLING_PORT};
 use crate::cpu::{Cpu, Fault, gpr, seg};
 use crate::flags;
 use crate::mmu::{Raised, Res, vector};
@@ -45,12 +46,38 @@ impl Cpu {
         })
     }
 
-    /// A handler of an interrupt is over, if there was one.
+    /// A handler of an interrupt is over, if there was one, and another program may go on.
     #[inline]
     pub(crate) fn cover_again(&mut self) {
-        if std::mem::take(&mut self.is_interrupted) {
-            self.covered = self.code().jit.store().coverage().counters(false);
+        self.is_interrupted = false;
+        if !self.covered.is_null() {
+            self.choose_counters();
         }
+    }
+
+    /// Has branches counted where somebody looks, or where nobody does.
+    pub(crate) fn choose_counters(&mut self) {
+        let is_ignored = match self.code().jit.store().covered() {
+            Covered::Chosen => self.has_telling_port() != Some(true),
+            _ => self.is_interrupted,
+        };
+        self.covered = self.code().jit.store().coverage().counters(is_ignored);
+    }
+
+    /// See [`Covered::Chosen`], and Intel SDM vol. 1, 19.5.2. None if the bitmap does not say.
+    fn has_telling_port(&mut self) -> Option<bool> {
+        let port = self
+            .model
+            .open_ports
+            .as_ref()?
+            .from
+            .wrapping_add(TELLING_PORT);
+        let tss = self.system.tr;
+        let mut byte = |at: u64| {
+            (at < tss.limit.into()).then(|| self.read_unnoticed(tss.base.wrapping_add(at)))?
+        };
+        let map = u16::from_le_bytes([byte(0x66)?, byte(0x67)?]);
+        Some(byte(u64::from(map) + u64::from(port / 8))? >> (port % 8) & 1 == 0)
     }
 
     fn wake(&mut self) {
@@ -75,6 +102,7 @@ impl Cpu {
                 Fault::Exception { vector, error } => (vector, error),
                 Fault::NotCanonical if self.fault_is_stack => (vector::SS, Some(0)),
                 Fault::NotCanonical => (vector::GP, Some(0)),
+                Fault::Contested => return Err(Exit::Paused),
                 Fault::Unimplemented(what) => return Err(self.unimplemented(what)),
             };
             let (vector, error) = match first {

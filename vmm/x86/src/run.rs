@@ -52,6 +52,7 @@ impl Cpu {
         let store = self.code().jit.store().clone();
         let exit = self.run_attached(&store);
         self.detach();
+        self.contested.clear();
         // Virtual time is made of this number, so that one instruction too many would change what the guest
         // sees.
         let retired = self.retired().wrapping_sub(before);
@@ -66,10 +67,20 @@ impl Cpu {
         exit
     }
 
-    /// Has [`Cpu::run`] return with [`Exit::Paused`] in front of the next atomic instruction of a program
-    /// (CPL 3, 64-bit mode), if the CPU runs from a [`CodeStore`] with pauses.
+    /// Has [`Cpu::run`] return with [`Exit::Paused`] in front of the next atomic instruction or call of
+    /// futex of a program (CPL 3, 64-bit mode), if the CPU runs from a [`CodeStore`] with pauses.
     pub fn pause_at_atomics(&mut self, wanted: bool) {
         self.pauses = wanted;
+    }
+
+    /// Has the next [`Cpu::run`] return with [`Exit::Paused`] in front of a program's store to a page that a
+    /// program has lately used on one of the `others`, as their TLBs tell.
+    pub fn pause_at_stores<'a>(&mut self, others: impl Iterator<Item = &'a Self>) {
+        self.contested = others
+            .flat_map(|other| other.tlb.data_of_programs())
+            .collect();
+        self.contested.sort_unstable();
+        self.tlb.protect_among(&self.contested);
     }
 
     fn run_attached(&mut self, store: &CodeStore) -> Exit {
@@ -167,9 +178,13 @@ impl Cpu {
         self.system.interrupt_shadow = 0;
         self.watch_hits = 0;
         self.refresh_attention();
+        // A delivery can't be given up, and may store to a program's stack.
+        let contested = std::mem::take(&mut self.contested);
         if let Err(exit) = self.deliver_fault() {
             return Some(exit);
         }
+        self.tlb.protect_among(&contested);
+        self.contested = contested;
         // A handler that cannot execute its first instruction would otherwise be entered again and again
         // without end.
         self.budget -= 1;
@@ -391,8 +406,9 @@ impl Cpu {
 
     /// Puts a block into the cache.
     fn insert(&mut self, block: DecodedBlock) -> *const Block {
+        let is_program = self.cpl == 3;
         let (code, memory) = self.code_and_memory();
-        let block = code.insert(block, memory);
+        let block = code.insert(block, memory, is_program);
         self.find_place();
         self.follow_protections();
         block

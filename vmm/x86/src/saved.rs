@@ -91,19 +91,19 @@ impl Cpu {
             trap_due,
             debug_trap,
             spares_code: _,
+            bus_calls: _,
             memory: _,
             code: _,
             bus: _,
             // What the machine has asked for, which it asks for again.
             window_wanted: _,
             pauses: _,
+            contested: _,
             watched: _,
             glanced: _,
             glimpsed: _,
             // Is for coverage, which begins anew where a CPU is put back.
             is_interrupted: _,
-            // Only differences count.
-            bus_calls: _,
             // Lead to compiled code, and are looked at anew before each use.
             code_place: _,
             landings: _,

@@ -227,6 +227,32 @@ impl Tlb {
         self.protect_where(|entry| entry.tag.wrapping_add(entry.add) == offset);
     }
 
+    /// The same for several, whose offsets ascend.
+    pub(crate) fn protect_among(&mut self, offsets: &[u64]) {
+        if offsets.is_empty() {
+            return;
+        }
+        self.protect_where(|entry| {
+            offsets
+                .binary_search(&entry.tag.wrapping_add(entry.add))
+                .is_ok()
+        });
+    }
+
+    /// The offsets of the pages that it has for reads and writes at privilege level 3.
+    pub(crate) fn data_of_programs(&self) -> impl Iterator<Item = u64> {
+        let table = |kind| {
+            let first = position(kind, true, 0);
+            self.used
+                .all_from(first)
+                .take_while(move |position| *position < first + ENTRIES)
+        };
+        let entries = table(Kind::Read)
+            .chain(table(Kind::Write))
+            .map(|position| self.entries[position]);
+        entries.map(|Entry { tag, add }| (tag & !SLOW).wrapping_add(add))
+    }
+
     /// Makes stores to the page at a linear address take the slow path.
     pub(crate) fn protect_page(&mut self, page: u64) {
         self.protect_where(|entry| entry.tag == page);

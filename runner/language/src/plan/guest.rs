@@ -118,6 +118,9 @@ pub struct Guest {
     /// Paths and patterns of its nodes' files that are in the reports.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub collect: Vec<String>,
+    /// Whether it is one of the guests to which the coverage `cpu` is confined.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub covered: bool,
 }
 
 /// How to find out that a guest is ready.

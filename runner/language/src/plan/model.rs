@@ -218,8 +218,8 @@ pub enum Interleave {
         /// The longest turn.
         max: u64,
     },
-    /// Turns that bring threads into each other's way: short ones, and ones of any length of which every
-    /// second ends in front of an atomic instruction of a program.
+    /// Turns that bring threads into each other's way: short ones, and ones of any length of which most
+    /// end in front of atomics, futex calls or shared stores.
     Races {
         /// The longest turn.
         max: u64,

@@ -90,6 +90,7 @@ const LEFT_OUT: &[&str] = &[
     "filesystem",
     "features",
     "sancov",
+    "leave-out",
     "mode",
     "interleave",
     "tag",

@@ -104,6 +104,7 @@ fn processes(
         restart: restart(guest.restart),
         ready: None,
         needs: guest.needs.clone(),
+        covered: guest.covered,
     };
     let has_program = !command.is_empty();
     let program = has_program.then(|| guest::Workload {

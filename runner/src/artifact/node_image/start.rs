@@ -104,6 +104,7 @@ mod tests {
             cwd: None,
             ready: None,
             needs: Vec::new(),
+            covered: false,
             root: Root::Auto,
             tests: None,
             collect: Vec::new(),

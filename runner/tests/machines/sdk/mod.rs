@@ -60,6 +60,7 @@ fn workload(name: &str, program: &str, args: &[&str]) -> Workload {
         restart: Restart::Never,
         ready: None,
         needs: Vec::new(),
+        covered: false,
     }
 }
 

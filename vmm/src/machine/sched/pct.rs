@@ -62,12 +62,6 @@ impl Epoch {
         let left = places.min().unwrap_or(self.left);
         self.points = self.points.saturating_sub(1);
         self.left -= left;
-        match picks.below(2) {
-            0 => Slice::Sharp {
-                left,
-                more: left + self.left,
-            },
-            _ => Slice::Left(left),
-        }
+        Slice::draw(left, left + self.left, picks)
     }
 }

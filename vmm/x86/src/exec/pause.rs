@@ -1,4 +1,4 @@
-//! Stops in front of atomic instructions of programs.
+//! Stops in front of atomic instructions of programs, and of their calls of futex.
 //!
 //! Threads that share memory without locks, and those that take them, differ in what they do by the order of
 //! their atomic instructions. So that is where another order is worth trying. Where it is wanted, an
@@ -6,20 +6,35 @@
 
 use iced_x86::{Instruction, Mnemonic, OpKind};
 
-use crate::cpu::Cpu;
+use crate::cpu::{Cpu, gpr};
 use crate::mode::Mode;
 use crate::op::{At, Flow, Op, next, plain};
 
-/// What stands in front of an instruction, if it is an atomic one and pauses are wanted.
+/// The numbers of Linux's system calls `futex`, `futex_waitv`, `futex_wake`, `futex_wait` and
+/// `futex_requeue`.
+const FUTEX: [u32; 5] = [202, 449, 454, 455, 456];
+
+/// What stands in front of an instruction, if it may be such a one and pauses are wanted.
 pub(crate) fn of(ins: &Instruction, mode: Mode) -> Option<Op> {
     // XCHG with memory is locked without the prefix (Intel SDM vol. 3, 9.1.2.1).
     let exchanges = ins.mnemonic() == Mnemonic::Xchg
         && (0..2).any(|operand| ins.op_kind(operand) == OpKind::Memory);
-    let atomic = ins.has_lock_prefix() || exchanges;
-    (mode.pauses && mode.bits == 64 && atomic).then(|| Op {
+    let handler = match ins.mnemonic() {
+        Mnemonic::Syscall => pause_if_futex,
+        _ if ins.has_lock_prefix() || exchanges => pause,
+        _ => return None,
+    };
+    (mode.pauses && mode.bits == 64).then(|| Op {
         at: ins.ip() as u16,
-        ..plain(pause)
+        ..plain(handler)
     })
+}
+
+extern "sysv64-unwind" fn pause_if_futex(cpu: &mut Cpu, at: At) -> Flow {
+    match FUTEX.contains(&(cpu.regs[gpr::RAX] as u32)) {
+        true => pause(cpu, at),
+        false => next(cpu, at),
+    }
 }
 
 /// Leaves the block in front of the instruction, if the processor is to pause there.

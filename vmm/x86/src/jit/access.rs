@@ -32,13 +32,18 @@ const BOTH: usize = 2 * size_of::<Shortcut>();
 /// RAX, a linear address, becomes its distance from the page of the shortcut at RDX. The host's flags say
 /// "above" unless `size` bytes are in that page.
 pub(super) fn look_up(asm: &mut Asm, access: Access, size: u64) {
+    measure(asm, access);
+    dynasm!(asm ; .arch x64 ; cmp rax, DWORD (PAGE_SIZE - size) as i32);
+}
+
+/// The same without the flags.
+fn measure(asm: &mut Asm, access: Access) {
     dynasm!(asm
         ; .arch x64
         ; mov edx, eax
         ; shr edx, (PAGE_SIZE as usize / BOTH).trailing_zeros() as i8
         ; and edx, ((ENTRIES - 1) * BOTH) as i32
         ; sub rax, QWORD [BYTE r10 + rdx + access.field(offset_of!(Shortcut, linear))]
-        ; cmp rax, DWORD (PAGE_SIZE - size) as i32
     );
 }
 
@@ -80,9 +85,13 @@ impl Emitter<'_> {
     /// takes over. Changes RCX and RDX.
     pub(super) fn translate(&mut self, index: usize, access: Access, size: u64) {
         look_up(&mut self.asm, access, size);
-        let behind = self.jump_somewhere(JA);
+        self.follow_unless(JA, index, access, Slowly::Reach(access, size as u8));
+    }
+
+    fn follow_unless(&mut self, missed: &[u8], index: usize, access: Access, how: Slowly) {
+        let behind = self.jump_somewhere(missed);
         follow(&mut self.asm, access);
-        let (how, back) = (Slowly::Reach(access, size as u8), self.here());
+        let back = self.here();
         self.jumps.push((behind, Tail::Slowly { how, index, back }));
     }
 
@@ -94,11 +103,13 @@ impl Emitter<'_> {
         size: u64,
         aligned: bool,
     ) {
-        if aligned && size >= 16 {
-            asm!(self, test al, size as i8 - 1);
-            self.jump(JNE, Tail::Handler(index));
+        if !aligned || size < 16 {
+            return self.translate(index, access, size);
         }
-        self.translate(index, access, size);
+        measure(&mut self.asm, access);
+        // One test tells that it is in the page, and that it is aligned.
+        asm!(self, test rax, !(PAGE_SIZE - size) as i32);
+        self.follow_unless(JNE, index, access, Slowly::ReachAligned(access, size as u8));
     }
 
     /// RAX becomes the host address of the operation's memory operand.

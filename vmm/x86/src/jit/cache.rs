@@ -10,6 +10,10 @@ use crate::block::Block;
 use crate::code::{Blocks, DecodedBlock};
 use crate::memory::{Memory, PAGE_SIZE, PageBytes};
 
+/// After how many executions at the latest a kernel's block is compiled once it has booted: what it executes
+/// then, other nodes and later lives will execute, too.
+const KERNEL_AFTER: u8 = 3;
+
 /// What the CPUs of a machine have made of the code in its memory. They share it.
 ///
 /// It is no state of the machine: without it everything is decoded and compiled anew, and nothing changes but
@@ -20,6 +24,8 @@ pub struct CodeCache {
     pub(crate) jit: Jit,
     /// What memory knows it by.
     number: u64,
+    /// Whether a program was executed, so that the kernel has booted.
+    has_booted: bool,
 }
 
 // SAFETY: its pointers lead to what it owns, and only the CPU that borrows it follows them.
@@ -48,6 +54,7 @@ impl CodeCache {
             blocks: Blocks::new(),
             jit: Jit::new(),
             number: new_number(),
+            has_booted: false,
         }
     }
 
@@ -132,7 +139,12 @@ impl CodeCache {
     }
 
     /// Adds a block, and gives it the code that there is for it.
-    pub(crate) fn insert(&mut self, block: DecodedBlock, memory: &mut Memory) -> *const Block {
+    pub(crate) fn insert(
+        &mut self,
+        block: DecodedBlock,
+        memory: &mut Memory,
+        is_program: bool,
+    ) -> *const Block {
         let offset = block.key >> 4;
         let in_page = PAGE_SIZE - offset % PAGE_SIZE;
         let length = u64::from(block.seen);
@@ -140,7 +152,12 @@ impl CodeCache {
         if let Some(second) = block.second_page {
             memory.mark_code(second, length.saturating_sub(in_page).max(1));
         }
-        let block = self.blocks.insert(block, self.jit.after());
+        self.has_booted |= is_program;
+        let heat = match self.has_booted && !is_program {
+            true => self.jit.after().min(KERNEL_AFTER),
+            false => self.jit.after(),
+        };
+        let block = self.blocks.insert(block, heat);
         self.with_content(block, memory, Jit::welcome);
         block
     }

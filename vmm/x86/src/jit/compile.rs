@@ -188,13 +188,19 @@ impl Emitter<'_> {
                 aside!(self, jmp extern stubs.hand_over);
             }
             Tail::Slowly { how, index, back } => {
+                if let Slowly::ReachAligned(_, size) = how {
+                    aside!(self, test al, size as i8 - 1; jnz >handler);
+                }
                 match how {
-                    Slowly::Reach(access, size) => {
+                    Slowly::Reach(access, size) | Slowly::ReachAligned(access, size) => {
                         aside!(self, mov cl, size as i8; call extern stubs.missed[access as usize]);
                     }
                     Slowly::Floats => aside!(self, call extern stubs.floats),
                 }
                 aside!(self, jnz extern hot + back);
+                if let Slowly::ReachAligned(..) = how {
+                    aside!(self, handler:);
+                }
                 self.tail(Tail::Handler(index), hot, owed);
             }
             Tail::Over => {

@@ -81,6 +81,8 @@ pub(super) enum Tail {
 pub(super) enum Slowly {
     /// It finds so many bytes that have no shortcut.
     Reach(Access, u8),
+    /// The same, and fails unless they are aligned.
+    ReachAligned(Access, u8),
     /// It makes [`Part::Floats`] usable.
     Floats,
 }

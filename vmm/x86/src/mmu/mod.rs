@@ -358,6 +358,7 @@ impl Cpu {
         let glanced = kind == Kind::Write && self.is_glanced(linear);
         self.glimpsed |= glanced;
         if let Some(add) = self.tlb.find(kind, user, linear) {
+            self.yield_to_others(linear.wrapping_add(add), kind, user)?;
             return Ok(Place::Ram(linear.wrapping_add(add)));
         }
         let (gpa, span) = self.walk(linear, kind, user)?;
@@ -369,9 +370,26 @@ impl Cpu {
             linear % PAGE_SIZE,
             "a page is translated as a whole"
         );
+        self.yield_to_others(offset, kind, user)?;
         let fast = kind != Kind::Write || self.memory().is_dirty_data(offset) && !glanced;
         self.tlb.insert(kind, user, linear, offset, span, fast);
         Ok(Place::Ram(offset))
+    }
+
+    /// Gives up an instruction, as a page fault would, in front of which the CPU is to pause.
+    #[inline]
+    fn yield_to_others(&mut self, offset: u64, kind: Kind, user: bool) -> Res<()> {
+        if user
+            && kind == Kind::Write
+            && self
+                .contested
+                .binary_search(&(offset & !(PAGE_SIZE - 1)))
+                .is_ok()
+        {
+            self.fault = Fault::Contested;
+            return Err(Raised);
+        }
+        Ok(())
     }
 
     /// Raises the exceptions that depend on the address of a data access alone.

@@ -108,6 +108,25 @@ impl Cpu {
         }
     }
 
+    /// The byte at a linear address in long mode, of which neither the TLB nor the page tables learn.
+    pub(crate) fn read_unnoticed(&mut self, linear: u64) -> Option<u8> {
+        let mut entry = self.system.cr3;
+        for shift in [39, 30, 21, 12] {
+            entry = self
+                .memory()
+                .read_entry((entry & pte::ADDRESS) + (linear >> shift & 0x1ff) * 8);
+            if entry & pte::PRESENT == 0 {
+                break;
+            }
+            if shift == 12 || entry & pte::LARGE != 0 {
+                let (span, mut byte) = ((1 << shift) - 1, [0]);
+                let address = entry & pte::ADDRESS & !span | linear & span;
+                return self.memory().read(address, &mut byte).then_some(byte[0]);
+            }
+        }
+        None
+    }
+
     /// [`tlb::GLOBAL`] if the entry of a page says so and that counts.
     fn global(&self, entry: u64) -> u8 {
         if entry & pte::GLOBAL != 0 && self.system.cr4 & cr4::PGE != 0 {

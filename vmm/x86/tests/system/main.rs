@@ -7,6 +7,7 @@ mod budgets;
 mod code_changes;
 mod compiled;
 mod compiled_decoded;
+mod compiled_errands;
 mod compiled_faults;
 mod compiled_flags;
 mod compiled_rows;

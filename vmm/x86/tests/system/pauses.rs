@@ -1,8 +1,9 @@
-//! Pauses in front of atomic instructions of programs.
+//! Pauses in front of atomic instructions of programs, their calls of futex and their stores to shared pages.
 
 use chaosrun_x86::{CodeStore, Exit};
 use iced_x86::code_asm::*;
 
+use crate::harness::layout::USER_DATA;
 use crate::harness::{Machine, reg};
 
 /// A loop with two atomic instructions, the second and the fourth, and others that touch memory.
@@ -70,4 +71,49 @@ fn the_kernel_does_not_pause_and_nobody_does_unasked() {
     m.code
         .share(&CodeStore::new(chaosrun_x86::Covered::Nothing, true));
     assert_eq!(m.run(1000), Exit::Budget);
+}
+
+#[test]
+fn programs_pause_in_front_of_futex_and_of_no_other_system_call() {
+    for (number, pauses) in [(202, true), (449, true), (0, false)] {
+        let (mut m, p) = Machine::user(|a| {
+            a.mov(eax, number)?;
+            a.syscall()
+        });
+        m.code
+            .share(&CodeStore::new(chaosrun_x86::Covered::Nothing, true));
+        m.cpu.pause_at_atomics(true);
+        assert_eq!(m.run(2) == Exit::Paused, pauses, "{number}");
+        assert_eq!(m.cpu.state().rip == p.at(1), pauses, "{number}");
+    }
+}
+
+#[test]
+fn programs_pause_in_front_of_stores_to_pages_that_another_cpu_has_read() {
+    let (mut other, _) = Machine::user(|a| a.mov(rax, qword_ptr(USER_DATA + 64)));
+    assert_eq!(other.run(1), Exit::Budget);
+    for (piece, compile_after) in [(1, 0), (1000, 0), (2, 1), (1000, 1)] {
+        let (mut m, p) = Machine::user(|a| {
+            let mut again = a.create_label();
+            a.set_label(&mut again)?;
+            a.mov(rax, qword_ptr(USER_DATA))?;
+            a.inc(rax)?;
+            a.mov(qword_ptr(rsp - 8), rax)?;
+            a.mov(qword_ptr(USER_DATA), rax)?;
+            a.jmp(again)
+        });
+        m.code.compile_after(compile_after);
+        for round in 0..20 {
+            let pauses = |_| {
+                m.cpu.pause_at_stores([&other.cpu].into_iter());
+                m.run(piece) == Exit::Paused
+            };
+            assert!((0..5).any(pauses));
+            assert_eq!(
+                (m.cpu.state().rip, m.peek64(USER_DATA)),
+                (p.at(3), 3 * round)
+            );
+            assert_eq!(m.run(11), Exit::Budget, "it was asked for one run");
+        }
+    }
 }

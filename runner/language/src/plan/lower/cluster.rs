@@ -20,6 +20,15 @@ const MAX_NODES: usize = 4096;
 /// The least RAM with which a kernel can be loaded at all.
 const MIN_MEMORY_BYTES: u64 = 4 << 20;
 
+/// The nodes that a block `node` stands for.
+fn names_of(block: &Block) -> Vec<String> {
+    match (&block.name, block.unsigned("replicas")) {
+        (Some(name), Some(count)) => (1..=count).map(|i| format!("{}{i}", name.value)).collect(),
+        (Some(name), None) => vec![name.value.clone()],
+        (None, _) => Vec::new(),
+    }
+}
+
 impl Lower<'_> {
     pub(super) fn duplicate_name(&mut self, what: &str, name: &str, span: Span, first: Span) {
         let diag = Diag::error(
@@ -31,6 +40,31 @@ impl Lower<'_> {
             diag.label_opt(Some(first).filter(|f| *f != span), "the first one")
                 .help("give one of them another name"),
         );
+    }
+
+    /// The nodes that are written, and are not to be there.
+    fn left_out(&mut self, body: &Block) -> BTreeSet<String> {
+        let names = body.texts("leave-out");
+        let mut unknown: BTreeMap<_, _> =
+            names.iter().map(|name| (&name.value, name.span)).collect();
+        for known in body
+            .blocks("node")
+            .flat_map(|block| names_of(block))
+            .take(2 * MAX_NODES)
+        {
+            unknown.remove(&known);
+        }
+        for (name, span) in unknown {
+            self.push(
+                Diag::error(
+                    codes::UNDEFINED_NAME,
+                    format!("there is no node `{}`", clip(name)),
+                )
+                .label(span, "can't be left out")
+                .help("name single nodes; `chaosrun plan` shows them"),
+            );
+        }
+        names.into_iter().map(|name| name.value).collect()
     }
 
     /// Lowers all nodes: templates joined, replicas made.
@@ -53,15 +87,16 @@ impl Lower<'_> {
                 })
             }
         };
-        let mut out = Vec::new();
+        let (mut out, left_out) = (Vec::new(), self.left_out(body));
         for block in body.blocks("node") {
             let Some(name) = &block.name else { continue };
             let joined = self.with_templates(block, &templates);
             let count = block.unsigned("replicas");
-            let names: Vec<String> = match count {
-                Some(n) => (1..=n).map(|i| format!("{}{i}", name.value)).collect(),
-                None => vec![name.value.clone()],
-            };
+            let mut names = names_of(block);
+            names.retain(|name| !left_out.contains(name));
+            if names.is_empty() {
+                continue;
+            }
             if out.len() + names.len() > MAX_NODES {
                 self.push(
                     Diag::error(

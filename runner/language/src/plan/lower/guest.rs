@@ -267,6 +267,7 @@ fn guest(block: &Block, program: Program, files: Vec<AddedFile>) -> Guest {
         needs: texts("needs"),
         tests: written("tests"),
         collect: texts("collect"),
+        covered: block.bool("covered"),
         root: match block.text("root") {
             Some("memory") => Root::Memory,
             Some("disk") => Root::Disk,

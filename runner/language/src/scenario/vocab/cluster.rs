@@ -145,6 +145,13 @@ pub static GUEST: Section = Section {
         ),
         key("features", Kind::Texts, "Cargo features to turn on.").many(),
         key(
+            "covered",
+            Kind::Bool,
+            "If some guests have this, the [coverage](EXPLORING.md#coverage) `cpu` is that of them alone, \
+             with all that they start.",
+        )
+        .default("false"),
+        key(
             "sancov",
             Kind::Bool,
             "Whether the crate is built with SanitizerCoverage, for a [search](EXPLORING.md#coverage).",
@@ -377,8 +384,8 @@ pub static INTERLEAVE: Section = Section {
     name: "interleave",
     doc: "How the node's vcpus take turns: `round-robin` with a fixed number of \
         instructions each, `random` with a number drawn for each turn, or `races` with turns that bring \
-        threads into each other's way: in some phases short ones, in others of any length, of which every \
-        second ends in front of an atomic instruction of a program. With `pct` (probabilistic concurrency \
+        threads into each other's way: in some phases short ones, in others of any length, of which most \
+        end in front of atomics, futex calls or shared stores. With `pct` (probabilistic concurrency \
         testing) they have priorities, which are drawn for an epoch and change at a few points of it.",
     args: &["mode"],
     variadic: false,

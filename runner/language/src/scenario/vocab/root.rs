@@ -58,6 +58,12 @@ const BODY: &[Key] = &[
     )
     .many(),
     key(
+        "leave-out",
+        Kind::Texts,
+        "Names of nodes that are not there after all, although an included file or `replicas` has them.",
+    )
+    .many(),
+    key(
         "ready",
         Kind::Block(&READY),
         "When a node counts as started. The times of the scenario begin when all are.",
@@ -418,7 +424,11 @@ pub static EXPLORE: Section = Section {
              `kcov` for what instrumented programs and kernels tell. [More](EXPLORING.md#coverage).",
         )
         .default("cpu"),
- key("coverage-on", Kind::Names(Ref::Selector), "The nodes whose coverage counts; without it, all."),
+        key(
+            "coverage-on",
+            Kind::Names(Ref::Selector),
+            "The nodes whose coverage counts; without it, all.",
+        ),
         key("log", Kind::Block(&LOG), "State that is read from consoles.").many(),
         key(
             "plateau",

@@ -136,3 +136,20 @@ fn software_computes_what_the_host_does() {
     let differences: Vec<String> = forms.into_values().filter_map(differs).collect();
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
+
+#[test]
+fn the_environment_hides_what_the_host_has() {
+    if std::env::var_os("CHAOSRUN_HOST_CPU").is_some() {
+        return assert!(!crate::hosted::host_has_them());
+    }
+    let mut again = std::process::Command::new(std::env::current_exe().unwrap());
+    let output = again
+        .arg("the_environment_hides")
+        .env("CHAOSRUN_HOST_CPU", "v2")
+        .output();
+    assert!(
+        String::from_utf8(output.unwrap().stdout)
+            .unwrap()
+            .contains("ok. 1 passed")
+    );
+}
