@@ -311,12 +311,28 @@ impl Search {
                 None => arm = arms[0],
             }
         }
-        let lair = (arm == Arm::Ambushes)
-            .then(|| self.recent.lair(draws))
-            .flatten();
-        let from = lair.unwrap_or_else(|| self.corpus.choose(&self.tree, &self.settings, draws));
+        let own = match arm {
+            Arm::Ambushes => self.recent.lair(draws),
+            Arm::Storms if runner.is_some() && draws.below(4) != 0 => Some(self.ordinary()),
+            _ => None,
+        };
+        let from = own.unwrap_or_else(|| self.corpus.choose(&self.tree, &self.settings, draws));
         let tape = arm.change(&self.tree.get(from).tape, draws);
         self.branch(from, tape, arm, runner)
+    }
+
+    /// An early moment of a fresh seed's run. Those of the corpus descend from few timelines, and were kept
+    /// for being odd; many bugs need a cluster that is sound when the storm breaks.
+    fn ordinary(&self) -> MomentId {
+        let half_ns = self.tree.get(ROOT).at_ns.midpoint(self.settings.quiet_ns);
+        let fresh = self
+            .planned
+            .iter()
+            .filter(|branch| branch.arm == Arm::Fresh);
+        let mut moments = fresh.map(|branch| branch.from);
+        moments
+            .find(|at| self.tree.get(*at).at_ns < half_ns)
+            .unwrap_or(ROOT)
     }
 
     fn branch(&self, from: MomentId, tape: Tape, arm: Arm, runner: Option<u64>) -> Branch {
