@@ -106,6 +106,8 @@ fn child_is_equal(kernel: &str, vcpus: u32, run: u32, first: &Outcome) {
         QUIET,
         "--boot",
         "fresh",
+        // As machines of the library have by default.
+        "--avx2=false",
     ]);
     command
         .args(["--hash-every", HASH_EVERY_OPTION])

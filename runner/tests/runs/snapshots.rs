@@ -16,7 +16,7 @@ const USAGE: Option<i32> = Some(2);
 /// What files of snapshots have in front.
 const KIND: Kind = Kind {
     magic: *b"CRSNAP\r\n",
-    version: 2,
+    version: 3,
 };
 
 /// Runs a subcommand that has to end so.

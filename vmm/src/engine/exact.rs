@@ -45,6 +45,7 @@ impl Exact {
         compile_after: u8,
     ) -> Option<Self> {
         let Heritage { mut code, cpus } = heritage;
+        let cpus: Vec<Cpu> = *cpus.downcast().ok()?;
         let is_alike = *cpus.first()?.model() == with_open_ports(model)
             && code.compiles_after() == compile_after;
         is_alike.then(|| {
@@ -206,7 +207,7 @@ impl Engine for Exact {
     fn bequeath(&mut self) -> Option<Heritage> {
         Some(Heritage {
             code: std::mem::take(&mut self.code),
-            cpus: std::mem::take(&mut self.cpus),
+            cpus: Box::new(std::mem::take(&mut self.cpus)),
         })
     }
 

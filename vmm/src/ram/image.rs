@@ -1,13 +1,14 @@
 //! What RAM held, in a file of memory: machines that begin with it map the file and get a page of their own
 //! where they write. So beginning costs neither the size of RAM nor what it holds.
 
+use std::any::Any;
 use std::fmt;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use chaosrun_x86::{CodeCache, CodeStore, Cpu, Memory, PAGE_SIZE};
+use chaosrun_x86::{CodeCache, CodeStore, Memory, PAGE_SIZE};
 use vm_memory::{FileOffset, MmapRegion};
 
 use super::Known;
@@ -25,8 +26,8 @@ const SPARES: usize = 16;
 pub struct Heritage {
     /// What was decoded of it.
     pub code: CodeCache,
-    /// The CPUs that executed that, with their large tables.
-    pub cpus: Vec<Cpu>,
+    /// The CPUs that executed that, with their large tables. Only the engine knows what they are.
+    pub cpus: Box<dyn Any + Send>,
 }
 
 /// A mapping of the image that nobody uses any more, and what it holds.
