@@ -155,7 +155,7 @@ impl Finding<'_> {
         findings.prepare(&folder).or_exit(Exit::HostCannot)?;
         let mut smallest = self.smallest(&folder, &self.drawn());
         if let Some(smallest) = &mut smallest {
-            self.leave_nodes_out(&folder, &mut smallest.difference);
+            self.leave_nodes_out(&folder, smallest);
         }
         Ok(smallest)
     }

@@ -104,14 +104,14 @@ impl Finding<'_> {
     }
 
     /// Does without the nodes that nothing names and the failure does not need.
-    pub(super) fn leave_nodes_out(&self, folder: &Path, difference: &mut Difference) {
+    pub(super) fn leave_nodes_out(&self, folder: &Path, smallest: &mut Smallest) {
         let fails = |difference: &Difference| {
             let outcome = self.outcome(folder, difference)?;
             let is_violated = Judgement::violated(&outcome.judgements, &self.property).is_some();
             (is_violated || outcome.end == End::Complete).then_some(is_violated)
         };
         for node in self.sweep.images.iter().rev().take(NODES) {
-            let mut fewer = difference.clone();
+            let mut fewer = smallest.difference.clone();
             fewer.left_out.insert(0, node.node.clone());
             // What fails even so does since the node is missing, which is another failure.
             let undisturbed = Difference {
@@ -128,7 +128,9 @@ impl Finding<'_> {
                     "chaosrun: {} does not need {}",
                     self.property, node.node
                 ));
-                *difference = fewer;
+                // This cluster was tried without all faults, and not without each of several.
+                smallest.complete &= fewer.faults.iter().flatten().count() <= 1;
+                smallest.difference = fewer;
             }
         }
     }

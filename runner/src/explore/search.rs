@@ -329,8 +329,9 @@ impl Search {
             .planned
             .iter()
             .filter(|branch| branch.arm == Arm::Fresh);
-        let mut moments = fresh.map(|branch| branch.from);
-        moments
+        fresh
+            .map(|branch| branch.from)
+            .filter(|at| self.tree.get(*at).depth < self.settings.depth)
             .find(|at| self.tree.get(*at).at_ns < half_ns)
             .unwrap_or(ROOT)
     }
