@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU32;
 
 use crate::block::Block;
 use crate::flags::{self, Lazy};
-use crate::jit::{CodeCache, Landings, Running, Target};
+use crate::jit::{CodeCache, Landings, Running};
 use crate::memory::PAGE_SIZE;
 use crate::memory::ProtectionCursor;
 use crate::mode::Mode;
@@ -535,15 +535,6 @@ impl Cpu {
             let bound = self.code().jit.bound(index);
             self.code_place = (u64::from(bound) << PAGE_SIZE.trailing_zeros()).wrapping_sub(page);
         }
-    }
-
-    /// Remembers a block of the page that is executed, for whoever looks for it again, if it is compiled.
-    pub(crate) fn remember(&mut self, block: *const Block) -> Option<Target> {
-        // SAFETY: callers pass a block of the cache, which is not cleared meanwhile.
-        let block = unsafe { &*block };
-        let target = self.code().jit.target(block)?;
-        self.landings.remember(self.code_page, target);
-        Some(target)
     }
 
     /// Whether the TLB leads to RAM, and past the slow path only where nothing has to be noted.

@@ -178,8 +178,12 @@ impl Memory {
     /// long as the `Memory` lives, and that nobody else writes while a CPU runs.
     ///
     /// # Panics
-    /// If a size is not a multiple of the page size or `low` reaches past 4 GiB.
+    /// If `base` or a size is not a multiple of the page size, or `low` reaches past 4 GiB.
     pub unsafe fn new(base: *mut u8, low: u64, high: u64) -> Self {
+        assert!(
+            (base as u64).is_multiple_of(PAGE_SIZE),
+            "what is aligned for the guest is so for the host"
+        );
         assert!(
             low.is_multiple_of(PAGE_SIZE) && high.is_multiple_of(PAGE_SIZE) && low <= HIGH_START
         );

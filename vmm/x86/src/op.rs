@@ -71,6 +71,11 @@ impl Op {
         self.len != 0 && self.aux != DECODED
     }
 
+    /// The distance from the start of its block to what is behind it, in bytes.
+    pub(crate) fn behind(&self) -> i64 {
+        i64::from(self.at) + i64::from(self.len)
+    }
+
     /// The immediate of a comparison that is fused with a branch, which the memory operand's fields
     /// hold: base, index, scale and segment.
     #[inline(always)]

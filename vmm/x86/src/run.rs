@@ -15,7 +15,7 @@ use crate::{Bus, CodeCache, CodeStore, Exit, Memory};
 
 /// The longest chain of handlers. It bounds the depth of the stack if a compiler does not turn
 /// their last calls into jumps.
-const CHUNK: i64 = if cfg!(debug_assertions) { 1024 } else { 4096 };
+const CHUNK: i64 = if cfg!(debug_assertions) { 1024 } else { 8192 };
 
 /// What is executed next.
 enum Found {
@@ -51,6 +51,7 @@ impl Cpu {
         self.reserve = budget as i64;
         let store = self.code().jit.store().clone();
         let exit = self.run_attached(&store);
+        self.age_traces(self.retired().wrapping_sub(before));
         self.detach();
         self.contested.clear();
         // Virtual time is made of this number, so that one instruction too many would change what the guest
@@ -124,7 +125,7 @@ impl Cpu {
             self.no_step_trap = false;
             // Whoever overwrote code in between was in no block that could be left for it.
             self.leave = false;
-            let found = self.find();
+            let found = self.find(single);
             if self.leave && found.is_ok() {
                 // To note that the page is accessed has overwritten code, perhaps what was found, and
                 // has taken the budget from whatever comes next.
@@ -241,8 +242,9 @@ impl Cpu {
         None
     }
 
-    /// Finds what to execute at `rip`.
-    fn find(&mut self) -> Res<Found> {
+    /// Finds what to execute at `rip`. For a `single` step it is a decoded block, since compiled code may
+    /// come back without having executed anything.
+    fn find(&mut self, single: bool) -> Res<Found> {
         let link = self.link.take();
         let linear = self.code_linear(self.rip);
         let page = linear & !(PAGE_SIZE - 1);
@@ -252,25 +254,22 @@ impl Cpu {
         } else {
             self.enter_page(linear)?;
         }
-        if link.is_none()
-            && self.mode_key == jit::MODE
-            && let Some(target) = self
-                .landings
-                .target(linear, linear.wrapping_add(self.code_place))
+        let key = linear.wrapping_add(self.code_add) << 4 | self.mode_key;
+        // A link is worth a block that the machine has anyway.
+        if self.mode_key == jit::MODE
+            && !single
+            && (link.is_none() || self.code().blocks.fast(key).is_none())
+            && let Some(target) = self.compiled_at(linear, key)
             && self.budget >= i64::from(target.len)
         {
             return Ok(Found::Compiled(target));
         }
-        let block = self.find_block(linear, link.filter(|_| stays))?;
-        if link.is_none() {
-            self.remember(block);
-        }
-        Ok(Found::Decoded(block))
+        self.find_block(linear, key, link.filter(|_| stays))
+            .map(Found::Decoded)
     }
 
-    /// Finds or decodes the block at `linear`, where `link` of the last block leads.
-    fn find_block(&mut self, linear: u64, link: Option<usize>) -> Res<*const Block> {
-        let key = linear.wrapping_add(self.code_add) << 4 | self.mode_key;
+    /// Finds or decodes the block with `key` at `linear`, where `link` of the last block leads.
+    fn find_block(&mut self, linear: u64, key: u64, link: Option<usize>) -> Res<*const Block> {
         if let Some(block) = self.code().blocks.fast(key) {
             self.link_to(link, block);
             return Ok(block);

@@ -11,7 +11,7 @@ mod shortcuts;
 use crate::memory::PAGE_SIZE;
 use positions::Positions;
 pub(crate) use saved::SavedTlb;
-pub(crate) use shortcuts::{CODE_PAGES, Shortcut, Shortcuts};
+pub(crate) use shortcuts::{CODE_PAGES, Heat, Shortcut, Shortcuts};
 
 /// Entries per kind of access and privilege. Linux uses hundreds of pages all the time, which would keep
 /// displacing each other in fewer.
@@ -175,6 +175,26 @@ impl Tlb {
     pub(crate) fn find(&self, kind: Kind, user: bool, linear: u64) -> Option<u64> {
         let entry = &self.entries[position(kind, user, linear)];
         (entry.tag & !SLOW == linear & !(PAGE_SIZE - 1)).then_some(entry.add)
+    }
+
+    /// Whether nothing is where the translation of `linear` would be.
+    pub(crate) fn is_vacant(&self, kind: Kind, user: bool, linear: u64) -> bool {
+        self.entries[position(kind, user, linear)].tag == EMPTY
+    }
+
+    /// The offset of the page whose translation would have to go for that of `linear`.
+    #[inline]
+    pub(crate) fn displaced_by(&self, kind: Kind, user: bool, linear: u64) -> Option<u64> {
+        let Entry { tag, add } = self.entries[position(kind, user, linear)];
+        (tag != EMPTY && tag & !SLOW != linear & !(PAGE_SIZE - 1))
+            .then(|| (tag & !SLOW).wrapping_add(add))
+    }
+
+    /// What the block with a number has counted at a privilege.
+    pub(crate) fn heat(&mut self, user: bool, number: u32) -> &mut Heat {
+        self.shortcuts[usize::from(user)]
+            .get_or_insert_with(Shortcuts::new)
+            .heat(number)
     }
 
     /// Remembers a translation in a page of `1 << span` bytes, or a global one with [`GLOBAL`]. `fast` is

@@ -1,7 +1,7 @@
 //! Arithmetic and logic of two operands: the host's instruction, on where the guest's operands are.
 
 use super::access::Access;
-use super::emit::{AT_RAX, Emitter, RCX, RDX, goal, whole};
+use super::emit::{Emitter, RCX, RDX, goal, whole};
 use super::encode::Operand;
 use crate::lower::Form;
 
@@ -21,6 +21,15 @@ impl Binary {
     /// Whether the result replaces the first operand.
     pub(super) fn writes(self) -> bool {
         !matches!(self, Self::Cmp | Self::Test)
+    }
+
+    /// What it does to its first operand.
+    pub(super) fn access(self) -> Access {
+        if self.writes() {
+            Access::Write
+        } else {
+            Access::Read
+        }
     }
 
     /// Whether it works bit by bit, so that there are no carries.
@@ -49,8 +58,8 @@ impl Binary {
 pub(super) enum Second {
     /// The guest's register at this offset.
     Register(u8),
-    /// Memory at RAX.
-    Memory,
+    /// Memory of the host.
+    Memory(Operand),
     /// A constant that is sign-extended from 32 bits or from the operand's size.
     Constant(i32),
 }
@@ -73,20 +82,16 @@ impl Emitter<'_> {
         let op = self.ops[index];
         let second = match form {
             Form::RR | Form::MR => Second::Register(op.src),
-            Form::RM => Second::Memory,
+            Form::RM => Second::Memory(self.own_operand(index, Access::Read, size)),
             _ => Second::Constant(op.imm as i32),
         };
         match form {
-            Form::RR | Form::RI => self.with_register(kind, op.dst, second, size, flags),
-            Form::RM => {
-                self.locate(index, Access::Read, size);
-                self.with_register(kind, op.dst, second, size, flags);
-            }
+            Form::RR | Form::RI | Form::RM => self.with_register(kind, op.dst, second, size, flags),
             _ => self.with_memory(index, kind, second, size, flags),
         }
     }
 
-    /// The first operand is a register. If the second one is memory, it is at RAX.
+    /// The first operand is a register.
     pub(super) fn with_register(
         &mut self,
         kind: Binary,
@@ -110,13 +115,8 @@ impl Emitter<'_> {
 
     /// The first operand is in memory.
     fn with_memory(&mut self, index: usize, kind: Binary, second: Second, size: u64, flags: bool) {
-        let access = if kind.writes() {
-            Access::Write
-        } else {
-            Access::Read
-        };
-        self.locate(index, access, size);
-        self.combine(kind, size, AT_RAX, second);
+        let first = self.own_operand(index, kind.access(), size);
+        self.combine(kind, size, first, second);
         if flags {
             self.take_flags();
         }
@@ -143,8 +143,10 @@ impl Emitter<'_> {
         let ((by_register, by_constant), long) = (kind.opcodes(), u8::from(size > 1));
         let second = match second {
             Second::Constant(value) => return self.with_constant(by_constant, size, first, value),
-            Second::Register(from) => self.place(from),
-            Second::Memory => AT_RAX,
+            // A plain load gets what was just stored at once on some hosts, and one within an operation does
+            // not.
+            Second::Register(from) => Operand::Host(self.source(from, size, RCX)),
+            Second::Memory(place) => place,
         };
         match (first, second) {
             (_, Operand::Host(host)) => self.instruction(size, &[by_register | long], host, first),

@@ -9,11 +9,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::counts::CodeCounts;
-use super::store::{CodeStore, Inner, new_generation};
+use super::emit::Origin;
+use super::store::{CodeStore, CompiledOp, Inner, new_generation};
+use super::trace::{self, Troubles};
 use super::{CodeCache, MODE, Target, compile};
 use crate::block::Block;
 use crate::memory::{PAGE_SIZE, PageBytes};
-use crate::op::{Op, OpFn};
+use crate::op::Op;
 
 /// How often a page is bound to a page that others may have, too.
 const PATIENCE: u8 = 4;
@@ -45,6 +47,8 @@ pub(crate) struct Jit {
     adopted: BTreeMap<*const Block, Adopted>,
     /// Numbers whose blocks are not valid any more.
     stale: Vec<u32>,
+    /// How traces have fared lately.
+    pub(super) troubles: Troubles,
     /// What was done.
     pub(crate) counts: CodeCounts,
     /// After how many executions a block is compiled.
@@ -55,10 +59,8 @@ pub(crate) struct Jit {
 struct Adopted {
     /// Its number there.
     number: u32,
-    /// Where it is there.
-    target: Target,
-    /// What the handlers of its operations were before.
-    handlers: Arc<[OpFn]>,
+    /// They have the handlers of its operations from before.
+    pieces: Arc<[CompiledOp]>,
 }
 
 /// What a page of the machine's memory has become.
@@ -84,6 +86,7 @@ impl Jit {
             blocks: Vec::new(),
             adopted: BTreeMap::new(),
             stale: Vec::new(),
+            troubles: Troubles::default(),
             counts: CodeCounts::default(),
             after: CodeCache::COMPILE_AFTER,
         }
@@ -138,9 +141,9 @@ impl Jit {
     pub(crate) fn start_over(&mut self) {
         self.counts.starts_over += 1;
         for (block, adopted) in std::mem::take(&mut self.adopted) {
-            for (index, handler) in adopted.handlers.iter().enumerate() {
+            for (index, piece) in adopted.pieces.iter().enumerate() {
                 // SAFETY: the block is valid, so that it is in the cache, and it has as many operations.
-                unsafe { (*operation(block, index)).func = *handler };
+                unsafe { (*operation(block, index)).func = piece.handler };
             }
             // SAFETY: as above.
             unsafe { (*block).heat.set(self.after.min(AGAIN)) };
@@ -169,17 +172,11 @@ impl Jit {
     pub(crate) fn original(&self, block: *const Block, ops: &[Op]) -> Vec<Op> {
         let mut ops = ops.to_vec();
         if let Some(adopted) = self.adopted.get(&block) {
-            for (op, handler) in ops.iter_mut().zip(adopted.handlers.iter()) {
-                op.func = *handler;
+            for (op, piece) in ops.iter_mut().zip(adopted.pieces.iter()) {
+                op.func = piece.handler;
             }
         }
         ops
-    }
-
-    /// Where a block is in the store, if it is compiled.
-    pub(crate) fn target(&self, block: &Block) -> Option<Target> {
-        position(block).filter(|_| block.heat.get() == 0)?;
-        Some(self.adopted.get(&std::ptr::from_ref(block))?.target)
     }
 
     /// The content of the page with an index has changed. [`Self::invalidate`] follows for each of its
@@ -283,7 +280,7 @@ impl Jit {
         let store = self.store.clone();
         let mut inner = store.inner();
         let number = self.code_for(block, (code, Some(second)), is_program, &mut inner)?;
-        Some(inner.block(number).target(block_ref))
+        Some(inner.block(number).target)
     }
 
     /// The number of the code at a block's place, which is made of these bytes if there is none yet.
@@ -306,17 +303,20 @@ impl Jit {
         };
         let subject = compile::Subject {
             number: inner.next_number(),
-            place,
-            len: block.len,
+            origin: Origin {
+                place,
+                page: 0,
+                covers: self.store.covered().counts(is_program),
+                taken_follows: taken_follows(block),
+            },
+            block,
             ops,
             code,
             second,
-            covers: self.store.covered().counts(is_program),
-            taken_follows: taken_follows(block),
+            step: trace::step(self.after),
         };
-        let made = compile::compile(&subject, places)?;
-        let handlers = ops.iter().map(|op| op.func).collect();
-        inner.add(made, places, place, (block.shape(), handlers));
+        let (made, compiled) = compile::compile(&subject, places)?;
+        inner.add(made, places, compiled);
         self.counts.compiled += 1;
         Some(subject.number)
     }
@@ -347,28 +347,24 @@ impl Jit {
         // What is written to the block's operations below must be theirs, and what is executed instead of
         // them must be what they do.
         assert!(block_ref.valid.get(), "the block's code is what it was");
-        assert_eq!(self.place(block_ref), compiled.place, "the block's place");
+        assert_eq!(
+            self.place(block_ref),
+            compiled.target.place,
+            "the block's place"
+        );
         assert_eq!(block_ref.shape(), compiled.shape, "the block's code");
-        for &(index, entry) in &compiled.entries {
+        for (index, piece) in compiled.pieces.iter().enumerate() {
             // SAFETY: the block has as many operations as the one that was compiled, whose bytes were the
             // same, and nobody else looks at them now.
-            unsafe { (*operation(block, index)).func = entry };
+            unsafe { (*operation(block, index)).func = piece.entry };
         }
-        let handlers = Arc::clone(&compiled.handlers);
+        let pieces = Arc::clone(&compiled.pieces);
         if self.blocks.len() <= number as usize {
             self.blocks.resize(number as usize + 1, std::ptr::null());
         }
         self.blocks[number as usize] = block;
         self.counts.adopted += 1;
-        let target = compiled.target(block_ref);
-        self.adopted.insert(
-            block,
-            Adopted {
-                number,
-                target,
-                handlers,
-            },
-        );
+        self.adopted.insert(block, Adopted { number, pieces });
     }
 
     /// Whether the page with an index may be bound to a page that others may have, too.

@@ -11,8 +11,8 @@ use crate::code::{Blocks, DecodedBlock};
 use crate::memory::{Memory, PAGE_SIZE, PageBytes};
 
 /// After how many executions at the latest a kernel's block is compiled once it has booted: what it executes
-/// then, other nodes and later lives will execute, too.
-const KERNEL_AFTER: u8 = 3;
+/// then, other nodes and later lives will execute, too, and need not even decode.
+const KERNEL_AFTER: u8 = 1;
 
 /// What the CPUs of a machine have made of the code in its memory. They share it.
 ///

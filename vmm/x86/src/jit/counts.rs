@@ -6,6 +6,10 @@
 pub struct CodeCounts {
     /// Blocks that it compiled.
     pub compiled: u64,
+    /// Traces that it made.
+    pub traces: u64,
+    /// Traces that it made anew, because what they counted on had failed too often.
+    pub traces_mended: u64,
     /// Blocks of its own that got compiled code, its own or another machine's.
     pub adopted: u64,
     /// Pages that it bound to pages of the store.

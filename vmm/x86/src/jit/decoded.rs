@@ -1,13 +1,12 @@
 //! What becomes of instructions that the interpreter executes from their decoded form. Their operations do
 //! not have the operands.
 
-use iced_x86::{Code, Instruction, Mnemonic, OpKind, Register};
+use iced_x86::{Instruction, Mnemonic, OpKind};
 
 use super::errand::Errand;
-use super::float;
 use super::hosted::HostedOp;
 use super::select::Act;
-use super::sse::XmmOp;
+use super::sse::SseOp;
 use crate::exec::operand::{offset, operand_size};
 use crate::lower;
 use crate::op::Op;
@@ -43,7 +42,9 @@ pub(super) fn select(ins: &Instruction) -> Option<Act> {
     if let Some(hosted) = HostedOp::of(ins) {
         return Some(Act::Hosted(hosted));
     }
-    general(ins).or_else(|| system(ins)).or_else(|| sse(ins))
+    general(ins)
+        .or_else(|| system(ins))
+        .or_else(|| SseOp::of(ins).map(Act::Sse))
 }
 
 fn general(ins: &Instruction) -> Option<Act> {
@@ -111,7 +112,7 @@ fn system(ins: &Instruction) -> Option<Act> {
         Mnemonic::Sti => Some(Act::SetInterrupts),
         Mnemonic::Cld => Some(Act::ClearDirection),
         Mnemonic::Swapgs => Some(Act::SwapGs),
-        Mnemonic::Vzeroupper => Some(Act::ZeroUpper),
+        Mnemonic::Vzeroupper if crate::hosted::host_has_them() => Some(Act::ZeroUpper),
         Mnemonic::Pushfq => Some(Act::PushFlags),
         Mnemonic::Mov
             if ins.op0_register().is_gpr() && ins.op1_register().is_segment_register() =>
@@ -124,91 +125,4 @@ fn system(ins: &Instruction) -> Option<Act> {
         }
         _ => Errand::of(ins).map(Act::Errand),
     }
-}
-
-/// SSE instructions. Those whose operand is in memory and has 16 bytes want it aligned.
-fn sse(ins: &Instruction) -> Option<Act> {
-    let (first, second) = (ins.op0_register(), ins.op1_register());
-    if let Some(act) = part(ins) {
-        return Some(act);
-    }
-    if let Some((op, float)) = float::select(ins) {
-        return Some(Act::Float(op, float));
-    }
-    if ins.mnemonic() == Mnemonic::Pmovmskb && second.is_xmm() {
-        return Some(Act::XmmMask {
-            dst: offset(first),
-            src: number(second),
-        });
-    }
-    if ins.op0_kind() != OpKind::Register || !first.is_xmm() {
-        return None;
-    }
-    let kind = XmmOp::of(ins)?;
-    let dst = number(first);
-    match ins.op1_kind() {
-        OpKind::Register => return Some(Act::Xmm(kind, dst, number(second))),
-        // A shift by a constant.
-        OpKind::Immediate8 => return Some(Act::Xmm(kind, dst, dst)),
-        _ => {}
-    }
-    Some(Act::XmmMemory(kind, dst, lower::memory_operand(ins)?))
-}
-
-fn number(register: Register) -> u8 {
-    register.number() as u8
-}
-
-/// Moves of up to 8 bytes to and from XMM registers.
-fn part(ins: &Instruction) -> Option<Act> {
-    let (first, second) = (number(ins.op0_register()), number(ins.op1_register()));
-    let in_memory = |n| ins.op_kind(n) == OpKind::Memory;
-    match ins.code() {
-        Code::Movq_xmm_rm64 | Code::Movd_xmm_rm32 => {}
-        Code::Movq_xmm_xmmm64 | Code::Movss_xmm_xmmm32 | Code::Movsd_xmm_xmmm64 if in_memory(1) => {
-        }
-        Code::Movq_rm64_xmm | Code::Movd_rm32_xmm => return store(ins, second, 0),
-        Code::Movq_xmmm64_xmm | Code::Movss_xmmm32_xmm | Code::Movsd_xmmm64_xmm if in_memory(0) => {
-            return store(ins, second, 0);
-        }
-        Code::Movlps_m64_xmm | Code::Movlpd_m64_xmm => return store(ins, second, 0),
-        Code::Movhps_m64_xmm | Code::Movhpd_m64_xmm => return store(ins, second, 8),
-        Code::Movlps_xmm_m64 | Code::Movlpd_xmm_m64 => return insert(ins, 0),
-        Code::Movhps_xmm_m64 | Code::Movhpd_xmm_m64 => return insert(ins, 8),
-        Code::Pinsrw_xmm_r32m16_imm8 => return insert(ins, ins.immediate8() % 8 * 2),
-        Code::Pinsrd_xmm_rm32_imm8 => return insert(ins, ins.immediate8() % 4 * 4),
-        Code::Pinsrq_xmm_rm64_imm8 => return insert(ins, ins.immediate8() % 2 * 8),
-        _ => return None,
-    }
-    Some(Act::XmmSet {
-        dst: first,
-        from: Place::of(ins, 1)?,
-        size: size(ins, 1),
-    })
-}
-
-/// The size of an operand; PINSRW uses a part of the register that it names.
-fn size(ins: &Instruction, n: u32) -> u64 {
-    match ins.mnemonic() {
-        Mnemonic::Pinsrw => 2,
-        _ => operand_size(ins, n),
-    }
-}
-
-fn store(ins: &Instruction, src: u8, at: u8) -> Option<Act> {
-    Some(Act::XmmGet {
-        to: Place::of(ins, 0)?,
-        src,
-        at,
-        size: size(ins, 0),
-    })
-}
-
-fn insert(ins: &Instruction, at: u8) -> Option<Act> {
-    Some(Act::XmmInsert {
-        dst: number(ins.op0_register()),
-        at,
-        from: Place::of(ins, 1)?,
-        size: size(ins, 1),
-    })
 }

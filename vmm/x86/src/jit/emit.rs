@@ -8,11 +8,11 @@ use dynasmrt::x64::X64Relocation;
 use dynasmrt::{DynasmApi, VecAssembler};
 
 use super::access::Access;
-use super::compile::Subject;
 use super::encode::{self, Operand};
 use super::homes::home;
 use super::running::Part;
 use super::stubs::Stubs;
+use super::trace::Share;
 use super::{Site, field};
 use crate::cpu::{seg, slot};
 use crate::memory::PAGE_SIZE;
@@ -41,9 +41,12 @@ pub(super) use aside;
 pub(super) const RAX: u8 = 0;
 pub(super) const RCX: u8 = 1;
 pub(super) const RDX: u8 = 2;
+pub(super) const R10: u8 = 10;
 pub(super) const R11: u8 = 11;
 
-/// JAE, JE, JNE, JBE, JA, JS and JMP with an operand of 32 bits.
+/// Jumps and CALL with an operand of 32 bits.
+pub(super) const CALL: &[u8] = &[0xe8];
+pub(super) const JB: &[u8] = &[0x0f, 0x82];
 pub(super) const JAE: &[u8] = &[0x0f, 0x83];
 pub(super) const JE: &[u8] = &[0x0f, 0x84];
 pub(super) const JNE: &[u8] = &[0x0f, 0x85];
@@ -60,41 +63,86 @@ const RIP: u8 = slot::RIP as u8 * 8;
 const SEGMENT_FS: u8 = (slot::SEGMENTS + seg::FS) as u8 * 8;
 
 /// Where a jump leads that is not taken usually, or not for long.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Tail {
-    /// To the handler of the operation with this index.
-    Handler(usize),
+    Out(Out),
     /// To a stub and `back` to a position, or to the handler of operation `index` if the stub fails.
     Slowly {
         how: Slowly,
         index: usize,
         back: usize,
     },
-    /// To the run loop, because the budget does not cover the block.
-    Over,
-    /// To what finds the block that the exit with this index leads to.
+    /// `back` to the guard with an index if its page gets a shortcut, and else astray.
+    Unguarded {
+        index: usize,
+        back: usize,
+    },
+    /// To what finds the block that the exit with this index leads to. If it is to another page, RAX is its
+    /// target.
     Link(usize),
+    /// The same with RCX the last byte of the target's page.
+    LinkPage(usize),
+}
+
+/// Why compiled code is left, mostly with the index of an operation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Out {
+    /// Its handler takes over.
+    Handler(usize),
+    /// The budget does not cover what begins there.
+    Over(usize),
+    /// The block is worth a trace.
+    Hot,
+    /// A joint of a trace leads elsewhere than it used to.
+    Astray(usize),
+    /// What was to share its lookup is in two pages.
+    Straddles(usize),
 }
 
 /// What a stub does that may fail.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Slowly {
     /// It finds so many bytes that have no shortcut.
-    Reach(Access, u8),
+    Reach(Access, u16),
     /// The same, and fails unless they are aligned.
-    ReachAligned(Access, u8),
-    /// It makes [`Part::Floats`] usable.
-    Floats,
+    ReachAligned(Access, u16),
+    /// The same for several operations.
+    ReachAll(Access, u16),
+    /// The one at this address makes a [`Part`] usable.
+    Prepare(usize),
 }
 
-/// Code for one block, as it is being made: what is usually executed, and the rest, which lies elsewhere so
-/// that the usual lies close together.
+/// The block that an operation is of.
+#[derive(Clone, Copy)]
+pub(super) struct Origin {
+    /// Its place in the store.
+    pub place: u32,
+    /// The distance to its page from the one that the CPU knows to be executed, in bytes.
+    pub page: i64,
+    /// Whether it is noted which ways its branch goes.
+    pub covers: bool,
+    /// Whether the block that its branch leads to if it is taken is likely to be compiled next.
+    pub taken_follows: bool,
+}
+
+/// Code for a block or a trace, as it is being made: what is usually executed, and the rest, which lies
+/// elsewhere so that the usual lies close together.
 pub(super) struct Emitter<'a> {
     pub asm: Asm,
     pub cold: Asm,
     pub stubs: &'a Stubs,
-    pub subject: &'a Subject<'a>,
-    /// The block's operations.
+    /// Where the code of `asm` will be.
+    pub base: usize,
+    pub origin: Origin,
+    /// Where among the shortcuts the block counts its executions, and by how much; a trace does not.
+    pub counter: Option<(i32, i8)>,
+    /// For each operation of a trace, how it shares its lookup.
+    pub shares: &'a [Option<Share>],
+    /// The number of the kept pointer that RAX has.
+    pub in_rax: Option<u8>,
+    /// Whether the operation's flags are only for a branch that takes them from the host.
+    pub spares_flags: bool,
+    /// The operations.
     pub ops: &'a [Op],
     /// Jumps to the cold code, by the positions behind them.
     pub jumps: Vec<(usize, Tail)>,
@@ -106,15 +154,40 @@ pub(super) struct Emitter<'a> {
         reason = "code points to the elements, so they must not move"
     )]
     pub exits: Vec<Box<Site>>,
-    /// Where handlers may enter: operations and the positions of their code.
-    pub entries: Vec<(usize, usize)>,
     /// Whether the host's flags are the guest's.
     pub flags_at_hand: bool,
-    /// The parts of the processor that can be used if code gets here.
-    pub usable: Vec<Part>,
+    /// The parts of the processor that can be used if code gets here, a bit for each.
+    pub usable: u8,
 }
 
-impl Emitter<'_> {
+impl<'a> Emitter<'a> {
+    /// One for these places of hot and cold code, at the entry. `None` if this host does not allow code.
+    pub(super) fn new(
+        ops: &'a [Op],
+        origin: Origin,
+        (hot, cold): (*mut u8, *mut u8),
+    ) -> Option<Self> {
+        let mut new = Self {
+            asm: Asm::new_with_capacity(hot as usize, 128 + 48 * ops.len(), 0, 0, 0, 0, 0),
+            cold: Asm::new_with_capacity(cold as usize, 128 + 48 * ops.len(), 0, 0, 0, 0, 0),
+            stubs: super::stubs::stubs()?,
+            base: hot as usize,
+            origin,
+            counter: None,
+            shares: &[],
+            in_rax: None,
+            spares_flags: false,
+            ops,
+            jumps: Vec::with_capacity(8 + ops.len()),
+            patches: Vec::new(),
+            exits: Vec::new(),
+            flags_at_hand: false,
+            usable: 0,
+        };
+        new.asm.push(super::site::DOORSTEP);
+        Some(new)
+    }
+
     /// The current position.
     pub(super) fn here(&self) -> usize {
         self.asm.offset().0
@@ -266,8 +339,8 @@ impl Emitter<'_> {
 
     /// A register of the host becomes the linear address so many bytes from the start of the block.
     pub(super) fn rip(&mut self, to: u8, distance: i64) {
-        let position = u64::from(self.subject.place) % PAGE_SIZE;
-        let from_end = distance + position as i64 - (PAGE_SIZE as i64 - 1);
+        let position = u64::from(self.origin.place) % PAGE_SIZE;
+        let from_end = self.origin.page + distance + position as i64 - (PAGE_SIZE as i64 - 1);
         self.constant(to, from_end as u64);
         self.instruction(
             8,
@@ -281,24 +354,31 @@ impl Emitter<'_> {
     /// within a block changes that, and whoever gets behind the first operation that asks has got an
     /// answer: so the others need not ask.
     pub(super) fn need(&mut self, index: usize, part: Part) {
-        if !self.usable.contains(&part) {
-            self.prefer(index, part);
-            self.usable.push(part);
-        }
+        self.prefer(index, part);
+        self.usable |= part as u8;
     }
 
     /// The same for a part without which the handler may succeed, so that the next operation has to ask
-    /// again. Changes RDX.
+    /// again if handlers lead back to it. Changes RDX.
     pub(super) fn prefer(&mut self, index: usize, part: Part) {
+        if self.usable & part as u8 != 0 {
+            return;
+        }
+        if self.counter.is_none() {
+            self.usable |= part as u8;
+        }
         asm!(self, test BYTE [BYTE rdi + field::USABLE], part as i8);
         let back = self.jump_somewhere(JE);
+        let slowly = |stub| Tail::Slowly {
+            how: Slowly::Prepare(stub),
+            index,
+            back,
+        };
         let tail = match part {
-            Part::Floats => Tail::Slowly {
-                how: Slowly::Floats,
-                index,
-                back,
-            },
-            _ => Tail::Handler(index),
+            Part::Floats => slowly(self.stubs.floats),
+            Part::Xmm => slowly(self.stubs.vectors[0]),
+            Part::Ymm => slowly(self.stubs.vectors[1]),
+            _ => Tail::Out(Out::Handler(index)),
         };
         self.jumps.push((back, tail));
     }

@@ -14,6 +14,16 @@ pub(super) enum Operand {
     At(u8, i32),
 }
 
+impl Operand {
+    /// The memory so many bytes behind this.
+    pub(super) fn plus(self, bytes: usize) -> Self {
+        match self {
+            Self::At(base, displacement) => Self::At(base, displacement + bytes as i32),
+            Self::Host(_) => unreachable!("it is in memory"),
+        }
+    }
+}
+
 /// The encodings of RSP and RBP, and of R12 and R13, in their lowest bits: as bases they mean something else.
 const STACK: u8 = 4;
 const FRAME: u8 = 5;

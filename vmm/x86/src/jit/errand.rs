@@ -4,7 +4,8 @@
 use dynasmrt::{DynasmApi, DynasmLabelApi, dynasm};
 use iced_x86::{Instruction, Mnemonic, OpKind, Register};
 
-use super::emit::{Asm, Emitter, JE, Tail, asm};
+use super::emit::{Asm, Emitter, JE, Out, Tail, asm};
+use super::vectors::Vectors;
 use super::{field, homes};
 use crate::cpu::Cpu;
 
@@ -57,7 +58,8 @@ extern "sysv64" fn repeat<const COPIES: bool>(cpu: &mut Cpu, size: u32) -> bool 
 }
 
 /// See [`Stubs::errands`](super::stubs::Stubs::errands).
-pub(super) fn stub(asm: &mut Asm, function: Function) {
+pub(super) fn stub(asm: &mut Asm, function: Function, vectors: Vectors) {
+    vectors.before_call(asm);
     homes::store(asm);
     dynasm!(asm
         ; .arch x64
@@ -70,6 +72,7 @@ pub(super) fn stub(asm: &mut Asm, function: Function) {
         ; mov r10, rbp
     );
     homes::load(asm);
+    vectors.behind_call(asm);
     dynasm!(asm ; .arch x64 ; test al, al ; ret);
 }
 
@@ -82,6 +85,6 @@ impl Emitter<'_> {
         };
         let stub = self.stubs.errands[number];
         asm!(self, mov cl, argument as i8; call extern stub);
-        self.jump(JE, Tail::Handler(index));
+        self.jump(JE, Tail::Out(Out::Handler(index)));
     }
 }

@@ -4,10 +4,10 @@
 //! LAHF leave them in AX. Flags that the instruction leaves undefined differ between hosts, and are
 //! computed as the interpreter has them. All that sets flags changes RAX and RCX.
 
-use dynasmrt::DynasmApi;
+use dynasmrt::{DynasmApi, dynasm};
 
 use super::arith::Shift;
-use super::emit::{Emitter, RAX, asm};
+use super::emit::{Asm, Emitter, RAX, asm};
 use super::encode::Operand;
 use super::field::{self, FLAGS};
 use crate::flags::{self, AF, CF, OF, PF, SF, ZF};
@@ -39,11 +39,18 @@ const fn kept(flags: u64) -> i32 {
     (flags << 8) as i32
 }
 
+/// The guest's flags become the host's. Changes RAX.
+pub(super) fn store_flags(asm: &mut Asm) {
+    dynasm!(asm ; .arch x64 ; lahf ; seto al ; mov DWORD [BYTE rdi + FLAGS], eax);
+}
+
 impl Emitter<'_> {
     /// All flags are the host's, and stay so. Changes RAX only.
     pub(super) fn take_flags(&mut self) {
-        asm!(self, lahf; seto al);
-        self.keep_flags();
+        if !self.spares_flags {
+            store_flags(&mut self.asm);
+            self.in_rax = None;
+        }
         self.flags_at_hand = true;
     }
 
@@ -54,18 +61,18 @@ impl Emitter<'_> {
     }
 
     fn keep_flags(&mut self) {
-        asm!(self, mov WORD [BYTE rdi + FLAGS], ax);
+        asm!(self, mov DWORD [BYTE rdi + FLAGS], eax);
     }
 
     /// The host's flags become the guest's. Changes RAX.
     pub(super) fn give_flags(&mut self) {
-        asm!(self, movzx eax, WORD [BYTE rdi + FLAGS]; add al, 0x7f; sahf);
+        asm!(self, mov eax, DWORD [BYTE rdi + FLAGS]; add al, 0x7f; sahf);
     }
 
     /// The host's CF becomes the guest's. Changes RDX.
     pub(super) fn give_carry(&mut self) {
         if !self.flags_at_hand {
-            asm!(self, movzx edx, WORD [BYTE rdi + FLAGS]; shr edx, 9);
+            asm!(self, mov edx, DWORD [BYTE rdi + FLAGS]; shr edx, 9);
         }
     }
 
@@ -98,13 +105,13 @@ impl Emitter<'_> {
     pub(super) fn replace_flag(&mut self, flag: u64, code: u8) {
         self.set(code);
         asm!(self, movzx ecx, al; shl ecx, kept(flag).trailing_zeros() as i8);
-        asm!(self, movzx eax, WORD [BYTE rdi + FLAGS]; and eax, !kept(flag); or eax, ecx);
+        asm!(self, mov eax, DWORD [BYTE rdi + FLAGS]; and eax, !kept(flag); or eax, ecx);
         self.keep_flags();
     }
 
     /// RCX becomes RFLAGS as PUSHF pushes it. Changes RDX.
     pub(super) fn pushed_flags(&mut self) {
-        asm!(self, movzx edx, WORD [BYTE rdi + FLAGS]; movzx ecx, dh; movzx edx, dl);
+        asm!(self, mov edx, DWORD [BYTE rdi + FLAGS]; movzx ecx, dh; movzx edx, dl);
         asm!(self, shl edx, OF.trailing_zeros() as i8; or ecx, edx);
         asm!(self, or ecx, DWORD [rdi + field::RFLAGS]; and ecx, !(flags::RF | flags::VM) as i32);
     }
@@ -120,7 +127,7 @@ impl Emitter<'_> {
             1..=5 => asm!(self, test BYTE [BYTE rdi + FLAGS + 1], any_of as i8),
             // In the place of SF is whether it differs from OF.
             _ => {
-                asm!(self, movzx ecx, WORD [BYTE rdi + FLAGS]; shl cl, 7; xor cl, ch; test cl, any_of as i8)
+                asm!(self, mov ecx, DWORD [BYTE rdi + FLAGS]; shl cl, 7; xor cl, ch; test cl, any_of as i8)
             }
         }
         NOT_ZERO ^ code & 1

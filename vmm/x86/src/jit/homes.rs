@@ -10,6 +10,7 @@ use super::emit::Asm;
 use super::encode::{Operand, instruction};
 use super::field;
 use super::running::{self, Part};
+use super::vectors::Vectors;
 use crate::cpu::gpr;
 
 /// The encodings of registers of the host that functions leave as they were, but for RSI and R8.
@@ -45,7 +46,18 @@ pub(super) fn home(offset: u8) -> Option<u8> {
     found.map(|(_, host)| *host)
 }
 
-/// Begins code that is called as a function, with RDI the CPU, and goes on at RAX.
+/// How many host addresses a [trace](super::trace) can keep; an even number, for the stack's alignment.
+pub(super) const POINTERS: usize = 8;
+/// They are on top of the host's stack.
+pub(super) type Pointers = [usize; POINTERS];
+
+/// Where one of them is.
+pub(super) fn pointer(number: u8) -> Operand {
+    const RSP: u8 = 4;
+    Operand::At(RSP, 8 * i32::from(number))
+}
+
+/// Begins code that is called as a function, with RDI the CPU. RAX stays.
 pub(super) fn enter(asm: &mut Asm) {
     dynasm!(asm
         ; .arch x64
@@ -63,14 +75,18 @@ pub(super) fn enter(asm: &mut Asm) {
         ; mov rdi, rbx
     );
     load(asm);
-    dynasm!(asm ; .arch x64 ; jmp rax);
+    for _ in 0..POINTERS {
+        dynasm!(asm ; .arch x64 ; push BYTE 0);
+    }
 }
 
 /// Puts everything where it was when [`enter`] was called, adds floating-point flags that the host has raised
 /// to the guest's, and makes the CPU, R11 and RDX the arguments of a function.
-pub(super) fn leave(asm: &mut Asm) {
+pub(super) fn leave(asm: &mut Asm, vectors: Vectors) {
+    vectors.before_call(asm);
     dynasm!(asm
         ; .arch x64
+        ; add rsp, BYTE size_of::<Pointers>() as i8
         ; test BYTE [BYTE rdi + field::USABLE], Part::Floats as i8
         ; jz >none
         ; push rax

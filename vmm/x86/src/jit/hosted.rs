@@ -1,20 +1,15 @@
-//! The code of what x86-64-v3 has beyond x86-64-v2: the host's own instructions, on registers of its own.
-//!
-//! Vector registers are loaded and stored for each instruction, as the guest's are in the CPU. Their upper
-//! halves lie apart from the lower ones there.
+//! The code of what x86-64-v3 has beyond x86-64-v2: the host's own instructions, on
+//! [the same vector registers](super::vectors).
 
-use dynasmrt::DynasmApi;
 use iced_x86::{Encoder, Instruction, Mnemonic, Register};
 
-use super::access::Access;
-use super::emit::{Emitter, R11, RAX, RCX, RDX, asm};
-use super::field;
+use super::access::{Access, Touch};
+use super::emit::{Emitter, R11, RAX, RCX, RDX};
 use super::running::Part;
 use crate::cpu::gpr;
 use crate::flags::{self, CF, SF, ZF};
 use crate::hosted::{Effects, Needs, Operand, host_has_them, put_memory_at};
 use crate::lower::{self, is_hosted};
-use crate::op::Op;
 
 /// An instruction of the host, and what it does.
 #[derive(Clone, Copy)]
@@ -22,8 +17,8 @@ pub(super) struct HostedOp {
     effects: Effects,
     /// The instruction on registers of the host, with its memory operand at RAX.
     instruction: Instruction,
-    /// What an operation has of the memory operand.
-    memory: Option<Op>,
+    /// Its operand in memory.
+    pub touch: Option<Touch>,
 }
 
 /// Whether there are only two kinds of flags: those that stay and those that are replaced as a whole.
@@ -41,12 +36,22 @@ impl HostedOp {
         if !can_be || !ALL_OR_NONE.contains(&effects.flags.0) {
             return None;
         }
-        let memory = match in_memory {
-            true => Some(lower::memory_operand(ins)?),
+        let access = if effects.reads_memory {
+            Access::Read
+        } else {
+            Access::Write
+        };
+        let touch = match in_memory {
+            true => Some(Touch {
+                is_aligned: effects.aligned && effects.bytes >= 16,
+                ..Touch::new(lower::memory_operand(ins)?, access, effects.bytes.into())
+            }),
             false => None,
         };
         for (position, operand) in (0..).zip(effects.operands) {
-            if let Operand::General(_) = operand {
+            if let Operand::Vector(_) = operand {
+                instruction.set_op_register(position.into(), ins.op_register(position.into()));
+            } else if let Operand::General(_) = operand {
                 let register = instruction.op_register(position.into());
                 let first = register - register.number() as u32;
                 instruction.set_op_register(
@@ -59,7 +64,7 @@ impl HostedOp {
         Some(Self {
             effects,
             instruction,
-            memory,
+            touch,
         })
     }
 
@@ -86,35 +91,24 @@ impl HostedOp {
         encoded.expect("an instruction that was decoded can be encoded with other registers");
         encoder.take_buffer()
     }
-
-    /// Whether operand `position` is a whole YMM register.
-    fn is_wide(&self, position: u8) -> bool {
-        self.instruction.op_register(position.into()).is_ymm()
-    }
 }
 
 impl Emitter<'_> {
     pub(super) fn hosted(&mut self, index: usize, op: &HostedOp, flags: bool) {
         let effects = &op.effects;
         match effects.needs {
-            Needs::Avx => self.need(index, Part::Avx),
+            Needs::Avx => self.need(index, Part::Ymm),
             Needs::Sse => {
                 self.need(index, Part::V3);
-                self.need(index, Part::Sse);
+                self.need(index, Part::Xmm);
             }
             Needs::Nothing => self.need(index, Part::V3),
         }
         if effects.floats {
             self.prefer(index, Part::Floats);
         }
-        if let Some(memory) = &op.memory {
-            self.address(memory, true);
-            let access = if effects.reads_memory {
-                Access::Read
-            } else {
-                Access::Write
-            };
-            self.translate_vector(index, access, effects.bytes.into(), effects.aligned);
+        if let Some(touch) = op.touch {
+            self.point_at(index, touch);
         }
         self.load_operands(op);
         self.asm.extend(&op.code());
@@ -122,27 +116,14 @@ impl Emitter<'_> {
         if flags && op.sets_flags() {
             self.hosted_flags(op);
         }
-        if (0..4).any(|position| op.is_wide(position)) {
-            // Or the SSE instructions that follow would be slow.
-            asm!(self, vzeroupper);
-        }
     }
 
     fn load_operands(&mut self, op: &HostedOp) {
         for (position, operand) in (0..).zip(op.effects.operands) {
-            if op.effects.read >> position & 1 == 0 {
-                continue;
-            }
-            match operand {
-                Operand::Vector(number) => {
-                    let (low, high) = (field::xmm(number), field::ymm_high(number));
-                    asm!(self, vmovdqu Rx(position), [rdi + low]);
-                    if op.is_wide(position) {
-                        asm!(self, vinsertf128 Ry(position), Ry(position), [rdi + high], 1);
-                    }
-                }
-                Operand::General(number) => self.get(general(&op.effects, position), number * 8, 8),
-                Operand::Memory | Operand::None => {}
+            if let Operand::General(number) = operand
+                && op.effects.read >> position & 1 != 0
+            {
+                self.get(general(&op.effects, position), number * 8, 8);
             }
         }
         if op.instruction.mnemonic() == Mnemonic::Mulx {
@@ -153,20 +134,10 @@ impl Emitter<'_> {
     /// The first operand of MULX wins if both results go to the same register. Flags stay as they are.
     fn store_operands(&mut self, op: &HostedOp) {
         for (position, operand) in (0..4).zip(op.effects.operands).rev() {
-            if op.effects.written >> position & 1 == 0 {
-                continue;
-            }
-            match operand {
-                Operand::Vector(number) => {
-                    let (low, high) = (field::xmm(number), field::ymm_high(number));
-                    asm!(self, vmovdqu[rdi + low], Rx(position));
-                    // What has no VEX prefix leaves the upper half alone, and all others clear or set it.
-                    if op.effects.needs == Needs::Avx {
-                        asm!(self, vextractf128[rdi + high], Ry(position), 1);
-                    }
-                }
-                Operand::General(number) => self.put(number * 8, general(&op.effects, position), 8),
-                Operand::Memory | Operand::None => {}
+            if let Operand::General(number) = operand
+                && op.effects.written >> position & 1 != 0
+            {
+                self.put(number * 8, general(&op.effects, position), 8);
             }
         }
     }

@@ -3,9 +3,9 @@
 
 use dynasmrt::{DynasmApi, DynasmLabelApi};
 
-use super::access::Access;
+use super::access::{Access, Touch};
 use super::decoded::Place;
-use super::emit::{Emitter, JAE, JBE, JNE, R11, RAX, RCX, RDX, Tail, asm};
+use super::emit::{Emitter, JAE, JBE, JNE, Out, R11, RAX, RCX, RDX, Tail, asm};
 use super::encode::Operand;
 use super::field;
 use super::flagging::ZERO;
@@ -66,7 +66,7 @@ impl Emitter<'_> {
                 _ => asm!(self, cmp rdx, rcx),
             }
             // That includes divisors of zero.
-            self.jump(JAE, Tail::Handler(index));
+            self.jump(JAE, Tail::Out(Out::Handler(index)));
             match size {
                 4 => asm!(self, div ecx),
                 _ => asm!(self, div rcx),
@@ -84,12 +84,12 @@ impl Emitter<'_> {
             _ => asm!(self, cqo),
         }
         self.compare(RDX, HIGH, size);
-        self.jump(JNE, Tail::Handler(index));
+        self.jump(JNE, Tail::Out(Out::Handler(index)));
         match size {
             4 => asm!(self, lea r11d, [rcx + 1]; cmp r11d, BYTE 1),
             _ => asm!(self, lea r11, [rcx + 1]; cmp r11, BYTE 1),
         }
-        self.jump(JBE, Tail::Handler(index));
+        self.jump(JBE, Tail::Out(Out::Handler(index)));
         match size {
             4 => asm!(self, idiv ecx),
             _ => asm!(self, idiv rcx),
@@ -172,8 +172,13 @@ impl Emitter<'_> {
     }
 
     pub(super) fn compare_exchange_pair(&mut self, index: usize, operand: &Op, flags: bool) {
-        self.address(operand, true);
-        self.translate_vector(index, Access::Write, 16, true);
+        self.point_at(
+            index,
+            Touch {
+                is_aligned: true,
+                ..Touch::new(*operand, Access::Write, 16)
+            },
+        );
         let (differ, done) = (self.asm.new_dynamic_label(), self.asm.new_dynamic_label());
         asm!(self, mov r11, rax; mov rcx, QWORD [r11]; mov rdx, QWORD [r11 + 8]);
         self.compare(RCX, LOW, 8);

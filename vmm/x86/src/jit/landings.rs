@@ -10,6 +10,8 @@ pub(crate) struct Landings {
     generation: u64,
     /// The bindings that the CPU's shortcuts to code are right for: see `Jit::bindings`.
     pub(crate) bindings: u64,
+    /// How many of the store's traces it has heard of.
+    heard: usize,
     /// The block at which the budget of the last chain ended.
     pub(super) last: Target,
     /// Where compiled code goes on behind its calls, by a hash of where the return address is on the stack.
@@ -25,9 +27,9 @@ pub(crate) struct Landings {
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub(crate) struct Target {
-    /// Its place in the store.
+    /// Its place in the store: the number of its page times the size of a page, and its position there.
     pub place: u32,
-    /// Instructions that are retired when it runs to its end.
+    /// Instructions that it takes from the budget when it is entered.
     pub len: u32,
     /// Where jumps from other blocks lead.
     pub entry: *const u8,
@@ -50,6 +52,7 @@ impl Landings {
         Self {
             generation: 0,
             bindings: 0,
+            heard: 0,
             last: NOWHERE,
             places: [std::ptr::null(); Self::COUNT],
             targets: [NOWHERE; Self::COUNT],
@@ -61,9 +64,28 @@ impl Landings {
     pub(crate) fn follow(&mut self, generation: u64) {
         if self.generation != generation {
             self.generation = generation;
-            self.last = NOWHERE;
+            (self.last, self.heard) = (NOWHERE, 0);
             self.places.fill(std::ptr::null());
             self.targets.fill(NOWHERE);
+        }
+    }
+
+    /// Lets targets lead straight to the traces that they have got, instead of by way of their blocks.
+    pub(super) fn renew(&mut self, traces: &[Target]) {
+        for trace in traces
+            .iter()
+            .skip(std::mem::replace(&mut self.heard, traces.len()))
+        {
+            // Whatever its page's address is, it leaves the lowest bits of the slot alone.
+            let apart = PAGE_SIZE as usize >> Self::FOLD;
+            let slots = self
+                .targets
+                .iter_mut()
+                .skip(Self::slot(trace.place.into()) % apart)
+                .step_by(apart);
+            slots
+                .filter(|target| target.place == trace.place)
+                .for_each(|target| *target = *trace);
         }
     }
 

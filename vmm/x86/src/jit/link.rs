@@ -120,11 +120,11 @@ pub(super) extern "sysv64-unwind" fn far(cpu: &mut Cpu, site: &Site, rip: u64) -
 
 /// Goes on at `rip`, and sees to it that the jump gets there sooner the next time.
 #[inline(always)]
-fn go_on(cpu: &mut Cpu, site: Option<&Site>, rip: u64) -> Flow {
+pub(super) fn go_on(cpu: &mut Cpu, site: Option<&Site>, rip: u64) -> Flow {
     let Some(key) = cpu.locate(rip) else {
         return control::arrive(cpu, None, rip);
     };
-    if let Some(target) = cpu.landings.target(rip, rip.wrapping_add(cpu.code_place)) {
+    if let Some(target) = cpu.compiled_at(rip, key) {
         if let Some(site) = site {
             cpu.code().jit.store().aim(site, target);
         }
@@ -132,16 +132,10 @@ fn go_on(cpu: &mut Cpu, site: Option<&Site>, rip: u64) -> Flow {
         return super::start(cpu, target);
     }
     let block = cpu.code().blocks.fast(key);
-    match (block, site) {
-        (Some(block), _) => {
-            if let (Some(target), Some(site)) = (cpu.remember(block), site) {
-                cpu.code().jit.store().aim(site, target);
-            }
-        }
-        (None, Some(site)) if rip % PAGE_SIZE > PAGE_SIZE - LONGEST_INSTRUCTION => {
-            bridge(cpu, site, key)
-        }
-        (None, _) => {}
+    if let (None, Some(site)) = (block, site)
+        && rip % PAGE_SIZE > PAGE_SIZE - LONGEST_INSTRUCTION
+    {
+        bridge(cpu, site, key);
     }
     control::arrive(cpu, block, rip)
 }

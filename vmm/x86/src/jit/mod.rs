@@ -11,6 +11,9 @@
 //! What is usual takes no jump, since the host foresees few of them in as much code as a kernel is:
 //! accesses to memory are translated in line ([`access`]), and what is rare lies elsewhere.
 //!
+//! Blocks that are executed still more often are compiled once more, together with those that usually follow
+//! them: see [`trace`].
+//!
 //! The code belongs to no machine: see [`store`] for what machines share, and [`bind`] for what each has of
 //! its own. Where code needs what is the machine's, it looks for it in tables of the CPU.
 //!
@@ -37,6 +40,8 @@
 //!   next block is executed (`Cpu::follow_bindings`).
 //! - **An instruction that spans two pages** has its place in the first, and needs a shortcut to the second
 //!   ([`Jit::bridge`]).
+//! - **A trace** has the place of its first block. It goes on into another page, and back, only where it has
+//!   seen a shortcut since it was entered, and no handler leads into it.
 //! - **Sites** live as long as their code, and so do the **aims** that wait, which go with the store.
 //! - **Landings** and **targets** ([`Landings`]) may be of any page, bound or not. A landing is nothing but
 //!   a jump that needs a shortcut, and a target has its place beside its code.
@@ -86,7 +91,6 @@ mod encode;
 mod errand;
 mod field;
 mod flagging;
-mod float;
 mod homes;
 mod hosted;
 mod integer;
@@ -103,9 +107,13 @@ mod site;
 mod sse;
 mod store;
 mod stubs;
+mod tails;
+mod trace;
+mod vectors;
 
 use crate::block::Block;
 use crate::cpu::Cpu;
+use crate::memory::PAGE_SIZE;
 use crate::mode::Mode;
 use crate::op::Flow;
 pub use cache::CodeCache;
@@ -120,6 +128,30 @@ pub use store::CodeStore;
 pub(crate) const MODE: u64 = Mode::LONG.key();
 
 impl Cpu {
+    /// The code for the block with `key`, which is at `linear` in the page that is executed. The machine
+    /// need not have decoded it.
+    #[inline]
+    pub(crate) fn compiled_at(&mut self, linear: u64, key: u64) -> Option<Target> {
+        let place = linear.wrapping_add(self.code_place);
+        self.landings
+            .target(linear, place)
+            .or_else(|| self.ask_store(place, key))
+    }
+
+    #[inline(never)]
+    fn ask_store(&mut self, place: u64, key: u64) -> Option<Target> {
+        let code = self.code();
+        // SAFETY: it is a block of the cache.
+        let is_cold = |block: *const Block| unsafe { (*block).heat.get() != 0 };
+        if place < PAGE_SIZE || code.jit.after() == 0 || code.blocks.fast(key).is_some_and(is_cold)
+        {
+            return None;
+        }
+        let target = code.jit.store().inner().target(place as u32)?;
+        self.landings.remember(self.code_page, target);
+        Some(target)
+    }
+
     /// Compiles a block that has been executed often enough.
     #[cold]
     #[inline(never)]

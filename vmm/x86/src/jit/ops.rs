@@ -95,13 +95,7 @@ impl Emitter<'_> {
                 }
                 self.put(op.dst, RAX, size);
             }
-            Act::XmmMove => self.xmm_move(index),
-            Act::XmmLoad => self.xmm_load(index),
-            Act::XmmStore => self.xmm_store(index),
-            Act::Xmm(kind, dst, src) => self.xmm(index, kind, dst, src),
-            Act::XmmMemory(kind, dst, operand) => self.xmm_memory(index, kind, dst, &operand),
-            Act::XmmMask { dst, src } => self.xmm_mask(index, dst, src),
-            Act::Float(op, float) => self.float(index, op, float, flags),
+            Act::Sse(op) => self.sse(index, &op, flags),
             _ => self.arithmetic(index, act, flags),
         }
     }
@@ -233,21 +227,12 @@ impl Emitter<'_> {
             Act::ReadSegment { dst, segment, size } => self.read_segment(dst, segment, size),
             Act::Hosted(op) => self.hosted(index, &op, flags),
             Act::ZeroUpper => {
-                self.need(index, Part::Avx);
-                let stub = self.stubs.zero_upper;
-                asm!(self, call extern stub);
+                self.need(index, Part::Ymm);
+                asm!(self, vzeroupper);
             }
             Act::Errand(errand) => self.errand(index, errand),
             Act::SwapGs => self.swap_gs(index),
             Act::ClearDirection => asm!(self, and DWORD [rdi + field::RFLAGS], !flags::DF as i32),
-            Act::XmmSet { dst, from, size } => self.xmm_set(index, dst, from, size),
-            Act::XmmInsert {
-                dst,
-                at,
-                from,
-                size,
-            } => self.xmm_insert(index, (dst, at), from, size),
-            Act::XmmGet { to, src, at, size } => self.xmm_get(index, to, (src, at), size),
             _ => self.stack(index, act, flags),
         }
     }
@@ -259,28 +244,28 @@ impl Emitter<'_> {
             // Other registers than RSP are pushed and popped in rows.
             Act::PushRegister => {
                 self.get(R11, op.src, 8);
-                self.push_room(index, 1);
-                self.write(R11, 8);
+                let room = self.push_room(index, 1);
+                self.save(R11, 8, room);
             }
             Act::PushConstant => {
-                self.push_room(index, 1);
+                let room = self.push_room(index, 1);
                 self.constant(RCX, op.imm);
-                self.write(RCX, 8);
+                self.save(RCX, 8, room);
             }
             Act::PushMemory => {
                 self.locate(index, Access::Read, 8);
                 self.read(R11, 8);
-                self.push_room(index, 1);
-                self.write(R11, 8);
+                let room = self.push_room(index, 1);
+                self.save(R11, 8, room);
             }
             Act::PushFlags => {
-                self.push_room(index, 1);
+                let room = self.push_room(index, 1);
                 self.pushed_flags();
-                self.write(RCX, 8);
+                self.save(RCX, 8, room);
             }
             Act::Pop => {
-                self.pop_room(index, 1);
-                self.read(RCX, 8);
+                let room = self.pop_room(index, 1);
+                self.load(RCX, 8, room);
                 self.put(op.dst, RCX, 8);
             }
             Act::Leave => {
@@ -431,7 +416,7 @@ impl Emitter<'_> {
 
     fn r#move(&mut self, index: usize, form: Form, size: u64) {
         let op = self.ops[index];
-        let to = goal(op.dst, size, RAX);
+        let to = goal(op.dst, size, RCX);
         match form {
             Form::RR => match whole(op.src) {
                 Some(own) if size == 8 => self.put(op.dst, own, 8),
@@ -445,18 +430,18 @@ impl Emitter<'_> {
                 self.put(op.dst, to, size);
             }
             Form::RM => {
-                self.locate(index, Access::Read, size);
-                self.read(to, size);
+                let place = self.own_operand(index, Access::Read, size);
+                self.load(to, size, place);
                 self.put(op.dst, to, size);
             }
             Form::MR => {
-                self.locate(index, Access::Write, size);
+                let place = self.own_operand(index, Access::Write, size);
                 let from = self.source(op.src, size, RCX);
-                self.write(from, size);
+                self.save(from, size, place);
             }
             _ => {
-                self.locate(index, Access::Write, size);
-                self.with_constant((0xc6, 0), size, AT_RAX, op.imm as i32);
+                let place = self.own_operand(index, Access::Write, size);
+                self.with_constant((0xc6, 0), size, place, op.imm as i32);
             }
         }
     }
@@ -469,8 +454,7 @@ impl Emitter<'_> {
     fn extend(&mut self, index: usize, signed: bool, memory: bool, to: u64, from: u64) {
         let op = self.ops[index];
         let place = if memory {
-            self.locate(index, Access::Read, from);
-            AT_RAX
+            self.own_operand(index, Access::Read, from)
         } else {
             self.place(op.src)
         };

@@ -6,8 +6,8 @@
 
 use super::arith::Shift;
 use super::binary::Binary;
-use super::float::Float;
 use super::select::Act;
+use super::trace::Joint;
 use crate::cpu::{Cpu, gpr};
 use crate::exec::{alu, shift};
 use crate::flags::Lazy;
@@ -40,8 +40,13 @@ fn register(offset: u8) -> Registers {
     1 << (offset / 8)
 }
 
-/// What becomes of the flags of a block's operations.
-pub(super) fn fates(acts: &[Option<Act>], ops: &[Op]) -> Vec<Fate> {
+/// What becomes of the flags of operations in a row. Those for whose index `is_safe` holds never need their
+/// handlers, whatever they are.
+pub(super) fn fates(
+    acts: &[Option<Act>],
+    ops: &[Op],
+    is_safe: &dyn Fn(usize) -> bool,
+) -> Vec<Fate> {
     let mut fates = vec![Fate::Stored; acts.len()];
     let mut wanted = true;
     for (index, act) in acts.iter().enumerate().rev() {
@@ -49,8 +54,8 @@ pub(super) fn fates(acts: &[Option<Act>], ops: &[Op]) -> Vec<Fate> {
             wanted = true;
             continue;
         };
-        if !wanted {
-            fates[index] = fate(index, acts, ops);
+        if !wanted && (act.sets_flags() || act.changes_flags()) {
+            fates[index] = fate(index, acts, ops, is_safe);
         }
         if act.reads_flags() {
             wanted = true;
@@ -65,14 +70,14 @@ pub(super) fn fates(acts: &[Option<Act>], ops: &[Op]) -> Vec<Fate> {
 }
 
 /// What becomes of the flags of operation `index`, which nobody asks for but handlers that take over.
-fn fate(index: usize, acts: &[Option<Act>], ops: &[Op]) -> Fate {
+fn fate(index: usize, acts: &[Option<Act>], ops: &[Op], is_safe: &dyn Fn(usize) -> bool) -> Fate {
     let left = acts[index].and_then(|act| left(act, &ops[index]));
     let (mut changed, mut fate) = (0, Fate::Unseen);
-    for (act, op) in acts.iter().zip(ops).skip(index + 1) {
+    for (later, (act, op)) in acts.iter().zip(ops).enumerate().skip(index + 1) {
         let Some(act) = act else {
             return Fate::Stored;
         };
-        if act.may_hand_over() {
+        if act.may_hand_over() && !is_safe(later) {
             fate = Fate::Owed;
             if left.is_none_or(|left| left & changed != 0) {
                 return Fate::Stored;
@@ -109,12 +114,13 @@ fn left(act: Act, op: &Op) -> Option<Registers> {
 }
 
 /// The registers that an operation may change.
-fn changes(act: Act, op: &Op) -> Registers {
+pub(super) fn changes(act: Act, op: &Op) -> Registers {
     const STACK: Registers = 1 << gpr::RSP;
     match act {
         Act::Nop
         | Act::Move(Form::MR | Form::MI, _)
         | Act::Binary(_, Form::MR | Form::MI, _)
+        | Act::Binary(Binary::Cmp | Binary::Test, ..)
         | Act::Step { memory: true, .. }
         | Act::BitTest(_)
         | Act::BitMemory { .. }
@@ -122,15 +128,10 @@ fn changes(act: Act, op: &Op) -> Registers {
         | Act::ShiftMemory(..)
         | Act::ClearInterrupts
         | Act::SetInterrupts
-        | Act::XmmMove
-        | Act::Float(_, Float::Change(..) | Float::Compare(..) | Float::FromInteger(..))
-        | Act::XmmLoad
-        | Act::XmmStore
-        | Act::Xmm(..)
-        | Act::XmmMemory(..)
-        | Act::XmmSet { .. }
-        | Act::XmmInsert { .. }
+        | Act::Joint(Joint::Pay(_) | Joint::Fork { .. } | Joint::Guard { .. })
         | Act::ZeroUpper => 0,
+        Act::Sse(op) => op.written().map_or(0, register),
+        Act::Joint(Joint::Call | Joint::Return { .. }) => STACK,
         Act::Hosted(op) => op.changed_registers(),
         Act::Move(..)
         | Act::Binary(..)
@@ -150,7 +151,16 @@ fn changes(act: Act, op: &Op) -> Registers {
         | Act::Swap(_)
         | Act::Set
         | Act::Choose { .. } => register(op.dst),
-        Act::PushRegister | Act::PushConstant | Act::PushMemory => STACK,
+        Act::PushRegister | Act::PushConstant | Act::PushMemory | Act::PushFlags => STACK,
+        Act::Scan { dst, .. }
+        | Act::CountOnes { dst, .. }
+        | Act::Checksum { dst, .. }
+        | Act::ShiftDouble { dst, .. } => register(dst),
+        Act::ExchangeAdd(_) | Act::ExchangeMemory(_) => register(op.src),
+        Act::WidenA { .. } | Act::CompareExchange(_) => 1 << gpr::RAX,
+        Act::WidenD(_) | Act::MultiplyPair { .. } | Act::Divide { .. } => {
+            1 << gpr::RAX | 1 << gpr::RDX
+        }
         Act::Pop => register(op.dst) | STACK,
         _ => Registers::MAX,
     }

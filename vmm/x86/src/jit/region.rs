@@ -2,7 +2,7 @@
 
 use super::memory::{self, PIECE, Piece};
 
-/// No block's code is longer than that: at most 64 operations of 256 bytes.
+/// No code of a block or a trace is longer than that.
 pub(super) const LONGEST: usize = 16 << 10;
 
 /// The most pieces of memory that a region of one machine takes.

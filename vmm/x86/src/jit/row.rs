@@ -1,7 +1,6 @@
 //! Pushes and pops in a row, as functions begin and end with: one look into the TLB for all of them.
 
-use super::emit::{Emitter, RAX, RCX, goal};
-use super::encode::Operand;
+use super::emit::{Emitter, RCX, goal};
 use super::select::Act;
 use crate::cpu::gpr;
 use crate::op::Op;
@@ -51,17 +50,17 @@ impl Emitter<'_> {
         let ops = &self.ops[index..index + row.len()];
         match row {
             Row::Pushes(len) => {
-                self.push_room(index, len);
+                let room = self.push_room(index, len);
                 for (position, op) in ops.iter().rev().enumerate() {
                     let from = self.source(op.src, 8, RCX);
-                    self.save(from, 8, Operand::At(RAX, 8 * position as i32));
+                    self.save(from, 8, room.plus(8 * position));
                 }
             }
             Row::Pops(len) => {
-                self.pop_room(index, len);
+                let room = self.pop_room(index, len);
                 for (position, op) in ops.iter().enumerate() {
                     let to = goal(op.dst, 8, RCX);
-                    self.load(to, 8, Operand::At(RAX, 8 * position as i32));
+                    self.load(to, 8, room.plus(8 * position));
                     self.put(op.dst, to, 8);
                 }
             }

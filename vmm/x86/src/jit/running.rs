@@ -13,8 +13,8 @@ use crate::tlb::Shortcuts;
 pub(crate) struct Running {
     /// The linear address of the last byte of the page that is executed.
     pub(super) page_end: u64,
-    /// The arithmetic flags, as SETO and LAHF leave them in AX.
-    pub(super) flags: u16,
+    /// The arithmetic flags, as SETO and LAHF leave them in EAX; its upper half means nothing.
+    pub(super) flags: u32,
     /// A bit for each [`Part`] that can be used. Only handlers change what that depends on.
     pub(super) usable: u8,
 }
@@ -32,6 +32,10 @@ pub(super) enum Part {
     Sti = 16,
     /// The host's floating-point instructions, once its MXCSR collects flags for the guest.
     Floats = 32,
+    /// SSE, once the host has the [vector registers](super::vectors).
+    Xmm = 64,
+    /// AVX, likewise.
+    Ymm = 128,
 }
 
 /// Compiled code is entered. Returns what it looks into.
@@ -44,7 +48,7 @@ pub(super) extern "sysv64" fn begin(cpu: &mut Cpu) -> *const Shortcuts {
     let bits = cpu.lazy.bits();
     cpu.running = Running {
         page_end: cpu.code_page | (PAGE_SIZE - 1),
-        flags: u16::from_le_bytes([u8::from(bits & OF != 0), bits as u8]),
+        flags: u16::from_le_bytes([u8::from(bits & OF != 0), bits as u8]).into(),
         usable: usable(cpu),
     };
     cpu.tlb
@@ -53,7 +57,7 @@ pub(super) extern "sysv64" fn begin(cpu: &mut Cpu) -> *const Shortcuts {
 
 /// Compiled code is left.
 pub(super) extern "sysv64" fn end(cpu: &mut Cpu) {
-    let [overflow, others] = cpu.running.flags.to_le_bytes();
+    let [overflow, others, ..] = cpu.running.flags.to_le_bytes();
     cpu.lazy = Lazy::from_bits((u64::from(overflow) * OF) | u64::from(others));
     let known = cpu.locate(cpu.running.page_end).is_some();
     assert!(known, "a shortcut leads to a page that the TLB has");

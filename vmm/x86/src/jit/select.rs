@@ -9,9 +9,9 @@ use super::arith::{Bit, Shift};
 use super::binary::Binary;
 use super::decoded::{self, Place};
 use super::errand::Errand;
-use super::float::{Float, FloatOp};
 use super::hosted::HostedOp;
-use super::sse::XmmOp;
+use super::sse::SseOp;
+use super::trace::Joint;
 use crate::exec::operand::{condition, operand_size};
 use crate::lower::{self, Form};
 use crate::op::{DECODED, Op};
@@ -126,40 +126,7 @@ pub(super) enum Act {
     },
     PushFlags,
     PushMemory,
-    XmmMove,
-    XmmLoad,
-    XmmStore,
-    /// A floating-point instruction.
-    Float(FloatOp, Float),
-    /// An SSE instruction that the host executes on two registers.
-    Xmm(XmmOp, u8, u8),
-    /// The same with a memory operand, which the operation has the fields of.
-    XmmMemory(XmmOp, u8, Op),
-    /// A move to the low part of an XMM register that clears the rest.
-    XmmSet {
-        dst: u8,
-        from: Place,
-        size: u64,
-    },
-    /// A move to the part of an XMM register at this offset.
-    XmmInsert {
-        dst: u8,
-        at: u8,
-        from: Place,
-        size: u64,
-    },
-    /// A move from the part of an XMM register at this offset.
-    XmmGet {
-        to: Place,
-        src: u8,
-        at: u8,
-        size: u64,
-    },
-    /// PMOVMSKB.
-    XmmMask {
-        dst: u8,
-        src: u8,
-    },
+    Sse(SseOp),
     /// What x86-64-v3 has beyond x86-64-v2.
     Hosted(HostedOp),
     /// VZEROUPPER.
@@ -178,6 +145,8 @@ pub(super) enum Act {
     },
     WidenD(u64),
     Exchange(u64),
+    /// What joins two blocks of a trace.
+    Joint(Joint),
     /// Ends the block in front of the next one.
     End,
     Branch {
@@ -215,7 +184,10 @@ impl Act {
                 | Self::MultiplyPair { .. }
                 | Self::CountOnes { .. }
                 | Self::CompareBranch { .. }
-                | Self::Float(_, Float::Compare(..))
+                | Self::Sse(SseOp {
+                    sets_flags: true,
+                    ..
+                })
         ) || matches!(self, Self::Hosted(op) if op.sets_flags())
     }
 
@@ -224,6 +196,7 @@ impl Act {
         matches!(
             self,
             Self::Branch { .. }
+                | Self::Joint(Joint::Fork { .. })
                 | Self::Set
                 | Self::Choose { memory: false, .. }
                 | Self::Step { memory: false, .. }
@@ -253,6 +226,7 @@ impl Act {
                 | Self::Choose { .. }
                 | Self::PushFlags
                 | Self::Branch { .. }
+                | Self::Joint(Joint::Pay(_) | Joint::Fork { by_host: false, .. })
         )
     }
 
@@ -290,6 +264,7 @@ impl Act {
             | Self::Scan { from, .. }
             | Self::CountOnes { from, .. } => from.in_memory(),
             Self::Nop
+            | Self::Joint(Joint::Pay(_) | Joint::Fork { .. })
             | Self::CompareBranch { .. }
             | Self::Address(_)
             | Self::Zero
@@ -328,8 +303,8 @@ pub(super) fn select(first: &Instruction, second: Option<&Instruction>, op: &Op)
         });
     }
     branch(first)
-        .or_else(|| xmm_move(first))
         .or_else(|| plain(first, op))
+        .or_else(|| SseOp::of(first).map(Act::Sse))
 }
 
 fn branch(ins: &Instruction) -> Option<Act> {
@@ -479,39 +454,6 @@ fn bit(ins: &Instruction, op: &Op, form: Form, change: Bit) -> Option<Act> {
             by_register: form == Form::MR,
             size,
         }),
-        _ => None,
-    }
-}
-
-/// The common moves of whole XMM registers.
-fn xmm_move(ins: &Instruction) -> Option<Act> {
-    match ins.code() {
-        Code::Movups_xmm_xmmm128
-        | Code::Movupd_xmm_xmmm128
-        | Code::Movdqu_xmm_xmmm128
-        | Code::Movaps_xmm_xmmm128
-        | Code::Movapd_xmm_xmmm128
-        | Code::Movdqa_xmm_xmmm128
-            if ins.op1_kind() == OpKind::Memory =>
-        {
-            Some(Act::XmmLoad)
-        }
-        Code::Movups_xmmm128_xmm
-        | Code::Movupd_xmmm128_xmm
-        | Code::Movdqu_xmmm128_xmm
-        | Code::Movaps_xmmm128_xmm
-        | Code::Movapd_xmmm128_xmm
-        | Code::Movdqa_xmmm128_xmm
-        | Code::Movntdq_m128_xmm
-            if ins.op0_kind() == OpKind::Memory =>
-        {
-            Some(Act::XmmStore)
-        }
-        Code::Movups_xmm_xmmm128
-        | Code::Movdqu_xmm_xmmm128
-        | Code::Movaps_xmm_xmmm128
-        | Code::Movapd_xmm_xmmm128
-        | Code::Movdqa_xmm_xmmm128 => Some(Act::XmmMove),
         _ => None,
     }
 }

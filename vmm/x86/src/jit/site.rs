@@ -2,14 +2,17 @@
 
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering::Relaxed};
 
+use super::emit::{CALL, JMP, JNE};
 use super::memory;
 use crate::memory::PAGE_SIZE;
 use crate::tlb::Shortcuts;
 
 /// How often a jump may be aimed: one that leads to many places is not worth it.
 const AIMS: u8 = 8;
-/// A NOP as long as a jump (Intel SDM vol. 2, NOP).
-const NOP: [u8; 5] = [0x0f, 0x1f, 0x44, 0, 0];
+/// In front of each entry is POP RCX. Calls lead there: they only tell the host where it will return to.
+pub(super) const DOORSTEP: u8 = 0x59;
+/// As long as a jump, and a NOP together with the [`DOORSTEP`] behind it (Intel SDM vol. 2, NOP).
+const NOP: [u8; 5] = [0x66, 0x0f, 0x1f, 0x44, 0];
 const PAGE: u32 = PAGE_SIZE as u32;
 
 /// What is known of where a jump leads when it is compiled.
@@ -27,9 +30,11 @@ pub(super) enum Lead {
 /// behind them.
 #[derive(Clone, Copy)]
 pub(super) struct Check {
-    /// The distance from the target to the last byte of its page.
-    pub distance: usize,
-    /// Where the shortcut to the target's page of the store is.
+    /// The address of its first instruction.
+    pub start: usize,
+    /// The distance from the target to the last byte of its page, unless the lead tells it.
+    pub distance: Option<usize>,
+    /// Where the shortcut to the target's page of the store is. The jump for other targets follows.
     pub shortcut: usize,
 }
 
@@ -39,9 +44,16 @@ pub(crate) struct Site {
     pub(super) lead: Lead,
     /// The code of its block, from which positions count.
     pub(super) code: *const u8,
+    /// The address of the code that tries a jump to another page again, with RAX its target.
+    pub(super) again: usize,
     /// The position behind the jump.
     behind: usize,
-    is_conditional: bool,
+    /// The first byte of the jump.
+    opcode: u8,
+    /// The bits of the target's address that the lead tells, for stubs.
+    pub(super) known: u32,
+    /// What they are.
+    pub(super) position: u32,
     check: Option<Check>,
     /// How often it may be aimed yet.
     pub(super) aims: AtomicU8,
@@ -50,17 +62,19 @@ pub(crate) struct Site {
 }
 
 impl Site {
-    pub(super) fn new(
-        lead: Lead,
-        behind: usize,
-        is_conditional: bool,
-        check: Option<Check>,
-    ) -> Self {
+    pub(super) fn new(lead: Lead, behind: usize, opcode: u8, check: Option<Check>) -> Self {
+        let (known, position) = match lead {
+            Lead::Position(position) => (PAGE - 1, position),
+            _ => (0, 0),
+        };
         Self {
             lead,
             code: std::ptr::null(),
+            again: check.map_or(0, |check| check.start),
             behind,
-            is_conditional,
+            opcode,
+            known,
+            position,
             check,
             aims: AtomicU8::new(AIMS),
             aimed: AtomicU32::new(0),
@@ -80,6 +94,16 @@ impl Site {
         may
     }
 
+    /// Whether it is a call of the host.
+    pub(super) fn calls(&self) -> bool {
+        self.opcode == CALL[0]
+    }
+
+    /// Whether it is aimed at a place, or soon will be.
+    pub(super) fn is_for(&self, place: u32) -> bool {
+        self.aimed.load(Relaxed) == place
+    }
+
     /// Lets it lead straight to the code of the block at a place.
     ///
     /// # Safety
@@ -94,22 +118,40 @@ impl Site {
         // SAFETY: the caller's promise, and a site's positions are in its code.
         unsafe {
             if let Some(check) = self.check {
-                set_operand(self.code.add(check.distance), to_page_end(place));
+                if let Some(distance) = check.distance {
+                    set_operand(self.code.add(distance), to_page_end(place));
+                    // If it leads elsewhere from now on, nobody needs the site for that.
+                    if let (0, Some(stubs)) = (self.aims.load(Relaxed), super::stubs::stubs()) {
+                        set_jump(self.code.add(check.shortcut + JNE.len() + 4), stubs.search);
+                    }
+                }
                 set_operand(
                     self.code.add(check.shortcut),
                     Shortcuts::CODE + 8 * (place / PAGE) as i32,
                 );
             }
             let behind = self.code.add(self.behind);
-            if !self.is_conditional {
+            if self.opcode == JMP[0] {
                 // Blocks that follow each other are mostly compiled in that order.
-                if behind == entry {
+                if behind.add(1) == entry {
                     return memory::write(behind.sub(NOP.len()), &NOP);
                 }
-                memory::write(behind.sub(NOP.len()), super::emit::JMP);
+                memory::write(behind.sub(NOP.len()), JMP);
             }
-            set_jump(behind, entry as usize);
+            set_jump(behind, entry as usize - usize::from(self.calls()));
         }
+    }
+}
+
+/// Lets whoever comes to the entry `old` go on at `new`.
+///
+/// # Safety
+/// Nobody executes code, and nothing else leads to the first bytes of `old`.
+pub(super) unsafe fn forward(old: *const u8, new: *const u8) {
+    // SAFETY: the caller's promise.
+    unsafe {
+        memory::write(old, JMP);
+        set_jump(old.add(NOP.len()), new as usize);
     }
 }
 

@@ -1,240 +1,207 @@
-//! The code of SSE instructions: moves, and what the host's instruction does to whole registers.
+//! The code of SSE instructions: the host executes them as they are, on [the same registers](super::vectors).
+//!
+//! Those of floating point need MXCSR as most guests have it: nothing but flags is set in it. The flags that
+//! they raise are the host's until compiled code is left, which adds them to the guest's
+//! ([`super::homes`]). Whoever has MXCSR otherwise is left to the interpreter.
 
 use dynasmrt::DynasmApi;
-use iced_x86::{Instruction, Mnemonic, OpCodeTableKind, OpKind};
+use iced_x86::{
+    Instruction, MandatoryPrefix, Mnemonic, OpCodeOperandKind as Kind, OpCodeTableKind, OpKind,
+};
 
-use super::access::Access;
-use super::decoded::Place;
-use super::emit::{Emitter, RAX, RCX, asm};
-use super::field;
-use super::float::prefix;
+use super::access::{Access, Touch};
+use super::emit::{Emitter, RCX, goal};
+use super::encode::Operand;
 use super::running::Part;
-use crate::op::Op;
+use crate::exec::operand::offset;
+use crate::lower;
 
-/// What the host does with two registers, bit for bit as the guest's processor does: an instruction that
-/// is encoded as a prefix, 0F and this.
+/// An instruction, by the parts of its encoding (Intel SDM vol. 2, 2.1).
 #[derive(Clone, Copy)]
-pub(super) struct XmmOp {
-    /// 0 for none.
-    prefix: u8,
+pub(super) struct SseOp {
+    prefix: Option<u8>,
     /// The byte behind 0F of the opcodes that have three.
     escape: Option<u8>,
     opcode: u8,
-    /// For XMM0 and XMM1.
-    modrm: u8,
+    /// Whether it has REX.W.
+    is_wide: bool,
+    /// What the field `reg` of ModRM stands for.
+    register: Field,
+    /// What the field `r/m` does, if that is no memory.
+    other: Option<Field>,
     immediate: Option<u8>,
+    /// Whether MXCSR matters to it.
+    floats: bool,
+    /// Its operand in memory.
+    pub touch: Option<Touch>,
+    /// Whether it replaces all arithmetic flags.
+    pub sets_flags: bool,
 }
 
-impl XmmOp {
-    /// The integer and bitwise instructions.
+#[derive(Clone, Copy)]
+enum Field {
+    /// An XMM register, or a part of the opcode.
+    Number(u8),
+    /// The general register at this offset is read.
+    From(u8),
+    /// All of it is written.
+    To(u8),
+}
+
+impl SseOp {
+    /// The code of an instruction; `None` if its handler does it.
     pub(super) fn of(ins: &Instruction) -> Option<Self> {
         use Mnemonic::*;
-        let shift = ins.op1_kind() == OpKind::Immediate8
-            && matches!(
-                ins.mnemonic(),
-                Psllw | Pslld | Psllq | Psrlw | Psrld | Psrlq | Psraw | Psrad | Pslldq | Psrldq
-            );
-        if !shift && !is_plain(ins.mnemonic()) && !is_newer(ins.mnemonic()) {
+        let (name, operands) = (ins.mnemonic(), 0..ins.op_count());
+        let code = ins.code().op_code();
+        // Instructions of MMX and for strings have the same names.
+        let is_xmm = |kind: &Kind| matches!(kind, Kind::xmm_reg | Kind::xmm_rm | Kind::xmm_or_mem);
+        if !code.op_kinds().iter().any(is_xmm) {
             return None;
         }
-        let code = ins.code().op_code();
-        let group = code.group_index();
-        let last = ins.op_count() - 1;
-        Some(Self {
-            prefix: prefix(ins),
+        let floats = FLOATS.contains(&name);
+        if !floats && !MOVES.contains(&name) && !PLAIN.contains(&name) {
+            return None;
+        }
+        let mut op = Self {
+            prefix: match code.mandatory_prefix() {
+                MandatoryPrefix::P66 => Some(0x66),
+                MandatoryPrefix::PF3 => Some(0xf3),
+                MandatoryPrefix::PF2 => Some(0xf2),
+                _ => None,
+            },
             escape: match code.table() {
                 OpCodeTableKind::T0F38 => Some(0x38),
                 OpCodeTableKind::T0F3A => Some(0x3a),
                 _ => None,
             },
-            opcode: code.op_code() as u8,
-            modrm: if shift {
-                0xc0 | (group as u8) << 3
+            // A store that passed the host's caches would not be ordered with others: it becomes MOVDQA.
+            opcode: if name == Movntdq {
+                0x7f
             } else {
-                0xc1
+                code.op_code() as u8
             },
-            immediate: (ins.op_kind(last) == OpKind::Immediate8).then(|| ins.immediate8()),
-        })
+            is_wide: code.operand_size() == 64,
+            register: Field::Number(code.group_index() as u8),
+            other: None,
+            immediate: None,
+            floats,
+            touch: None,
+            sets_flags: matches!(name, Comiss | Comisd | Ucomiss | Ucomisd | Ptest),
+        };
+        for n in operands {
+            match (ins.op_kind(n), code.op_kind(n)) {
+                (OpKind::Immediate8, _) => op.immediate = Some(ins.immediate8()),
+                (OpKind::Memory, _) => op.touch = Some(touch(ins, n)?),
+                (_, Kind::xmm_reg | Kind::r32_reg | Kind::r64_reg) => op.register = field(ins, n),
+                _ => op.other = Some(field(ins, n)),
+            }
+        }
+        is_x86_feature_detected!("sse4.2").then_some(op)
+    }
+
+    /// The offset of the general register that it writes.
+    pub(super) fn written(&self) -> Option<u8> {
+        match (self.register, self.other) {
+            (Field::To(to), _) | (_, Some(Field::To(to))) => Some(to),
+            _ => None,
+        }
     }
 }
 
-/// Whether an instruction makes its first operand something of both, and does not look at MXCSR.
-fn is_plain(mnemonic: Mnemonic) -> bool {
-    use Mnemonic::*;
-    matches!(
-        mnemonic,
-        Movhlps
-            | Movlhps
-            | Xorps
-            | Andps
-            | Orps
-            | Andnps
-            | Xorpd
-            | Andpd
-            | Orpd
-            | Andnpd
-            | Pxor
-            | Pand
-            | Por
-            | Pandn
-            | Pcmpeqb
-            | Pcmpeqw
-            | Pcmpeqd
-            | Pcmpgtb
-            | Pcmpgtw
-            | Pcmpgtd
-            | Punpcklbw
-            | Punpcklwd
-            | Punpckldq
-            | Punpcklqdq
-            | Punpckhbw
-            | Punpckhwd
-            | Punpckhdq
-            | Punpckhqdq
-            | Paddb
-            | Paddw
-            | Paddd
-            | Paddq
-            | Psubb
-            | Psubw
-            | Psubd
-            | Psubq
-            | Pminub
-            | Pmaxub
-            | Pmuludq
-            | Pshufd
-            | Pshuflw
-            | Pshufhw
-            | Shufps
-            | Shufpd
-            | Unpcklps
-            | Unpckhps
-            | Unpcklpd
-            | Unpckhpd
-            | Pmullw
-            | Pmulhw
-            | Pmulhuw
-            | Pmaddwd
-            | Pminsw
-            | Pmaxsw
-            | Packuswb
-            | Packsswb
-            | Packssdw
-            | Psadbw
-            | Pavgb
-            | Pavgw
-            | Paddusb
-            | Paddusw
-            | Psubusb
-            | Psubusw
-    )
+fn field(ins: &Instruction, n: u32) -> Field {
+    match ins.op_register(n) {
+        register if register.is_xmm() => Field::Number(register.number() as u8),
+        register if n == 0 => Field::To(offset(register)),
+        register => Field::From(offset(register)),
+    }
 }
 
-/// The same for instructions from SSSE3 on, if the host has them.
-fn is_newer(mnemonic: Mnemonic) -> bool {
+fn touch(ins: &Instruction, n: u32) -> Option<Touch> {
     use Mnemonic::*;
-    const ALL: [Mnemonic; 14] = [
-        Pshufb, Palignr, Pblendw, Pcmpeqq, Pcmpgtq, Pminsd, Pmaxsd, Pminud, Pmaxud, Pmulld, Pmuldq,
-        Packusdw, Pmaddubsw, Pabsd,
-    ];
-    ALL.contains(&mnemonic) && is_x86_feature_detected!("sse4.2")
+    let access = if n == 0 { Access::Write } else { Access::Read };
+    let size = ins.memory_size().size() as u64;
+    Some(Touch {
+        is_aligned: size == 16 && !matches!(ins.mnemonic(), Movups | Movupd | Movdqu | Lddqu),
+        ..Touch::new(lower::memory_operand(ins)?, access, size)
+    })
 }
 
 impl Emitter<'_> {
-    pub(super) fn xmm_move(&mut self, index: usize) {
-        let op = self.ops[index];
-        let (dst, src) = (field::xmm(op.dst), field::xmm(op.src));
-        self.need(index, Part::Sse);
-        asm!(self, movups xmm0, [rdi + src]; movups [rdi + dst], xmm0);
-    }
-
-    pub(super) fn xmm_load(&mut self, index: usize) {
-        let op = self.ops[index];
-        self.need(index, Part::Sse);
-        self.address(&op, true);
-        self.translate_vector(index, Access::Read, 16, op.aux != 0);
-        let dst = field::xmm(op.dst);
-        asm!(self, movups xmm0, [rax]; movups [rdi + dst], xmm0);
-    }
-
-    pub(super) fn xmm_store(&mut self, index: usize) {
-        let op = self.ops[index];
-        self.need(index, Part::Sse);
-        self.address(&op, true);
-        self.translate_vector(index, Access::Write, 16, op.aux != 0);
-        let src = field::xmm(op.dst);
-        asm!(self, movups xmm0, [rdi + src]; movups [rax], xmm0);
-    }
-
-    pub(super) fn xmm_memory(&mut self, index: usize, kind: XmmOp, dst: u8, operand: &Op) {
-        self.need(index, Part::Sse);
-        self.address(operand, true);
-        // All of these want their operand aligned.
-        self.translate_vector(index, Access::Read, 16, true);
-        let dst = field::xmm(dst);
-        asm!(self, movups xmm0, [rdi + dst]; movups xmm1, [rax]);
-        self.apply(kind);
-        asm!(self, movups[rdi + dst], xmm0);
-    }
-
-    pub(super) fn xmm_mask(&mut self, index: usize, dst: u8, src: u8) {
-        self.need(index, Part::Sse);
-        let src = field::xmm(src);
-        asm!(self, movups xmm0, [rdi + src]; pmovmskb eax, xmm0);
-        self.put(dst, RAX, 8);
-    }
-
-    pub(super) fn xmm(&mut self, index: usize, kind: XmmOp, dst: u8, src: u8) {
-        let (dst, src) = (field::xmm(dst), field::xmm(src));
-        self.need(index, Part::Sse);
-        asm!(self, movups xmm0, [rdi + dst]; movups xmm1, [rdi + src]);
-        self.apply(kind);
-        asm!(self, movups[rdi + dst], xmm0);
-    }
-
-    /// XMM0 = XMM0 op XMM1.
-    fn apply(&mut self, kind: XmmOp) {
-        if kind.prefix != 0 {
-            self.asm.push(kind.prefix);
+    pub(super) fn sse(&mut self, index: usize, op: &SseOp, flags: bool) {
+        self.need(index, Part::Xmm);
+        if op.floats {
+            self.prefer(index, Part::Floats);
         }
-        self.asm.push(0x0f);
-        self.asm.extend(kind.escape.as_slice());
-        self.asm.extend(&[kind.opcode, kind.modrm]);
-        self.asm.extend(kind.immediate.as_slice());
-    }
-
-    pub(super) fn xmm_set(&mut self, index: usize, dst: u8, from: Place, size: u64) {
-        self.need(index, Part::Sse);
-        self.fetch(index, RAX, from, size);
-        let dst = field::xmm(dst);
-        asm!(self, mov QWORD [rdi + dst], rax; mov QWORD [rdi + dst + 8], 0);
-    }
-
-    pub(super) fn xmm_insert(&mut self, index: usize, (dst, at): (u8, u8), from: Place, size: u64) {
-        self.need(index, Part::Sse);
-        self.fetch(index, RAX, from, size);
-        let dst = field::xmm(dst) + i32::from(at);
-        match size {
-            2 => asm!(self, mov WORD [rdi + dst], ax),
-            4 => asm!(self, mov DWORD [rdi + dst], eax),
-            _ => asm!(self, mov QWORD [rdi + dst], rax),
+        let other = match (op.other, op.touch) {
+            (Some(field), _) => Operand::Host(self.host_for(field)),
+            (None, touch) => self.operand(index, touch.expect("it has two operands")),
+        };
+        let register = self.host_for(op.register);
+        op.prefix
+            .into_iter()
+            .for_each(|prefix| self.asm.push(prefix));
+        let opcode: &[u8] = match op.escape {
+            Some(escape) => &[0x0f, escape, op.opcode],
+            None => &[0x0f, op.opcode],
+        };
+        self.instruction(if op.is_wide { 8 } else { 4 }, opcode, register, other);
+        self.asm.extend(op.immediate.as_slice());
+        if let Some(to) = op.written() {
+            self.put(to, goal(to, 8, RCX), 8);
+        }
+        if flags && op.sets_flags {
+            self.take_flags();
         }
     }
 
-    pub(super) fn xmm_get(&mut self, index: usize, to: Place, (src, at): (u8, u8), size: u64) {
-        let src = field::xmm(src) + i32::from(at);
-        self.need(index, Part::Sse);
-        if let Place::Memory(op) = to {
-            self.address(&op, true);
-            self.translate(index, Access::Write, size);
-        }
-        match size {
-            4 => asm!(self, mov ecx, DWORD [rdi + src]),
-            _ => asm!(self, mov rcx, QWORD [rdi + src]),
-        }
-        match to {
-            Place::Register(register) => self.put(register, RCX, 8),
-            Place::Memory(_) => self.write(RCX, size),
+    /// What the host's instruction has in a field. At most one of them is a general register.
+    fn host_for(&mut self, field: Field) -> u8 {
+        match field {
+            Field::Number(number) => number,
+            Field::From(from) => self.source(from, 8, RCX),
+            Field::To(to) => goal(to, 8, RCX),
         }
     }
 }
+
+/// Moves of registers and of their parts.
+const MOVES: &[Mnemonic] = {
+    use Mnemonic::*;
+    &[
+        Movups, Movupd, Movdqu, Movaps, Movapd, Movdqa, Lddqu, Movd, Movq, Movss, Movsd, Movlps,
+        Movlpd, Movhps, Movhpd, Movhlps, Movlhps, Movddup, Movshdup, Movsldup, Movmskps, Movmskpd,
+        Pmovmskb, Pinsrb, Pinsrw, Pinsrd, Pinsrq, Pextrb, Pextrw, Pextrd, Pextrq, Insertps,
+        Extractps, Pmovzxbw, Pmovzxbd, Pmovzxbq, Pmovzxwd, Pmovzxwq, Pmovzxdq, Pmovsxbw, Pmovsxbd,
+        Pmovsxbq, Pmovsxwd, Pmovsxwq, Pmovsxdq, Movntdq,
+    ]
+};
+
+/// Integer and bitwise instructions.
+const PLAIN: &[Mnemonic] = {
+    use Mnemonic::*;
+    &[
+        Xorps, Andps, Orps, Andnps, Xorpd, Andpd, Orpd, Andnpd, Pxor, Pand, Por, Pandn, Ptest,
+        Pcmpeqb, Pcmpeqw, Pcmpeqd, Pcmpeqq, Pcmpgtb, Pcmpgtw, Pcmpgtd, Pcmpgtq, Punpcklbw,
+        Punpcklwd, Punpckldq, Punpcklqdq, Punpckhbw, Punpckhwd, Punpckhdq, Punpckhqdq, Paddb,
+        Paddw, Paddd, Paddq, Psubb, Psubw, Psubd, Psubq, Pminub, Pmaxub, Pmuludq, Pshufd, Pshuflw,
+        Pshufhw, Shufps, Shufpd, Unpcklps, Unpckhps, Unpcklpd, Unpckhpd, Pmullw, Pmulhw, Pmulhuw,
+        Pmaddwd, Pminsw, Pmaxsw, Packuswb, Packsswb, Packssdw, Psadbw, Pavgb, Pavgw, Paddusb,
+        Paddusw, Psubusb, Psubusw, Paddsw, Psubsw, Pshufb, Palignr, Pblendw, Pblendvb, Blendps,
+        Blendpd, Blendvps, Blendvpd, Pminsd, Pmaxsd, Pminud, Pmaxud, Pmulld, Pmuldq, Packusdw,
+        Pmaddubsw, Pabsd, Psllw, Pslld, Psllq, Psrlw, Psrld, Psrlq, Psraw, Psrad, Pslldq, Psrldq,
+    ]
+};
+
+/// Floating-point instructions whose results IEEE 754 and the SDM fix to the bit.
+const FLOATS: &[Mnemonic] = {
+    use Mnemonic::*;
+    &[
+        Addss, Subss, Mulss, Divss, Sqrtss, Minss, Maxss, Addsd, Subsd, Mulsd, Divsd, Sqrtsd,
+        Minsd, Maxsd, Addps, Subps, Mulps, Divps, Sqrtps, Minps, Maxps, Addpd, Subpd, Mulpd, Divpd,
+        Sqrtpd, Minpd, Maxpd, Cvtdq2ps, Cvttps2dq, Cvtps2dq, Cvtss2sd, Cvtsd2ss, Cvtps2pd,
+        Cvtpd2ps, Cvtdq2pd, Cvttpd2dq, Ucomiss, Comiss, Ucomisd, Comisd, Cvttss2si, Cvtss2si,
+        Cvttsd2si, Cvtsd2si, Cvtsi2ss, Cvtsi2sd, Cmpss, Cmpsd, Cmpps, Cmppd, Roundss, Roundsd,
+        Roundps, Roundpd,
+    ]
+};

@@ -15,13 +15,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, TryLockError};
 
 use super::Target;
-use super::compile::Made;
 use super::owed::Owed;
 use super::region::Region;
-use super::site::{Lead, Site, set_jump};
-use crate::block::{Block, Shape};
+use super::site::{Lead, Site, forward, set_jump};
+use super::tails::Made;
+use super::trace::{Bail, Habits};
+use crate::block::Shape;
 use crate::coverage::{Coverage, Covered, Gone};
-use crate::memory::PageBytes;
+use crate::memory::{PAGE_SIZE, PageBytes};
 use crate::op::OpFn;
 use crate::tlb::CODE_PAGES;
 
@@ -55,25 +56,31 @@ struct Shared {
 /// See [`CodeStore`].
 #[derive(Default)]
 pub(super) struct Inner {
-    /// What is usually executed.
+    /// What blocks usually execute.
     hot: Region,
-    /// What is not.
+    /// What traces do, which is most of what is executed, and so has pages of its own.
+    traces: Region,
+    /// What both seldom do.
     cold: Region,
     #[expect(
         clippy::vec_box,
         reason = "code points to the elements, so they must not move"
     )]
     sites: Vec<Box<Site>>,
+    /// Code points to these, too.
+    bails: Vec<Arc<Bail>>,
     /// The pages that any machine may be bound to, by their content.
     contents: BTreeMap<Box<PageBytes>, u32>,
-    /// The last page's number; there is no page 0.
-    last_page: u32,
     /// The blocks by their numbers.
     blocks: Vec<Compiled>,
-    /// Their numbers by their places: see [`Compiled::place`].
-    places: BTreeMap<u32, u32>,
-    /// Jumps that are to lead to blocks.
-    aims: Vec<(*const Site, Target)>,
+    /// For each page from 1 on, the places of its blocks in ascending order, with their numbers.
+    pages: Vec<Vec<(u32, u32)>>,
+    /// Jumps that are to lead to the blocks at places.
+    aims: Vec<(*const Site, u32)>,
+    /// The numbers of blocks that have got a trace, and the entries that they had before.
+    traced: Vec<(u32, *const u8)>,
+    /// All traces, in the order in which they were made.
+    pub news: Vec<Target>,
     /// Whether all is to be forgotten.
     outlived: bool,
 }
@@ -83,30 +90,30 @@ unsafe impl Send for Inner {}
 
 /// What is known of a compiled block.
 pub(super) struct Compiled {
-    /// Where jumps from other blocks lead.
-    pub entry: *const u8,
-    /// The number of its page, shifted left by the binary logarithm of a page's size, and its position there.
-    pub place: u32,
+    /// As jumps know it: its trace, once it has one.
+    pub target: Target,
     /// What the block is like that it was made from, and every block that has its code.
     pub shape: Shape,
-    /// What the handlers of its operations are before it is compiled.
-    pub handlers: Arc<[OpFn]>,
-    /// What they are then.
-    pub entries: Box<[(usize, OpFn)]>,
+    /// One for each of its operations.
+    pub pieces: Arc<[CompiledOp]>,
     /// The flags that have to be computed before handlers take over, with their operations'
     /// indices.
     pub owed: Box<[(usize, Owed)]>,
+    /// Where it usually leads, unless it spans two pages.
+    pub habits: Option<Habits>,
+    /// The jumps that were aimed at it.
+    pub aimed: Vec<*const Site>,
 }
 
-impl Compiled {
-    /// As jumps know it.
-    pub(super) fn target(&self, block: &Block) -> Target {
-        Target {
-            place: self.place,
-            len: block.len.into(),
-            entry: self.entry,
-        }
-    }
+/// What has become of an operation.
+#[derive(Clone, Copy)]
+pub(super) struct CompiledOp {
+    /// Its handler before it is compiled.
+    pub handler: OpFn,
+    /// What is in its place then.
+    pub entry: OpFn,
+    /// The address of its code, or 0 within a row.
+    pub code: usize,
 }
 
 /// A number that is given out once in this process.
@@ -215,10 +222,13 @@ impl CodeStore {
                 .store(new_generation(), Ordering::Relaxed);
             return;
         }
-        for (site, target) in inner.aims.drain(..) {
-            // SAFETY: sites live as long as their code, which nobody executes.
-            unsafe { (*site).aim(target.place, target.entry) };
-        }
+        // SAFETY: nobody executes code without the gate.
+        unsafe { inner.change() };
+    }
+
+    /// Notes that changes wait.
+    pub(super) fn remind(&self) {
+        self.shared.waiting.store(true, Ordering::Relaxed);
     }
 
     /// Forgets all code as soon as nobody executes any, so that what is executed from now on is laid out
@@ -249,15 +259,15 @@ impl CodeStore {
     /// Aims the jump at `site` straight at a block as soon as nobody executes code, if that is worth it.
     pub(super) fn aim(&self, site: &Site, target: Target) {
         if site.ask(target.place) {
-            self.inner().aims.push((site, target));
-            self.shared.waiting.store(true, Ordering::Relaxed);
+            self.inner().aims.push((site, target.place));
+            self.remind();
         }
     }
 
     /// Forgets everything as soon as nobody executes code: there may be no room for more.
     pub(super) fn overflow(&self, inner: &mut Inner) {
         inner.outlived = true;
-        self.shared.waiting.store(true, Ordering::Relaxed);
+        self.remind();
     }
 }
 
@@ -279,15 +289,29 @@ impl Inner {
 
     /// A page for one machine alone.
     pub(super) fn new_page(&mut self) -> Option<u32> {
-        (self.last_page + 1 < CODE_PAGES as u32).then(|| {
-            self.last_page += 1;
-            self.last_page
+        (self.pages.len() + 1 < CODE_PAGES).then(|| {
+            self.pages.push(Vec::new());
+            self.pages.len() as u32
         })
     }
 
     /// The number of the block at a place.
     pub(super) fn number(&self, place: u32) -> Option<u32> {
-        self.places.get(&place).copied()
+        let blocks = self
+            .pages
+            .get((place as usize / PAGE_SIZE as usize).checked_sub(1)?)?;
+        Some(blocks[blocks.binary_search_by_key(&place, |block| block.0).ok()?].1)
+    }
+
+    /// Where jumps to a place lead, if it has a block that is within its page.
+    pub(super) fn target(&self, place: u32) -> Option<Target> {
+        let block = self.block(self.number(place)?);
+        block.habits.is_some().then_some(block.target)
+    }
+
+    /// Those of the block with a number.
+    pub(super) fn habits(&mut self, number: u32) -> Option<&mut Habits> {
+        self.blocks[number as usize].habits.as_mut()
     }
 
     /// The block with a number.
@@ -305,46 +329,97 @@ impl Inner {
         Some((self.hot.place()?, self.cold.place()?))
     }
 
+    /// The same for a trace.
+    pub(super) fn room_for_trace(&mut self) -> Option<(*mut u8, *mut u8)> {
+        Some((self.traces.place()?, self.cold.place()?))
+    }
+
     /// Puts the code of a block into the room that there is for it.
-    pub(super) fn add(
+    pub(super) fn add(&mut self, made: Made, room: (*mut u8, *mut u8), block: Compiled) {
+        let (place, number) = (block.target.place, self.next_number());
+        let others = &mut self.pages[place as usize / PAGE_SIZE as usize - 1];
+        let position = others.binary_search_by_key(&place, |block| block.0);
+        others.insert(
+            position.expect_err("a place has one block"),
+            (place, number),
+        );
+        self.blocks.push(block);
+        self.hot.fill(&made.hot);
+        self.connect(made, room);
+    }
+
+    /// The same for a trace, to which all that lead to its first block will lead as soon as code can be
+    /// changed.
+    pub(super) fn add_trace(
         &mut self,
         made: Made,
-        (hot, cold): (*mut u8, *mut u8),
-        place: u32,
-        (shape, handlers): (Shape, Arc<[OpFn]>),
+        room: (*mut u8, *mut u8),
+        target: Target,
+        bails: Vec<Arc<Bail>>,
     ) {
-        self.hot.fill(&made.hot);
+        let number = self
+            .number(target.place)
+            .expect("a trace is made of blocks");
+        let old = std::mem::replace(&mut self.blocks[number as usize].target, target);
+        self.traced.push((number, old.entry));
+        self.news.push(target);
+        self.bails.extend(bails);
+        self.traces.fill(&made.hot);
+        self.connect(made, room);
+    }
+
+    /// Adds the cold code, and lets the jumps of the hot code lead where they can.
+    fn connect(&mut self, made: Made, (hot, cold): (*mut u8, *mut u8)) {
         self.cold.fill(&made.cold);
         for (behind, tail) in made.jumps {
             // SAFETY: the positions are in the code, behind jumps, and nobody executes it yet.
             unsafe { set_jump(hot.add(behind), cold as usize + tail) };
         }
-        let entry = |(index, position)| {
-            // SAFETY: the entries are positions in the code, which keeps to the calling convention of
-            // handlers.
-            let entry = unsafe { std::mem::transmute::<*const u8, OpFn>(cold.add(position)) };
-            (index, entry)
-        };
-        let number = self.next_number();
-        let first = self.places.insert(place, number);
-        assert!(first.is_none(), "a place has one block");
-        self.blocks.push(Compiled {
-            entry: hot,
-            place,
-            shape,
-            handlers,
-            entries: made.entries.into_iter().map(entry).collect(),
-            owed: made.owed.into(),
-        });
         for mut site in made.exits {
             site.code = hot;
-            if let Lead::Near(place) = site.lead
-                && let Some(target) = self.number(place)
+            let (lead, site) = (site.lead, &raw const **self.sites.push_mut(site));
+            if let Lead::Near(place) = lead
+                && self.number(place).is_some()
             {
-                // SAFETY: nobody executes the new code yet.
-                unsafe { site.aim(place, self.block(target).entry) };
+                // SAFETY: the site is kept, and nobody executes the new code yet.
+                unsafe {
+                    (*site).ask(place);
+                    self.aim(site, place);
+                }
             }
-            self.sites.push(site);
+        }
+    }
+
+    /// Aims a jump at the block at a place.
+    ///
+    /// # Safety
+    /// The site is one of these, and nobody executes its code.
+    unsafe fn aim(&mut self, site: *const Site, place: u32) {
+        let number = self.number(place).expect("jumps are aimed at blocks");
+        let block = &mut self.blocks[number as usize];
+        block.aimed.push(site);
+        // SAFETY: the caller's promise.
+        unsafe { (*site).aim(place, block.target.entry) };
+    }
+
+    /// Makes the changes that wait.
+    ///
+    /// # Safety
+    /// Nobody executes code.
+    unsafe fn change(&mut self) {
+        // SAFETY: the caller's promise; sites live as long as their code, and an entry begins with a payment.
+        unsafe {
+            for (number, old) in self.traced.drain(..) {
+                let Compiled { target, aimed, .. } = &mut self.blocks[number as usize];
+                forward(old, target.entry);
+                aimed.retain(|site| (**site).is_for(target.place));
+                aimed
+                    .iter()
+                    .for_each(|site| (**site).aim(target.place, target.entry));
+            }
+            for (site, place) in std::mem::take(&mut self.aims) {
+                self.aim(site, place);
+            }
         }
     }
 }

@@ -14,36 +14,46 @@ use super::emit::Asm;
 use super::homes::{self, MXCSR_FLAGS, STACK};
 use super::memory::{self, Piece};
 use super::running::Part;
-use super::{Landings, Site, Target, branch, errand, field, flagging, link};
+use super::vectors::{self, Vectors};
+use super::{Landings, Site, Target, branch, errand, field, flagging, link, trace};
 use crate::memory::PAGE_SIZE;
 use crate::tlb::Shortcuts;
 
 /// The addresses of the stubs.
 pub(super) struct Stubs {
-    /// By [`Access`], behind a lookup that has missed, with CL the size; RAX host address. Changes RCX. May
+    /// By [`Access`], behind a lookup that has missed, with ECX the size; RAX host address. Changes RCX. May
     /// fail.
     pub missed: [usize; 2],
+    /// RCX an address in the page that is executed next. Changes RAX. Fails unless it makes a shortcut.
+    pub missed_code: usize,
     /// Call the [`errand::FUNCTIONS`] with CL. They change all that has no home, and may fail.
     pub errands: [usize; 4],
     /// Has the host raise floating-point flags for the guest. Changes RDX. Fails if SSE is off, or MXCSR has
     /// other masks or another rounding than usual.
     pub floats: usize,
-    /// Clears the upper halves of all YMM registers.
-    pub zero_upper: usize,
+    /// Make [`Part::Xmm`] and [`Part::Ymm`] usable. May fail.
+    pub vectors: [usize; 2],
     /// Is jumped to: pops where code goes on, and goes on there; or at R11 if that is up to the handler.
     pub ret: usize,
     /// R11 a site of a jump within the page. Goes on where that leads.
     pub near: usize,
     /// R11 a site of a jump that leads to RAX. Goes on there.
     pub far: usize,
+    /// Goes on at RAX.
+    pub search: usize,
     /// R11 and RDX the arguments of [`link::hand_over`].
     pub hand_over: usize,
     /// R11 and RDX the arguments of [`link::over`].
     pub over: usize,
+    /// The same for [`trace::hot`].
+    pub hot: usize,
+    /// R11 the argument of [`trace::bail`].
+    pub bail: usize,
     /// A function: enters the second argument, a block's entry, with the first, the CPU.
     pub start: usize,
-    /// The beginning of a function with the arguments of handlers: goes on at RAX.
-    pub enter: usize,
+    /// The beginning of a function with the arguments of handlers: goes on at RAX. By which of `vectors` it
+    /// calls before, a bit for each.
+    pub enter: [usize; 4],
     _piece: Piece,
 }
 
@@ -71,22 +81,43 @@ fn build() -> Option<Stubs> {
         emit(&mut asm);
         start
     };
-    let missed = [Access::Read, Access::Write].map(|how| stub(&|asm| access::missed(asm, how)));
+    let vectors = Vectors {
+        stow: stub(&vectors::stow),
+        fetch: stub(&vectors::fetch),
+    };
+    let missed =
+        [Access::Read, Access::Write].map(|how| stub(&|asm| access::missed(asm, how, vectors)));
+    let missed_code = stub(&|asm| access::missed_code(asm, vectors));
+    let search = stub(&|asm| search(asm, missed_code, vectors));
+    let takes = [(Part::Xmm, Part::Sse), (Part::Ymm, Part::Avx)];
+    let takes = takes.map(|(part, needs)| stub(&|asm| vectors.take(asm, part, needs)));
+    let enter = |asm: &mut Asm, wanted: usize| {
+        homes::enter(asm);
+        for bit in (0..2).filter(|bit| wanted >> bit & 1 != 0) {
+            dynasm!(asm ; .arch x64 ; call extern takes[bit]);
+        }
+        dynasm!(asm ; .arch x64 ; jmp rax);
+    };
     let stubs = Stubs {
         missed,
-        errands: errand::FUNCTIONS.map(|function| stub(&|asm| errand::stub(asm, function))),
+        missed_code,
+        errands: errand::FUNCTIONS
+            .map(|function| stub(&|asm| errand::stub(asm, function, vectors))),
         floats: stub(&floats),
-        zero_upper: stub(&zero_upper),
-        ret: stub(&|asm| ret(asm, missed[Access::Read as usize])),
-        near: stub(&|asm| leave_for(asm, link::near as *const ())),
-        far: stub(&far),
-        hand_over: stub(&|asm| leave_for(asm, link::hand_over as *const ())),
-        over: stub(&|asm| leave_for(asm, link::over as *const ())),
+        vectors: takes,
+        ret: stub(&|asm| ret(asm, missed[Access::Read as usize], search)),
+        near: stub(&|asm| leave_for(asm, link::near as *const (), vectors)),
+        far: stub(&|asm| far(asm, missed_code, vectors)),
+        search,
+        hand_over: stub(&|asm| leave_for(asm, link::hand_over as *const (), vectors)),
+        over: stub(&|asm| leave_for(asm, link::over as *const (), vectors)),
+        hot: stub(&|asm| leave_for(asm, trace::hot as *const (), vectors)),
+        bail: stub(&|asm| leave_for(asm, trace::bail as *const (), vectors)),
         start: stub(&|asm| {
             dynasm!(asm ; .arch x64 ; mov rax, rsi);
-            homes::enter(asm);
+            enter(asm, 0);
         }),
-        enter: stub(&homes::enter),
+        enter: [0, 1, 2, 3].map(|wanted| stub(&|asm| enter(asm, wanted))),
         _piece: piece,
     };
     let code = asm.finalize().ok()?;
@@ -96,8 +127,8 @@ fn build() -> Option<Stubs> {
 }
 
 /// Leaves compiled code for a function whose arguments are the CPU, R11 and RDX.
-fn leave_for(asm: &mut Asm, function: *const ()) {
-    homes::leave(asm);
+fn leave_for(asm: &mut Asm, function: *const (), vectors: Vectors) {
+    homes::leave(asm, vectors);
     dynasm!(asm ; .arch x64 ; jmp extern function as usize);
 }
 
@@ -110,9 +141,8 @@ fn floats(asm: &mut Asm) {
         ; and edx, !MXCSR_FLAGS
         ; cmp edx, MXCSR_USUAL
         ; jne >fail
-        ; push rdx
-        ; ldmxcsr DWORD [rsp]
-        ; pop rdx
+        // With the guest's flags, since to raise one that is clear takes a host long.
+        ; ldmxcsr DWORD [rdi + field::MXCSR]
         ; or BYTE [BYTE rdi + field::USABLE], Part::Floats as i8
         ; ret
         ; fail:
@@ -121,16 +151,8 @@ fn floats(asm: &mut Asm) {
     );
 }
 
-fn zero_upper(asm: &mut Asm) {
-    dynasm!(asm ; .arch x64 ; xorps xmm0, xmm0);
-    for number in 0..16 {
-        dynasm!(asm ; .arch x64 ; movups [rdi + field::ymm_high(number)], xmm0);
-    }
-    dynasm!(asm ; .arch x64 ; ret);
-}
-
 /// It ends with a return of the host, as calls have made one of the host, so that the host foresees where to.
-fn ret(asm: &mut Asm, missed: usize) {
+fn ret(asm: &mut Asm, missed: usize, search: usize) {
     dynasm!(asm ; .arch x64 ; mov rax, Rq(STACK));
     access::look_up(asm, Access::Read, 8);
     dynasm!(asm ; .arch x64 ; ja >miss);
@@ -142,23 +164,45 @@ fn ret(asm: &mut Asm, missed: usize) {
     dynasm!(asm
         ; .arch x64
         ; ja >fail
+        // From the last page a landing could get to zero, which stands for no shortcut.
+        ; cmp rax, DWORD !IN_PAGE
+        ; jae >fail
         ; add Rq(STACK), BYTE 8
         ; mov rdx, QWORD [rdi + rdx + field::LANDINGS]
         ; test rdx, rdx
-        ; jz >search
+        ; jz extern search
         ; push rdx
         ; ret
         ; miss:
-        ; mov cl, 8
+        ; mov ecx, 8
         ; call extern missed
         ; jnz <hit
         ; fail:
         ; jmp r11
-        ; search:
     );
+}
+
+/// ZF is clear if the page of RAX has got a shortcut. Without budget nothing is fetched from there yet.
+/// Changes RCX.
+fn try_page(asm: &mut Asm, missed_code: usize) {
+    dynasm!(asm
+        ; .arch x64
+        ; test r9, r9
+        ; jz >tried
+        ; mov rcx, rax
+        ; call extern missed_code
+        ; mov rax, rcx
+        ; tried:
+    );
+}
+
+fn search(asm: &mut Asm, missed_code: usize, vectors: Vectors) {
+    dynasm!(asm ; .arch x64 ; again:);
     seek(asm);
+    try_page(asm, missed_code);
+    dynasm!(asm ; .arch x64 ; jnz <again);
     dynasm!(asm ; .arch x64 ; mov r11, rax);
-    leave_for(asm, link::search as *const ());
+    leave_for(asm, link::search as *const (), vectors);
 }
 
 /// RAX where code goes on: does so if the CPU remembers the block, see `Landings::slot`, and has a shortcut
@@ -190,10 +234,22 @@ fn seek(asm: &mut Asm) {
     );
 }
 
-fn far(asm: &mut Asm) {
-    // A jump that may be aimed is better off with that.
-    dynasm!(asm ; .arch x64 ; cmp BYTE [r11 + offset_of!(Site, aims) as i32], 0 ; jne >link);
+fn far(asm: &mut Asm, missed_code: usize, vectors: Vectors) {
+    // A jump that may be aimed is better off with that, unless it is the landing of another call.
+    dynasm!(asm
+        ; .arch x64
+        ; mov ecx, eax
+        ; and ecx, DWORD [r11 + offset_of!(Site, known) as i32]
+        ; cmp ecx, DWORD [r11 + offset_of!(Site, position) as i32]
+        ; jne >foreign
+        ; cmp BYTE [r11 + offset_of!(Site, aims) as i32], 0
+        ; jne >link
+        ; foreign:
+    );
     seek(asm);
-    dynasm!(asm ; .arch x64 ; link: ; mov rdx, rax);
-    leave_for(asm, link::far as *const ());
+    dynasm!(asm ; .arch x64 ; link:);
+    try_page(asm, missed_code);
+    dynasm!(asm ; .arch x64 ; jz >out ; jmp QWORD [r11 + offset_of!(Site, again) as i32]);
+    dynasm!(asm ; .arch x64 ; out: ; mov rdx, rax);
+    leave_for(asm, link::far as *const (), vectors);
 }

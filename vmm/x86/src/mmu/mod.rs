@@ -311,19 +311,7 @@ impl Cpu {
         }
         let user = self.cpl == 3;
         let kind = if write { Kind::Write } else { Kind::Read };
-        // Page tables may lie beside instructions, so that to note the access changes code, perhaps
-        // that of the page which is executed, and the machine may not have decoded this block. So the
-        // handler does it: before that, its block is looked for, while the page is still what it was.
-        self.spares_code = true;
-        let place = self.translate(linear, kind, user);
-        self.spares_code = false;
-        let Ok(Place::Ram(offset)) = place else {
-            return None;
-        };
-        assert!(
-            !self.leave,
-            "compiled code is left when code was overwritten"
-        );
+        let offset = self.translate_gently(linear, kind)?;
         if write {
             if self.memory().has_code(offset) {
                 return None;
@@ -341,6 +329,25 @@ impl Cpu {
     pub(crate) fn reach_soon(&mut self, linear: u64, size: u64, kind: Kind) -> Option<*mut u8> {
         let known = self.tlb.by_shortcut(kind, self.cpl == 3, linear, size);
         known.or_else(|| self.reach(linear, size, kind == Kind::Write))
+    }
+
+    /// The offset in RAM of `linear` for compiled code, which goes on behind it.
+    #[inline]
+    pub(crate) fn translate_gently(&mut self, linear: u64, kind: Kind) -> Option<u64> {
+        // Page tables may lie beside instructions, so that to note the access changes code, perhaps
+        // that of the page which is executed, and the machine may not have decoded this block. So the
+        // handler does it: before that, its block is looked for, while the page is still what it was.
+        self.spares_code = true;
+        let place = self.translate(linear, kind, self.cpl == 3);
+        self.spares_code = false;
+        let Ok(Place::Ram(offset)) = place else {
+            return None;
+        };
+        assert!(
+            !self.leave,
+            "compiled code is left when code was overwritten"
+        );
+        Some(offset)
     }
 
     /// Lets later stores to the page take the fast path if nothing speaks against it.

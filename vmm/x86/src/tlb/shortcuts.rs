@@ -31,6 +31,19 @@ impl Shortcut {
     }
 }
 
+/// What a compiled block counts. It only decides what is compiled again, so that it may be wrong.
+#[derive(Clone, Copy, Default)]
+#[repr(C)]
+pub(crate) struct Heat {
+    /// Its executions; when they overflow, it is hot.
+    pub entered: u8,
+    /// Those in which its branch went the way that its code has last.
+    pub last_way: u16,
+}
+
+/// How many blocks count apart.
+const HEATS: usize = 1 << 17;
+
 /// The shortcuts of one privilege.
 #[repr(C)]
 pub(crate) struct Shortcuts {
@@ -41,6 +54,8 @@ pub(crate) struct Shortcuts {
     code: [u64; CODE_PAGES],
     /// For each entry for instructions, the page of the store that has a shortcut by it, or 0.
     holders: [u32; ENTRIES],
+    /// By the numbers of blocks. They are here since compiled code has this at hand.
+    heats: [Heat; HEATS],
 }
 
 const _: () = assert!(offset_of!(Shortcuts, data) == 0);
@@ -48,6 +63,15 @@ const _: () = assert!(offset_of!(Shortcuts, data) == 0);
 impl Shortcuts {
     /// Where those to code are, in bytes.
     pub(crate) const CODE: i32 = offset_of!(Self, code) as i32;
+
+    /// Where the heat of the block with a number is, in bytes.
+    pub(crate) fn heat_at(number: u32) -> i32 {
+        (offset_of!(Self, heats) + number as usize % HEATS * size_of::<Heat>()) as i32
+    }
+
+    pub(super) fn heat(&mut self, number: u32) -> &mut Heat {
+        &mut self.heats[number as usize % HEATS]
+    }
 
     /// None.
     pub(super) fn new() -> Box<Self> {

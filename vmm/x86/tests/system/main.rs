@@ -40,5 +40,6 @@ mod stacks;
 mod startup;
 mod stepping;
 mod syscalls;
+mod traces;
 mod unimplemented;
 mod workload;

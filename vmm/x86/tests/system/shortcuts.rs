@@ -135,3 +135,30 @@ fn the_start_of_a_page_that_is_not_bound_is_no_compiled_block() {
     let m = check("a page that is new", build, |_| {}, &[97]);
     assert_eq!(m.gpr(reg::RBX), HALF);
 }
+
+#[test]
+fn a_crowded_tlb_forgets_at_a_halt_and_another_one_does_not() {
+    const MANY: u64 = 1 << 30;
+    for (pages, expected) in [(100, 1), (2100, 2)] {
+        let (mut m, _) = Machine::kernel(|a| {
+            a.sti()?;
+            a.mov(rsi, MANY)?;
+            repeat(a, pages, |a| {
+                a.mov(rbx, qword_ptr(rsi))?;
+                a.add(rsi, 0x1000)
+            })?;
+            a.mov(rbx, qword_ptr(MANY))?;
+            a.hlt()
+        });
+        (0..pages).for_each(|page| m.map(MANY + 0x1000 * u64::from(page), FREE | page::P));
+        m.poke64(FREE, 1);
+        m.poke64(FREE + 0x1000, 2);
+        m.halt();
+        // Without INVLPG it is seen only if the translation was forgotten.
+        m.map(MANY, (FREE + 0x1000) | page::P);
+        m.interrupt(0x40);
+        m.event();
+        m.halt();
+        assert_eq!(m.gpr(reg::RBX), expected, "{pages} pages");
+    }
+}

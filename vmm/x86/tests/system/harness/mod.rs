@@ -77,7 +77,7 @@ pub struct Machine {
     pub bus: Script,
     next_table: u64,
     /// What `memory` refers to.
-    _ram: Vec<u64>,
+    _ram: Vec<u8>,
 }
 
 impl Machine {
@@ -89,10 +89,11 @@ impl Machine {
 
     /// As [`Self::new`], with a processor of the given identity.
     pub fn with_model(model: CpuModel) -> Self {
-        let mut ram = vec![0u64; (RAM / 8) as usize];
+        let mut ram = vec![0u8; RAM as usize + 4096];
+        let start = ram.as_ptr().align_offset(4096);
         // SAFETY: the vector lives in the machine as long as the memory, is never resized, and is
         // not touched in any other way.
-        let memory = unsafe { Memory::new(ram.as_mut_ptr().cast(), RAM, 0) };
+        let memory = unsafe { Memory::new(ram[start..].as_mut_ptr(), RAM, 0) };
         let mut code = CodeCache::new();
         if ALL_COMPILED {
             code.compile_after(1);
