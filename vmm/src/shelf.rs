@@ -8,7 +8,7 @@ use std::sync::Arc;
 use chaosrun_x86::{PAGE_SIZE, PageBytes};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_128;
+use twox_hash::XxHash3_128;
 
 use crate::SOURCES;
 
@@ -76,7 +76,10 @@ impl Packing {
     /// Takes a page, and returns its number.
     pub fn add(&mut self, page: Arc<PageBytes>) -> u32 {
         let next = self.pages.len() as u32;
-        let number = *self.known.entry(xxh3_128(&*page)).or_insert(next);
+        let number = *self
+            .known
+            .entry(XxHash3_128::oneshot(&*page))
+            .or_insert(next);
         // Guests can make pages whose hashes are equal, and must not get another one's content for it.
         if number < next && self.pages[number as usize] == page {
             return number;

@@ -31,7 +31,7 @@ impl Partition {
     pub fn contains(self, name: &str, index: u64) -> bool {
         match self {
             Self::Hash { share, shares } => {
-                xxhash_rust::xxh3::xxh3_64(name.as_bytes()) % shares == share - 1
+                twox_hash::XxHash3_64::oneshot(name.as_bytes()) % shares == share - 1
             }
             Self::Slice { share, shares } => index % shares == share - 1,
         }

@@ -16,7 +16,7 @@ use std::sync::{Arc, LazyLock};
 
 use chaosrun_chance::Chance;
 use serde::Serialize;
-use xxhash_rust::xxh3::{Xxh3, xxh3_128};
+use twox_hash::XxHash3_128;
 
 pub use base::{Base, Content, SharedBytes};
 pub use fault::{DiskCounters, DiskFault, DiskFaultKind};
@@ -377,17 +377,17 @@ impl Disk {
 
     /// The digest of everything that decides what the disk does next.
     pub fn digest(&mut self) -> u128 {
-        let mut hasher = Xxh3::new();
-        hasher.update(&self.durable.digest().to_le_bytes());
-        hasher.update(&self.cache.digest().to_le_bytes());
+        let mut hasher = XxHash3_128::new();
+        hasher.write(&self.durable.digest().to_le_bytes());
+        hasher.write(&self.cache.digest().to_le_bytes());
         let rest = (
             &self.faults,
             self.stream.state(),
             &self.counters,
             &self.under_way,
         );
-        hasher.update(&digest_of(&rest).to_le_bytes());
-        hasher.digest128()
+        hasher.write(&digest_of(&rest).to_le_bytes());
+        hasher.finish_128()
     }
 
     /// The bytes that an operation touches, if they are sectors of the disk.
@@ -611,5 +611,5 @@ fn spread(nth: u64, sectors: u8) -> u8 {
 }
 
 fn digest_of(state: &impl Serialize) -> u128 {
-    xxh3_128(&postcard::to_allocvec(state).expect("disk states have a postcard form"))
+    XxHash3_128::oneshot(&postcard::to_allocvec(state).expect("disk states have a postcard form"))
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use xxhash_rust::xxh3::xxh3_128_with_seed;
+use twox_hash::XxHash3_128;
 
 use super::{PAGE, SECTORS_PER_PAGE};
 use crate::shelf::{Packing, Places, Shelf, UnpackError};
@@ -117,7 +117,7 @@ impl Pages {
                 continue;
             };
             let seed = index << u8::BITS | u64::from(slot.sectors);
-            let hash = xxh3_128_with_seed(&slot.bytes[..], seed);
+            let hash = XxHash3_128::oneshot_with_seed(seed, &slot.bytes[..]);
             self.sum = self.sum.wrapping_sub(slot.hash).wrapping_add(hash);
             slot.hash = hash;
         }

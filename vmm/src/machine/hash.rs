@@ -3,7 +3,7 @@
 //! RAM is hashed page by page, see [`crate::ram`].
 
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::{Xxh3, xxh3_128};
+use twox_hash::XxHash3_128;
 
 use crate::time::VirtTime;
 
@@ -34,17 +34,17 @@ pub struct StateHash {
 impl StateHash {
     /// Chains the components of a state at `time` to the link before, zero for the first.
     pub(crate) fn chained(before: u128, time: VirtTime, components: Vec<Component>) -> Self {
-        let mut hasher = Xxh3::new();
-        hasher.update(&before.to_le_bytes());
-        hasher.update(&time.0.to_le_bytes());
+        let mut hasher = XxHash3_128::new();
+        hasher.write(&before.to_le_bytes());
+        hasher.write(&time.0.to_le_bytes());
         for Component { name, digest } in &components {
-            hasher.update(&(name.len() as u64).to_le_bytes());
-            hasher.update(name.as_bytes());
-            hasher.update(&digest.to_le_bytes());
+            hasher.write(&(name.len() as u64).to_le_bytes());
+            hasher.write(name.as_bytes());
+            hasher.write(&digest.to_le_bytes());
         }
         Self {
             time,
-            chain: hasher.digest128(),
+            chain: hasher.finish_128(),
             components,
         }
     }
@@ -78,18 +78,18 @@ impl StateHash {
 /// The digest of something serialisable, by its postcard form.
 pub(super) fn digest_of(state: &impl Serialize) -> u128 {
     let bytes = postcard::to_allocvec(state).expect("device states have a postcard form");
-    xxh3_128(&bytes)
+    XxHash3_128::oneshot(&bytes)
 }
 
 /// The digest of what `feed` passes to its sink.
 pub(super) fn digest_fed<E>(
     feed: impl FnOnce(&mut dyn FnMut(&[u8])) -> Result<(), E>,
 ) -> Result<u128, E> {
-    let mut hasher = Xxh3::new();
+    let mut hasher = XxHash3_128::new();
     let (mut gathered, mut len) = ([0; GATHERED], 0);
     feed(&mut |bytes| {
         if bytes.len() > GATHERED - len {
-            hasher.update(&gathered[..len]);
+            hasher.write(&gathered[..len]);
             len = 0;
         }
         match gathered.get_mut(len..len + bytes.len()) {
@@ -97,11 +97,11 @@ pub(super) fn digest_fed<E>(
                 put(room, bytes);
                 len += bytes.len();
             }
-            None => hasher.update(bytes),
+            None => hasher.write(bytes),
         }
     })?;
-    hasher.update(&gathered[..len]);
-    Ok(hasher.digest128())
+    hasher.write(&gathered[..len]);
+    Ok(hasher.finish_128())
 }
 
 /// Copies `bytes` to `room`, which is as long.

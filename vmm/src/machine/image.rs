@@ -49,7 +49,7 @@ impl ImageId {
         } = config;
         let devices = config.virtio().len() as u64;
         // Each node of each run asks, of many megabytes.
-        let hash = xxhash_rust::xxh3::xxh3_128;
+        let hash = twox_hash::XxHash3_128::oneshot;
         let parts = (
             hash(kernel),
             initrd.map(hash),

@@ -2,7 +2,7 @@
 //! page of zeros counts as nothing, so that RAM that was never touched needs neither to be read nor to be
 //! known.
 
-use xxhash_rust::xxh3::xxh3_128_with_seed;
+use twox_hash::XxHash3_128;
 
 /// The hashes of all pages of RAM and their sum.
 #[derive(Clone, Default)]
@@ -38,6 +38,15 @@ impl PageHashes {
     }
 }
 
+/// Has the host begin to fetch a page that is hashed next. Most of its lines are in no cache.
+pub(super) fn fetch(page: &[u8]) {
+    use std::arch::x86_64::{_MM_HINT_NTA, _mm_prefetch};
+    for line in page.chunks(64) {
+        // SAFETY: it is only a hint, and all hosts have SSE.
+        unsafe { _mm_prefetch::<_MM_HINT_NTA>(line.as_ptr().cast()) };
+    }
+}
+
 /// The contribution of a page to the digest of RAM.
 fn page_hash(index: u64, bytes: &[u8]) -> u128 {
     // By lines, so that a page that is not zeroed, as most, shows it at once.
@@ -46,7 +55,7 @@ fn page_hash(index: u64, bytes: &[u8]) -> u128 {
     if lines.iter().all(|line| is_zero(line)) && is_zero(rest) {
         0
     } else {
-        xxh3_128_with_seed(bytes, index)
+        XxHash3_128::oneshot_with_seed(index, bytes)
     }
 }
 

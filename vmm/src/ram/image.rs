@@ -4,8 +4,7 @@
 use std::any::Any;
 use std::fmt;
 use std::fs::File;
-use std::io;
-use std::os::unix::fs::FileExt;
+use std::io::{self, BufWriter, Seek, SeekFrom, Write};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use chaosrun_x86::{CodeCache, CodeStore, Memory, PAGE_SIZE};
@@ -21,6 +20,9 @@ const SPARE_PAGES: usize = 1 << 14;
 
 /// The most such mappings, each of which may have megabytes of decoded code.
 const SPARES: usize = 16;
+
+/// In bytes: a system call for each page would take longer than to copy it.
+const WRITTEN_AT_ONCE: usize = 128 << 10;
 
 /// What an engine has learnt of a RAM, which saves the next one time and has no effect on results.
 pub struct Heritage {
@@ -63,14 +65,22 @@ impl RamImage {
         let file = memory_file()?;
         file.set_len(pages.count() as u64 * PAGE_SIZE)?;
         let mut hashes = PageHashes::new(pages.count() as u64);
-        let mut written = Ok(());
+        let mut out = BufWriter::with_capacity(WRITTEN_AT_ONCE, &file);
+        let (mut written, mut next) = (Ok(()), 0);
         pages.each(&mut |index, bytes| {
             hashes.update(index.into(), bytes);
-            if written.is_ok() {
-                written = file.write_all_at(bytes, u64::from(index) * PAGE_SIZE);
+            if written.is_ok() && index != next {
+                written = out
+                    .seek(SeekFrom::Start(u64::from(index) * PAGE_SIZE))
+                    .map(drop);
             }
+            if written.is_ok() {
+                written = out.write_all(bytes);
+            }
+            next = index + 1;
         });
         written?;
+        out.into_inner()?;
         seal(&file)?;
         Ok(Self {
             file: Arc::new(file),

@@ -12,7 +12,7 @@ mod pages;
 
 use std::ops::{Deref, DerefMut};
 
-use chaosrun_x86::{CodeStore, Memory, PAGE_SIZE, PageContent};
+use chaosrun_x86::{CodeStore, Memory, PAGE_SIZE};
 use hashes::PageHashes;
 pub use image::Heritage;
 use image::Spare;
@@ -61,12 +61,15 @@ impl Indices {
         }
     }
 
-    fn insert(&mut self, index: u32) {
+    /// Returns whether it is new.
+    fn insert(&mut self, index: u32) -> bool {
         let (word, bit) = ((index / 64) as usize, 1 << (index % 64));
-        if self.members[word] & bit == 0 {
+        let is_new = self.members[word] & bit == 0;
+        if is_new {
             self.members[word] |= bit;
             self.list.push(index);
         }
+        is_new
     }
 
     /// Takes them out, in ascending order.
@@ -221,7 +224,7 @@ impl GuestRam {
         let all = self.known.unhashed.take();
         for (number, &index) in all.iter().enumerate() {
             if let Some(next) = all.get(number + 1) {
-                PageContent::default().fetch_beside(self.memory.page(offset(*next)));
+                hashes::fetch(self.memory.page(offset(*next)));
             }
             let bytes = self.memory.page(offset(index));
             if let Some(hash) = self.known.hashes.update(index.into(), bytes) {
@@ -262,9 +265,18 @@ impl GuestRam {
         self.collect();
         let known = &mut self.known;
         let unsaved = &mut known.unsaved;
-        (known.saved).differences(pages, &mut |index| unsaved.insert(index));
-        let all: Vec<_> = unsaved
-            .take()
+        (known.saved).differences(pages, &mut |index| {
+            unsaved.insert(index);
+        });
+        let indices = unsaved.take();
+        if let Some(mapping) = &self.mapping {
+            let new = indices
+                .iter()
+                .copied()
+                .filter(|index| known.touched.insert(*index));
+            populate(mapping, &new.collect::<Vec<_>>());
+        }
+        let all: Vec<_> = indices
             .into_iter()
             .map(|index| (index, pages.get(index)))
             .collect();
@@ -274,7 +286,6 @@ impl GuestRam {
             }
             if self.memory.put_back(offset(index), content) {
                 known.unhashed.insert(index);
-                known.touched.insert(index);
             }
         }
         known.saved.clone_from(pages);
@@ -313,6 +324,22 @@ impl Drop for GuestRam {
                 heritage,
             });
         }
+    }
+}
+
+/// Has the host find memory for pages that are about to be compared and written, whose indices ascend. Else
+/// each would fault twice, and the second time interrupt all other threads. Linux can since 5.14.
+fn populate(mapping: &MmapRegion<()>, indices: &[u32]) {
+    for row in indices.chunk_by(|one, next| one + 1 == *next) {
+        let start = mapping.as_ptr().wrapping_add(offset(row[0]) as usize);
+        // SAFETY: the pages are in the mapping, and their content stays.
+        unsafe {
+            libc::madvise(
+                start.cast(),
+                row.len() * PAGE_SIZE as usize,
+                libc::MADV_POPULATE_WRITE,
+            )
+        };
     }
 }
 

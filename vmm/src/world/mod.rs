@@ -30,7 +30,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use code::Code;
 use serde::Serialize;
-use xxhash_rust::xxh3::xxh3_128;
+use twox_hash::XxHash3_128;
 
 pub use boots::{BootFiles, Boots, BootsCounters};
 pub use checkpoint::Checkpoint;
@@ -456,7 +456,7 @@ impl World {
         for index in 0..self.nodes.len() {
             self.catch_up(index)?;
         }
-        let components = self.each(|node| node.components(xxh3_128));
+        let components = self.each(|node| node.components(XxHash3_128::oneshot));
         for (node, own) in self.nodes.iter().zip(components) {
             parts.extend(own.map_err(|source| WorldError::Engine {
                 node: node.name.clone(),
@@ -642,5 +642,5 @@ fn check_names<'a>(
 /// The digest of something serialisable, by its postcard form.
 fn digest_of(state: &impl Serialize) -> u128 {
     let bytes = postcard::to_allocvec(state).expect("the parts of a world have a postcard form");
-    xxh3_128(&bytes)
+    XxHash3_128::oneshot(&bytes)
 }

@@ -27,6 +27,7 @@ mod state;
 mod values;
 
 use std::collections::BTreeMap;
+use std::hash::Hasher;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use std::time::Duration;
@@ -306,13 +307,13 @@ fn new_forms_of_x86_64_v3_are_the_same_on_every_host() {
     let (mut emulated, background) = (Emulated::v3(), values::background());
     let mut made = String::new();
     for form in forms::new_ones() {
-        let mut hash = xxhash_rust::xxh3::Xxh3::new();
+        let mut hash = twox_hash::XxHash3_64::new();
         for number in 0..20 {
             let case = builder::generate(form, DEFAULT_SEED, number).expect("it can be tested");
             let outcome = emulated.run(&case, &background).expect("it ends");
-            hash.update(format!("{outcome:?}").as_bytes());
+            hash.write(format!("{outcome:?}").as_bytes());
         }
-        made += &format!("{form:?} {:016x}\n", hash.digest());
+        made += &format!("{form:?} {:016x}\n", hash.finish());
     }
     if let Ok(path) = std::env::var("DIFF_WRITE") {
         std::fs::write(path, &made).expect("it can be written");

@@ -1,10 +1,11 @@
 //! The chain of a guest.
 
 use std::fmt;
+use std::hash::Hasher;
 
 use chaosrun_x86::Exit;
 use iced_x86::{Decoder, DecoderOptions};
-use xxhash_rust::xxh3::Xxh3;
+use twox_hash::XxHash3_64;
 
 use crate::harness::Machine;
 use crate::harness::layout::{PML4, TABLES, TABLES_END, page};
@@ -101,13 +102,13 @@ fn skip_faulting(m: &mut Machine) {
 }
 
 fn link(m: &Machine, program: u64) -> Link {
-    let mut hash = Xxh3::new();
-    m.cpu.state().hash_into(&mut |part| hash.update(part));
-    hash.update(&memory(m));
+    let mut hash = XxHash3_64::new();
+    m.cpu.state().hash_into(&mut |part| hash.write(part));
+    hash.write(&memory(m));
     Link {
         program,
         retired: m.cpu.retired(),
-        hash: hash.digest(),
+        hash: hash.finish(),
     }
 }
 
