@@ -14,8 +14,9 @@ use chaosrun::scenario::source::Language;
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::World;
 
-/// Seconds of virtual time after everybody is ready.
-const SPAN: u32 = 10;
+/// Stretches of virtual time after everybody is ready, by their ends in seconds. In the first, much code is
+/// compiled.
+const STRETCHES: [(&str, u64); 2] = [("the first 10 s", 10), ("the next 30 s", 40)];
 
 /// The cluster of `scenarios/raft.kdl` without its faults.
 pub const SCENARIO: &str = r#"
@@ -32,17 +33,16 @@ scenario "speed" schema=1 {
     }
     node "client" { guest "raft-client"; memory "128MiB"; network "lan" }
     ready within="60s"
-    run duration="10s"
+    run duration="41s"
 }
 "#;
 
-/// Notes when all nodes were ready.
+/// The host's time, virtual time in nanoseconds, and the instructions of all nodes.
+type Mark = (Instant, u64, u64);
+
+/// Notes when all nodes were ready, and when each stretch was over.
 #[derive(Default)]
-struct Stopwatch {
-    ready: Option<Instant>,
-    before: u64,
-    after: u64,
-}
+struct Stopwatch(Vec<Mark>);
 
 #[allow(
     clippy::disallowed_methods,
@@ -50,11 +50,14 @@ struct Stopwatch {
 )]
 impl Watch for Stopwatch {
     fn look(&mut self, progress: Progress) -> Option<String> {
-        if progress.ready_ns.is_some() && self.ready.is_none() {
-            self.ready = Some(Instant::now());
-            self.before = progress.instructions;
+        let next = [0]
+            .into_iter()
+            .chain(STRETCHES.map(|(_, end)| end))
+            .nth(self.0.len())?;
+        if progress.now_ns >= progress.ready_ns? + next * 1_000_000_000 {
+            self.0
+                .push((Instant::now(), progress.now_ns, progress.instructions));
         }
-        self.after = progress.instructions;
         None
     }
 }
@@ -63,22 +66,28 @@ impl Watch for Stopwatch {
 pub fn report(times: usize) {
     for kernel in ["tiny", "debian"] {
         let compiled = compiled(&SCENARIO.replace("KERNEL", kernel));
-        let mut runs: Vec<(Duration, u64)> = (0..times).map(|_| once(&compiled)).collect();
-        runs.sort_unstable();
-        let (took, instructions) = runs[times / 2];
-        let seconds = took.as_secs_f64();
-        println!(
-            "cluster, {kernel}: {:.1} virtual seconds per second, {:.0} MIPS ({:.1} to {:.1})",
-            f64::from(SPAN) / seconds,
-            instructions as f64 / seconds / 1e6,
-            f64::from(SPAN) / runs[times - 1].0.as_secs_f64(),
-            f64::from(SPAN) / runs[0].0.as_secs_f64(),
-        );
+        let runs: Vec<_> = (0..times).map(|_| once(&compiled)).collect();
+        for (number, (name, _)) in STRETCHES.iter().enumerate() {
+            let mut took: Vec<_> = runs
+                .iter()
+                .map(|run| run[number + 1].0 - run[number].0)
+                .collect();
+            took.sort_unstable();
+            let (from, to) = (runs[0][number], runs[0][number + 1]);
+            let speed =
+                |run: usize| Duration::from_nanos(to.1 - from.1).div_duration_f64(took[run]);
+            println!(
+                "cluster, {kernel}, {name}: {:.1} virtual seconds per second ({:.1} to {:.1}), {:.0} MIPS",
+                speed(times / 2),
+                speed(times - 1),
+                speed(0),
+                (to.2 - from.2) as f64 / took[times / 2].as_secs_f64() / 1e6,
+            );
+        }
     }
 }
 
-/// The time that the virtual seconds took, and the instructions of all nodes in them.
-fn once(compiled: &Compiled) -> (Duration, u64) {
+fn once(compiled: &Compiled) -> Vec<Mark> {
     let tape = Tape::new(1);
     let setup = Setup {
         plan: &compiled.plan,
@@ -87,8 +96,7 @@ fn once(compiled: &Compiled) -> (Duration, u64) {
     };
     let mut watch = Stopwatch::default();
     run(setup, &mut watch).expect("the world works");
-    let ready = watch.ready.expect("the nodes get ready");
-    (ready.elapsed(), watch.after - watch.before)
+    watch.0
 }
 
 /// Its world at power-on.

@@ -61,8 +61,8 @@ enum ReproduceError {
     #[diagnostic(
         code(chaosrun::recording::other_artifacts),
         help(
-            "the scenario, a program or a kernel has changed since; with what it was then, for instance in a \
-             checkout of that commit, the recording can be run again"
+            "the scenario, a program or a kernel has changed since, or chaosrun, whose init nodes boot; with \
+             what they were then, for instance in a checkout of that commit, the recording can be run again"
         )
     )]
     OtherArtifacts {

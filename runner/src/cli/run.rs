@@ -224,7 +224,8 @@ impl Options {
         if let Some((path, snapshot)) = from {
             snapshot::suits(path, snapshot, &images[0])?;
         }
-        let boots = self.boot.boots()?;
+        // The process ends behind this, and to free boots page by page would take a tenth of a second.
+        let boots = std::mem::ManuallyDrop::new(self.boot.boots()?);
         let ready = self.boot.ready()?;
         let mut reports: Vec<Report> = Vec::new();
         let mut unwritten = None;

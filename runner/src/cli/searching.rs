@@ -54,8 +54,9 @@ impl Shown {
             let screen = MultiProgress::new();
             let bar = screen.add(ProgressBar::new(explore.rounds));
             show(Some(screen));
-            let style =
-                ProgressStyle::with_template("{prefix} [{bar:30}] round {pos} of {len}, {msg}");
+            let style = ProgressStyle::with_template(
+                "{prefix} [{wide_bar}] round {pos} of {len}\n  {wide_msg}",
+            );
             if let Ok(style) = style {
                 bar.set_style(style.progress_chars("=> "));
             }

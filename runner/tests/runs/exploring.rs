@@ -111,6 +111,53 @@ fn coverage_opens_a_safe_that_tells_nothing_and_changed_decisions_are_gone_again
 }
 
 #[test]
+fn a_program_in_c_tells_its_coverage() {
+    let place = Place::new(
+        r#"scenario "c" schema=1 {
+    kernel "tiny"
+    guest "steps" binary="steps"
+    node "n1" { guest "steps"; memory "64MiB"; }
+    ready console="begins"
+    run duration="1s"
+    explore mode="random" coverage="sancov" rounds=1
+}"#,
+    );
+    let ways = [1, 9].map(|steps| {
+        let steps = "if (getpid()) usleep(30000);".repeat(steps);
+        let main = format!(
+            r#"int main() {{ write(1, "begins\n", 7); usleep(200000); {steps} pause(); }}"#
+        );
+        fs::write(
+            place.path("steps.c"),
+            format!("#include <unistd.h>\n{main}"),
+        )
+        .unwrap();
+        let mut compiler = Command::new("cc");
+        compiler.args([
+            "-static",
+            "-fsanitize-coverage=trace-pc",
+            "-o",
+            "steps",
+            "steps.c",
+        ]);
+        compiler.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../sdk/sancov.s"));
+        assert!(
+            compiler
+                .current_dir(place.path("."))
+                .status()
+                .unwrap()
+                .success()
+        );
+        let ran = place.run(&["--replay", "none"]);
+        ran.exits(PASSED).report()["exploration"]["coverage"]
+            .as_u64()
+            .unwrap()
+    });
+    // Each step has two blocks, and the processor would count one way for it, and those of the library.
+    assert!(ways[0] < 8 && ways[1] >= ways[0] + 14, "{ways:?}");
+}
+
+#[test]
 fn coverage_that_nobody_tells_is_the_processors_and_a_plateau_ends_a_search() {
     let ways = [("sancov", "cpu"), ("kcov", "kernel")].map(|(asked, instead)| {
         let place = puzzle(

@@ -153,8 +153,8 @@ pub struct Images<'a> {
     contents: Contents<'a>,
     /// Kernels by the hash that the plan has for them.
     kernels: BTreeMap<String, Arc<Loaded>>,
-    /// Programs of crates and binaries, by guest.
-    programs: BTreeMap<String, Arc<[u8]>>,
+    /// Programs of crates and binaries, which several guests may have.
+    programs: Vec<(Program, Arc<[u8]>)>,
     /// Empty file systems by size.
     formatted: BTreeMap<u64, Sparse>,
     /// All of an initial RAM disk but the node's own part, by what it was made of.
@@ -206,7 +206,7 @@ impl<'a> Images<'a> {
             plan,
             contents: Contents::new(origins, store.root().join("known")),
             kernels: BTreeMap::new(),
-            programs: BTreeMap::new(),
+            programs: Vec::new(),
             formatted: BTreeMap::new(),
             shared: BTreeMap::new(),
         }
@@ -406,7 +406,7 @@ impl<'a> Images<'a> {
         let root = &mut base.tree;
         let start = match &guest.program {
             Program::Crate { .. } | Program::Binary { .. } => {
-                let program = self.program(name, guest)?;
+                let program = self.program(guest)?;
                 guest::check_program(name, &program, |path| root.contains(path))?;
                 let path = program_path(name);
                 match binary(&(name, guest)) {
@@ -484,7 +484,7 @@ impl<'a> Images<'a> {
             _ => return Ok(None),
         };
         Ok(Some(Symbols {
-            program: self.program(name, guest)?,
+            program: self.program(guest)?,
             path,
             sources,
         }))
@@ -507,8 +507,12 @@ impl<'a> Images<'a> {
     }
 
     /// The executable of a guest that is a crate or a binary.
-    fn program(&mut self, name: &str, guest: &Guest) -> Result<Arc<[u8]>, ArtifactError> {
-        if let Some(program) = self.programs.get(name) {
+    fn program(&mut self, guest: &Guest) -> Result<Arc<[u8]>, ArtifactError> {
+        if let Some((_, program)) = self
+            .programs
+            .iter()
+            .find(|(known, _)| *known == guest.program)
+        {
             return Ok(Arc::clone(program));
         }
         let program = match &guest.program {
@@ -528,7 +532,8 @@ impl<'a> Images<'a> {
                 self.contents.file(tree, "a program")?
             }
         };
-        self.programs.insert(name.to_owned(), Arc::clone(&program));
+        self.programs
+            .push((guest.program.clone(), Arc::clone(&program)));
         Ok(program)
     }
 

@@ -223,3 +223,21 @@ fn a_way_is_news_again_only_when_it_is_gone_about_twice_as_often_as_ever() {
     });
     assert_eq!((news, corpus.ways()), ([1, 0, 0, 1, 0, 1, 0], 1));
 }
+
+#[test]
+fn most_long_storms_begin_in_runs_of_fresh_seeds_and_none_too_deep() {
+    let mut maze = Maze::new(1, vec![Arm::Storms]);
+    maze.search.settings.depth = 3;
+    let (mut storms, mut sound) = (0, 0);
+    for _ in 0..300 {
+        maze.round();
+        let search = &mut maze.search;
+        let mut draws = Tape::new(storms).stream("draws");
+        let from = search.fork(Some(u64::MAX), &mut draws).from;
+        assert!(search.tree.get(from).depth < 3);
+        let is_fresh = |branch: &Branch| branch.arm == Arm::Fresh && branch.from == from;
+        storms += 1;
+        sound += u64::from(from == ROOT || search.planned().iter().any(is_fresh));
+    }
+    assert!((storms / 2..storms).contains(&sound), "{sound} of {storms}");
+}
