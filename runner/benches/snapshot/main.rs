@@ -7,7 +7,7 @@ use std::cell::LazyCell;
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use chaosrun_vmm::machine::{Machine, MachineConfig, SavedMachine, Stop};
+use chaosrun_vmm::machine::{Input, Machine, MachineConfig, OutputKind, SavedMachine, Stop};
 use criterion::{Criterion, SamplingMode, criterion_group, criterion_main};
 
 #[path = "../engine/cluster.rs"]
@@ -26,19 +26,19 @@ use guest::{MILLI, QUIET, SECOND, busybox_root, pack, tiny};
 /// Pages that a branch writes.
 const PAGES: usize = 500;
 const MIB: u64 = 1 << 20;
+/// Of RAM, in MiB.
+const SIZES: [u64; 4] = [64, 128, 512, 2048];
 
 /// How pages are written, all of each with other bytes. The first is over so soon that the host's caches
 /// still have them. The second takes the host 20 ms, in which those of a shared one are emptied by others.
-const WRITERS: [(&str, &str, &[u64]); 2] = [
+const WRITERS: [(&str, &str); 2] = [
     (
         "copied",
         "for s in 0 1; do dd if=/tmp/source of=/tmp/file bs=64k skip=$s conv=notrunc 2>/dev/null; done",
-        &[64, 128, 512, 2048],
     ),
     (
         "computed",
         "dd if=/dev/urandom of=/tmp/file bs=64k count=30 conv=notrunc 2>/dev/null",
-        &[128],
     ),
 ];
 
@@ -52,8 +52,8 @@ fn config(memory: u64, initrd: &[u8]) -> MachineConfig<'_> {
     }
 }
 
-/// A machine that has booted and writes.
-fn writer(config: &MachineConfig<'_>) -> Machine {
+/// A machine that has said that it is ready.
+fn booted(config: &MachineConfig<'_>) -> Machine {
     let mut machine = Machine::new(config).expect("it can be made");
     let mut console = String::new();
     while !console.contains("ready") {
@@ -107,7 +107,7 @@ struct Subject {
 
 impl Subject {
     fn new(config: &MachineConfig<'_>) -> Self {
-        let mut machine = writer(config);
+        let mut machine = booted(config);
         // Forks share what RAM holds now until they write.
         machine.settle().expect("the engine works");
         let saved = machine.save().expect("it can be saved");
@@ -126,6 +126,10 @@ impl Subject {
             .expect("it can be put back");
     }
 
+    fn save(&mut self) {
+        drop(black_box(self.machine.save()));
+    }
+
     fn branch_again(&mut self) {
         self.restore();
         branch(&mut self.machine);
@@ -133,19 +137,41 @@ impl Subject {
 }
 
 fn machines(criterion: &mut Criterion) {
-    for (how, command, sizes) in WRITERS {
+    for (how, command) in WRITERS {
         let source = "mkdir -p /tmp; head -c 3000000 /dev/urandom >/tmp/source; echo ready";
         let initrd = pack(&busybox_root(&format!(
             "{source}; while :; do {command}; done"
         )));
-        for size in sizes {
-            let name = format!("machine of {size} MiB, {PAGES} pages {how}");
-            machine(criterion, &name, &config(size * MIB, &initrd));
+        let name = format!("machine of 128 MiB, {PAGES} pages {how}");
+        if machine(criterion, &name, &config(128 * MIB, &initrd)) {
+            sizes(how, &initrd);
         }
     }
 }
 
-fn machine(criterion: &mut Criterion, name: &str, config: &MachineConfig<'_>) {
+/// Prints medians for all sizes. They take turns, since a host varies by more than they differ.
+fn sizes(how: &str, initrd: &[u8]) {
+    let mut subjects = SIZES.map(|size| Subject::new(&config(size * MIB, initrd)));
+    for (name, work) in [
+        ("restore", Subject::restore as fn(&mut Subject)),
+        ("save", Subject::save),
+    ] {
+        let mut times = SIZES.map(|_| Vec::new());
+        for _ in 0..30 {
+            for (subject, times) in subjects.iter_mut().zip(&mut times) {
+                times.extend((0..8).map(|_| timed(subject, 1, Subject::branch_again, work)));
+            }
+        }
+        let medians = times.map(|mut times| {
+            times.sort_unstable();
+            times[times.len() / 2].as_micros()
+        });
+        println!("machines of {SIZES:?} MiB, {PAGES} pages {how}/{name}: {medians:?} us");
+    }
+}
+
+/// Returns whether any of it was asked for.
+fn machine(criterion: &mut Criterion, name: &str, config: &MachineConfig<'_>) -> bool {
     let mut group = criterion.benchmark_group(name);
     group.sample_size(30).sampling_mode(SamplingMode::Flat);
     let mut subject = LazyCell::new(|| Subject::new(config));
@@ -163,9 +189,7 @@ fn machine(criterion: &mut Criterion, name: &str, config: &MachineConfig<'_>) {
             .for_each(|[to, from]| black_box(to).copy_from_slice(from));
     });
     after_branch("restore", &mut Subject::restore);
-    after_branch("save", &mut |subject| {
-        drop(black_box(subject.machine.save()))
-    });
+    after_branch("save", &mut Subject::save);
     // Each works before it goes, and the next one has to undo that.
     let mut fork = None;
     group.bench_function("fork", |bencher| {
@@ -175,14 +199,54 @@ fn machine(criterion: &mut Criterion, name: &str, config: &MachineConfig<'_>) {
         };
         bencher.iter_custom(|times| timed(&mut fork, times, prepare, resume));
     });
-    group.bench_function("restore and 50 us of work", |bencher| {
-        bencher.iter(|| {
-            subject.restore();
-            run(&mut subject.machine, MILLI / 20);
-        });
-    });
     group.finish();
+    LazyCell::get(&subject).is_some()
 }
 
-criterion_group!(benches, machines, raft::worlds);
+/// A machine that does little: it is asked who has its address (RFC 826), and answers.
+fn packets(criterion: &mut Criterion) {
+    let (other, ask) = ([2, 0, 0, 0, 0, 2], [8, 6, 0, 1, 8, 0, 6, 4, 0, 1]);
+    let bytes = [
+        &[0xff; 6][..],
+        &other,
+        &ask,
+        &other,
+        &[10, 0, 0, 2],
+        &[0; 6],
+        &[10, 0, 0, 1],
+    ]
+    .concat();
+    let mut subject = LazyCell::new(|| {
+        let script = "ip addr add 10.0.0.1/24 dev eth0; ip link set eth0 up; echo ready; sleep 100";
+        let initrd = pack(&busybox_root(script));
+        let mut machine = booted(&MachineConfig {
+            nics: vec![[2, 0, 0, 0, 0, 1]],
+            ..config(128 * MIB, &initrd)
+        });
+        machine.take_outputs();
+        (machine.save().expect("it can be saved"), machine)
+    });
+    criterion.bench_function(
+        "machine of 128 MiB/restore, a packet and its answer",
+        |bencher| {
+            let (saved, machine) = &mut *subject;
+            bencher.iter(|| {
+                machine.restore(saved).expect("it can be put back");
+                machine.input(Input::Frame {
+                    nic: 0,
+                    bytes: bytes.clone(),
+                });
+                run(machine, MILLI);
+                let outputs = machine.take_outputs();
+                assert!(
+                    outputs
+                        .iter()
+                        .any(|output| matches!(output.kind, OutputKind::Frame { .. }))
+                );
+            });
+        },
+    );
+}
+
+criterion_group!(benches, machines, packets, raft::worlds);
 criterion_main!(benches);
