@@ -13,6 +13,7 @@ mod words;
 mod tests;
 
 use std::cmp::Reverse;
+use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::path::Path;
 
@@ -32,6 +33,8 @@ const MAX_FRAME_BYTES: usize = 1_000_000;
 const MAX_RUNS: usize = 4_000;
 /// The most runs whose events are shown.
 const MAX_TIMELINES: usize = 24;
+/// So many of them are read at once.
+const AT_ONCE: usize = 3;
 /// The most events that are shown of a run. Browsers draw so many smoothly.
 const MAX_MARKS: usize = 100_000;
 
@@ -141,19 +144,43 @@ fn details(
 ) -> io::Result<(String, Vec<usize>)> {
     let mut room = MAX_BYTES - MAX_FRAME_BYTES;
     let (mut blocks, mut shown) = (String::new(), Vec::new());
-    for (place, &index) in order.iter().enumerate() {
-        // One run must not take the room of all that come after it.
-        let share = if order.len() == 1 { room } else { room / 2 };
-        let report = &document.reports[index];
-        let Some(data) = detail(report, folder, place < MAX_TIMELINES, share)? else {
-            break;
-        };
-        let block = format!("<script type=\"text/plain\" id=\"run-{index}\">{data}</script>\n");
-        room = room.saturating_sub(block.len());
-        blocks.push_str(&block);
-        shown.push(index);
-    }
-    Ok((blocks, shown))
+    // One run must not take the room of all that come after it.
+    let share = |room: usize| if order.len() == 1 { room } else { room / 2 };
+    let make = |place: usize, room| {
+        detail(
+            &document.reports[order[place]],
+            folder,
+            place < MAX_TIMELINES,
+            share(room),
+        )
+    };
+    std::thread::scope(|scope| {
+        let mut ahead = VecDeque::new();
+        for (place, &index) in order.iter().enumerate() {
+            for later in place + ahead.len()..(place + AT_ONCE).min(order.len()).min(MAX_TIMELINES)
+            {
+                ahead.push_back(
+                    std::thread::Builder::new().spawn_scoped(scope, move || make(later, room)),
+                );
+            }
+            // What was made when there was more room is the same if it still fits.
+            let early = ahead
+                .pop_front()
+                .and_then(|thread| thread.ok()?.join().ok()?.ok()?);
+            let data = match early.filter(|data| data.len() <= share(room)) {
+                None => make(place, room)?,
+                fitting => fitting,
+            };
+            let Some(data) = data else {
+                break;
+            };
+            let block = format!("<script type=\"text/plain\" id=\"run-{index}\">{data}</script>\n");
+            room = room.saturating_sub(block.len());
+            blocks.push_str(&block);
+            shown.push(index);
+        }
+        Ok((blocks, shown))
+    })
 }
 
 /// The details of a run in at most `room` bytes; none if they do not fit even without its events.
