@@ -232,7 +232,8 @@ fn lead<'a>(
             awaited.push_back(awaiting);
         }
         if search.is_between_rounds() {
-            kept.tidy(&search.in_use(), resident());
+            let active = search.planned().iter().map(|branch| branch.from);
+            kept.tidy(&search.tree, &search.in_use(), active, resident());
             if let Some(why) = between(search) {
                 return Ok(why);
             }

@@ -3,6 +3,7 @@
 //! They stay as long as there is room. What is not there is derived again by going the way that leads there,
 //! which gives the same moment, so that room makes no difference to what is found.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::tree::{MomentId, ROOT, Tree};
@@ -49,22 +50,35 @@ impl<M: Clone> Kept<M> {
     }
 
     /// Keeps only those that are `wanted`, as far as there is room now that the process takes `resident`
-    /// bytes.
-    pub fn tidy(&mut self, wanted: &BTreeSet<MomentId>, resident: u64) {
+    /// bytes. The deepest go first, since the fewest others come from them, and of those the ones that were
+    /// not used for longest; never one on the way to those that are `active`.
+    pub fn tidy(
+        &mut self,
+        tree: &Tree,
+        wanted: &BTreeSet<MomentId>,
+        active: impl Iterator<Item = MomentId>,
+        resident: u64,
+    ) {
         self.moments.retain(|id, _| wanted.contains(id));
         if resident > self.memory {
             // Memory that is free again stays with the process, so that only further growth tells anything.
             self.memory = resident + resident / 100;
             self.most = self.most.min(self.moments.len() * 9 / 10).max(1);
         }
-        let others = self.moments.iter().filter(|(id, _)| **id != ROOT);
-        let mut by_use: Vec<_> = others.map(|(id, (_, used))| (*used, *id)).collect();
-        by_use.sort_unstable();
-        for (_, id) in by_use
-            .iter()
-            .take(self.moments.len().saturating_sub(self.most))
-        {
-            self.moments.remove(id);
+        let mut staying = BTreeSet::from([ROOT]);
+        for mut id in active {
+            while staying.insert(id) {
+                id = tree.get(id).parent;
+            }
+        }
+        let others = self.moments.iter().filter(|(id, _)| !staying.contains(id));
+        let mut going: Vec<_> = others
+            .map(|(id, (_, used))| (Reverse(tree.get(*id).depth), *used, *id))
+            .collect();
+        going.sort_unstable();
+        going.truncate(self.moments.len().saturating_sub(self.most));
+        for (.., id) in going {
+            self.moments.remove(&id);
         }
     }
 }
@@ -76,16 +90,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_room_what_was_not_used_goes_and_no_more_as_long_as_the_process_does_not_grow() {
+    fn without_room_deep_and_unused_ones_go_and_no_more_as_long_as_the_process_does_not_grow() {
         let (mut tree, mut kept) = (Tree::new(Tape::new(1), 0), Kept::new(ROOT, 1000));
-        for id in 1..20 {
-            kept.add(tree.add(id - 1, Tape::new(1), 0), id);
+        // A way to 16, with 17 and 18 beside its fifth moment, and 19 behind 18.
+        for (id, parent) in (1..).zip((0..16).chain([4, 4, 18])) {
+            kept.add(tree.add(parent, Tape::new(1), 0), id);
         }
-        kept.nearest(&tree, 1);
+        kept.nearest(&tree, 17);
+        kept.nearest(&tree, 19);
         for _ in 0..50 {
-            kept.tidy(&(0..20).collect(), 1001);
+            kept.tidy(&tree, &(0..20).collect(), [16].into_iter(), 1001);
         }
-        assert_eq!(kept.nearest(&tree, 3), (1, vec![2, 3]));
-        assert_eq!(kept.nearest(&tree, 4), (4, vec![]));
+        assert_eq!(kept.nearest(&tree, 19), (4, vec![18, 19]));
+        assert!((0..=17).all(|id| kept.nearest(&tree, id) == (id, vec![])));
     }
 }
