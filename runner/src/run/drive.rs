@@ -194,10 +194,7 @@ impl<'a> Drive<'a> {
 
     /// What is to be done at the present moment. Returns how the run ended, once it has.
     pub(super) fn decide(&mut self, watch: &mut dyn Watch) -> Result<Option<End>, RunError> {
-        if self.mind.check_ready() {
-            // What booting took is hardly executed any more.
-            self.world.compile_afresh();
-        }
+        self.mind.check_ready();
         self.fork()?;
         if self.now() >= self.next_hash && !self.hash(watch)? {
             return Ok(Some(End::Diverged));

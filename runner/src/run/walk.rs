@@ -117,7 +117,6 @@ impl<'a> Walker<'a> {
                 return Ok(Err(end));
             }
         }
-        self.drive.world.compile_afresh();
         Ok(Ok(Moment(self.drive.mark()?)))
     }
 

@@ -19,7 +19,7 @@ pub(super) struct Stores(Mutex<Vec<Arc<CodeStore>>>);
 pub(super) struct Code {
     store: CodeStore,
     /// The same among [`Stores`], which counts who uses it.
-    lent: Option<Arc<CodeStore>>,
+    _lent: Option<Arc<CodeStore>>,
 }
 
 impl Code {
@@ -41,12 +41,7 @@ impl Code {
         let store = beside
             .or(lent.as_deref())
             .map_or(new, CodeStore::for_others);
-        Self { store, lent }
-    }
-
-    /// Whether it outlives its world.
-    pub fn has_heirs(&self) -> bool {
-        self.lent.is_some()
+        Self { store, _lent: lent }
     }
 }
 

@@ -252,15 +252,6 @@ impl World {
         self.now
     }
 
-    /// Has the exact engine compile what is executed from now on afresh, which pays when the nodes turn to
-    /// something else for good, such as when they have booted; no effect on results.
-    pub fn compile_afresh(&self) {
-        // Boots that are known were not compiled here, and the next world needs all that was.
-        if !self.code.has_heirs() {
-            self.code.begin_afresh();
-        }
-    }
-
     /// How many nodes run at once from now on; no effect on results.
     pub fn set_jobs(&mut self, jobs: usize) {
         self.pool = Pool::new(jobs);

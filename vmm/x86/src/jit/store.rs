@@ -231,8 +231,7 @@ impl CodeStore {
         self.shared.waiting.store(true, Ordering::Relaxed);
     }
 
-    /// Forgets all code as soon as nobody executes any, so that what is executed from now on is laid out
-    /// together: while a machine boots, much is compiled that is hardly executed afterwards.
+    /// Forgets all code as soon as nobody executes any, as it does by itself when it is full.
     pub fn begin_afresh(&self) {
         self.overflow(&mut self.inner());
     }
