@@ -546,3 +546,10 @@ fn a_search_without_anything_to_change_says_what_to_add() {
     let place = maze(r#"mode="schedule" rounds=1"#);
     place.run(&[]).exits(INVALID_SCENARIO).says("interleave");
 }
+
+#[test]
+fn only_a_node_that_there_is_can_be_left_out() {
+    let place = maze(r#"; leave-out "n2""#);
+    let ran = place.run(&[]);
+    ran.exits(INVALID_SCENARIO).says("there is no node `n2`");
+}

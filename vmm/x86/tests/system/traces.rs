@@ -81,7 +81,11 @@ impl Writer {
             25 => a.vpaddd(ymm1, ymm9, ymmword_ptr(at)),
             26 => a.vpxor(ymm9, ymm1, ymm0),
             27 => a.rdtsc(),
-            28 => a.swapgs(),
+            28 => {
+                a.add(value, qword_ptr(0x1010).gs())?;
+                a.swapgs()?;
+                a.add(other, qword_ptr(0x1018).gs())
+            }
             _ => a.cmovl(value, qword_ptr(at)),
         }
     }
@@ -129,6 +133,7 @@ impl Writer {
             6 => self.at_times(a, |this, a| {
                 a.invlpg(byte_ptr(this.one_of(&[CODE, FREE, FIELDS])))
             }),
+            7 => self.at_times(a, |_, a| a.call(FREE + RIVALS)),
             _ => Ok(()),
         }
     }
@@ -171,6 +176,8 @@ fn machine(seed: u64) -> Machine {
             a.ret()
         });
     }
+    m.place(FREE + 0x4000, 64, |a| a.ret());
+    m.map(FREE + RIVALS, (FREE + 0x4000) | page::P);
     for page in (FIELDS..FIELDS + 0x4000).step_by(0x1000) {
         m.map(page + RIVALS, (page + 0x8000) | page::P | page::W);
     }
@@ -230,4 +237,21 @@ fn a_trace_is_made_anew_once_when_its_branch_begins_to_turn() {
         assert!(m.code.counts().traces > 0);
         assert_eq!(m.code.counts().traces_mended, mended);
     }
+}
+
+#[test]
+fn a_single_step_is_one_instruction_also_of_a_block_that_gets_hot() {
+    let build = || {
+        let (mut m, _) = Machine::kernel(|a| repeat(a, ROUNDS, |a| a.inc(rbx)));
+        m.change(|state| state.rflags |= flag::TF);
+        m
+    };
+    // The last rounds are without traps, so that it halts.
+    let trapped = |m: &mut Machine| {
+        let flags = m.reported().frame + 16;
+        if m.gpr(15) == 1 {
+            m.poke64(flags, m.peek64(flags) & !flag::TF);
+        }
+    };
+    check("steps", build, trapped, &[]);
 }
