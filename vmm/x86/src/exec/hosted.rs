@@ -82,15 +82,11 @@ pub(crate) fn execute(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
         }
     }
     hosted.run(ins, &mut frame);
-    let before = cpu.mxcsr;
+    // They stay in MXCSR if the result can't be stored, as on Intel's processors.
     if hosted.effects.needs != Needs::Nothing {
         cpu.take_exceptions(frame.mxcsr & EXCEPTIONS)?;
     }
-    if let Err(raised) = write_results(cpu, hosted, &frame, linear) {
-        // What can't be stored has not been converted.
-        cpu.mxcsr = before;
-        return Err(raised);
-    }
+    write_results(cpu, hosted, &frame, linear)?;
     let (changed, defined) = hosted.effects.flags;
     if changed != 0 {
         let kept = cpu.lazy.bits() & !changed;

@@ -68,16 +68,20 @@ pub fn compare(case: &Case, native: &Outcome, emulated: &Outcome) -> Vec<Differe
 /// Lists the differences between two outcomes of a sequence of instructions, of which the last
 /// writers left the flags of `undefined` undefined.
 pub fn compare_sequence(
-    bits: u32,
+    case: &Case,
     native: &Outcome,
     emulated: &Outcome,
     undefined: u64,
 ) -> Vec<Difference> {
+    let rip = native.regs.rip;
+    let rest = case.bytes.get(rip.wrapping_sub(case.regs.rip) as usize..);
+    let last = builder::decode(rest.unwrap_or_default(), rip, case.bits);
     let ignored = Ignored {
         flags: undefined,
+        fault_address: 0xfff * u64::from(IN_ANY_ORDER.contains(&last.mnemonic())),
         ..Ignored::default()
     };
-    differences(bits, native, emulated, &ignored)
+    differences(case.bits, native, emulated, &ignored)
 }
 
 fn differences(

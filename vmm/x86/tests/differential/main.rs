@@ -296,13 +296,12 @@ fn every_new_form_of_x86_64_v3_agrees_with_the_processor() {
     assert!(failed == 0, "{failed} forms differ\n{}", report.text());
 }
 
-/// What the emulated processor made of the new forms of x86-64-v3 on an AMD EPYC of family 25, a line for
-/// each: its name, and a hash of everything that came of twenty cases. Their own instructions of hosts have
-/// to give the same.
+/// What the emulated processor made of the new forms of x86-64-v3 on an AMD EPYC of family 25 and on a Xeon
+/// of signature 0x50654, a line for each: its name, and a hash of everything that came of twenty cases. The
+/// own instructions of all hosts have to give the same.
 const MADE_OF_V3: &str = include_str!("../written_down/v3.txt");
 
 #[test]
-#[ignore = "was written on AMD's processor, and is to be held against Intel's"]
 fn new_forms_of_x86_64_v3_are_the_same_on_every_host() {
     let (mut emulated, background) = (Emulated::v3(), values::background());
     let mut made = String::new();
@@ -329,10 +328,7 @@ fn new_forms_of_x86_64_v3_are_the_same_on_every_host() {
 #[test]
 fn a_host_without_x86_64_v3_makes_the_same_of_its_forms() {
     let output = std::process::Command::new(std::env::current_exe().unwrap())
-        .args([
-            "--ignored",
-            "new_forms_of_x86_64_v3_are_the_same_on_every_host",
-        ])
+        .arg("new_forms_of_x86_64_v3_are_the_same_on_every_host")
         .env("CHAOSRUN_HOST_CPU", "v2")
         .env_remove("DIFF_WRITE")
         .output();

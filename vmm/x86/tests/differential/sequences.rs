@@ -161,7 +161,7 @@ impl Bench {
             match self.native.run(&case, background) {
                 Ok(native) => {
                     let undefined = trace.undefined;
-                    let found = compare::compare_sequence(case.bits, &native, &whole, undefined);
+                    let found = compare::compare_sequence(&case, &native, &whole, undefined);
                     differences.extend(found.into_iter().map(|difference| difference.detail));
                 }
                 Err(hang) => differences.push(hang.to_string()),
@@ -304,9 +304,10 @@ fn check_programs(v3: bool) {
     }
     println!(
         "{programs} programs, {steps} instructions, {faults} ended by a fault; {rejected} attempts dropped; \
-         {} instructions left out that would split a lock or meet this: {}",
+         {} instructions left out that would split a lock or meet one of these: {}; {}",
         bench.left_out,
         Departure::DotProduct.reason(),
+        Departure::HalvesNotStored.reason(),
     );
     assert!(rejected * 10 <= programs, "the generator fails too often");
     assert!(

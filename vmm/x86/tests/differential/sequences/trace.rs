@@ -6,6 +6,7 @@ use iced_x86::{Instruction, Mnemonic as M, OpKind, Register, RflagsBits};
 
 use crate::builder::{self, RCX};
 use crate::emulated::Emulated;
+use crate::make::{Make, host};
 use crate::state::{Case, Outcome};
 use crate::{makes, obstacles};
 
@@ -116,6 +117,10 @@ fn departs(instruction: &Instruction, state: &CpuState, window: &dyn Fn(u64) -> 
         && obstacles::splits_lock(instruction, address)
     {
         return true;
+    }
+    if instruction.mnemonic() == M::Vcvtps2ph {
+        // If the store faults, that is `Departure::HalvesNotStored`.
+        return address.is_some() && host() != Make::Intel;
     }
     if !matches!(instruction.mnemonic(), M::Dpps | M::Dppd) {
         return false;
