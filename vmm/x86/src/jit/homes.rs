@@ -8,9 +8,8 @@ use dynasmrt::{DynasmApi, DynasmLabelApi, dynasm};
 
 use super::emit::Asm;
 use super::encode::{Operand, instruction};
-use super::field;
-use super::running::{self, Part};
 use super::vectors::Vectors;
+use super::{field, mxcsr, running};
 use crate::cpu::gpr;
 
 /// The encodings of registers of the host that functions leave as they were, but for RSI and R8.
@@ -23,9 +22,6 @@ const R13: u8 = 13;
 const R14: u8 = 14;
 /// The host's register that holds RSP.
 pub(super) const STACK: u8 = 15;
-
-/// The flags of exceptions in MXCSR (Intel SDM vol. 1, 10.2.3).
-pub(super) const MXCSR_FLAGS: i32 = 0x3f;
 
 /// Registers of the guest, and of the host. What is used most in 32 bits needs no prefix.
 const HOMES: [(usize, u8); 8] = [
@@ -84,18 +80,8 @@ pub(super) fn enter(asm: &mut Asm) {
 /// to the guest's, and makes the CPU, R11 and RDX the arguments of a function.
 pub(super) fn leave(asm: &mut Asm, vectors: Vectors) {
     vectors.before_call(asm);
-    dynasm!(asm
-        ; .arch x64
-        ; add rsp, BYTE size_of::<Pointers>() as i8
-        ; test BYTE [BYTE rdi + field::USABLE], Part::Floats as i8
-        ; jz >none
-        ; push rax
-        ; stmxcsr DWORD [rsp]
-        ; pop rax
-        ; and eax, MXCSR_FLAGS
-        ; or DWORD [rdi + field::MXCSR], eax
-        ; none:
-    );
+    mxcsr::leave(asm);
+    dynasm!(asm ; .arch x64 ; add rsp, BYTE size_of::<Pointers>() as i8);
     store(asm);
     dynasm!(asm
         ; .arch x64

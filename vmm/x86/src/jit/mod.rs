@@ -97,6 +97,7 @@ mod integer;
 mod landings;
 mod link;
 mod memory;
+mod mxcsr;
 mod ops;
 mod owed;
 mod region;

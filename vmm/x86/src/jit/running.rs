@@ -30,7 +30,7 @@ pub(super) enum Part {
     Kernel = 8,
     /// STI of the kernel, as long as nobody waits for it.
     Sti = 16,
-    /// The host's floating-point instructions, once its MXCSR collects flags for the guest.
+    /// The host's floating-point instructions, once it has the guest's MXCSR.
     Floats = 32,
     /// SSE, once the host has the [vector registers](super::vectors).
     Xmm = 64,

@@ -1,8 +1,7 @@
 //! The code of SSE instructions: the host executes them as they are, on [the same registers](super::vectors).
 //!
-//! Those of floating point need MXCSR as most guests have it: nothing but flags is set in it. The flags that
-//! they raise are the host's until compiled code is left, which adds them to the guest's
-//! ([`super::homes`]). Whoever has MXCSR otherwise is left to the interpreter.
+//! What they read and write is told by the [`Shape`] that the interpreter goes by, too. Those of floating
+//! point are executed under [the guest's MXCSR](super::mxcsr).
 
 use dynasmrt::DynasmApi;
 use iced_x86::{
@@ -10,11 +9,25 @@ use iced_x86::{
 };
 
 use super::access::{Access, Touch};
-use super::emit::{Emitter, RCX, goal};
+use super::emit::{Emitter, R11, RAX, RCX, RDX, goal};
 use super::encode::Operand;
 use super::running::Part;
+use crate::cpu::gpr;
 use crate::exec::operand::offset;
 use crate::lower;
+use crate::simd::{self, Extra, Output, Shape};
+
+/// What hosts of different makes compute differently (Intel SDM vol. 2, RCPPS and DPPS).
+const OURS: [Mnemonic; 6] = {
+    use Mnemonic::*;
+    [Rcpps, Rcpss, Rsqrtps, Rsqrtss, Dpps, Dppd]
+};
+
+/// What is about MXCSR itself, has an operand that is not named, or belongs to MMX by its other form.
+const SPECIAL: [Mnemonic; 5] = {
+    use Mnemonic::*;
+    [Ldmxcsr, Stmxcsr, Maskmovdqu, Cvtpi2ps, Cvtpi2pd]
+};
 
 /// An instruction, by the parts of its encoding (Intel SDM vol. 2, 2.1).
 #[derive(Clone, Copy)]
@@ -32,6 +45,10 @@ pub(super) struct SseOp {
     immediate: Option<u8>,
     /// Whether MXCSR matters to it.
     floats: bool,
+    /// Whether RAX and RDX have the lengths of its strings.
+    takes_lengths: bool,
+    /// Whether it leaves a position in a string in RCX.
+    gives_index: bool,
     /// Its operand in memory.
     pub touch: Option<Touch>,
     /// Whether it replaces all arithmetic flags.
@@ -52,17 +69,12 @@ impl SseOp {
     /// The code of an instruction; `None` if its handler does it.
     pub(super) fn of(ins: &Instruction) -> Option<Self> {
         use Mnemonic::*;
-        let (name, operands) = (ins.mnemonic(), 0..ins.op_count());
+        let (name, shape) = (ins.mnemonic(), simd::shape(ins)?);
+        let is_special = OURS.contains(&name) || SPECIAL.contains(&name);
+        if !shape.sse || shape.mmx || is_special {
+            return None;
+        }
         let code = ins.code().op_code();
-        // Instructions of MMX and for strings have the same names.
-        let is_xmm = |kind: &Kind| matches!(kind, Kind::xmm_reg | Kind::xmm_rm | Kind::xmm_or_mem);
-        if !code.op_kinds().iter().any(is_xmm) {
-            return None;
-        }
-        let floats = FLOATS.contains(&name);
-        if !floats && !MOVES.contains(&name) && !PLAIN.contains(&name) {
-            return None;
-        }
         let mut op = Self {
             prefix: match code.mandatory_prefix() {
                 MandatoryPrefix::P66 => Some(0x66),
@@ -75,24 +87,28 @@ impl SseOp {
                 OpCodeTableKind::T0F3A => Some(0x3a),
                 _ => None,
             },
-            // A store that passed the host's caches would not be ordered with others: it becomes MOVDQA.
-            opcode: if name == Movntdq {
-                0x7f
-            } else {
-                code.op_code() as u8
+            // A store that passed the host's caches would not be ordered with others: it becomes MOVDQA,
+            // MOVAPS or MOVAPD.
+            opcode: match name {
+                Movntdq => 0x7f,
+                Movntps | Movntpd => 0x29,
+                _ => code.op_code() as u8,
             },
             is_wide: code.operand_size() == 64,
             register: Field::Number(code.group_index() as u8),
             other: None,
             immediate: None,
-            floats,
+            floats: shape.mxcsr,
+            takes_lengths: shape.extra == Extra::Lengths,
+            gives_index: shape.output == Output::Rcx,
             touch: None,
-            sets_flags: matches!(name, Comiss | Comisd | Ucomiss | Ucomisd | Ptest),
+            // Comparisons, which alone have no result in their first operand.
+            sets_flags: shape.output != Output::Dst,
         };
-        for n in operands {
+        for n in 0..ins.op_count() {
             match (ins.op_kind(n), code.op_kind(n)) {
                 (OpKind::Immediate8, _) => op.immediate = Some(ins.immediate8()),
-                (OpKind::Memory, _) => op.touch = Some(touch(ins, n)?),
+                (OpKind::Memory, _) => op.touch = Some(touch(ins, n, &shape)?),
                 (_, Kind::xmm_reg | Kind::r32_reg | Kind::r64_reg) => op.register = field(ins, n),
                 _ => op.other = Some(field(ins, n)),
             }
@@ -104,7 +120,7 @@ impl SseOp {
     pub(super) fn written(&self) -> Option<u8> {
         match (self.register, self.other) {
             (Field::To(to), _) | (_, Some(Field::To(to))) => Some(to),
-            _ => None,
+            _ => self.gives_index.then_some(gpr::RCX as u8 * 8),
         }
     }
 }
@@ -117,13 +133,12 @@ fn field(ins: &Instruction, n: u32) -> Field {
     }
 }
 
-fn touch(ins: &Instruction, n: u32) -> Option<Touch> {
-    use Mnemonic::*;
+fn touch(ins: &Instruction, n: u32, shape: &Shape) -> Option<Touch> {
     let access = if n == 0 { Access::Write } else { Access::Read };
-    let size = ins.memory_size().size() as u64;
+    let memory = shape.memory?;
     Some(Touch {
-        is_aligned: size == 16 && !matches!(ins.mnemonic(), Movups | Movupd | Movdqu | Lddqu),
-        ..Touch::new(lower::memory_operand(ins)?, access, size)
+        is_aligned: memory.aligned,
+        ..Touch::new(lower::memory_operand(ins)?, access, memory.bytes.into())
     })
 }
 
@@ -133,10 +148,13 @@ impl Emitter<'_> {
         if op.floats {
             self.prefer(index, Part::Floats);
         }
-        let other = match (op.other, op.touch) {
+        let mut other = match (op.other, op.touch) {
             (Some(field), _) => Operand::Host(self.host_for(field)),
             (None, touch) => self.operand(index, touch.expect("it has two operands")),
         };
+        if op.takes_lengths {
+            other = self.load_lengths(other);
+        }
         let register = self.host_for(op.register);
         op.prefix
             .into_iter()
@@ -148,11 +166,28 @@ impl Emitter<'_> {
         self.instruction(if op.is_wide { 8 } else { 4 }, opcode, register, other);
         self.asm.extend(op.immediate.as_slice());
         if let Some(to) = op.written() {
-            self.put(to, goal(to, 8, RCX), 8);
+            let made = if op.gives_index {
+                RCX
+            } else {
+                goal(to, 8, RCX)
+            };
+            self.put(to, made, 8);
         }
         if flags && op.sets_flags {
             self.take_flags();
         }
+    }
+
+    /// The host's RAX and RDX become the guest's. Returns where an operand is then.
+    fn load_lengths(&mut self, mut operand: Operand) -> Operand {
+        if let Operand::At(base, _) = &mut operand {
+            self.load(R11, 8, Operand::Host(*base));
+            *base = R11;
+        }
+        self.get(RAX, gpr::RAX as u8 * 8, 8);
+        self.get(RDX, gpr::RDX as u8 * 8, 8);
+        self.in_rax = None;
+        operand
     }
 
     /// What the host's instruction has in a field. At most one of them is a general register.
@@ -165,43 +200,31 @@ impl Emitter<'_> {
     }
 }
 
-/// Moves of registers and of their parts.
-const MOVES: &[Mnemonic] = {
-    use Mnemonic::*;
-    &[
-        Movups, Movupd, Movdqu, Movaps, Movapd, Movdqa, Lddqu, Movd, Movq, Movss, Movsd, Movlps,
-        Movlpd, Movhps, Movhpd, Movhlps, Movlhps, Movddup, Movshdup, Movsldup, Movmskps, Movmskpd,
-        Pmovmskb, Pinsrb, Pinsrw, Pinsrd, Pinsrq, Pextrb, Pextrw, Pextrd, Pextrq, Insertps,
-        Extractps, Pmovzxbw, Pmovzxbd, Pmovzxbq, Pmovzxwd, Pmovzxwq, Pmovzxdq, Pmovsxbw, Pmovsxbd,
-        Pmovsxbq, Pmovsxwd, Pmovsxwq, Pmovsxdq, Movntdq,
-    ]
-};
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
 
-/// Integer and bitwise instructions.
-const PLAIN: &[Mnemonic] = {
-    use Mnemonic::*;
-    &[
-        Xorps, Andps, Orps, Andnps, Xorpd, Andpd, Orpd, Andnpd, Pxor, Pand, Por, Pandn, Ptest,
-        Pcmpeqb, Pcmpeqw, Pcmpeqd, Pcmpeqq, Pcmpgtb, Pcmpgtw, Pcmpgtd, Pcmpgtq, Punpcklbw,
-        Punpcklwd, Punpckldq, Punpcklqdq, Punpckhbw, Punpckhwd, Punpckhdq, Punpckhqdq, Paddb,
-        Paddw, Paddd, Paddq, Psubb, Psubw, Psubd, Psubq, Pminub, Pmaxub, Pmuludq, Pshufd, Pshuflw,
-        Pshufhw, Shufps, Shufpd, Unpcklps, Unpckhps, Unpcklpd, Unpckhpd, Pmullw, Pmulhw, Pmulhuw,
-        Pmaddwd, Pminsw, Pmaxsw, Packuswb, Packsswb, Packssdw, Psadbw, Pavgb, Pavgw, Paddusb,
-        Paddusw, Psubusb, Psubusw, Paddsw, Psubsw, Pshufb, Palignr, Pblendw, Pblendvb, Blendps,
-        Blendpd, Blendvps, Blendvpd, Pminsd, Pmaxsd, Pminud, Pmaxud, Pmulld, Pmuldq, Packusdw,
-        Pmaddubsw, Pabsd, Psllw, Pslld, Psllq, Psrlw, Psrld, Psrlq, Psraw, Psrad, Pslldq, Psrldq,
-    ]
-};
+    use iced_x86::{Decoder, DecoderOptions};
 
-/// Floating-point instructions whose results IEEE 754 and the SDM fix to the bit.
-const FLOATS: &[Mnemonic] = {
-    use Mnemonic::*;
-    &[
-        Addss, Subss, Mulss, Divss, Sqrtss, Minss, Maxss, Addsd, Subsd, Mulsd, Divsd, Sqrtsd,
-        Minsd, Maxsd, Addps, Subps, Mulps, Divps, Sqrtps, Minps, Maxps, Addpd, Subpd, Mulpd, Divpd,
-        Sqrtpd, Minpd, Maxpd, Cvtdq2ps, Cvttps2dq, Cvtps2dq, Cvtss2sd, Cvtsd2ss, Cvtps2pd,
-        Cvtpd2ps, Cvtdq2pd, Cvttpd2dq, Ucomiss, Comiss, Ucomisd, Comisd, Cvttss2si, Cvtss2si,
-        Cvttsd2si, Cvtsd2si, Cvtsi2ss, Cvtsi2sd, Cmpss, Cmpsd, Cmpps, Cmppd, Roundss, Roundsd,
-        Roundps, Roundpd,
-    ]
-};
+    use super::*;
+
+    #[test]
+    fn all_but_a_few_instructions_on_xmm_registers_are_compiled() {
+        let (mut all, mut left) = (BTreeSet::new(), BTreeSet::new());
+        for prefixes in [&[][..], &[0x66], &[0xf2], &[0xf3], &[0x66, 0x48]] {
+            for escape in [&[0x0f][..], &[0x0f, 0x38], &[0x0f, 0x3a]] {
+                for [opcode, modrm] in (0..=u16::MAX).map(u16::to_be_bytes) {
+                    let bytes = [prefixes, escape, &[opcode, modrm], &[0; 6]].concat();
+                    let ins = Decoder::new(64, &bytes, DecoderOptions::NONE).decode();
+                    if simd::shape(&ins).is_some_and(|shape| shape.sse && !shape.mmx) {
+                        all.insert(ins.mnemonic());
+                        left.extend(SseOp::of(&ins).is_none().then_some(ins.mnemonic()));
+                    }
+                }
+            }
+        }
+        assert!(all.len() > 200, "{} were looked at", all.len());
+        let expected = OURS.into_iter().chain(SPECIAL);
+        assert_eq!(left, expected.collect());
+    }
+}

@@ -11,11 +11,11 @@ use dynasmrt::{DynasmApi, DynasmLabelApi, dynasm};
 
 use super::access::{self, Access};
 use super::emit::Asm;
-use super::homes::{self, MXCSR_FLAGS, STACK};
+use super::homes::{self, STACK};
 use super::memory::{self, Piece};
 use super::running::Part;
 use super::vectors::{self, Vectors};
-use super::{Landings, Site, Target, branch, errand, field, flagging, link, trace};
+use super::{Landings, Site, Target, branch, errand, field, flagging, link, mxcsr, trace};
 use crate::memory::PAGE_SIZE;
 use crate::tlb::Shortcuts;
 
@@ -28,8 +28,8 @@ pub(super) struct Stubs {
     pub missed_code: usize,
     /// Call the [`errand::FUNCTIONS`] with CL. They change all that has no home, and may fail.
     pub errands: [usize; 4],
-    /// Has the host raise floating-point flags for the guest. Changes RDX. Fails if SSE is off, or MXCSR has
-    /// other masks or another rounding than usual.
+    /// Gives the host the guest's MXCSR; it has the vector registers already. Changes RDX. Fails if SSE is
+    /// off, or an exception is not masked.
     pub floats: usize,
     /// Make [`Part::Xmm`] and [`Part::Ymm`] usable. May fail.
     pub vectors: [usize; 2],
@@ -63,9 +63,6 @@ pub(super) fn stubs() -> Option<&'static Stubs> {
     STUBS.get_or_init(build).as_ref()
 }
 
-/// MXCSR without flags as it is after power-on, and while Rust runs: all exceptions are masked, and results
-/// are rounded to the nearest (Intel SDM vol. 1, 10.2.3).
-const MXCSR_USUAL: i32 = 0x1f80;
 const IN_PAGE: i32 = PAGE_SIZE as i32 - 1;
 const TARGET: usize = size_of::<Target>();
 const ENTRY: i32 = offset_of!(Target, entry) as i32;
@@ -103,7 +100,7 @@ fn build() -> Option<Stubs> {
         missed_code,
         errands: errand::FUNCTIONS
             .map(|function| stub(&|asm| errand::stub(asm, function, vectors))),
-        floats: stub(&floats),
+        floats: stub(&mxcsr::take),
         vectors: takes,
         ret: stub(&|asm| ret(asm, missed[Access::Read as usize], search)),
         near: stub(&|asm| leave_for(asm, link::near as *const (), vectors)),
@@ -130,25 +127,6 @@ fn build() -> Option<Stubs> {
 fn leave_for(asm: &mut Asm, function: *const (), vectors: Vectors) {
     homes::leave(asm, vectors);
     dynasm!(asm ; .arch x64 ; jmp extern function as usize);
-}
-
-fn floats(asm: &mut Asm) {
-    dynasm!(asm
-        ; .arch x64
-        ; test BYTE [BYTE rdi + field::USABLE], Part::Sse as i8
-        ; jz >fail
-        ; mov edx, DWORD [rdi + field::MXCSR]
-        ; and edx, !MXCSR_FLAGS
-        ; cmp edx, MXCSR_USUAL
-        ; jne >fail
-        // With the guest's flags, since to raise one that is clear takes a host long.
-        ; ldmxcsr DWORD [rdi + field::MXCSR]
-        ; or BYTE [BYTE rdi + field::USABLE], Part::Floats as i8
-        ; ret
-        ; fail:
-        ; xor edx, edx
-        ; ret
-    );
 }
 
 /// It ends with a return of the host, as calls have made one of the host, so that the host foresees where to.

@@ -6,8 +6,8 @@
 use dynasmrt::{DynasmApi, DynasmLabelApi, dynasm};
 
 use super::emit::Asm;
-use super::field;
 use super::running::Part;
+use super::{field, mxcsr};
 
 /// The parts with either of which the host has the lower halves.
 const HELD: i8 = Part::Xmm as i8 | Part::Ymm as i8;
@@ -57,6 +57,7 @@ fn if_held(asm: &mut Asm, stub: usize) {
 
 /// From the host to the CPU.
 pub(super) fn stow(asm: &mut Asm) {
+    mxcsr::before_call(asm);
     dynasm!(asm ; .arch x64 ; test BYTE [BYTE rdi + field::USABLE], Part::Ymm as i8 ; jz >low);
     for number in 0..16 {
         dynasm!(asm ; .arch x64 ; vextractf128 [rdi + field::ymm_high(number)], Ry(number), 1);
@@ -71,6 +72,7 @@ pub(super) fn stow(asm: &mut Asm) {
 /// From the CPU to the host. Upper halves that are all zero are cleared instead of loaded, since SSE is slow
 /// on some hosts while they are in use (Intel optimization manual, 15.3).
 pub(super) fn fetch(asm: &mut Asm) {
+    mxcsr::behind_call(asm);
     dynasm!(asm ; .arch x64 ; test BYTE [BYTE rdi + field::USABLE], Part::Ymm as i8 ; jz >low);
     dynasm!(asm ; .arch x64 ; vmovups ymm0, [rdi + field::ymm_high(0)]);
     for pair in 1..8 {

@@ -12,6 +12,7 @@ mod compiled_faults;
 mod compiled_flags;
 mod compiled_rows;
 mod compiled_v3;
+mod compiled_vectors;
 mod coverage;
 mod double_fault;
 mod exceptions;

@@ -103,6 +103,7 @@ impl Bus for Script {
     }
 
     fn read_tsc(&mut self, at: &mut Access) -> u64 {
+        assert_usual_modes();
         at.retired * TSC_RATE
     }
 
@@ -120,4 +121,12 @@ impl Bus for Script {
         self.draws += 1;
         Self::random_number(self.draws - 1)
     }
+}
+
+/// Whatever a guest has in MXCSR, functions of the host compute as Rust promises.
+pub fn assert_usual_modes() {
+    let mut mxcsr = 0_u32;
+    // SAFETY: it writes these four bytes and nothing else.
+    unsafe { std::arch::asm!("stmxcsr [{}]", in(reg) &raw mut mxcsr, options(nostack)) };
+    assert_eq!(mxcsr & !0x3f, 0x1f80);
 }

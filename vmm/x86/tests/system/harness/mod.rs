@@ -1,7 +1,7 @@
 //! A machine for bare-metal guest programs: 64-bit mode with flat segments, identity paging and
 //! exception handlers that report to the host and then return.
 
-mod bus;
+pub mod bus;
 pub mod layout;
 pub mod program;
 pub mod same;
