@@ -63,7 +63,48 @@ impl Cpu {
     /// Translates by the page tables (Intel SDM vol. 3, chapter 4), setting accessed and dirty bits.
     /// The physical address and the binary logarithm of the page's size, with [`tlb::GLOBAL`] if that
     /// applies.
+    #[inline]
     pub(crate) fn walk(&mut self, linear: u64, kind: Kind, user: bool) -> Res<(u64, u8)> {
+        match self.walk_again(linear, kind, user) {
+            Some(found) => Ok(found),
+            None => self.walk_fully(linear, kind, user),
+        }
+    }
+
+    /// The same in long mode if all entries allow it and have been used for it before, so that there is
+    /// nothing to write or to raise. After each switch between processes, hundreds of walks are like that.
+    #[inline]
+    fn walk_again(&mut self, linear: u64, kind: Kind, user: bool) -> Option<(u64, u8)> {
+        let paging = self.system.cr0 & cr0::PG != 0 && self.system.cr4 & cr4::PAE != 0;
+        if !paging || !self.long_mode() || !is_canonical(linear) {
+            return None;
+        }
+        let only_if = |condition: bool, bits: u64| if condition { bits } else { 0 };
+        let writes = kind == Kind::Write;
+        let needed =
+            pte::PRESENT | pte::ACCESSED | only_if(user, pte::USER) | only_if(writes, pte::WRITE);
+        let without_nx = kind == Kind::Execute || self.system.msrs.efer & efer::NXE == 0;
+        let looked_at = needed | pte::RESERVED | only_if(without_nx, pte::NX);
+        let mut entry = self.system.cr3;
+        for shift in [39, 30, 21, 12] {
+            let address = (entry & pte::ADDRESS) + (linear >> shift & 0x1ff) * 8;
+            entry = self.memory().read_entry(address);
+            if entry & (looked_at | only_if(shift == 39, pte::LARGE)) != needed {
+                return None;
+            }
+            if shift == 12 || entry & pte::LARGE != 0 {
+                let span = (1 << shift) - 1;
+                let is_plain = entry & span & !0x1fff == 0 && (!writes || entry & pte::DIRTY != 0);
+                let physical = entry & pte::ADDRESS & !span | linear & span;
+                return is_plain.then(|| (physical, shift | self.global(entry)));
+            }
+        }
+        None
+    }
+
+    /// The same in any mode, with all that can come of it.
+    #[inline(never)]
+    fn walk_fully(&mut self, linear: u64, kind: Kind, user: bool) -> Res<(u64, u8)> {
         if self.system.cr0 & cr0::PG == 0 {
             return Ok((linear & u64::from(u32::MAX), 12));
         }
@@ -266,5 +307,55 @@ impl Cpu {
         }
         self.system.cr2 = walk.linear;
         self.raise_error(vector::PF, code)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ptr::NonNull;
+
+    use rand_chacha::ChaCha8Rng;
+    use rand_chacha::rand_core::{Rng, SeedableRng};
+
+    use super::*;
+    use crate::{CpuModel, Memory};
+
+    /// Four tables, of which each leads to the next.
+    #[repr(align(4096))]
+    struct Tables([[u64; 512]; 4]);
+
+    #[test]
+    fn a_short_walk_finds_what_the_full_one_does_without_writing() {
+        let mut tables = Box::new(Tables([[0; 512]; 4]));
+        // SAFETY: the tables outlive it, and are not used otherwise.
+        let mut memory = unsafe { Memory::new(tables.0.as_mut_ptr().cast(), 4 * 4096, 0) };
+        let mut cpu = Cpu::new(0, CpuModel::default());
+        let (mut random, mut short) = (ChaCha8Rng::seed_from_u64(1), [0; 64]);
+        let mut below = |bound: u64| random.next_u64() % bound;
+        for _ in 0..200_000 {
+            let last = 3 - below(4);
+            for level in 0..4 {
+                let mut entry = match level == last {
+                    true => 1 << 39 | pte::LARGE,
+                    false => (level + 1) << 12,
+                };
+                entry |= pte::PRESENT | pte::WRITE | pte::USER | pte::ACCESSED | pte::DIRTY;
+                entry ^= below(2) << below(64);
+                memory.write(level << 12, &entry.to_le_bytes());
+            }
+            memory.take_written();
+            cpu.memory = Some(NonNull::from(&mut memory));
+            cpu.system.cr0 = cr0::PG | (below(2) * cr0::WP);
+            cpu.system.cr4 = cr4::PAE | (below(2) * cr4::PGE);
+            cpu.system.msrs.efer = efer::LMA | (below(2) * efer::NXE);
+            let kind = [Kind::Read, Kind::Write, Kind::Execute][below(3) as usize];
+            let (linear, user) = (below(4096), below(2) == 0);
+            if let Some(found) = cpu.walk_again(linear, kind, user) {
+                assert_eq!(cpu.walk_fully(linear, kind, user).ok(), Some(found));
+                assert_eq!(memory.take_written(), [0; 0]);
+                short[usize::from(found.1 & !tlb::GLOBAL)] += 1;
+            }
+        }
+        assert!([12, 21, 30].iter().all(|size| short[*size] > 5_000));
     }
 }
