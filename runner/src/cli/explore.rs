@@ -18,9 +18,10 @@ use super::units;
 use super::{Exit, Failure, OrExit, interrupt};
 use crate::explore::arm::Arm;
 use crate::explore::ground::{Ground, Source, Stop, Trouble};
-use crate::explore::saved::{Saved, hash_of};
+use crate::explore::saved::{self, Saved, hash_of};
 use crate::explore::search::{Search, Settings};
 use crate::explore::summary::summary;
+use crate::outcome::model::{ErrorCause, Report, ToolError};
 use crate::outcome::time::counted;
 use crate::plan::explore_by_default;
 use crate::plan::model::{Coverage, Engine, Explore, ExploreMode, Plan};
@@ -179,7 +180,7 @@ impl Args {
         for one in &mut selected {
             self.settle(&mut one.compiled.plan);
         }
-        self.options.run_all(&selected)
+        self.options.search_all(&selected)
     }
 
     /// Writes into the plan what the command line says of the search.
@@ -208,12 +209,17 @@ pub(super) fn run(
     resumed: Option<&Saved>,
 ) -> Result<Swept, Failure> {
     let arms = arms(&sweep.selected.compiled.plan, explore)?;
-    let findings = sweep.places.part("findings").or_exit(Exit::HostCannot)?;
-    let searched = search(sweep, explore, arms, resumed, &findings)?;
+    let findings = match resumed {
+        // What was found stays where it is, however soon this ends.
+        Some(_) => sweep.places.within("findings"),
+        None => (sweep.places.remove(saved::NAME)).and_then(|()| sweep.places.part("findings")),
+    };
+    let findings = findings.or_exit(Exit::HostCannot)?;
+    let (searched, ended) = search(sweep, explore, arms, resumed, &findings)?;
     // One more Ctrl-C ends what follows as well.
     let cut = interrupt::take();
     let mut reports = match &searched {
-        Some((search, _)) => {
+        Some(search) => {
             let most = match explore.stop_after {
                 0 => usize::MAX,
                 most => most as usize,
@@ -223,7 +229,7 @@ pub(super) fn run(
         None => Vec::new(),
     };
     if reports.is_empty() {
-        let tally = searched.as_ref().map(|(search, _)| search.tally.clone());
+        let tally = searched.as_ref().map(|search| search.tally.clone());
         let plain = Sweep {
             elsewhere: tally.unwrap_or_default(),
             seeds: vec![sweep.seeds[0]],
@@ -231,16 +237,19 @@ pub(super) fn run(
         };
         reports = plain.reports()?;
     }
-    if let (Some((search, ended)), Some(report)) = (&searched, reports.first_mut()) {
-        report.exploration = Some(summary(search, explore, ended));
+    if let (Some(search), Some(report)) = (&searched, reports.first_mut()) {
+        report.exploration = Some(summary(search, explore, &ended));
         if cut {
             let left = explore.rounds.saturating_sub(search.rounds.len() as u64);
             interrupted(report, &format!("{left} of {} rounds", explore.rounds));
         }
     }
+    if searched.as_ref().is_none_or(|search| search.branches == 0) {
+        reports.iter_mut().for_each(|one| unexplored(one, &ended));
+    }
     // The page shows them. What the one run that is reported showed of them is a part of it.
     let mut unwritten = None;
-    if let Some((search, _)) = &searched {
+    if let Some(search) = &searched {
         let all = search.assertions.properties();
         let all: Vec<_> = all.iter().collect();
         unwritten = sweep.places.write_assertions(&all).err();
@@ -248,6 +257,20 @@ pub(super) fn run(
     let written = sweep.places.write_documents(&reports);
     let unwritten = unwritten.or(written.err());
     Ok(Swept { reports, unwritten })
+}
+
+/// Keeps the scenario's own run from passing for a search that had no branch.
+fn unexplored(report: &mut Report, why: &str) {
+    if report.totals.failed > 0 || !report.errors.is_empty() {
+        return;
+    }
+    report.errors.push(ToolError {
+        cause: ErrorCause::Interrupted,
+        code: "chaosrun::explore::no_branch".to_owned(),
+        message: format!("the search ended before its first branch: {why}"),
+        help: Some("`wall-limit` counts from power-on, with boots and getting ready".to_owned()),
+    });
+    *report = report.clone().finish();
 }
 
 /// What the search changes.
@@ -278,14 +301,15 @@ fn arms(plan: &Plan, explore: &Explore) -> Result<Vec<Arm>, Failure> {
     Ok(arms)
 }
 
-/// Runs the search. None if the nodes were not ready, so that there was nothing to go on from.
+/// Runs the search, and tells why it ended. There is none if the nodes were never ready, so that there was
+/// nothing to go on from.
 fn search(
     sweep: &Sweep<'_>,
     explore: &Explore,
     arms: Vec<Arm>,
     resumed: Option<&Saved>,
     findings: &Places,
-) -> Result<Option<(Search, String)>, Failure> {
+) -> Result<(Option<Search>, String), Failure> {
     let plan = &sweep.selected.compiled.plan;
     let watch = Stopwatch::new(explore.wall_limit_ns);
     let interrupted = interrupt::watch();
@@ -313,11 +337,38 @@ fn search(
     let mut ground = match ground(source, explore.coverage, sweep.jobs, &stop) {
         Ok(Ok(ground)) => ground,
         // The run that is reported says why.
-        Ok(Err(_)) | Err(Trouble::Stopped(_)) => return Ok(None),
+        Ok(Err(_)) => return Ok((None, "the nodes were not ready".to_owned())),
+        Err(Trouble::Stopped(why)) => return Ok((resumed.map(|saved| saved.search.clone()), why)),
         Err(Trouble::Failed(error)) => return Err(broken(error)),
     };
-    let (ready_ns, end_ns) = ground.span_ns;
-    let settings = Settings {
+    let settings = settings(plan, explore, arms, ground.span_ns);
+    let search = match resumed {
+        Some(saved) => saved.search.clone(),
+        None => Search::new(settings, tape.later(), ground.span_ns.0, &ground.sights),
+    };
+    let mut saved = Saved {
+        file: sweep.selected.file.display().to_string(),
+        folder: std::env::current_dir().unwrap_or_default(),
+        texts: sweep.selected.compiled.origins.texts.clone(),
+        scenario: plan.name.clone(),
+        variant: plan.variant.clone(),
+        plan: hash_of(plan),
+        seed: sweep.seeds[0],
+        explore: explore.clone(),
+        search,
+    };
+    let ended = rounds(&mut saved, &mut ground, sweep, findings, &stop).map_err(broken)?;
+    Ok((Some(saved.search), ended))
+}
+
+/// What a search does, given when nodes are ready and when runs end, in nanoseconds since power-on.
+fn settings(
+    plan: &Plan,
+    explore: &Explore,
+    arms: Vec<Arm>,
+    (ready_ns, end_ns): (u64, u64),
+) -> Settings {
+    Settings {
         branches: explore.branches,
         depth: explore.depth,
         stretch_ns: explore.checkpoint_every_ns,
@@ -330,22 +381,7 @@ fn search(
         seed: explore.seed,
         arms,
         goals: explore.goals.clone(),
-    };
-    let search = match resumed {
-        Some(saved) => saved.search.clone(),
-        None => Search::new(settings, tape.later(), ready_ns, &ground.sights),
-    };
-    let mut saved = Saved {
-        file: sweep.selected.file.display().to_string(),
-        scenario: plan.name.clone(),
-        variant: plan.variant.clone(),
-        plan: hash_of(plan),
-        seed: sweep.seeds[0],
-        explore: explore.clone(),
-        search,
-    };
-    let ended = rounds(&mut saved, &mut ground, sweep, findings, &stop).map_err(broken)?;
-    Ok(Some((saved.search, ended)))
+    }
 }
 
 /// Machines whose coverage is noted. Where guests are to tell it and don't, the processor looks itself.

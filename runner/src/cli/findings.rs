@@ -332,7 +332,9 @@ pub(super) fn failed(report: &Report) -> impl Iterator<Item = String> {
 
 /// The plan of a scenario in a folder; none if it has mistakes.
 pub(super) fn compiled(folder: &Path, text: &str) -> Option<Compiled> {
-    let mut loaded = load_text(text, Language::Kdl, "scenario.kdl", folder);
+    // Reports name places in what it includes by way of this.
+    let name = folder.join("scenario.kdl").display().to_string();
+    let mut loaded = load_text(text, Language::Kdl, &name, Path::new(""));
     let files = HostFiles {
         kernels: cached_kernels(),
         presence_only: false,

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use miette::Diagnostic;
 use thiserror::Error;
 
+use super::edits::{named_in, tell_edits};
 use super::progress::say;
 use super::reproduce;
 use super::run::Options;
@@ -82,7 +83,9 @@ impl Args {
             );
             return Ok(Exit::NothingSelected);
         }
-        let Some(selected) = self.options.select(&[PathBuf::from(&recording.file)])? else {
+        tell_edits(&recording.folder, &recording.texts);
+        let file = named_in(&recording.folder, &recording.file);
+        let Some(selected) = self.options.select(&[file])? else {
             return Ok(Exit::InvalidScenario);
         };
         let same = selected

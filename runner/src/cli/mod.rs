@@ -27,6 +27,7 @@ mod diagnostics;
 mod divergence;
 mod dlog;
 mod doctor;
+mod edits;
 mod engines;
 mod exit;
 mod explain;

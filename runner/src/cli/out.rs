@@ -109,16 +109,22 @@ impl Places {
             "report.txt",
             runs::NAME,
         ] {
-            let old = places.folder.join(name);
-            if old.exists() {
-                writing(&old, || fs::remove_file(&old))?;
-            }
+            places.remove(name)?;
         }
         let probe = places.folder.join(".chaosrun-probe");
         writing(&probe, || {
             File::create(&probe).and_then(|_| fs::remove_file(&probe))
         })?;
         Ok(places)
+    }
+
+    /// Removes a file of an earlier run, if it is there.
+    pub fn remove(&self, name: &str) -> Result<(), Unwritable> {
+        let old = self.folder.join(name);
+        match old.exists() {
+            true => writing(&old, || fs::remove_file(&old)),
+            false => Ok(()),
+        }
     }
 
     /// The folder of one seed.
@@ -135,6 +141,12 @@ impl Places {
         if folder.exists() {
             writing(&folder, || fs::remove_dir_all(&folder))?;
         }
+        self.within(name)
+    }
+
+    /// The same with what is in it already.
+    pub fn within(&self, name: &str) -> Result<Self, Unwritable> {
+        let folder = self.folder.join(name);
         self.prepare(&folder)?;
         Ok(Self {
             folder,

@@ -1,5 +1,7 @@
 //! `chaosrun reproduce FILE` and `chaosrun info FILE`: what is done with recordings.
 
+use std::collections::BTreeSet;
+use std::fs;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
@@ -7,12 +9,14 @@ use miette::Diagnostic;
 use thiserror::Error;
 
 use super::artifact::open_store;
+use super::edits::tell_edits;
 use super::guest::exit_of_engine;
 use super::progress::Bars;
 use super::recorded::Recorded;
 use super::{Exit, Failure, OrExit, cores, engines, interrupt, print};
 use crate::artifact::node_image::{NodeImage, node_images};
 use crate::outcome::model::Verdict;
+use crate::outcome::text::{self, short_line};
 use crate::outcome::time::{counted, human_duration};
 use crate::plan::Origins;
 use crate::recording::{self, FileError, Recording, Reproduced};
@@ -37,6 +41,9 @@ pub(super) struct InfoArgs {
     /// Print JSON.
     #[arg(long)]
     json: bool,
+    /// Print the scenario as it was written, with the files that it includes.
+    #[arg(long, conflicts_with = "json")]
+    scenario: bool,
 }
 
 /// A recording can't be run again, or gives something else.
@@ -55,6 +62,17 @@ enum ReproduceError {
         path: PathBuf,
         /// Why.
         source: FileError,
+    },
+    /// It is the folder of a search, or of several runs.
+    #[error("`{}` has no recording of its own", folder.display())]
+    #[diagnostic(code(chaosrun::recording::elsewhere), help("`{}` has one{others}", first.display()))]
+    Elsewhere {
+        /// The folder.
+        folder: PathBuf,
+        /// The first one in it that has a recording.
+        first: PathBuf,
+        /// The end of the sentence, if there are more.
+        others: String,
     },
     /// This host has other artifacts.
     #[error("{what} is not what was recorded")]
@@ -97,7 +115,7 @@ enum ReproduceError {
 /// Reads a recording, or the one in a folder.
 pub(super) fn read(path: &Path) -> Result<Recording, Failure> {
     let path = match path.is_dir() {
-        true => path.join(NAME),
+        true => in_folder(path).or_exit(Exit::Usage)?,
         false => path.to_owned(),
     };
     recording::read(&path)
@@ -105,9 +123,33 @@ pub(super) fn read(path: &Path) -> Result<Recording, Failure> {
         .or_exit(Exit::Usage)
 }
 
+/// Where a folder has its recording, unless only its findings or its seeds have any.
+fn in_folder(folder: &Path) -> Result<PathBuf, ReproduceError> {
+    let own = folder.join(NAME);
+    if own.exists() {
+        return Ok(own);
+    }
+    let parents = [folder.to_owned(), folder.join("findings")];
+    let entries = parents.iter().flat_map(fs::read_dir).flatten().flatten();
+    let inner = entries.map(|entry| entry.path());
+    let mut found: BTreeSet<_> = inner.filter(|inner| inner.join(NAME).exists()).collect();
+    let Some(first) = found.pop_first() else {
+        return Ok(own);
+    };
+    Err(ReproduceError::Elsewhere {
+        folder: folder.to_owned(),
+        first,
+        others: match found.len() {
+            0 => String::new(),
+            more => format!(", and {more} more"),
+        },
+    })
+}
+
 impl Args {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let opened = self.recorded.open()?;
+        tell_edits(&opened.recording.folder, &opened.recording.texts);
         let (recording, outcome) = (&opened.recording, opened.again(None)?);
         if let End::Stopped(why) = &outcome.end {
             print(&format!(
@@ -268,6 +310,17 @@ impl InfoArgs {
         if self.json {
             let json = serde_json::to_string_pretty(&recording).unwrap_or_default();
             print(&(json + "\n"));
+            return Ok(Exit::Passed);
+        }
+        if self.scenario {
+            for (name, written) in &recording.texts {
+                print(&format!("==> {} <==\n", short_line(name)));
+                // It may be anybody's, and goes to a terminal.
+                let lines = written
+                    .lines()
+                    .map(|line| text::line(line, usize::MAX) + "\n");
+                print(&lines.collect::<String>());
+            }
             return Ok(Exit::Passed);
         }
         facts(&recording, "length");

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use miette::Diagnostic;
 use thiserror::Error;
 
+use super::edits::{named_in, tell_edits};
 use super::run::Options;
 use super::{Exit, Failure, OrExit};
 use crate::explore::saved::{NAME, Saved, SavedError, hash_of};
@@ -70,7 +71,9 @@ impl Args {
         let explore = &mut saved.explore;
         explore.rounds = self.rounds.unwrap_or(explore.rounds);
         explore.stop_after = self.stop_after.unwrap_or(explore.stop_after);
-        let Some(selected) = self.options.select(&[PathBuf::from(&saved.file)])? else {
+        tell_edits(&saved.folder, &saved.texts);
+        let file = named_in(&saved.folder, &saved.file);
+        let Some(selected) = self.options.select(&[file])? else {
             return Ok(Exit::InvalidScenario);
         };
         let same = selected.into_iter().find(|one| {
@@ -84,7 +87,7 @@ impl Args {
             return Err(ResumeError::Other { scenario, file }).or_exit(Exit::HostCannot);
         };
         same.compiled.plan.explore = Some(saved.explore.clone());
-        self.options.resume(folder, saved);
-        self.options.run_all(&[same])
+        self.options.resume(folder, saved)?;
+        self.options.search_all(&[same])
     }
 }

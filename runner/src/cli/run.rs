@@ -94,6 +94,21 @@ enum Refused {
     #[error("there are more than a million runs to do")]
     #[diagnostic(code(chaosrun::run::too_many), help("give fewer seeds"))]
     TooMany,
+    #[error("a search begins with one seed, and draws all others itself")]
+    #[diagnostic(
+        code(chaosrun::explore::seeds),
+        help(
+            "`--seed` and `--search-seed` make it another search; `chaosrun FILE --seeds 1..20` runs \
+             plain seeds"
+        )
+    )]
+    Seeds,
+    #[error("a search goes on with its own seed, and in its own folder")]
+    #[diagnostic(
+        code(chaosrun::resume::begun),
+        help("leave out `--seed` and `--out`; a copy of the folder can go on by itself")
+    )]
+    Begun,
     #[error("`{}` is not one valid scenario", file.display())]
     #[diagnostic(
         code(chaosrun::run::not_one),
@@ -152,10 +167,14 @@ impl Options {
     }
 
     /// Has a search go on, with its reports in `folder`.
-    pub(super) fn resume(&mut self, folder: PathBuf, saved: Saved) {
+    pub(super) fn resume(&mut self, folder: PathBuf, saved: Saved) -> Result<(), Failure> {
+        if self.seed.is_some() || self.out.is_some() {
+            return Err(Refused::Begun).or_exit(Exit::Usage);
+        }
         self.seed = Some(saved.seed);
         self.out = Some(folder);
         self.resumed = Some(Box::new(saved));
+        Ok(())
     }
 
     /// The options of a subcommand that runs one scenario.
@@ -200,6 +219,14 @@ impl Options {
             return Err(Refused::TooMany).or_exit(Exit::Usage);
         }
         Ok(seeds.iter().collect())
+    }
+
+    /// As [`Options::run_all`], for subcommands that are nothing without a search.
+    pub(super) fn search_all(&self, selected: &[Selected]) -> Result<Exit, Failure> {
+        match self.seeds {
+            Some(_) => Err(Refused::Seeds).or_exit(Exit::Usage),
+            None => self.run_all(selected),
+        }
     }
 
     pub(super) fn run_all(&self, selected: &[Selected]) -> Result<Exit, Failure> {

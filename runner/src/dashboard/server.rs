@@ -36,7 +36,7 @@ pub enum ServerError {
         source: io::Error,
     },
     /// The host does not give what a server needs.
-    #[error("{0}")]
+    #[error(transparent)]
     Host(#[from] io::Error),
 }
 

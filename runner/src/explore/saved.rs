@@ -4,9 +4,10 @@
 //! changed is told, and is for the same machines and the same plan: others would lead to other moments by
 //! the same way.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -18,7 +19,7 @@ use crate::plan::model::Explore;
 /// The name of the file in the folder of an exploration.
 pub const NAME: &str = "checkpoint.json";
 /// Changes with what a [`Saved`] has.
-const FORMAT: u32 = 8;
+const FORMAT: u32 = 9;
 /// The largest file, in bytes.
 const BYTES_MAX: u64 = 1 << 30;
 
@@ -27,6 +28,10 @@ const BYTES_MAX: u64 = 1 << 30;
 pub struct Saved {
     /// The scenario's file, as it was given.
     pub file: String,
+    /// The folder in which chaosrun was called, to which that belongs if it is relative.
+    pub folder: PathBuf,
+    /// Its text and that of the files that it includes, by their names, to tell what was edited since.
+    pub texts: BTreeMap<String, String>,
     /// The scenario's name.
     pub scenario: String,
     /// The variant of its matrix.
@@ -54,7 +59,7 @@ struct File {
 #[derive(Debug, thiserror::Error)]
 pub enum SavedError {
     /// It can't be read or written.
-    #[error("{0}")]
+    #[error(transparent)]
     Io(#[from] io::Error),
     /// It is no such file, or ends too soon.
     #[error("it is not understood: {0}")]
@@ -155,6 +160,8 @@ mod tests {
         };
         Saved {
             file: "a.kdl".to_owned(),
+            folder: "/".into(),
+            texts: BTreeMap::new(),
             scenario: "a".to_owned(),
             variant: String::new(),
             plan: "hash".to_owned(),

@@ -27,7 +27,7 @@ const LEVEL: i32 = 9;
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
     /// It can't be read or written.
-    #[error("{0}")]
+    #[error(transparent)]
     Io(#[from] io::Error),
     /// It is of another kind or version, or damaged.
     #[error(transparent)]

@@ -32,6 +32,9 @@ pub struct Recording {
     pub chaosrun: String,
     /// The scenario's file, as it was given.
     pub file: String,
+    /// Its text and that of the files that it includes, by their names. They are for people: the plan is run.
+    #[serde(default)]
+    pub texts: BTreeMap<String, String>,
     /// The plan.
     pub plan: Plan,
     /// Where artifacts of files were on the host that recorded it, by hash.
@@ -126,6 +129,7 @@ impl Recording {
         Self {
             chaosrun: env!("CARGO_PKG_VERSION").to_owned(),
             file: origin.file.to_owned(),
+            texts: origin.origins.texts.clone(),
             plan: origin.plan.clone(),
             files: origin.origins.files.clone(),
             folder: std::env::current_dir().unwrap_or_default(),

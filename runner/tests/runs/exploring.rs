@@ -5,9 +5,12 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use chaosrun::explore::saved::Saved;
 use serde_json::Value;
 
-use crate::program::{HOST_CANNOT, INVALID_SCENARIO, PASSED, PROPERTY_FAILED, Place, Ran, guest};
+use crate::program::{
+    HOST_CANNOT, INCONCLUSIVE, INVALID_SCENARIO, PASSED, PROPERTY_FAILED, Place, Ran, guest,
+};
 
 const USAGE: Option<i32> = Some(2);
 
@@ -519,6 +522,35 @@ fn neither_workers_nor_pauses_nor_a_kill_make_a_difference_to_a_search() {
 }
 
 #[test]
+fn a_search_that_had_no_time_for_a_branch_does_not_pass_and_leaves_no_older_one() {
+    let place = maze(r#"mode="inputs" rounds=1"#);
+    place.run(&[]).exits(PASSED);
+    let hasty = ["explore", "test.kdl", "--out", "out", "--wall-limit", "1ns"];
+    let ran = place.ran(&mut chaosrun(&place, &hasty));
+    let why = ran
+        .exits(INCONCLUSIVE)
+        .error("chaosrun::explore::no_branch");
+    assert!(why.contains("wall-limit"), "{why}");
+    assert!(!place.path("out/checkpoint.json").exists());
+}
+
+#[test]
+fn what_was_found_outlives_going_on_from_elsewhere_and_ending_at_once() {
+    let place = forgetful("400ms", r#"run duration="1s"; explore minimize=#false"#);
+    place.run(&[]).exits(PROPERTY_FAILED);
+    let hint = place.ran(&mut chaosrun(&place, &["reproduce", "out"]));
+    hint.exits(USAGE).says("`out/findings/001` has one");
+    let folder = place.path("out");
+    let mut saved = Saved::read(&folder).unwrap();
+    saved.explore.wall_limit_ns = 1;
+    saved.write(&folder).unwrap();
+    fs::write(folder.join("findings/notes.txt"), "mine").unwrap();
+    let ran = place.ran(chaosrun(&place, &["resume", "."]).current_dir(&folder));
+    ran.exits(PROPERTY_FAILED).judges("monotonic: kept", "fail");
+    assert_eq!(ran.file("findings/notes.txt"), b"mine");
+}
+
+#[test]
 fn what_can_not_go_on_is_refused_by_name() {
     let place = maze(r#"mode="inputs" rounds=1 branches=2"#);
     let says = |args: &[&str], code, text: &str| {
@@ -526,7 +558,10 @@ fn what_can_not_go_on_is_refused_by_name() {
         ran.exits(code).says(text);
     };
     says(&["resume", "."], USAGE, "chaosrun::resume::unusable");
+    let seeds = ["explore", "test.kdl", "--seeds", "1..3"];
+    says(&seeds, USAGE, "chaosrun::explore::seeds");
     place.run(&[]).exits(PASSED);
+    says(&["resume", "out", "--seed", "2"], USAGE, "resume::begun");
     let path = place.path("out/checkpoint.json");
     let good = fs::read_to_string(&path).unwrap();
     fs::write(&path, good.replace("\"seed\":1", "\"seed\":2")).unwrap();
@@ -539,6 +574,7 @@ fn what_can_not_go_on_is_refused_by_name() {
         HOST_CANNOT,
         "chaosrun::resume::other_scenario",
     );
+    says(&["resume", "out"], HOST_CANNOT, "line 4 was `node \"n1\"");
 }
 
 #[test]

@@ -50,6 +50,25 @@ fn a_failing_run_leaves_a_recording_that_shows_the_same_elsewhere() {
 }
 
 #[test]
+fn a_recording_has_its_scenario_and_tells_where_that_was_edited() {
+    let (place, ran) = run(&panics(), &[]);
+    ran.exits(PROPERTY_FAILED);
+    let inside = |args: &[&str]| chaosrun(&place.path("out"), args);
+    assert!(!said(&inside(&["reproduce", "."])).contains("has changed"));
+    let edited = panics().replace(r#"duration="1s""#, r#"duration="2s""#);
+    fs::write(place.path("test.kdl"), edited).unwrap();
+    for (command, code) in [("reproduce", PASSED), ("minimize", HOST_CANNOT)] {
+        let output = inside(&[command, "."]);
+        let said = said(&output);
+        assert_eq!(output.status.code(), code, "{said}");
+        let told = ["test.kdl has changed", r#"duration="1s""#];
+        assert!(told.iter().all(|part| said.contains(part)), "{said}");
+    }
+    let text = said(&inside(&["info", ".", "--scenario"]));
+    assert!(panics().lines().all(|line| text.contains(line)), "{text}");
+}
+
+#[test]
 fn a_packed_recording_runs_where_there_is_neither_kernel_nor_program() {
     let (place, ran) = run(&panics(), &[]);
     ran.exits(PROPERTY_FAILED);

@@ -51,6 +51,9 @@ pub struct Origins {
     pub packages: BTreeMap<String, Location>,
     /// Where each artifact of a file is on this host, by hash.
     pub files: BTreeMap<String, PathBuf>,
+    /// The text of the scenario's file and of those that it includes, by the names that locations have.
+    #[serde(default)]
+    pub texts: BTreeMap<String, String>,
 }
 
 /// A plan with its origins.

@@ -29,7 +29,7 @@ use crate::scenario::Scenario;
 use crate::scenario::block::Block;
 use crate::scenario::codes;
 use crate::scenario::diag::{Diag, Diags};
-use crate::scenario::source::{Sources, Span, Spanned};
+use crate::scenario::source::{Source, Sources, Span, Spanned};
 use crate::scenario::suggest::{did_you_mean, one_of};
 use crate::scenario::wording::clipped;
 
@@ -77,11 +77,15 @@ pub(super) fn lower(
     diags: &mut Diags,
 ) -> Compiled {
     let body = &scenario.body;
+    let text = |source: &Source| (source.name.clone(), source.text.to_string());
     let mut ctx = Lower {
         sources,
         files,
         diags,
-        origins: Origins::default(),
+        origins: Origins {
+            texts: sources.all().iter().map(text).collect(),
+            ..Origins::default()
+        },
         nodes: Vec::new(),
         node_index: BTreeMap::new(),
         replicas: BTreeMap::new(),

@@ -1,0 +1,42 @@
+//! What has become of a scenario's files since a recording or a search was made of them.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use super::progress::say;
+use crate::outcome::text::short_line;
+use crate::scenario::source;
+
+/// Where a file is that was named in `folder`: by the same name if that leads to one from here, as it does in
+/// a project that was moved.
+pub(super) fn named_in(folder: &Path, name: &str) -> PathBuf {
+    let there = folder.join(name);
+    match !Path::new(name).exists() && there.exists() {
+        true => there,
+        false => name.into(),
+    }
+}
+
+/// Tells where the files that were named in `folder` differ from the `texts` that they had, as far as they
+/// are on this host: whoever has mended one must not take an old run for one of it.
+pub(super) fn tell_edits(folder: &Path, texts: &BTreeMap<String, String>) {
+    for (name, then) in texts {
+        // A recording may name anything, and this reads only what may be a scenario.
+        if let Ok(now) = source::read(&named_in(folder, name), name, None)
+            && let Some((number, line)) = first_other_line(then, &now.text)
+        {
+            let (name, line) = (short_line(name), short_line(line.trim()));
+            say(&format!(
+                "chaosrun: {name} has changed since; line {number} was `{line}`"
+            ));
+        }
+    }
+}
+
+/// The number, from one, and the text of the first line of `then` that is another one `now`.
+fn first_other_line<'a>(then: &'a str, now: &str) -> Option<(usize, &'a str)> {
+    let same = then.lines().zip(now.lines()).take_while(|(a, b)| a == b);
+    let same = same.count();
+    let (old, new) = (then.lines().nth(same), now.lines().nth(same));
+    (old != new).then(|| (same + 1, old.unwrap_or_default()))
+}
