@@ -304,7 +304,13 @@ fn qemu(folder: &Path, v3: bool, more: &[&str], works: &[Work]) -> Option<Times>
         .arg(folder.join("kernel"))
         .arg("-initrd")
         .arg(folder.join("initrd"));
-    timed(&mut command, works)
+    let times = timed(&mut command, works);
+    if times.is_none() {
+        eprintln!(
+            "QEMU is missing, or was not done in two minutes; name fewer works on a slow host"
+        );
+    }
+    times
 }
 
 fn native(folder: &Path, as_root: bool, works: &[Work]) -> Times {
