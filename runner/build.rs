@@ -4,6 +4,7 @@
 //!
 //! Where a static program can't be made like that, `CHAOSRUN_INIT` is the path of one that was built before.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
@@ -24,6 +25,9 @@ const PARTS: &[&str] = &[
     "sdk/protocol/Cargo.toml",
     "sdk/protocol/src",
 ];
+
+/// What makes a world of a plan and tells it what to do, relative to the package.
+const DRIVING: &str = "src/run";
 
 fn main() {
     let variable = |name: &str| env::var_os(name).expect("cargo sets it");
@@ -46,15 +50,16 @@ fn main() {
     let program = fs::read(&made).expect("it is there");
     fs::write(out.join("chaosrun-init"), program).expect("OUT_DIR can be written");
     fs::write(out.join("sdk.rs"), sdk(root)).expect("OUT_DIR can be written");
+    let mut hasher = DefaultHasher::new();
+    println!("cargo::rerun-if-changed={DRIVING}");
+    for file in files(vec![package.join(DRIVING)]) {
+        fs::read(file).expect("it is there").hash(&mut hasher);
+    }
+    println!("cargo::rustc-env=CHAOSRUN_DRIVING={:016x}", hasher.finish());
 }
 
-/// What `chaosrun new` gives to projects of the SDK, as an expression of Rust: a list of paths below `root`,
-/// with contents.
-fn sdk(root: &Path) -> String {
-    let sources = PARTS.iter().filter(|part| part.starts_with("sdk/"));
-    let others = ["Cargo.toml", "LICENSE-APACHE", "LICENSE-MIT"];
-    let parts = sources.copied().chain(others);
-    let mut open: Vec<PathBuf> = parts.map(|part| root.join(part)).collect();
+/// These files and those below these folders, in the order of their paths.
+fn files(mut open: Vec<PathBuf>) -> Vec<PathBuf> {
     let mut files = Vec::new();
     while let Some(path) = open.pop() {
         match fs::read_dir(&path) {
@@ -63,6 +68,16 @@ fn sdk(root: &Path) -> String {
         }
     }
     files.sort();
+    files
+}
+
+/// What `chaosrun new` gives to projects of the SDK, as an expression of Rust: a list of paths below `root`,
+/// with contents.
+fn sdk(root: &Path) -> String {
+    let sources = PARTS.iter().filter(|part| part.starts_with("sdk/"));
+    let others = ["Cargo.toml", "LICENSE-APACHE", "LICENSE-MIT"];
+    let parts = sources.copied().chain(others);
+    let files = files(parts.map(|part| root.join(part)).collect());
     let entries = files.iter().map(|path| {
         let place = path.strip_prefix(root).expect("it is below");
         format!("({place:?}, include_str!({path:?})),\n")

@@ -230,3 +230,47 @@ fn every_example_is_run_here() {
         }
     }
 }
+
+#[test]
+#[ignore = "executes hundreds of boots; run with --ignored"]
+fn examples_are_the_same_when_all_boots_are_executed() {
+    let entries = std::fs::read_dir(root().join("scenarios")).expect("it is there");
+    let mut files: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+    // Their TOML has the same plans.
+    files.retain(|file| file.extension().is_some_and(|ending| ending == "kdl"));
+    files.sort();
+    for file in files {
+        let hashes = ["once", "fresh"].map(|boot| {
+            let out = tempfile::tempdir().expect("a folder can be made");
+            let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+            command.arg("run").arg(&file).arg("--out").arg(out.path());
+            command.args([
+                "--seeds",
+                "1..5",
+                "--replay",
+                "none",
+                "--boot",
+                boot,
+                "--message-format",
+                "json",
+            ]);
+            let output = command.output().expect("it can be started");
+            let all: serde_json::Value =
+                serde_json::from_slice(&output.stdout).expect("it is JSON");
+            let reports = all["reports"].as_array().expect("it has reports").iter();
+            let hash = |report: &serde_json::Value| {
+                report["run"]["state_hash"].as_str().map(str::to_owned)
+            };
+            reports
+                .map(hash)
+                .collect::<Option<Vec<_>>>()
+                .expect("each has run")
+        });
+        assert!(
+            hashes[0].len() >= 5 && hashes[0] == hashes[1],
+            "{}: {hashes:?}",
+            file.display()
+        );
+        eprintln!("{}: {} runs agree", file.display(), hashes[0].len());
+    }
+}

@@ -72,6 +72,9 @@ pub struct Tape {
     /// Whether crashes wait for the worst moment.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     ambushes: bool,
+    /// The steps of the pass of PCT that begins where the seed of the schedule becomes this tape's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    steps: Option<u32>,
     /// Decisions that other seeds make; of two the later one counts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     redraws: Vec<Redraw>,
@@ -131,6 +134,20 @@ impl Tape {
     /// Gives the decisions about `topic` a seed of their own.
     pub fn sow(&mut self, topic: Topic, seed: u64) {
         self.sown.insert(topic, seed);
+        if topic == Topic::Schedule {
+            self.steps = None;
+        }
+    }
+
+    /// Has the seed of the schedule that was sown last begin with a pass of PCT over so many steps. That is
+    /// up to whoever goes on by this tape: see [`World::set_pass`](crate::world::World::set_pass).
+    pub fn set_steps(&mut self, steps: u32) {
+        self.steps = Some(steps);
+    }
+
+    /// The seed of the schedule, and the [steps](Self::set_steps) of the pass with which it begins.
+    pub fn turns(&self) -> (u64, Option<u32>) {
+        (self.seed_of(Topic::Schedule), self.steps)
     }
 
     /// Says whether faults are drawn in storms, close behind each other, instead of independently. That is up

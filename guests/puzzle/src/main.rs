@@ -1,7 +1,7 @@
 //! Small programs that go wrong on one way of very many, for explorations to find it.
 //!
 //! ```text
-//! puzzle maze | climb [guided|logged] | safe | lost-update | half-made | lock-order | reuse
+//! puzzle maze | climb [guided|logged] | safe | lost-update | half-made | lock-order | reuse | closed
 //! puzzle store right|unsynced|early|directory
 //! ```
 
@@ -27,6 +27,7 @@ fn main() -> ExitCode {
         "half-made" => races::half_made,
         "lock-order" => races::lock_order,
         "reuse" => races::reuse,
+        "closed" => races::closed,
         "store" => store::play,
         other => {
             eprintln!("puzzle: there is no {other:?}");

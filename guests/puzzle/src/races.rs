@@ -187,3 +187,28 @@ pub fn half_made() {
         publish("round", round);
     }
 }
+
+/// One thread looks whether something is open and then uses it, at once. Another one closes it when all of
+/// its work is done. That happens once, and goes wrong only if the first one stands still for all that time.
+pub fn closed() {
+    // A search begins a moment after the program has said that it is ready.
+    sleep(PATIENCE);
+    let (is_open, work) = (Mutex::new(true), AtomicU64::new(0));
+    let look = || is_open.lock().is_ok_and(|is_open| *is_open);
+    scope(|scope| {
+        scope.spawn(|| {
+            for _ in 0..STEPS {
+                compute();
+                work.fetch_add(1, Ordering::AcqRel);
+            }
+            if let Ok(mut is_open) = is_open.lock() {
+                *is_open = false;
+            }
+        });
+        let is_usable = !look() || look();
+        assert_always_or_unreachable!(is_usable, "what is used is open", &json!({}));
+    });
+    loop {
+        sleep(PATIENCE);
+    }
+}

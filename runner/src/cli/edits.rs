@@ -1,21 +1,12 @@
 //! What has become of a scenario's files since a recording or a search was made of them.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::progress::say;
 use crate::outcome::text::short_line;
+use crate::recording::named_in;
 use crate::scenario::source;
-
-/// Where a file is that was named in `folder`: by the same name if that leads to one from here, as it does in
-/// a project that was moved.
-pub(super) fn named_in(folder: &Path, name: &str) -> PathBuf {
-    let there = folder.join(name);
-    match !Path::new(name).exists() && there.exists() {
-        true => there,
-        false => name.into(),
-    }
-}
 
 /// Tells where the files that were named in `folder` differ from the `texts` that they had, as far as they
 /// are on this host: whoever has mended one must not take an old run for one of it.

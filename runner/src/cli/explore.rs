@@ -329,36 +329,52 @@ fn search(
         tape: &tape,
         engine_options: sweep.engine_options,
         boots: sweep.boots,
+        ready: sweep.ready,
     };
     let broken = |source| {
         let scenario = plan.name.clone();
         Failure::new(Exit::HostCannot, ExploreError::Failed { scenario, source })
     };
+    let mut saved = saved(sweep, explore, resumed);
+    // Whatever ends it from now on, it can go on.
+    keep(&saved, sweep);
     let mut ground = match ground(source, explore.coverage, sweep.jobs, &stop) {
         Ok(Ok(ground)) => ground,
         // The run that is reported says why.
         Ok(Err(_)) => return Ok((None, "the nodes were not ready".to_owned())),
-        Err(Trouble::Stopped(why)) => return Ok((resumed.map(|saved| saved.search.clone()), why)),
+        Err(Trouble::Stopped(why)) => return Ok((saved.search, why)),
         Err(Trouble::Failed(error)) => return Err(broken(error)),
     };
     let settings = settings(plan, explore, arms, ground.span_ns);
-    let search = match resumed {
-        Some(saved) => saved.search.clone(),
-        None => Search::new(settings, tape.later(), ground.span_ns.0, &ground.sights),
-    };
-    let mut saved = Saved {
+    let new = || Search::new(settings, tape.later(), ground.span_ns.0, &ground.sights);
+    let search = saved.search.take().unwrap_or_else(new);
+    let ended = rounds(search, &mut saved, &mut ground, sweep, findings, &stop).map_err(broken)?;
+    Ok((saved.search, ended))
+}
+
+/// What is kept of a search that begins or goes on now.
+fn saved(sweep: &Sweep<'_>, explore: &Explore, resumed: Option<&Saved>) -> Saved {
+    let compiled = &sweep.selected.compiled;
+    Saved {
         file: sweep.selected.file.display().to_string(),
         folder: std::env::current_dir().unwrap_or_default(),
-        texts: sweep.selected.compiled.origins.texts.clone(),
-        scenario: plan.name.clone(),
-        variant: plan.variant.clone(),
-        plan: hash_of(plan),
+        texts: compiled.origins.texts.clone(),
+        scenario: compiled.plan.name.clone(),
+        variant: compiled.plan.variant.clone(),
+        plan: hash_of(&compiled.plan),
         seed: sweep.seeds[0],
         explore: explore.clone(),
-        search,
-    };
-    let ended = rounds(&mut saved, &mut ground, sweep, findings, &stop).map_err(broken)?;
-    Ok((Some(saved.search), ended))
+        search: resumed.and_then(|saved| saved.search.clone()),
+    }
+}
+
+/// Writes beside the reports how far a search came.
+fn keep(saved: &Saved, sweep: &Sweep<'_>) {
+    if let Err(error) = saved.write(sweep.places.path()) {
+        say(&format!(
+            "chaosrun: how far the search came was not written: {error}"
+        ));
+    }
 }
 
 /// What a search does, given when nodes are ready and when runs end, in nanoseconds since power-on.
@@ -403,9 +419,12 @@ fn ground<'a>(
         },
         ..source.engine_options
     };
+    // Whether guests tell their coverage is seen while they get ready.
+    let is_told = engine_options.coverage == engine::Covered::Told;
     let made = Ground::new(
         Source {
             engine_options,
+            ready: source.ready.filter(|_| !is_told),
             ..source
         },
         jobs,
@@ -452,30 +471,22 @@ fn end_of(search: &Search, explore: &Explore) -> Option<String> {
 /// Goes on with a search until it ends, and tells why it did. How far it came is kept beside the reports,
 /// so that it can go on from there whatever happens.
 fn rounds(
+    mut search: Search,
     saved: &mut Saved,
     ground: &mut Ground<'_>,
     sweep: &Sweep<'_>,
     findings: &Places,
     stop: Stop<'_>,
 ) -> Result<String, TaskError> {
-    let folder = sweep.places.path();
-    let keep = |saved: &Saved| {
-        if let Err(error) = saved.write(folder) {
-            say(&format!(
-                "chaosrun: how far the search came was not written: {error}"
-            ));
-        }
-    };
     let explore = saved.explore.clone();
-    let shown = Shown::new(&sweep.selected.compiled.plan, &explore, &saved.search);
+    let shown = Shown::new(&sweep.selected.compiled.plan, &explore, &search);
     let mut kept = Stopwatch::new(KEEP_NS);
     let mut reporter = Reporter::new(sweep, findings);
-    let mut search = saved.search.clone();
     let mut between = |search: &Search| {
         shown.round(search);
         if kept.is_over() {
-            saved.search.clone_from(search);
-            keep(saved);
+            saved.search = Some(search.clone());
+            keep(saved, sweep);
             kept = Stopwatch::new(KEEP_NS);
         }
         let end = end_of(search, &explore);
@@ -485,12 +496,12 @@ fn rounds(
         end
     };
     let ended = ground.search(&mut search, &mut between, stop)?;
-    saved.search = search;
-    keep(saved);
+    saved.search = Some(search.clone());
+    keep(saved, sweep);
     if explore.minimize && !interrupt::is_set() {
         // That takes its time.
-        reporter.tell_news(&saved.search);
+        reporter.tell_news(&search);
     }
-    shown.finish(&saved.search, &ended);
+    shown.finish(&search, &ended);
     Ok(ended)
 }

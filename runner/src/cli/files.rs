@@ -25,7 +25,7 @@ pub(super) struct Found {
 
 #[derive(Debug, Error, Diagnostic)]
 enum FilesError {
-    #[error("can't read `{}`: {source}", path.display())]
+    #[error("can't read `{}`", path.display())]
     #[diagnostic(
         code(chaosrun::files::unreadable),
         help("give a scenario file or a folder of them")

@@ -16,12 +16,22 @@ use crate::explore::search::{Search, Witness};
 use crate::explore::written::{Difference, scenario};
 use crate::outcome::Verdict;
 use crate::outcome::model::{ErrorCause, Report, ToolError};
+use crate::outcome::text::shell_line;
 use crate::outcome::time::counted;
 use crate::plan::model::{Fork, Redraw};
 use crate::plan::{Compiled, compile_all};
 use crate::property::Tally;
 use crate::scenario::load_text;
 use crate::scenario::source::Language;
+
+/// A finding is a scenario that includes the one that was searched.
+#[derive(Debug, thiserror::Error, miette::Diagnostic)]
+#[error("`{}` is not valid any more, so that what was found in it can't be run", .0.display())]
+#[diagnostic(
+    code(chaosrun::explore::edited),
+    help("put it back as it was; `chaosrun resume DIR` then reports what was found")
+)]
+struct Edited(PathBuf);
 
 /// A violated property, and the way to it.
 pub(super) struct Finding<'a> {
@@ -94,9 +104,13 @@ impl<'a> Reporter<'a> {
             if let Ok(report) = finding.report_early(self.findings) {
                 self.told.extend(failed(&report));
                 say(&format!(
-                    "chaosrun: `{}` fails in round {round}; `chaosrun debug {}` looks into it",
+                    "chaosrun: `{}` fails in round {round}; `{}` looks into it",
                     finding.property,
-                    finding.folder(self.findings).display(),
+                    shell_line(&[
+                        "chaosrun",
+                        "debug",
+                        &finding.folder(self.findings).to_string_lossy()
+                    ]),
                 ));
             }
         }
@@ -223,8 +237,10 @@ impl Finding<'_> {
         let file = places
             .write_text("scenario.kdl", &text)
             .or_exit(Exit::HostCannot)?;
-        let compiled =
-            compiled(places.path(), &text).expect("it was compiled before, or is the original");
+        let edited = || Edited(self.sweep.selected.file.clone());
+        let compiled = compiled(places.path(), &text)
+            .ok_or_else(edited)
+            .or_exit(Exit::InvalidScenario)?;
         let selected = Selected {
             file,
             hash: blake3::hash(text.as_bytes()).to_hex().to_string(),

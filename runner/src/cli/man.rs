@@ -19,7 +19,7 @@ pub(super) struct Args {
 }
 
 #[derive(Debug, Error, Diagnostic)]
-#[error("can't write manual pages to `{}`: {source}", folder.display())]
+#[error("can't write manual pages to `{}`", folder.display())]
 #[diagnostic(code(chaosrun::man::write))]
 struct ManError {
     folder: PathBuf,

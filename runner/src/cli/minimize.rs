@@ -5,12 +5,13 @@ use std::path::PathBuf;
 use miette::Diagnostic;
 use thiserror::Error;
 
-use super::edits::{named_in, tell_edits};
+use super::edits::tell_edits;
 use super::progress::say;
 use super::reproduce;
 use super::run::Options;
 use super::{Exit, Failure, OrExit};
 use crate::plan::Plan;
+use crate::recording::named_in;
 
 /// Reduce a recorded failure to the faults that it needs, and write it as a scenario.
 #[derive(Debug, clap::Args)]

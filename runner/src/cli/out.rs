@@ -19,21 +19,21 @@ use crate::run::Outcome;
 
 /// Something could not be written.
 #[derive(Debug, thiserror::Error, miette::Diagnostic)]
-#[error("can't write `{}`: {source}", path.display())]
+#[error("can't write `{}`: {why}", path.display())]
 #[diagnostic(
     code(chaosrun::run::unwritable),
     help("`--out DIR` names another folder for the reports")
 )]
 pub(super) struct Unwritable {
     path: PathBuf,
-    source: std::io::Error,
+    why: std::io::Error,
 }
 
 impl From<WriteError> for Unwritable {
     fn from(error: WriteError) -> Self {
         Self {
             path: error.path,
-            source: error.source,
+            why: error.source,
         }
     }
 }
@@ -356,8 +356,8 @@ impl Written {
 }
 
 fn writing<T>(path: &Path, write: impl FnOnce() -> std::io::Result<T>) -> Result<T, Unwritable> {
-    write().map_err(|source| Unwritable {
+    write().map_err(|why| Unwritable {
         path: path.to_owned(),
-        source,
+        why,
     })
 }

@@ -19,9 +19,9 @@ const KIND: Kind = Kind {
     magic: *b"CRREADY\n",
     version: 1,
 };
-/// How long getting ready has to take for being kept. Reading a cluster of four nodes takes half a second,
-/// and so does writing it.
-const SLOW: Duration = Duration::from_secs(2);
+/// How long getting ready has to take for being kept. Reading a cluster of four nodes takes a tenth of a
+/// second besides their boots, and so does writing it.
+const SLOW: Duration = Duration::from_millis(500);
 /// How many runs of one process are kept. More would only push each other out of the cache.
 const KEPT_MAX: usize = 50;
 

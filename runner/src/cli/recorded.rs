@@ -95,6 +95,7 @@ impl Opened {
             tape: &self.recording.tape,
             engine_options: engines::StoppingArgs::default().options(),
             boots: &self.boots,
+            ready: None,
         }
     }
 

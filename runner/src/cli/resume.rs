@@ -5,10 +5,11 @@ use std::path::PathBuf;
 use miette::Diagnostic;
 use thiserror::Error;
 
-use super::edits::{named_in, tell_edits};
+use super::edits::tell_edits;
 use super::run::Options;
-use super::{Exit, Failure, OrExit};
+use super::{Exit, Failure, OrExit, units};
 use crate::explore::saved::{NAME, Saved, SavedError, hash_of};
+use crate::recording::named_in;
 
 /// Go on with an exploration, as if it had not ended.
 #[derive(Debug, clap::Args)]
@@ -21,6 +22,9 @@ pub(super) struct Args {
     /// Stop after so many findings; 0 goes on to the last round.
     #[arg(long, value_name = "N")]
     stop_after: Option<u64>,
+    /// How long it may go on by the host's clock, as in `10m`; by default as long as it could before.
+    #[arg(long, value_name = "TIME", value_parser = units::duration)]
+    wall_limit: Option<u64>,
     #[command(flatten)]
     options: Options,
 }
@@ -71,6 +75,7 @@ impl Args {
         let explore = &mut saved.explore;
         explore.rounds = self.rounds.unwrap_or(explore.rounds);
         explore.stop_after = self.stop_after.unwrap_or(explore.stop_after);
+        explore.wall_limit_ns = self.wall_limit.unwrap_or(explore.wall_limit_ns);
         tell_edits(&saved.folder, &saved.texts);
         let file = named_in(&saved.folder, &saved.file);
         let Some(selected) = self.options.select(&[file])? else {

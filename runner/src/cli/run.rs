@@ -26,6 +26,8 @@ use crate::explore::saved::Saved;
 use crate::filter::{Seeds, Selection, Subject};
 use crate::outcome::model::{Document, ExitStatus, Report};
 use crate::plan::Plan;
+use crate::plan::guest::Program;
+use crate::plan::model::Artifact;
 use crate::property::Tally;
 use crate::recording::{Recording, Snapshot};
 use crate::report::terminal;
@@ -94,6 +96,12 @@ enum Refused {
     #[error("there are more than a million runs to do")]
     #[diagnostic(code(chaosrun::run::too_many), help("give fewer seeds"))]
     TooMany,
+    #[error("the seed {0} is larger than any that a scenario can have")]
+    #[diagnostic(
+        code(chaosrun::run::large_seed),
+        help("what is found is written as a scenario, so give a seed of at most 63 bits")
+    )]
+    LargeSeed(u64),
     #[error("a search begins with one seed, and draws all others itself")]
     #[diagnostic(
         code(chaosrun::explore::seeds),
@@ -109,6 +117,12 @@ enum Refused {
         help("leave out `--seed` and `--out`; a copy of the folder can go on by itself")
     )]
     Begun,
+    #[error("a recording is reduced with the seed that it was made with")]
+    #[diagnostic(
+        code(chaosrun::minimize::seeds),
+        help("leave out `--seed` and `--seeds`; a run with another seed leaves its own recording")
+    )]
+    Recorded,
     #[error("`{}` is not one valid scenario", file.display())]
     #[diagnostic(
         code(chaosrun::run::not_one),
@@ -184,12 +198,27 @@ impl Options {
 
     /// Reads the files and selects plans. None if a scenario is invalid, which has been shown.
     pub(super) fn select(&self, files: &[PathBuf]) -> Result<Option<Vec<Selected>>, Failure> {
+        let selected = self.compile(files, false)?;
+        let lacks = |one: &&Selected| lacks_artifacts(&one.compiled.plan);
+        let lacking: Vec<&Selected> = selected.iter().flatten().filter(lacks).collect();
+        if lacking.is_empty() {
+            return Ok(selected);
+        }
+        // Else these plans would differ from all later ones, which know kernels and packages by content.
+        for one in lacking {
+            images(std::slice::from_ref(one))?;
+        }
+        self.compile(files, true)
+    }
+
+    /// The same with what the cache has now. Warnings are not shown `again`.
+    fn compile(&self, files: &[PathBuf], again: bool) -> Result<Option<Vec<Selected>>, Failure> {
         let selector = self.selection.parse().or_exit(Exit::Usage)?;
         let mut all = Vec::new();
         let mut valid = true;
         for checked in check_all(&files::find(files)?, false) {
             valid &= checked.count(Severity::Error) == 0;
-            if self.messages.show(&checked).is_err() {
+            if !(again && valid) && self.messages.show(&checked).is_err() {
                 return Ok(None);
             }
             all.extend(plans_of(checked));
@@ -218,7 +247,10 @@ impl Options {
         if seeds.count() > 1_000_000 {
             return Err(Refused::TooMany).or_exit(Exit::Usage);
         }
-        Ok(seeds.iter().collect())
+        match seeds.iter().find(|seed| i64::try_from(*seed).is_err()) {
+            Some(seed) => Err(Refused::LargeSeed(seed)).or_exit(Exit::Usage),
+            None => Ok(seeds.iter().collect()),
+        }
     }
 
     /// As [`Options::run_all`], for subcommands that are nothing without a search.
@@ -338,6 +370,9 @@ impl Options {
         folder: PathBuf,
         keep: Option<&Path>,
     ) -> Result<Exit, Failure> {
+        if self.seed.is_some() || self.seeds.is_some() {
+            return Err(Refused::Recorded).or_exit(Exit::Usage);
+        }
         let seed = recording.tape.seed();
         self.seed = Some(seed);
         // A folder of reports is emptied, which must not take what is being reduced.
@@ -366,7 +401,11 @@ impl Options {
         let places = places.or_exit(Exit::HostCannot)?;
         let (images, boots) = (images(&selected)?, self.boot.boots()?);
         reproduce::same_images(recording, &images[0])?;
-        let sweep = self.sweep(&selected[0], &images[0], &places, &boots)?;
+        let ready = self.boot.ready()?;
+        let sweep = Sweep {
+            ready: ready.as_ref().map(|ready| ready as _),
+            ..self.sweep(&selected[0], &images[0], &places, &boots)?
+        };
         let findings = places.part("findings").or_exit(Exit::HostCannot)?;
         let mut reports: Vec<Report> = Vec::new();
         for property in properties {
@@ -476,6 +515,21 @@ fn exit_of(document: &Document) -> Exit {
         ExitStatus::HostCannot => Exit::HostCannot,
         ExitStatus::Internal => Exit::Internal,
     }
+}
+
+/// Whether a plan has a kernel or packages that are not in the cache.
+fn lacks_artifacts(plan: &Plan) -> bool {
+    let kernels = plan.nodes.iter().map(|node| &node.kernel.image);
+    let trees = plan
+        .guests
+        .values()
+        .filter_map(|guest| match &guest.program {
+            Program::Packages { tree, .. } => Some(tree),
+            _ => None,
+        });
+    kernels
+        .chain(trees)
+        .any(|artifact| matches!(artifact, Artifact::Recipe { .. }))
 }
 
 fn plans_of(checked: Checked) -> Vec<Selected> {

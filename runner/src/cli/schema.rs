@@ -28,7 +28,7 @@ enum SchemaError {
     #[error("there is no schema `{name}`")]
     #[diagnostic(code(chaosrun::schema::unknown), help("{help}"))]
     Unknown { name: String, help: String },
-    #[error("can't write `{}`: {source}", path.display())]
+    #[error("can't write `{}`", path.display())]
     #[diagnostic(code(chaosrun::schema::write))]
     Write {
         path: PathBuf,

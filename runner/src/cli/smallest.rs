@@ -25,9 +25,9 @@ use crate::run::{End, Outcome};
 /// A try may go on for so much longer after its last fault than the run in which the property failed, in
 /// nanoseconds.
 const LONGER_NS: u64 = 1_000_000_000;
-/// How many instructions may be spent on trying, so that it ends in a minute or two. Where one run takes much
+/// How many instructions may be executed for trying, so that it ends within a minute. Where one run takes much
 /// of that, it is as many as `RUNS` of them take.
-const INSTRUCTIONS: u64 = 32_000_000_000;
+const INSTRUCTIONS: u64 = 12_000_000_000;
 const RUNS: u64 = 60;
 /// Without how many nodes it is tried at most, by up to two whole runs each.
 const NODES: usize = 8;
@@ -163,6 +163,7 @@ impl Finding<'_> {
         behind_ns: Option<u64>,
     ) -> Result<Option<Smallest>, Trouble> {
         let Some(first) = self.trial(folder, &from, behind_ns) else {
+            self.say_left("the scenario or what its nodes boot has changed meanwhile");
             return Ok(None);
         };
         let source = Source {
@@ -171,6 +172,7 @@ impl Finding<'_> {
             tape: &first.tape,
             engine_options: self.sweep.engine_options,
             boots: self.sweep.boots,
+            ready: self.sweep.ready,
         };
         let stop = || interrupt::is_set().then(|| "interrupted".to_owned());
         let Ok(mut trials) = Trials::new(source, self.sweep.jobs, &stop)? else {
@@ -199,9 +201,9 @@ impl Finding<'_> {
         })?;
         if let (Some(smallest), Some(burst)) = (&mut smallest, burst) {
             let behind_ns = Some((at_ns - burst.last_ns()) * 3 / 2 + LONGER_NS / 10);
-            // Most of their instructions are of boots, which cost nothing.
+            // It has as much again as what was tried so far.
             burst.reduce(&self.drawn(), smallest, &mut |some| {
-                shows(some, behind_ns, 3)
+                shows(some, behind_ns, 2)
             })?;
         }
         drop(reducing);

@@ -109,7 +109,11 @@ impl Folder {
         if let Some((about, ended)) = runs::read(&self.0) {
             return self.news_of_runs(&about, &ended);
         }
-        let Ok(saved) = Saved::read(&self.0) else {
+        let saved = Saved::read(&self.0).ok();
+        let Some((saved, search)) = saved
+            .as_ref()
+            .and_then(|it| Some((it, it.search.as_ref()?)))
+        else {
             // It is not there yet, or of another chaosrun, whose report says all the same.
             return json!({
                 "name": "",
@@ -121,7 +125,6 @@ impl Folder {
         };
         // The report comes last.
         let ended = self.0.join("report.html").exists();
-        let search = &saved.search;
         let why = if ended { "it was done or stopped" } else { "" };
         let told = self.told();
         let finding = |(property, found): (&String, &Found)| {

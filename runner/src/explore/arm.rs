@@ -1,8 +1,8 @@
 //! The arms of a search: what is changed about a timeline, and which change gets how much of the budget.
 //!
 //! No change is best for all systems, so that each is tried, and gets more the more it brought for what it
-//! cost. Cost is counted in instructions of the guests and never on the host's clock, on which the result
-//! would depend otherwise.
+//! cost. Cost is counted in instructions that guests have to execute, and never on the host's clock, on
+//! which the result would depend otherwise.
 
 use std::collections::BTreeMap;
 
@@ -32,6 +32,9 @@ pub enum Arm {
     Inputs,
     /// Other turns of the vCPUs.
     Schedule,
+    /// Turns by priorities: a first pass counts the steps of a branch, and second ones change priorities at a
+    /// few of them.
+    Pct,
     /// Other seeds for everything.
     Everything,
     /// A branch that brought something once more, but for one decision or a few in a row.
@@ -50,6 +53,7 @@ impl Arm {
             Self::Decisions => "decisions",
             Self::Inputs => "inputs",
             Self::Schedule => "schedule",
+            Self::Pct => "pct",
             Self::Everything => "everything",
         }
     }
@@ -71,7 +75,7 @@ impl Arm {
             Self::Faults | Self::Storms | Self::Ambushes => &[Topic::Faults],
             Self::Decisions => &[],
             Self::Inputs => &[Topic::Inputs],
-            Self::Schedule => &[Topic::Schedule],
+            Self::Schedule | Self::Pct => &[Topic::Schedule],
             Self::Fresh | Self::Everything => &Topic::ALL,
         }
     }
@@ -99,16 +103,24 @@ impl Arm {
                 Self::Ambushes,
                 Self::Inputs,
                 Self::Schedule,
+                Self::Pct,
                 Self::Everything,
             ][..],
             ExploreMode::Faults => &[Self::Faults, Self::Storms, Self::Ambushes],
             ExploreMode::Inputs => &[Self::Inputs],
-            ExploreMode::Schedule => &[Self::Schedule],
+            ExploreMode::Schedule => &[Self::Schedule, Self::Pct],
             ExploreMode::Random => &[],
         };
         let possible = |arm: &&Self| match arm {
             Self::Schedule => plan.nodes.iter().any(|node| {
                 node.vcpus > 1 && !matches!(node.interleave, Interleave::RoundRobin { .. })
+            }),
+            Self::Pct => plan.nodes.iter().any(|node| {
+                node.vcpus > 1
+                    && matches!(
+                        node.interleave,
+                        Interleave::Races { .. } | Interleave::Pct { .. }
+                    )
             }),
             Self::Faults => {
                 let faults = &plan.faults;

@@ -20,7 +20,9 @@ use crate::run::campaign::TaskError;
 use crate::run::cluster::{self, Means};
 use crate::run::room::resident;
 use crate::run::sights::Sights;
-use crate::run::{End, Moment, Progress, RunError, Setup, Walked, Walker, Watch};
+use crate::run::{
+    End, Moment, Progress, ReadyRuns, RunError, Setup, Start, Walked, Walker, Watch, kept_start,
+};
 
 /// What machines are made of.
 #[derive(Clone, Copy)]
@@ -35,6 +37,8 @@ pub struct Source<'a> {
     pub engine_options: EngineOptions,
     /// The boots that need not be executed again.
     pub boots: &'a Boots,
+    /// Where a run may have been kept when all nodes were ready.
+    pub ready: Option<&'a dyn ReadyRuns>,
 }
 
 impl Source<'_> {
@@ -46,6 +50,11 @@ impl Source<'_> {
             self.tape,
             self.means(),
         )?)
+    }
+
+    /// Its cluster when all nodes were ready, if a run was kept there.
+    pub(super) fn kept(&self) -> Option<(World, Start)> {
+        kept_start(self.ready?, self.plan, self.images, self.tape, self.means())
     }
 
     /// Another one at a moment of its cluster.
@@ -141,7 +150,7 @@ pub struct Ground<'a> {
     pub span_ns: (u64, u64),
     /// What guests had shown when all were ready.
     pub sights: Sights,
-    /// Which ways their code had gone.
+    /// Which ways their code had gone, unless they began where a run was kept.
     pub coverage: Vec<Gone>,
 }
 
@@ -268,11 +277,22 @@ pub(crate) fn begin<'a>(
 ) -> Result<Result<Begun<'a>, End>, Trouble> {
     let Source { plan, tape, .. } = source;
     let walker = |world| Walker::new(Setup { plan, tape, world });
-    let mut first = walker(source.world()?);
-    let root = match first.start(&mut Asked(stop))? {
-        Ok(root) => root,
-        Err(End::Stopped(why)) => return Err(Trouble::Stopped(why)),
-        Err(end) => return Ok(Err(end)),
+    // A property that is new may end the run before. That shows on the way from power-on.
+    let kept = source.kept().and_then(|(world, start)| {
+        let mut first = walker(world);
+        let root = first.start_at(&start).ok()?;
+        Some((first, root))
+    });
+    let (first, root) = match kept {
+        Some(kept) => kept,
+        None => {
+            let mut first = walker(source.world()?);
+            match first.start(&mut Asked(stop))? {
+                Ok(root) => (first, root),
+                Err(End::Stopped(why)) => return Err(Trouble::Stopped(why)),
+                Err(end) => return Ok(Err(end)),
+            }
+        }
     };
     let mut walkers = vec![first];
     for _ in 1..jobs {
@@ -359,6 +379,7 @@ fn show(walked: Walked<'_>) -> (Arc<Moment<'_>>, Shown) {
         traffic,
         faults,
         instructions,
+        steps,
     } = walked;
     let at_ns = moment.at_ns();
     let failures = verdicts
@@ -389,6 +410,7 @@ fn show(walked: Walked<'_>) -> (Arc<Moment<'_>>, Shown) {
         traffic,
         faults,
         instructions,
+        steps,
     };
     (Arc::new(moment), shown)
 }

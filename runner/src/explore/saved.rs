@@ -19,7 +19,7 @@ use crate::plan::model::Explore;
 /// The name of the file in the folder of an exploration.
 pub const NAME: &str = "checkpoint.json";
 /// Changes with what a [`Saved`] has.
-const FORMAT: u32 = 9;
+const FORMAT: u32 = 10;
 /// The largest file, in bytes.
 const BYTES_MAX: u64 = 1 << 30;
 
@@ -42,8 +42,8 @@ pub struct Saved {
     pub seed: u64,
     /// What was asked for.
     pub explore: Explore,
-    /// How far it came.
-    pub search: Search,
+    /// How far it came; none until all nodes were ready.
+    pub search: Option<Search>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -101,7 +101,7 @@ impl Saved {
         let file = File {
             format: FORMAT,
             chaosrun: env!("CARGO_PKG_VERSION").to_owned(),
-            machines: chaosrun_vmm::SOURCES.to_owned(),
+            machines: crate::run::build(),
             blake3: blake3::hash(state.get().as_bytes()).to_hex().to_string(),
             state,
         };
@@ -129,7 +129,7 @@ impl Saved {
         if blake3::hash(file.state.get().as_bytes()).to_hex().as_str() != file.blake3 {
             return Err(SavedError::Damaged);
         }
-        if file.machines != chaosrun_vmm::SOURCES {
+        if file.machines != crate::run::build() {
             let version = file.chaosrun;
             return Err(SavedError::Machines { version });
         }
@@ -167,7 +167,7 @@ mod tests {
             plan: "hash".to_owned(),
             seed: 1,
             explore: explore_by_default(),
-            search: Search::new(settings, Tape::new(1), 10, &Sights::default()),
+            search: Some(Search::new(settings, Tape::new(1), 10, &Sights::default())),
         }
     }
 

@@ -102,8 +102,10 @@ pub struct Shown {
     pub traffic: Vec<NetworkSummary>,
     /// How many faults there were.
     pub faults: u64,
-    /// Instructions of all nodes in the branch.
+    /// Instructions that all nodes had to execute in the branch.
     pub instructions: u64,
+    /// How many steps it had, if it was a pass of PCT.
+    pub steps: u32,
 }
 
 /// A property that was violated.
@@ -311,13 +313,20 @@ impl Search {
                 None => arm = arms[0],
             }
         }
+        let counted = (arm == Arm::Pct)
+            .then(|| self.recent.counted(draws))
+            .flatten();
         let own = match arm {
+            Arm::Pct => counted.map(|(from, _)| from),
             Arm::Ambushes => self.recent.lair(draws),
             Arm::Storms if runner.is_some() && draws.below(4) != 0 => Some(self.ordinary()),
             _ => None,
         };
         let from = own.unwrap_or_else(|| self.corpus.choose(&self.tree, &self.settings, draws));
-        let tape = arm.change(&self.tree.get(from).tape, draws);
+        let mut tape = arm.change(&self.tree.get(from).tape, draws);
+        if arm == Arm::Pct {
+            tape.set_steps(counted.map_or(0, |(_, steps)| steps));
+        }
         self.branch(from, tape, arm, runner)
     }
 
@@ -360,6 +369,10 @@ impl Search {
         let slot = self.branches % self.settings.branches;
         let mut news = self.corpus.notice(shown);
         self.note_failures(&branch, shown);
+        let turns = branch.tape.turns();
+        if turns.1.is_some() && turns != self.tree.get(branch.from).tape.turns() {
+            self.recent.add_counted(branch.from, shown.steps);
+        }
         let goes_on = shown.failures.is_empty() && !shown.over;
         let kept = goes_on
             .then(|| self.keep(&branch, shown, &mut news))

@@ -89,11 +89,13 @@ impl Tree {
             let seed = tape.seed_of(topic);
             (seed != place.tape.seed_of(topic)).then_some(seed)
         };
+        let turns = Some(tape.turns()).filter(|now| *now != place.tape.turns());
         let fork = Fork {
             at_ns: place.at_ns - self.get(ROOT).at_ns,
             faults: other(Topic::Faults),
             inputs: other(Topic::Inputs),
-            schedule: other(Topic::Schedule),
+            schedule: turns.map(|(seed, _)| seed),
+            steps: turns.and_then(|(_, steps)| steps),
             storms: Some(tape.has_storms()).filter(|storms| *storms != place.tape.has_storms()),
             ambushes: Some(tape.has_ambushes()).filter(|now| *now != place.tape.has_ambushes()),
         };

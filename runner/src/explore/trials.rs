@@ -51,17 +51,19 @@ impl Trials {
         stop: Stop<'_>,
     ) -> Result<Result<Self, End>, Trouble> {
         let Source { plan, tape, .. } = source;
-        let world = source.world()?;
-        let mut first = Walker::new(Setup { plan, tape, world });
-        let start = match first.start_for_others(&mut Asked {
-            stop,
-            unless: &|| false,
-        })? {
-            Ok(start) => start,
-            Err(End::Stopped(why)) => return Err(Trouble::Stopped(why)),
-            Err(end) => return Ok(Err(end)),
+        let (world, start) = match source.kept() {
+            Some(kept) => kept,
+            None => {
+                let (world, unless) = (source.world()?, &|| false);
+                let mut first = Walker::new(Setup { plan, tape, world });
+                match first.start_for_others(&mut Asked { stop, unless })? {
+                    Ok(start) => (first.into_world(), start),
+                    Err(End::Stopped(why)) => return Err(Trouble::Stopped(why)),
+                    Err(end) => return Ok(Err(end)),
+                }
+            }
         };
-        let mut worlds = vec![Some(first.into_world())];
+        let mut worlds = vec![Some(world)];
         for _ in 1..jobs {
             worlds.push(Some(source.fork(start.checkpoint())?));
         }

@@ -168,6 +168,7 @@ fn run(text: &mut String, run: &Run, difference: &Difference) {
             ("faults", fork.faults),
             ("inputs", fork.inputs),
             ("schedule", fork.schedule),
+            ("steps", fork.steps.map(u64::from)),
         ];
         for (topic, seed) in seeds {
             if let Some(seed) = seed {

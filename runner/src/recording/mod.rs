@@ -10,7 +10,7 @@ mod machine;
 mod snapshot;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use chaosrun_vmm::machine::StateHash;
 use chaosrun_vmm::tape::Tape;
@@ -24,6 +24,16 @@ use crate::artifact::node_image::NodeImage;
 use crate::outcome::model::Verdict;
 use crate::plan::{Origins, Plan};
 use crate::run::Outcome;
+
+/// Where a file is that was named in `folder`: by the same name if that leads to one from here, as it does in
+/// a project that was moved.
+pub(crate) fn named_in(folder: &Path, name: impl AsRef<Path>) -> PathBuf {
+    let (name, there) = (name.as_ref(), folder.join(&name));
+    match !name.exists() && there.exists() {
+        true => there,
+        false => name.into(),
+    }
+}
 
 /// A run, and what came of it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -145,12 +155,8 @@ impl Recording {
 
     /// Finds files that are named from where the run was recorded, if that is not here.
     fn find_files(&mut self) {
-        let away = self.files.values_mut().filter(|path| !path.exists());
-        for path in away {
-            let there = self.folder.join(&path);
-            if there.exists() {
-                *path = there;
-            }
+        for path in self.files.values_mut() {
+            *path = named_in(&self.folder, &*path);
         }
     }
 

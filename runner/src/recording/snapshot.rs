@@ -4,7 +4,6 @@
 
 use std::path::Path;
 
-use chaosrun_vmm::SOURCES;
 use chaosrun_vmm::sealed::Kind;
 use serde::{Deserialize, Serialize};
 
@@ -52,7 +51,7 @@ impl Snapshot {
         let mut recording = Recording::new(origin, outcome);
         recording.verdicts.clear();
         Ok(Self {
-            build: SOURCES.to_owned(),
+            build: crate::run::build(),
             recording,
             origins: origin.origins.clone(),
             scenario_hash: scenario_hash.to_owned(),
@@ -63,7 +62,7 @@ impl Snapshot {
     /// Whether this build of chaosrun kept it. Another one's machines may do something else.
     #[must_use]
     pub fn is_of_this_build(&self) -> bool {
-        self.build == SOURCES
+        self.build == crate::run::build()
     }
 
     /// Writes it to a file, which is there as a whole or not at all.

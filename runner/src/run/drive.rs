@@ -102,6 +102,7 @@ fn sow(tape: &mut Tape, fork: &Fork) {
         faults,
         inputs,
         schedule,
+        steps,
         storms,
         ambushes,
     } = *fork;
@@ -120,6 +121,9 @@ fn sow(tape: &mut Tape, fork: &Fork) {
         if let Some(seed) = seed {
             tape.sow(topic, seed);
         }
+    }
+    if let Some(steps) = steps {
+        tape.set_steps(steps);
     }
 }
 
@@ -211,9 +215,18 @@ impl<'a> Drive<'a> {
 
     /// Goes on by other seeds, if the plan says so for this moment.
     fn fork(&mut self) -> Result<(), RunError> {
-        match self.fork_mind(self.now()) {
-            true => self.fork_world(),
-            false => Ok(()),
+        let turns = self.tape.turns();
+        if self.fork_mind(self.now()) {
+            self.fork_world()?;
+            self.begin_turns(turns);
+        }
+        Ok(())
+    }
+
+    /// Begins or ends a pass of PCT if the [turns](Tape::turns) of vCPUs are others now than `before`.
+    pub(super) fn begin_turns(&mut self, before: (u64, Option<u32>)) {
+        if self.tape.turns() != before {
+            self.world.set_pass(self.tape.turns().1);
         }
     }
 

@@ -85,6 +85,7 @@ impl<'a> Drive<'a> {
             None => tape.clone(),
         };
         self.world.branch(&from.checkpoint, &self.tape)?;
+        self.begin_turns(from.tape.turns());
         self.mind.decide_by(&self.tape);
         Ok(())
     }

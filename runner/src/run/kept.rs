@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::captures::{self, Traffics};
 use super::drive::{Drive, RunError, Setup, Watch};
 use super::outcome::{End, Outcome};
+use super::walk::Start;
 use crate::outcome::time::human_duration;
 
 /// The longest course of a run, in bytes. Its consoles and messages are in it.
@@ -75,6 +76,15 @@ impl Course {
         let mut bytes = Vec::new();
         input.take(length.min(COURSE_MAX)).read_to_end(&mut bytes)?;
         Ok(postcard::from_bytes(&bytes)?)
+    }
+
+    /// It as the way to a `world` whose nodes are all ready.
+    pub fn into_start(self, world: Checkpoint) -> Start {
+        Start {
+            shown: self.shown,
+            next_hash: self.next_hash,
+            world,
+        }
     }
 }
 

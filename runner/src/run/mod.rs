@@ -38,7 +38,7 @@ pub use drive::{Progress, RunError, Setup, Unwatched, Watch, run};
 pub use jumps::run_with_jumps;
 pub use kept::{Halt, Kept};
 pub use outcome::{End, Lost, Outcome};
-pub use ready::ReadyRuns;
+pub use ready::{ReadyRuns, kept_start};
 pub use travel::Traveller;
 pub use walk::{Drawn, Moment, Start, Walked, Walker};
 
@@ -63,4 +63,11 @@ pub fn tape(plan: &Plan, seed: u64) -> Tape {
         tape.begin_by(first);
     }
     tape
+}
+
+/// Names the sources of the machines and of what drives them. A run that another build has kept may not be
+/// where this one would have come.
+#[must_use]
+pub fn build() -> String {
+    format!("{}{}", chaosrun_vmm::SOURCES, env!("CHAOSRUN_DRIVING"))
 }

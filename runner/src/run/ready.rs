@@ -7,14 +7,16 @@
 
 use std::path::Path;
 
-use chaosrun_vmm::SOURCES;
+use chaosrun_vmm::tape::Tape;
+use chaosrun_vmm::world::World;
 use serde::Serialize;
 
 use super::campaign::Task;
-use super::cluster::ClusterError;
+use super::cluster::{self, ClusterError, Means};
 use super::drive::{Drive, RunError, Setup, Watch};
 use super::kept::{Course, Kept, go_on};
 use super::outcome::Outcome;
+use super::walk::Start;
 use crate::artifact::node_image::{DiskContent, DiskImage, NodeImage};
 use crate::plan::Plan;
 use crate::plan::model::{Engine, Run};
@@ -62,7 +64,7 @@ pub(super) fn run_by(
     makers: &Makers<'_>,
     watch: &mut dyn Watch,
 ) -> Result<Outcome, RunError> {
-    let Some(name) = name(task) else {
+    let Some(name) = name(task.plan, task.images, task.tape) else {
         return super::run((makers.new)()?, watch);
     };
     if let Some(kept) = runs.find(&name) {
@@ -78,6 +80,22 @@ pub(super) fn run_by(
     let setup = (makers.new)()?;
     runs.begin(&name);
     run_and_keep(setup, runs, &name, task.captures, watch)
+}
+
+/// A world of a plan whose nodes are all ready, and how it came there, if a run was kept at that moment.
+pub fn kept_start(
+    runs: &dyn ReadyRuns,
+    plan: &Plan,
+    images: &[NodeImage],
+    tape: &Tape,
+    means: Means<'_>,
+) -> Option<(World, Start)> {
+    let name = name(plan, images, tape)?;
+    let resumed = cluster::resume(plan, images, tape, means, &runs.find(&name)?);
+    let refuse = |error: &ClusterError| runs.refuse(&name, &error.to_string());
+    let (mut world, course) = resumed.inspect_err(refuse).ok()?;
+    let start = course.into_start(world.checkpoint().ok()?);
+    Some((world, start))
 }
 
 /// Runs from power-on, and keeps the run where all nodes are ready if that is wanted.
@@ -116,7 +134,7 @@ fn run_and_keep(
 
 /// The name of what happens until all nodes are ready: the hash of everything that decides it. None if that
 /// is not a function of what is known.
-fn name(task: &Task<'_>) -> Option<String> {
+fn name(plan: &Plan, images: &[NodeImage], tape: &Tape) -> Option<String> {
     // Every field is named, so that it is said of a new one whether it matters.
     let Plan {
         format,
@@ -148,16 +166,22 @@ fn name(task: &Task<'_>) -> Option<String> {
         properties: _,
         explore: _,
         shard: _,
-    } = task.plan;
+    } = plan;
     let exact = nodes.iter().all(|node| node.engine != Engine::Kvm);
     if !exact {
         return None;
     }
     let links = networks.iter().flat_map(|network| &network.links);
     let ends = links.map(|link| (node_sets.get(&link.from), node_sets.get(&link.to)));
-    let images: Vec<Booted<'_>> = task.images.iter().map(booted).collect();
+    let images: Vec<Booted<'_>> = images.iter().map(booted).collect();
     let parts = (
-        (SOURCES, format, task.tape.at_first(), hash_every_ns, ready),
+        (
+            super::build(),
+            format,
+            tape.at_first(),
+            hash_every_ns,
+            ready,
+        ),
         (nodes, networks, ends.collect::<Vec<_>>(), images),
     );
     let text = serde_json::to_vec(&parts).ok()?;

@@ -46,9 +46,9 @@ impl Moment<'_> {
 /// A cluster whose nodes are all ready, with what it did until then: any plan for the same nodes can go on
 /// from there.
 pub struct Start {
-    shown: Vec<Shown>,
-    next_hash: u64,
-    world: Checkpoint,
+    pub(super) shown: Vec<Shown>,
+    pub(super) next_hash: u64,
+    pub(super) world: Checkpoint,
 }
 
 impl Start {
@@ -89,8 +89,10 @@ pub struct Walked<'a> {
     pub traffic: Vec<NetworkSummary>,
     /// How many faults there were since all nodes were ready.
     pub faults: u64,
-    /// Instructions of all nodes on the way.
+    /// Instructions that all nodes [had to execute](World::executed) on the way.
     pub instructions: u64,
+    /// The [steps](World::steps) of the pass of PCT that was begun last.
+    pub steps: u32,
 }
 
 impl<'a> Walker<'a> {
@@ -248,7 +250,7 @@ impl<'a> Walker<'a> {
     ) -> Result<Walked<'a>, RunError> {
         let drive = &mut self.drive;
         let first = positions(&mut drive.world, &from.0.mind);
-        let before = drive.world.retired();
+        let before = drive.world.executed();
         let carried = networks(self.plan, &drive.world.counters());
         // What was executed before is another walk's.
         drive.world.take_coverage();
@@ -287,7 +289,8 @@ impl<'a> Walker<'a> {
                 both.map(|(now, before)| now.since(before)).collect()
             },
             faults: drive.mind.fault_count(),
-            instructions: drive.world.retired() - before,
+            instructions: drive.world.executed() - before,
+            steps: drive.world.steps(),
         })
     }
 

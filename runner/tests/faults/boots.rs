@@ -13,7 +13,8 @@ use chaosrun_vmm::machine::{
 use chaosrun_vmm::tape::{Stream, Tape};
 use chaosrun_vmm::time::VirtTime;
 use chaosrun_vmm::world::{
-    BootFiles, Boots, BootsCounters, Chance, Checkpoint, Command, World, WorldEvent,
+    BootFiles, Boots, BootsCounters, Chance, Checkpoint, Command, NodeConfig, World, WorldConfig,
+    WorldEvent,
 };
 use serde_json::Value;
 
@@ -168,6 +169,7 @@ scenario "lives" schema=1 {
         at "60ms" { power-loss "n3" restart-after="35ms" }
         at "105ms" { kill "n3" restart-after="10ms" }
         at "120ms" { disk-slow "data" tag="last" by="1ms..3ms" for="300ms" }
+        at "130ms" { disk-read-error "data" tag="last" for="300ms" }
         at "150ms" { kill "n2" restart-after="50ms" }
         at "210ms" { pause "n2" for="60ms" }
         at "350ms" { kill "n2" restart-after="10ms" }
@@ -196,6 +198,8 @@ fn runs_are_the_same_whether_boots_are_executed_again_or_not() {
     let counters = boots.counters();
     // Two of the nodes are alike. Lives: four first ones, and six that faults begin.
     assert_eq!(counters.executed, 3);
+    let looked_at = fresh.counters.nodes[2].disks[0];
+    assert!(looked_at.read_errors > 0, "only the kernel reads this disk");
     assert!(counters.begun >= 10, "{counters:?}");
     let problems: Vec<_> = fresh
         .judgements
@@ -350,7 +354,8 @@ fn files_of_boots_are_used_and_damaged_ones_are_refused() {
 #[derive(PartialEq, Eq)]
 struct Shown {
     chain: u128,
-    instructions: u64,
+    /// Those that were retired, and those of them that have to be executed.
+    instructions: (u64, u64),
     events: Vec<WorldEvent>,
 }
 
@@ -362,7 +367,7 @@ fn pass(world: &mut World, (time, commands): &Moment) -> Shown {
     }
     let shown = Shown {
         chain: world.state_hash().unwrap().chain,
-        instructions: world.retired(),
+        instructions: (world.retired(), world.executed()),
         events: lines(world.take_events()),
     };
     for command in commands {
@@ -482,5 +487,47 @@ fn rounds(seeds: std::ops::Range<u64>) {
         }
         assert!(jumps >= 6, "only {jumps} jumps");
         assert!(world.counters() == counters);
+    }
+}
+
+#[test]
+fn a_checkpoint_is_refused_where_a_node_boots_something_else() {
+    let (compiled, boots) = (compiled(SHORT), Boots::once(None));
+    let images = images(SHORT, &compiled);
+    let config = |more: &str| WorldConfig {
+        tape: Tape::new(1),
+        nodes: vec![NodeConfig {
+            memory: 64 << 20,
+            initrd: Some(Arc::clone(&images[0].initrd)),
+            cmdline: images[0].cmdline.clone() + more,
+            identity: images[0].identity.clone(),
+            control: true,
+            entropy: true,
+            ..NodeConfig::new("n1", Arc::clone(&images[0].kernel))
+        }],
+        networks: Vec::new(),
+        boots: boots.clone(),
+        jobs: 1,
+    };
+    let mut world = World::new(config("")).unwrap();
+    // Within its beginning, and behind it.
+    for (moment, executes) in [(MILLI, false), (500 * MILLI, true)] {
+        pass(&mut world, &(moment, Vec::new()));
+        assert_eq!(world.executed() > 0, executes);
+        let mut bytes = Vec::new();
+        world.checkpoint().unwrap().write(&mut bytes).unwrap();
+        assert!(
+            bytes.len() < 8 << 20,
+            "the boot is not in it: {}",
+            bytes.len()
+        );
+        assert!(Checkpoint::read(&mut &bytes[..], &config("")).is_ok());
+        let refused = Checkpoint::read(&mut &bytes[..], &config(" loglevel=7")).err();
+        assert!(
+            refused
+                .unwrap()
+                .to_string()
+                .contains("boots something else")
+        );
     }
 }

@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
+use chaosrun::explore::arm::Arm;
+use chaosrun::explore::ground::{Ground, Source};
+use chaosrun::explore::search::{Search, Settings};
 use chaosrun::plan::model::Fork;
 use chaosrun::run::campaign::{Board, Leg, Task, TaskError, campaign};
 use chaosrun::run::compare::difference;
 use chaosrun::run::{End, Halt, Kept, Outcome, Progress, ReadyRuns};
-use chaosrun_vmm::engine::EngineOptions;
+use chaosrun_vmm::engine::{Covered, EngineOptions};
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::Boots;
 
@@ -35,6 +38,7 @@ fn runs_that_go_on_elsewhere_come_to_the_same() {
     // Some moments are before it and some behind it.
     compiled.plan.run.forks.push(Fork {
         storms: None,
+        steps: None,
         ambushes: None,
         at_ns: 100 * MILLI,
         faults: Some(3),
@@ -94,10 +98,12 @@ fn runs_that_go_on_elsewhere_come_to_the_same() {
         })
         .collect();
     // Whoever has no records of boots executes them.
-    tasks.push(Task {
-        boots: &fresh,
-        ..tasks[0]
-    });
+    for number in 0..2 {
+        tasks.push(Task {
+            boots: &fresh,
+            ..tasks[number]
+        });
+    }
     for (number, outcome) in run(&tasks).iter().enumerate() {
         assert_eq!(difference(&expected, outcome), None, "run {number}");
     }
@@ -228,6 +234,69 @@ fn a_run_begins_where_an_earlier_one_was_ready_whatever_comes_later() {
     assert!(
         asked.len() == 3 && asked[1].contains("ends too soon"),
         "{asked:?}"
+    );
+}
+
+#[test]
+fn a_search_begins_where_a_run_was_ready_and_is_not_charged_for_boots() {
+    let crash = r#"faults { between "10ms" "50ms" { kill "n2" restart-after="1ms" };"#;
+    let compiled = compiled(&READY.replace("faults {", crash));
+    let (plan, images) = (&compiled.plan, &images(READY, &compiled));
+    let (kept, boots) = (Memory::default(), Boots::once(None));
+    let (tape, engine_options) = (&chaosrun::run::tape(plan, 1), EngineOptions::default());
+    let covered = EngineOptions {
+        coverage: Covered::Kernel,
+        ..engine_options
+    };
+    let folder = tempfile::tempdir().unwrap();
+    let task = Task {
+        plan,
+        images,
+        tape,
+        engine_options,
+        captures: Some(folder.path()),
+        boots: &boots,
+        jumps: None,
+        leg: Leg::Ready(&kept),
+    };
+    let outcome = campaign(&[task], 1, &Unwatched, &|_, outcome| outcome).remove(0);
+    let whole = outcome.unwrap().expect("the world works");
+    let search = |boots: &Boots, ready: Option<&dyn ReadyRuns>| {
+        let source = Source {
+            plan,
+            images,
+            tape,
+            engine_options: covered,
+            boots,
+            ready,
+        };
+        let mut ground = Ground::new(source, 2, u64::MAX, &|| None).unwrap().unwrap();
+        let (ready_ns, end_ns) = ground.span_ns;
+        let settings = Settings {
+            branches: 3,
+            depth: 4,
+            stretch_ns: 200 * MILLI,
+            grid_ns: plan.run.hash_every_ns,
+            end_ns,
+            quiet_ns: end_ns,
+            seed: 1,
+            arms: vec![Arm::Faults],
+            goals: Vec::new(),
+        };
+        let mut search = Search::new(settings, tape.later(), ready_ns, &ground.sights);
+        let mut enough = |search: &Search| search.rounds.first().map(|_| String::new());
+        ground.search(&mut search, &mut enough, &|| None).unwrap();
+        search
+    };
+    let searched = search(&boots, Some(&kept));
+    assert_eq!(*kept.asked.lock().unwrap(), ["executed", "found"]);
+    assert!(searched == search(&Boots::fresh(), None));
+    // The run has three boots and each of three branches has one, which is most of what they retire.
+    let charged = searched.rounds[0].instructions;
+    assert!(
+        charged > 0 && charged < whole.instructions / 3,
+        "{charged} of {}",
+        whole.instructions
     );
 }
 

@@ -283,6 +283,25 @@ fn a_race_is_found_by_priorities_wherever_the_run_is_interrupted() {
 }
 
 #[test]
+fn a_race_that_is_come_by_once_is_found_by_a_second_pass() {
+    let explore = r#"mode="schedule" rounds=500 checkpoint-every="2s""#;
+    let place = puzzle("closed", r#"vcpus 2; interleave "races""#, explore);
+    let ran = place.run(&[]);
+    ran.exits(PROPERTY_FAILED)
+        .judges("what is used is open", "fail");
+    let finding = "out/findings/001/scenario.kdl";
+    let text = fs::read_to_string(place.path(finding)).unwrap();
+    assert!(
+        text.contains(" steps=") && !text.contains(" steps=0"),
+        "{text}"
+    );
+    let again = ["reproduce", "out/findings/001", "--boot", "fresh"];
+    for args in [&again[..], &["verify", finding, "--restore", "-n", "2"]] {
+        place.ran(&mut chaosrun(&place, args)).exits(PASSED);
+    }
+}
+
+#[test]
 fn a_maze_is_solved_by_its_inputs_and_the_way_is_left_as_a_scenario() {
     let place = maze(r#"mode="inputs" rounds=400 branches=8"#);
     let ran = place.run(&[]);
@@ -382,6 +401,8 @@ fn a_property_is_found_once_for_each_kind_of_fault_that_breaks_it() {
 fn what_is_reduced_goes_where_it_is_wanted_but_not_over_its_recording() {
     let place = forgetful("400ms", r#"run duration="1s""#);
     place.run(&[]).exits(PROPERTY_FAILED);
+    let seeded = place.ran(&mut chaosrun(&place, &["minimize", "out", "--seed", "2"]));
+    seeded.exits(USAGE).says("chaosrun::minimize::seeds");
     for (out, used) in [("out", "out/minimal"), ("elsewhere", "elsewhere")] {
         place.ran(&mut chaosrun(&place, &["minimize", "out", "--out", out]));
         assert!(
@@ -504,7 +525,7 @@ fn neither_workers_nor_pauses_nor_a_kill_make_a_difference_to_a_search() {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    while !place.path("killed/checkpoint.json").exists() {
+    while !Saved::read(&place.path("killed")).is_ok_and(|saved| saved.search.is_some()) {
         std::thread::sleep(Duration::from_millis(50));
     }
     child.kill().unwrap();
@@ -531,7 +552,17 @@ fn a_search_that_had_no_time_for_a_branch_does_not_pass_and_leaves_no_older_one(
         .exits(INCONCLUSIVE)
         .error("chaosrun::explore::no_branch");
     assert!(why.contains("wall-limit"), "{why}");
-    assert!(!place.path("out/checkpoint.json").exists());
+    let saved = Saved::read(&place.path("out")).unwrap();
+    assert!(saved.search.is_none(), "the older one is gone");
+    // It is as if it had been killed before its nodes were ready.
+    let ran = place.ran(&mut chaosrun(
+        &place,
+        &["resume", "out", "--wall-limit", "10m"],
+    ));
+    assert_eq!(
+        ran.exits(PASSED).report()["exploration"]["ended"],
+        "all rounds were done"
+    );
 }
 
 #[test]
@@ -541,11 +572,9 @@ fn what_was_found_outlives_going_on_from_elsewhere_and_ending_at_once() {
     let hint = place.ran(&mut chaosrun(&place, &["reproduce", "out"]));
     hint.exits(USAGE).says("`out/findings/001` has one");
     let folder = place.path("out");
-    let mut saved = Saved::read(&folder).unwrap();
-    saved.explore.wall_limit_ns = 1;
-    saved.write(&folder).unwrap();
     fs::write(folder.join("findings/notes.txt"), "mine").unwrap();
-    let ran = place.ran(chaosrun(&place, &["resume", "."]).current_dir(&folder));
+    let ran =
+        place.ran(chaosrun(&place, &["resume", ".", "--wall-limit", "1ns"]).current_dir(&folder));
     ran.exits(PROPERTY_FAILED).judges("monotonic: kept", "fail");
     assert_eq!(ran.file("findings/notes.txt"), b"mine");
 }
@@ -558,6 +587,11 @@ fn what_can_not_go_on_is_refused_by_name() {
         ran.exits(code).says(text);
     };
     says(&["resume", "."], USAGE, "chaosrun::resume::unusable");
+    says(
+        &["test.kdl", "--seed", "9223372036854775808"],
+        USAGE,
+        "large_seed",
+    );
     let seeds = ["explore", "test.kdl", "--seeds", "1..3"];
     says(&seeds, USAGE, "chaosrun::explore::seeds");
     place.run(&[]).exits(PASSED);

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use crate::independence::scenario;
-use crate::program::{PASSED, Place, cluster};
+use crate::program::{PASSED, PROPERTY_FAILED, Place, cluster};
 
 /// A place with a cache that shares kernels and guests with the user's, and has no boots yet.
 fn place(scenario: &str) -> Place {
@@ -99,4 +99,45 @@ fn runs_come_to_the_same_without_room_for_boots_and_beside_others() {
     }
     assert!(!boots(&place).is_empty());
     assert_eq!(state_hash(&place, &mut place.command(&[])), expected);
+}
+
+#[test]
+fn a_search_that_has_to_fetch_packages_is_like_any_later_one() {
+    let place = place(
+        r#"scenario "cold" schema=1 {
+    kernel "tiny"
+    guest "g" {
+        packages "busybox-static"
+        command "/bin/sh" "-c" "echo up; sleep 0.2; echo wrong; sleep 9"
+    }
+    node "n1" { guest "g"; memory "64MiB"; }
+    ready console="up"
+    faults { at "20ms" { pause "n1" for="5ms" }; quiet "100ms" }
+    run duration="400ms"
+    explore mode="inputs" rounds=1 branches=2
+}"#,
+    );
+    let index = place.path("cache/chaosrun/index");
+    let shared = fs::read_link(&index).unwrap();
+    fs::remove_file(&index).unwrap();
+    fs::create_dir(&index).unwrap();
+    for entry in fs::read_dir(shared).unwrap().flatten() {
+        if !entry.file_name().to_string_lossy().starts_with("packages-") {
+            // What another test is writing may be gone.
+            let _ = fs::copy(entry.path(), index.join(entry.file_name()));
+        }
+    }
+    let text = fs::read_to_string(place.path("test.kdl")).unwrap();
+    let failing = text.replace(
+        "faults {",
+        r#"properties { never console="wrong"; }; faults {"#,
+    );
+    fs::write(place.path("test.kdl"), failing).unwrap();
+    let ran = place.ran(with_cache(&place, &mut place.command(&[])));
+    ran.exits(PROPERTY_FAILED).says("needs 0 of 1 fault");
+    let mut resume = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    resume.current_dir(place.path("")).args(["resume", "out"]);
+    place
+        .ran(with_cache(&place, &mut resume))
+        .exits(PROPERTY_FAILED);
 }

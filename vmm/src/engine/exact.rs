@@ -191,6 +191,10 @@ impl Engine for Exact {
         }
     }
 
+    fn cover(&mut self, vcpu: u32, counts: bool) {
+        self.cpu_mut(vcpu).cover(counts);
+    }
+
     fn glance(&mut self, vcpu: u32, addresses: &[u64]) {
         self.cpu_mut(vcpu).glance(addresses);
     }

@@ -304,6 +304,11 @@ pub trait Engine: Send {
         let _ = (vcpu, wanted);
     }
 
+    /// Says whether the ways that `vcpu` goes count as [coverage](EngineOptions::coverage) from now on.
+    fn cover(&mut self, vcpu: u32, counts: bool) {
+        let _ = (vcpu, counts);
+    }
+
     /// Notes from now on whether `vcpu` writes to the pages of these linear addresses, until it is put back
     /// or its state is set.
     fn glance(&mut self, vcpu: u32, addresses: &[u64]) {

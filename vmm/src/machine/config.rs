@@ -227,5 +227,6 @@ pub(super) fn power_on(config: &MachineConfig<'_>) -> PlatformState {
         attention: AttentionState::default(),
         tsc_read: None,
         introduced,
+        introduced_at: 0,
     }
 }

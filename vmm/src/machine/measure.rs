@@ -126,6 +126,8 @@ fn platform_digests(state: &PlatformState) -> Vec<(String, u128)> {
         wall,
         tsc_read,
         introduced,
+        // Decides nothing.
+        introduced_at: _,
     } = state;
     let mut digests: Vec<(String, u128)> = lapics
         .iter()

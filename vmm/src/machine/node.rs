@@ -192,6 +192,29 @@ impl Machine {
         self.platform.state.clock.retired()
     }
 
+    /// How many of them were retired before the guest asked who it is. None as long as it has not.
+    pub fn introduced_at(&self) -> Option<u64> {
+        let state = &self.platform.state;
+        state.introduced.then_some(state.introduced_at)
+    }
+
+    /// Has the vCPUs take their turns by a pass of PCT from now on, whose priorities change within so many
+    /// steps, which are the atomic instructions and futex calls of programs. Zero is the first pass, which
+    /// counts them; none ends a pass.
+    ///
+    /// It has no effect on a machine that boots, has one vCPU, or whose turns do not end at such steps.
+    pub fn set_pass(&mut self, steps: Option<u32>) {
+        let contends = self.engine.vcpus() > 1 && self.scheduler.has_contacts();
+        if contends && self.platform.state.introduced {
+            self.scheduler.set_pass(steps);
+        }
+    }
+
+    /// How many steps a pass has had that was begun since the machine was put back.
+    pub fn steps(&self) -> u32 {
+        self.scheduler.steps()
+    }
+
     /// How often the guest has read the time stamp counter since the machine was made. An engine that
     /// can't keep RDTSC from a guest does not see that.
     pub fn tsc_reads(&self) -> u64 {
@@ -417,6 +440,8 @@ impl Machine {
             window: false,
             wakeable,
         };
+        // Else it would make a difference whether a boot is executed.
+        self.engine.cover(vcpu, self.platform.state.introduced);
         let mut exit = self.deliver(vcpu)?;
         if exit.is_none() && self.engine.activity(vcpu) == Activity::Running {
             let budget = self.prepare_wishes(vcpu, budget);

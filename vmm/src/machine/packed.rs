@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use chaosrun_x86::PAGE_SIZE;
 use serde::{Deserialize, Serialize};
 
-use super::beginning::BegunState;
+use super::beginning::{Beginning, BegunState};
 use super::boot::Booted;
 use super::config::MachineConfig;
 use super::image::ImageId;
@@ -82,15 +82,26 @@ impl SavedMachine {
             disks: &config.disks,
         };
         let shelf = Shelf::read(input, fitting.most_pages())?;
-        machine.unpack(fitting, &shelf)
+        machine.unpack(fitting, None, &shelf)
     }
 
     /// The machine for a file.
     pub fn pack(&self, packing: &mut Packing) -> PackedMachine {
+        self.pack_with(self.ram.pack(packing), packing)
+    }
+
+    /// The same without the pages that are still those of its [`Beginning`], which are most. None if it has
+    /// executed its boot itself.
+    pub fn pack_changes(&self, packing: &mut Packing) -> Option<PackedMachine> {
+        Some(self.pack_with(self.ram.pack_changes(packing)?, packing))
+    }
+
+    fn pack_with(&self, ram: Places, packing: &mut Packing) -> PackedMachine {
         // Every field is named, so that a new one can't be forgotten.
         let Self {
             vcpus,
-            ram,
+            // Is packed already.
+            ram: _,
             platform,
             scheduler,
             chain,
@@ -108,7 +119,7 @@ impl SavedMachine {
         } = platform;
         PackedMachine {
             vcpus: vcpus.clone(),
-            ram: ram.pack(packing),
+            ram,
             state: state.clone(),
             random: random.clone(),
             entropy: entropy.clone(),
@@ -125,11 +136,17 @@ impl SavedMachine {
 }
 
 impl PackedMachine {
-    /// The machine that was packed.
+    /// The machine that was packed: as a whole, or as its changes since a beginning.
     ///
     /// # Errors
     /// It does not fit.
-    pub fn unpack(self, fitting: Fitting<'_>, shelf: &Shelf) -> Result<SavedMachine, UnpackError> {
+    pub fn unpack(
+        self,
+        fitting: Fitting<'_>,
+        since: Option<&Beginning>,
+        shelf: &Shelf,
+    ) -> Result<SavedMachine, UnpackError> {
+        let before = since.map_or_else(|| Pages::zeros(fitting.pages), |since| since.ram().clone());
         let ram_bytes = fitting.pages as u64 * PAGE_SIZE;
         let lists = [
             self.vcpus.len(),
@@ -141,7 +158,7 @@ impl PackedMachine {
         }
         Ok(SavedMachine {
             vcpus: self.vcpus,
-            ram: Pages::unpack(fitting.pages, &self.ram, shelf)?,
+            ram: before.unpack(&self.ram, shelf)?,
             platform: SavedPlatform {
                 state: self.state,
                 random: self.random,

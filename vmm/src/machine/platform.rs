@@ -94,6 +94,8 @@ pub struct PlatformState {
     /// Whether the guest has asked who it is, or has known from the beginning. Before that, nothing of the
     /// node and its life reaches it.
     pub introduced: bool,
+    /// How many instructions were retired until then. It decides nothing.
+    pub introduced_at: u64,
 }
 
 /// What the machine knows when it lets a vCPU run, by which the bus decides whether to stop it.
@@ -174,6 +176,7 @@ impl Platform {
     /// The guest has asked who it is: from now on the node and its life reach it.
     pub fn introduce(&mut self) {
         self.state.introduced = true;
+        self.state.introduced_at = self.state.clock.retired();
         self.random = self
             .tape
             .stream(&format!("{}/rdrand", self.state.sdk.node()));

@@ -263,6 +263,7 @@ impl Platform {
             attention: state.attention.clone(),
             tsc_read: state.tsc_read,
             introduced: state.introduced,
+            introduced_at: state.introduced_at,
             // The call is the guest's, and all else the node's.
             sdk: own.sdk.clone().with_call_of(&state.sdk),
             wall: own.wall,

@@ -5,13 +5,16 @@
 //! second one can run. A slice is state: stopping in its midst and going on is the same as never
 //! having stopped.
 
+mod pass;
 mod pct;
+mod ranks;
 
 use serde::{Deserialize, Serialize};
 
 use crate::engine::Contact;
 use crate::invariant::invariant;
 use crate::tape::{Stream, StreamState, Tape};
+use pass::{Pass, STEPS_MAX};
 use pct::Epoch;
 
 /// The most vCPUs of a machine.
@@ -47,6 +50,13 @@ pub enum Interleaving {
         /// The most instructions of an epoch.
         max: u64,
     },
+}
+
+impl Interleaving {
+    /// Whether slices may end in front of a [`Contact`].
+    pub fn has_contacts(self) -> bool {
+        matches!(self, Self::Races { .. } | Self::Pct { .. })
+    }
 }
 
 impl Default for Interleaving {
@@ -94,6 +104,8 @@ enum Phase {
     Short(u32),
     /// An epoch of [`Interleaving::Pct`].
     Ranked(Epoch),
+    /// A pass, which stands in for the machine's own interleaving until it is over.
+    Stepped(Pass),
 }
 
 /// The scheduler's state, all of which a snapshot needs besides the tape.
@@ -117,6 +129,8 @@ pub struct Scheduler {
     switches: u64,
     lengths: Stream,
     picks: Stream,
+    /// Whether a pass was begun since it was put back. It decides nothing.
+    had_pass: bool,
 }
 
 /// A turn that the scheduler gives.
@@ -145,6 +159,7 @@ impl Scheduler {
             switches: 0,
             lengths,
             picks,
+            had_pass: false,
         }
     }
 
@@ -173,6 +188,7 @@ impl Scheduler {
         self.switches = state.switches;
         self.lengths = tape.resume(&state.lengths);
         self.picks = tape.resume(&state.picks);
+        self.had_pass = false;
     }
 
     /// How far the lengths of slices are drawn, if they are.
@@ -186,6 +202,53 @@ impl Scheduler {
         self.switches
     }
 
+    /// See [`Interleaving::has_contacts`].
+    pub fn has_contacts(&self) -> bool {
+        self.interleaving.has_contacts()
+    }
+
+    /// See [`Machine::set_pass`](super::Machine::set_pass).
+    pub fn set_pass(&mut self, steps: Option<u32>) {
+        let depth = match self.interleaving {
+            Interleaving::Pct { depth, .. } => depth,
+            _ => pass::DEPTH,
+        };
+        match steps {
+            Some(steps) => {
+                self.had_pass = true;
+                let pass = Pass::new(steps, depth, &mut self.picks);
+                (self.phase, self.slice) = (Phase::Stepped(pass), Slice::Solo);
+            }
+            None if matches!(self.phase, Phase::Stepped(_)) => self.end_pass(),
+            None => {}
+        }
+    }
+
+    /// See [`Machine::steps`](super::Machine::steps).
+    pub fn steps(&self) -> u32 {
+        match self.phase {
+            Phase::Stepped(pass) => pass.taken(),
+            _ if self.had_pass => STEPS_MAX,
+            _ => 0,
+        }
+    }
+
+    fn end_pass(&mut self) {
+        (self.phase, self.slice) = (Phase::Mixed(0), Slice::Solo);
+    }
+
+    /// Tells a pass if the slice of the vCPU that ran last is over.
+    fn count_step(&mut self) {
+        if let Phase::Stepped(pass) = &mut self.phase
+            && matches!(self.slice, Slice::Left(0) | Slice::Sharp { more: 0, .. })
+        {
+            let is_step = std::mem::replace(&mut self.slice, Slice::Solo) == Slice::Left(0);
+            if !pass.note(self.current, is_step, &mut self.lengths) {
+                self.end_pass();
+            }
+        }
+    }
+
     /// Gives the next turn to one of the vCPUs whose bits are set in `runnable`, or to nobody if no
     /// bit is. Asking again without having run anything gives the same answer.
     pub fn turn(&mut self, runnable: u32) -> Option<Turn> {
@@ -193,11 +256,17 @@ impl Scheduler {
             return None;
         }
         let before = self.current;
+        self.count_step();
         if runnable.is_power_of_two() {
             self.current = runnable.trailing_zeros();
             let slice = std::mem::replace(&mut self.slice, Slice::Solo);
             if let Phase::Ranked(epoch) = &mut self.phase {
                 epoch.parked.get_or_insert(slice);
+            }
+        } else if let Phase::Stepped(pass) = &mut self.phase {
+            let (vcpu, slice) = pass.choose(runnable);
+            if self.slice == Slice::Solo || vcpu != self.current {
+                (self.current, self.slice) = (vcpu, slice);
             }
         } else if let Interleaving::Pct { depth, max } = self.interleaving {
             self.rank(runnable, (depth, max));

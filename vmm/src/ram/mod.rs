@@ -365,6 +365,7 @@ impl DerefMut for GuestRam {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::shelf::{Packing, Shelf};
     use crate::tape::Tape;
 
     const GIB: u64 = 1 << 30;
@@ -481,6 +482,33 @@ mod tests {
         assert!(
             content(&GuestRam::of(&settled, &CodeStore::default()).unwrap()) == content(&plain)
         );
+    }
+
+    #[test]
+    fn changes_lead_from_what_was_settled_to_the_same_content() {
+        let mut ram = GuestRam::new(RAM_MIN).unwrap();
+        (0..5).for_each(|page| assert!(ram.write(page * PAGE_SIZE, &[1; PAGE_SIZE as usize])));
+        let mut packing = Packing::default();
+        assert!(ram.save().pack_changes(&mut packing).is_none());
+        ram.settle();
+        let settled = ram.save();
+        // One page is changed and changed back, one is emptied, one has another line, and one is new.
+        ram.write(0, &[2; PAGE_SIZE as usize]);
+        ram.save();
+        ram.write(0, &[1; PAGE_SIZE as usize]);
+        ram.write(PAGE_SIZE, &[0; PAGE_SIZE as usize]);
+        ram.write(2 * PAGE_SIZE, &[3]);
+        ram.write(9 * PAGE_SIZE, &[4]);
+        let places = ram.save().pack_changes(&mut packing).unwrap();
+        assert_eq!(places.0, [(1, 0), (2, 1), (9, 2)]);
+        let mut bytes = Vec::new();
+        packing.write(&mut bytes).unwrap();
+        let shelf = Shelf::read(&mut &bytes[..], 3).unwrap();
+        let pages = settled.unpack(&places, &shelf).unwrap();
+        assert!(pages.image().is_some() && !pages.holds(1));
+        let mut other = GuestRam::of(&pages, &CodeStore::default()).unwrap();
+        assert!(content(&other) == content(&ram));
+        assert_eq!(other.digest(|_, _| {}), ram.digest(|_, _| {}));
     }
 
     #[test]

@@ -106,16 +106,31 @@ impl Pages {
         Places(places)
     }
 
-    /// What was packed of a RAM of `pages` pages.
+    /// What it holds where that is not what it was [settled](Self::settle) with, for a file. None if it was
+    /// not settled.
+    pub fn pack_changes(&self, packing: &mut Packing) -> Option<Places> {
+        let (before, mut places) = (&self.image()?.pages, Vec::new());
+        self.differences(before, &mut |index| {
+            let bytes = self.get(index).bytes();
+            if before.get(index).differences(&bytes, 0).is_none() {
+                places.push((index.into(), packing.add(Arc::new(bytes))));
+            }
+        });
+        Some(Places(places))
+    }
+
+    /// The same, with the pages that were packed in their places.
     ///
     /// # Errors
     /// A page has no place, or is not there.
-    pub fn unpack(pages: usize, places: &Places, shelf: &Shelf) -> Result<Self, UnpackError> {
-        let mut all = Self::zeros(pages);
-        places.each(pages as u64, shelf, |index, page| {
-            all.set(index as u32, page);
+    pub fn unpack(mut self, places: &Places, shelf: &Shelf) -> Result<Self, UnpackError> {
+        let mut changes = Vec::new();
+        places.each(self.count as u64, shelf, |index, page| {
+            let is_zero = PageContent::default().differences(&page, 0).is_some();
+            changes.push((index, (!is_zero).then_some(Page::Whole(page))));
         })?;
-        Ok(all)
+        self.held.set_all(changes);
+        Ok(self)
     }
 
     /// Calls `differs` with the indices of all pages that the two do not share, in ascending order. Those

@@ -63,6 +63,11 @@ pub(super) trait Body: Send {
     /// Instructions retired since power-on.
     fn retired(&self) -> u64;
 
+    /// Those of them that follow from its image, whether its boot is executed or not.
+    fn spared(&self) -> u64 {
+        0
+    }
+
     /// The machine as it is now, to be looked at. One whose boot is not executed is executed for that, which
     /// whoever looks has to undo. None if there is none.
     fn look(&mut self) -> Option<&Machine> {
@@ -87,7 +92,7 @@ pub(super) trait Body: Send {
 }
 
 /// One time that a node is on.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Life {
     /// Its number, from zero.
     pub number: u64,
@@ -99,6 +104,9 @@ pub(super) struct Life {
 
 /// Makes the machines of a node.
 pub(super) trait Maker: Send {
+    /// Gets what machines with these disks begin with, unless another thread is at it.
+    fn prepare(&self, _: &[Disk]) {}
+
     /// The machine of a life, with these disks.
     fn make(&self, life: Life, disks: Vec<Disk>) -> Result<Box<dyn Body>, MachineError>;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use super::code::Stores;
@@ -66,12 +66,18 @@ pub struct BootsCounters {
 #[derive(Default)]
 struct Images {
     /// By image, with when it was used last.
-    known: BTreeMap<ImageId, (u64, Slot)>,
+    known: BTreeMap<ImageId, (u64, Arc<Slot>)>,
     uses: u64,
 }
 
-/// A beginning, once somebody has recorded it; `None` inside if the image has none.
-type Slot = Arc<OnceLock<Option<Arc<Beginning>>>>;
+/// The place of an image's beginning.
+#[derive(Default)]
+struct Slot {
+    /// Whether somebody has [prepared](Boots::prepare) it, or is at it.
+    is_claimed: AtomicBool,
+    /// `None` inside if the image has none.
+    beginning: OnceLock<Option<Arc<Beginning>>>,
+}
 
 impl Boots {
     /// Each machine executes its boot.
@@ -95,12 +101,24 @@ impl Boots {
         image: ImageId,
     ) -> Option<Arc<Beginning>> {
         let known = self.0.as_ref()?;
-        let slot = known.slot(image);
-        // Whoever comes second waits for the first. An error is found again by whoever makes the machine.
-        let make = || known.make(config, image).unwrap_or_default().map(Arc::new);
-        let beginning = slot.get_or_init(make).clone();
+        let beginning = known.get(config, image);
         known.begun.fetch_add(beginning.is_some().into(), Relaxed);
         beginning
+    }
+
+    /// Reads or executes a beginning that will be asked for, unless another thread is at it. So threads that
+    /// need the same images share the work, instead of waiting for each other at each.
+    pub(super) fn prepare(&self, config: &MachineConfig<'_>, image: ImageId) {
+        if let Some(known) = &self.0
+            && !known.slot(image).is_claimed.swap(true, Relaxed)
+        {
+            known.get(config, image);
+        }
+    }
+
+    /// These, or others that know each image once if these know none.
+    pub(super) fn or_once(&self) -> Self {
+        Self(Some(self.0.clone().unwrap_or_default()))
     }
 
     /// Where worlds with these boots leave their compiled code.
@@ -120,7 +138,13 @@ impl Boots {
 }
 
 impl Known {
-    fn slot(&self, image: ImageId) -> Slot {
+    fn get(&self, config: &MachineConfig<'_>, image: ImageId) -> Option<Arc<Beginning>> {
+        // Whoever comes second waits for the first. An error is found again by whoever makes the machine.
+        let make = || self.make(config, image).unwrap_or_default().map(Arc::new);
+        self.slot(image).beginning.get_or_init(make).clone()
+    }
+
+    fn slot(&self, image: ImageId) -> Arc<Slot> {
         let mut images = self.images.lock().unwrap_or_else(|lock| lock.into_inner());
         images.uses += 1;
         let now = images.uses;

@@ -123,17 +123,16 @@ impl WorldConfig {
     /// Whether any node pauses in front of atomic instructions, which the code of all is made for then.
     fn has_pauses(&self) -> bool {
         let mut nodes = self.nodes.iter();
-        nodes.any(|node| {
-            matches!(
-                node.interleaving,
-                Interleaving::Races { .. } | Interleaving::Pct { .. }
-            )
-        })
+        nodes.any(|node| node.interleaving.has_contacts())
     }
 
     /// A place for compiled code, in which there is what the world `beside` it has, if that can be shared.
     pub(super) fn code(&self, beside: Option<&CodeStore>) -> Code {
-        let new = CodeStore::new(self.covered(), self.has_pauses());
-        Code::like(new, beside, self.boots.left_code())
+        Code::like(self.new_code(), beside, self.boots.left_code())
+    }
+
+    /// One in which there is nothing.
+    pub(super) fn new_code(&self) -> CodeStore {
+        CodeStore::new(self.covered(), self.has_pauses())
     }
 }

@@ -11,8 +11,8 @@ use super::machine::Factory;
 use crate::disk::Disk;
 use crate::engine::EngineError;
 use crate::machine::{
-    Awaited, Beginning, Begun, BegunState, Component, ImageId, Input, Machine, MachineConfig,
-    MachineError, Output, SavedMachine, Stop,
+    Awaited, Begun, Component, ImageId, Input, Machine, MachineConfig, MachineError, Output,
+    SavedMachine, Stop,
 };
 use crate::time::VirtTime;
 
@@ -20,8 +20,8 @@ use crate::time::VirtTime;
 pub(super) struct Living {
     factory: Arc<Factory>,
     life: Life,
-    /// Whether something from outside has changed what it executes, so that it does not follow from its
-    /// image.
+    /// Whether something from outside has changed what it executes before its guest asked who it is, so that
+    /// its beginning does not follow from its image.
     touched: bool,
     /// What it waits for as soon as it executes.
     awaited: Option<Awaited>,
@@ -49,8 +49,6 @@ struct SavedLiving {
 
 enum SavedStage {
     Begun(Box<Begun>),
-    /// It comes from a file, which does not have the record of its beginning.
-    Waiting(Box<BegunState>),
     Machine(Box<SavedMachine>),
 }
 
@@ -129,32 +127,14 @@ impl Living {
                 begun.decide_by(&self.factory.tape());
                 self.stage = Stage::Begun(begun);
             }
-            (_, SavedStage::Waiting(saved)) => {
-                let mut begun = Begun::resume(self.known(saved)?, (**saved).clone());
-                begun.decide_by(&self.factory.tape());
-                self.stage = Stage::Begun(Box::new(begun));
-            }
         }
         Ok(())
-    }
-
-    /// The record of the beginning in which a machine was. It is executed if nobody has it.
-    fn known(&self, saved: &BegunState) -> Result<Arc<Beginning>, MachineError> {
-        let config = self.factory.machine(self.life, saved.disks().to_vec());
-        if let Some(known) = self.factory.boots.beginning(&config, saved.image()) {
-            return Ok(known);
-        }
-        let recorded = Beginning::record(&config)?.map(Arc::new);
-        recorded.ok_or_else(|| {
-            let why = "its guest does not ask who it is".to_owned();
-            MachineError::Engine(EngineError::NotMade { why })
-        })
     }
 
     /// The machine, which has to execute from now on although its beginning is known. None if it could not be
     /// made.
     fn touch(&mut self) -> Option<&mut Machine> {
-        self.touched = true;
+        self.touched |= self.executing().and_then(|it| it.introduced_at()).is_none();
         self.make(Begun::execute)
     }
 
@@ -316,6 +296,14 @@ impl Body for Living {
             Stage::Begun(begun) => begun.retired(),
             Stage::Machine(machine) => machine.retired(),
             Stage::Failed(_) => 0,
+        }
+    }
+
+    fn spared(&self) -> u64 {
+        match &self.stage {
+            _ if self.touched => 0,
+            Stage::Machine(machine) => machine.introduced_at().unwrap_or(machine.retired()),
+            Stage::Begun(_) | Stage::Failed(_) => self.retired(),
         }
     }
 

@@ -46,13 +46,7 @@ impl NodeConfig {
             drift_ppb: self.drift_ppb,
             pin: Arc::from(self.pin.as_slice()),
             disks: std::mem::take(&mut self.disks),
-            maker: Box::new(Arc::new(Factory {
-                config: self,
-                tape: RwLock::new(Arc::clone(tape)),
-                code,
-                boots: boots.clone(),
-                image: OnceLock::new(),
-            })),
+            maker: Box::new(Factory::new(self, tape, code, boots)),
         }
     }
 
@@ -67,6 +61,22 @@ impl NodeConfig {
 }
 
 impl Factory {
+    /// That of a node.
+    pub(super) fn new(
+        config: NodeConfig,
+        tape: &Arc<Tape>,
+        code: CodeStore,
+        boots: &Boots,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            config,
+            tape: RwLock::new(Arc::clone(tape)),
+            code,
+            boots: boots.clone(),
+            image: OnceLock::new(),
+        })
+    }
+
     /// The tape by which machines decide that are made or put back now.
     pub(super) fn tape(&self) -> Arc<Tape> {
         Arc::clone(&self.tape.read().unwrap_or_else(PoisonError::into_inner))
@@ -117,6 +127,13 @@ impl Factory {
 }
 
 impl Maker for Arc<Factory> {
+    fn prepare(&self, disks: &[Disk]) {
+        let config = self.newborn(Life::default(), disks.to_vec());
+        if let Some(image) = config.image {
+            self.boots.prepare(&config, image);
+        }
+    }
+
     fn make(&self, life: Life, disks: Vec<Disk>) -> Result<Box<dyn Body>, MachineError> {
         Ok(Box::new(Living::new(self, life, disks)?))
     }

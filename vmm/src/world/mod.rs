@@ -26,7 +26,6 @@ mod tests;
 mod window;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use code::Code;
 use serde::Serialize;
@@ -309,6 +308,27 @@ impl World {
         self.nodes.iter().map(Node::retired).sum()
     }
 
+    /// Those of them that have to be executed: all but the beginnings that follow from images. It is the same
+    /// with [`Boots::fresh`], which executes those, too.
+    pub fn executed(&self) -> u64 {
+        self.retired() - self.nodes.iter().map(Node::spared).sum::<u64>()
+    }
+
+    /// Begins a pass of PCT on all machines that can have one, or ends theirs: see [`Machine::set_pass`].
+    pub fn set_pass(&mut self, steps: Option<u32>) {
+        for node in 0..self.nodes.len() {
+            if let Some(machine) = self.executing(node) {
+                machine.set_pass(steps);
+            }
+        }
+    }
+
+    /// The most steps that a machine has taken in the pass that was begun last.
+    pub fn steps(&mut self) -> u32 {
+        let steps = (0..self.nodes.len()).filter_map(|node| Some(self.executing(node)?.steps()));
+        steps.max().unwrap_or(0)
+    }
+
     /// The ways that the nodes' code went since the last time, ascending, as far as
     /// [`EngineOptions::coverage`](crate::engine::EngineOptions::coverage) says. What is executed since the
     /// world was made or put back decides them, and nothing else.
@@ -552,17 +572,8 @@ impl World {
 
     /// Switches all nodes on, at time zero.
     fn start_all(&mut self) -> Result<(), WorldError> {
-        // Two worlds that begin at once would wait for each other at each image that is read or booted.
-        static IS_ODD: AtomicBool = AtomicBool::new(false);
-        let backwards = IS_ODD.fetch_not(Ordering::Relaxed);
-        if backwards {
-            self.nodes.reverse();
-        }
-        let mut results = self.each(|node| node.start(VirtTime(0)));
-        if backwards {
-            self.nodes.reverse();
-            results.reverse();
-        }
+        self.each(|node| node.maker.prepare(&node.disks));
+        let results = self.each(|node| node.start(VirtTime(0)));
         for (index, result) in results.into_iter().enumerate() {
             self.started(index, result)?;
         }

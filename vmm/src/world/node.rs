@@ -73,6 +73,8 @@ pub(super) struct NodeState {
     pub held_bytes: usize,
     /// What the engines of machines that are no more could not promise.
     pub caveats: BTreeSet<String>,
+    /// What those were [spared](Body::spared).
+    pub spared: u64,
     pub counters: NodeCounters,
 }
 
@@ -116,6 +118,7 @@ impl Node {
                 held: Vec::new(),
                 held_bytes: 0,
                 caveats: BTreeSet::new(),
+                spared: 0,
                 counters: NodeCounters {
                     name: name.to_owned(),
                     ..NodeCounters::default()
@@ -216,6 +219,7 @@ impl Node {
             self.state.counters.outputs_lost += outputs;
             self.state.counters.console_lost += console;
             self.state.counters.retired += body.retired();
+            self.state.spared += body.spared();
             self.state.caveats.extend(body.caveats());
             self.disks = body.into_disks();
         }
@@ -353,6 +357,11 @@ impl Node {
         self.state.counters.retired + self.body().map_or(0, |body| body.retired())
     }
 
+    /// Those of them that follow from its image.
+    pub fn spared(&self) -> u64 {
+        self.state.spared + self.body().map_or(0, |body| body.spared())
+    }
+
     /// The digests of everything that decides what the node does next. The machine has to have run up
     /// to now, unless it stands still.
     pub fn components(&mut self, digest: fn(&[u8]) -> u128) -> Result<Vec<Component>, EngineError> {
@@ -371,6 +380,7 @@ impl Node {
             held_bytes: _,
             // Say something of the host.
             caveats: _,
+            spared: _,
             counters:
                 NodeCounters {
                     kills,

@@ -68,8 +68,8 @@ impl Coverage {
     pub(crate) fn new(of: Covered) -> Self {
         let parts = match of {
             Covered::Nothing => 0,
-            Covered::Told | Covered::Programs => 2,
-            Covered::Chosen | Covered::Kernel => 3,
+            Covered::Told => 2,
+            Covered::Chosen | Covered::Programs | Covered::Kernel => 3,
         };
         let counters = (0..parts * WAYS).map(|_| AtomicU32::new(0)).collect();
         Self { of, counters }
@@ -79,7 +79,7 @@ impl Coverage {
     pub(crate) fn counters(&self, is_ignored: bool) -> *const AtomicU32 {
         match self.of {
             Covered::Nothing | Covered::Told => std::ptr::null(),
-            Covered::Chosen | Covered::Kernel if is_ignored => self.counters[2 * WAYS..].as_ptr(),
+            _ if is_ignored => self.counters[2 * WAYS..].as_ptr(),
             _ => self.counters.as_ptr(),
         }
     }

@@ -154,6 +154,8 @@ pub struct Cpu {
     /// Whether an interrupt came since the last IRET or SYSRET, and since it was put back. Only coverage
     /// depends on it.
     pub(crate) is_interrupted: bool,
+    /// Whether its branches count as coverage at all.
+    pub(crate) is_covered: bool,
     /// Accesses to the bus since power-on; only differences count.
     pub(crate) bus_calls: u64,
     /// Data breakpoints that the current instruction has hit, or a MOV SS in front of it.
@@ -222,6 +224,7 @@ impl Cpu {
             running: Running::default(),
             covered: null(),
             is_interrupted: false,
+            is_covered: true,
             linear_mask: u64::from(u32::MAX),
             mode: Mode::default(),
             mode_key: 0,

@@ -55,9 +55,18 @@ impl Cpu {
         }
     }
 
+    /// Says whether its branches count as coverage in the next runs, as they do by default. Where they begin
+    /// to, it is as if the CPU had been put back there.
+    pub fn cover(&mut self, counts: bool) {
+        self.is_interrupted &= self.is_covered;
+        self.is_covered = counts;
+    }
+
     /// Has branches counted where somebody looks, or where nobody does.
     pub(crate) fn choose_counters(&mut self) {
         let is_ignored = match self.code().jit.store().covered() {
+            _ if !self.is_covered => true,
+            Covered::Programs => false,
             Covered::Chosen => self.has_telling_port() != Some(true),
             _ => self.is_interrupted,
         };

@@ -97,6 +97,7 @@ impl Cpu {
             bus: _,
             // What the machine has asked for, which it asks for again.
             window_wanted: _,
+            is_covered: _,
             pauses: _,
             contested: _,
             watched: _,

@@ -534,6 +534,9 @@ pub struct Fork {
     /// The seed of the turns of vCPUs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<u64>,
+    /// The steps of the pass of PCT with which those turns begin; zero for the one that counts them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub steps: Option<u32>,
     /// Whether faults that are drawn come in storms.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storms: Option<bool>,

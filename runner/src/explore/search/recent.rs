@@ -15,6 +15,9 @@ const MEMORY: usize = 32;
 /// The binary logarithm of the most decisions in a row that are changed.
 const ROW_LOG2: u64 = 4;
 
+/// One of so many branches of PCT is a first pass, once one has counted any steps.
+const FIRST_PASSES: u64 = 8;
+
 /// See the module.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Recent {
@@ -22,6 +25,8 @@ pub(super) struct Recent {
     lairs: BTreeMap<u64, VecDeque<MomentId>>,
     /// Branches that brought something, with what was decided in them.
     fruitful: VecDeque<(Branch, Drawn)>,
+    /// Moments from which a pass of PCT was made, with the steps that it had.
+    counted: VecDeque<(MomentId, u32)>,
 }
 
 impl Recent {
@@ -37,6 +42,21 @@ impl Recent {
         let chosen = by_weight(self.lairs.keys().map(|crashes| crashes.pow(3)), draws)?;
         let lairs = self.lairs.values().nth(chosen)?;
         Some(lairs[draws.below(lairs.len() as u64) as usize])
+    }
+
+    /// A pass of PCT from a moment had so many steps.
+    pub fn add_counted(&mut self, moment: MomentId, steps: u32) {
+        if steps > 0 {
+            remember(&mut self.counted, (moment, steps));
+        }
+    }
+
+    /// Draws the moment and the steps of a second pass. None if it is to be a first one.
+    pub fn counted(&self, draws: &mut Stream) -> Option<(MomentId, u32)> {
+        let drawn = self
+            .counted
+            .get(draws.below(self.counted.len() as u64) as usize);
+        drawn.copied().filter(|_| draws.below(FIRST_PASSES) != 0)
     }
 
     /// A branch has brought something. Of its decisions those may be changed that these arms are about.
@@ -73,7 +93,10 @@ impl Recent {
     /// The moments that may be gone on from.
     pub fn moments(&self) -> impl Iterator<Item = MomentId> {
         let lairs = self.lairs.values().flatten().copied();
-        lairs.chain(self.fruitful.iter().map(|(branch, _)| branch.from))
+        let counted = self.counted.iter().map(|(moment, _)| *moment);
+        lairs
+            .chain(counted)
+            .chain(self.fruitful.iter().map(|(branch, _)| branch.from))
     }
 }
 

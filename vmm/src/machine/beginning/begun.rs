@@ -37,18 +37,6 @@ pub struct BegunState {
     pub(in crate::machine) entropy: StreamState,
 }
 
-impl BegunState {
-    /// What the machine boots.
-    pub fn image(&self) -> ImageId {
-        self.image
-    }
-
-    /// Its disks.
-    pub fn disks(&self) -> &[Disk] {
-        &self.disks
-    }
-}
-
 impl Begun {
     /// A machine of this configuration at power-on.
     ///
@@ -68,9 +56,17 @@ impl Begun {
         Self { beginning, own }
     }
 
-    /// A machine that goes on where another one was, whose beginning has to be the same.
-    pub fn resume(beginning: Arc<Beginning>, own: BegunState) -> Self {
-        Self { beginning, own }
+    /// A machine of this configuration that goes on where another one was. None if that can't have been
+    /// within this beginning.
+    pub fn resume(
+        config: &MachineConfig<'_>,
+        beginning: Arc<Beginning>,
+        own: BegunState,
+    ) -> Option<Self> {
+        let fits = config.anonymous() == Some(own.image)
+            && own.until < beginning.end
+            && own.given <= beginning.outputs.len();
+        fits.then_some(Self { beginning, own })
     }
 
     /// What it has besides the record of its beginning.

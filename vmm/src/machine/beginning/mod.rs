@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::disk::{Base, Disk, DiskConfig, LATENCY};
 use crate::engine::EngineKind;
+use crate::ram::Pages;
 use crate::tape::Tape;
 use crate::time::VirtTime;
 
@@ -123,6 +124,11 @@ impl Beginning {
             outputs,
             jumps,
         }
+    }
+
+    /// What RAM holds at its end.
+    pub(super) fn ram(&self) -> &Pages {
+        &self.machine.ram
     }
 
     /// Where a machine is when it has run until `moment`, which lies before the end.

@@ -4,11 +4,13 @@
 //! So one vCPU stands still while several others get far, which turns that are drawn one by one hardly ever
 //! bring about. The method needs to know how many steps there will be. A server has no end, so that its
 //! time is cut into epochs of a drawn number of instructions, each with priorities and points of its own.
-//! That also ends the wait of a vCPU that spins for one with a lower priority.
+//! That also ends the wait of a vCPU that spins for one with a lower priority. A search knows the number from a
+//! branch that it has run, and has [passes](super::pass) as well.
 
 use serde::{Deserialize, Serialize};
 
-use super::{Slice, VCPUS_MAX};
+use super::Slice;
+use super::ranks::Ranks;
 use crate::tape::Stream;
 
 /// The shortest epoch is the longest one, halved so often.
@@ -17,8 +19,7 @@ const HALVINGS: u64 = 6;
 /// See the module. Only instructions count at which several vCPUs could run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Epoch {
-    /// Of each vCPU, how many have a higher priority.
-    ranks: [u8; VCPUS_MAX as usize],
+    ranks: Ranks,
     /// The points that have no place yet.
     points: u8,
     /// The instructions behind the present slice.
@@ -30,9 +31,7 @@ pub(super) struct Epoch {
 impl Epoch {
     /// The first of some vCPUs, of which there is one at least.
     pub fn first(&self, runnable: u32) -> u32 {
-        let able = (0..VCPUS_MAX).filter(|vcpu| runnable >> vcpu & 1 != 0);
-        able.min_by_key(|vcpu| self.ranks[*vcpu as usize])
-            .unwrap_or(0)
+        self.ranks.first(runnable)
     }
 
     /// The slice in which `ran` ran last is over: the next one, up to a point or to the end of an epoch.
@@ -44,18 +43,11 @@ impl Epoch {
         picks: &mut Stream,
     ) -> Slice {
         if self.left == 0 {
-            for vcpu in 0..self.ranks.len() {
-                self.ranks[vcpu] = vcpu as u8;
-                self.ranks.swap(vcpu, picks.below(vcpu as u64 + 1) as usize);
-            }
+            self.ranks = Ranks::draw(picks);
             self.points = picks.below(depth.into()) as u8;
             self.left = (max >> picks.range(0, HALVINGS)).max(1);
         } else {
-            let own = self.ranks[ran as usize];
-            self.ranks
-                .iter_mut()
-                .for_each(|rank| *rank -= u8::from(*rank > own));
-            self.ranks[ran as usize] = VCPUS_MAX as u8 - 1;
+            self.ranks.demote(ran);
         }
         // The first of the points, each of which is anywhere in what is left.
         let places = (0..self.points).map(|_| lengths.range(1, self.left));

@@ -13,8 +13,10 @@ use crate::machine::Fitting;
 use crate::shelf::{self, Packing, Shelf, UnpackError};
 use crate::tape::StreamState;
 use crate::time::VirtTime;
+use crate::world::body::Maker;
 use crate::world::fabric::FabricState;
 use crate::world::life::PackedLiving;
+use crate::world::machine::Factory;
 use crate::world::node::NodeState;
 use crate::world::window::Pending;
 use crate::world::{NodeConfig, WorldConfig, WorldEvent};
@@ -71,7 +73,8 @@ impl Checkpoint {
     }
 
     /// Reads the checkpoint of a world of this configuration. Worlds that are made of it have what is not in
-    /// the file from their own: kernels and what disks began with.
+    /// the file from their own: kernels and what disks began with. Boots that the file leaves out are looked
+    /// for among those of `config`, and are executed if they are not there.
     ///
     /// # Errors
     /// It is of another build or of another world, or says something impossible.
@@ -82,8 +85,21 @@ impl Checkpoint {
         }
         let most = config.nodes.iter().map(|node| fitting(node).most_pages());
         let shelf = Shelf::read(input, most.sum())?;
-        let nodes = world.nodes.into_iter().zip(&config.nodes);
-        let nodes = nodes.map(|(node, config)| node.unpack(config, &shelf));
+        let boots = config.boots.or_once();
+        let (tape, code) = (Arc::new(config.tape.clone()), config.new_code());
+        let factory = |node: &NodeConfig| Factory::new(node.clone(), &tape, code.clone(), &boots);
+        let factories: Vec<_> = config.nodes.iter().map(factory).collect();
+        for ((node, config), factory) in world.nodes.iter().zip(&config.nodes).zip(&factories) {
+            if node
+                .body
+                .as_ref()
+                .is_some_and(PackedLiving::needs_beginning)
+            {
+                factory.prepare(&config.disks);
+            }
+        }
+        let nodes = world.nodes.into_iter().zip(&config.nodes).zip(&factories);
+        let nodes = nodes.map(|((node, config), factory)| node.unpack(config, factory, &shelf));
         Ok(Self(Arc::new(SavedWorld {
             now: world.now,
             nodes: nodes.collect::<Result<_, _>>()?,
@@ -123,14 +139,21 @@ impl SavedNode {
 }
 
 impl PackedNode {
-    fn unpack(self, config: &NodeConfig, shelf: &Shelf) -> Result<SavedNode, UnpackError> {
+    fn unpack(
+        self,
+        config: &NodeConfig,
+        factory: &Factory,
+        shelf: &Shelf,
+    ) -> Result<SavedNode, UnpackError> {
         // The machine has them, if there is one.
         let own: &[Disk] = if self.body.is_some() {
             &[]
         } else {
             &config.disks
         };
-        let body = self.body.map(|body| body.unpack(fitting(config), shelf));
+        let body = self
+            .body
+            .map(|body| body.unpack(factory, fitting(config), shelf));
         Ok(SavedNode {
             state: self.state,
             body: body.transpose()?,

@@ -228,3 +228,34 @@ fn a_world_that_was_put_back_in_part_can_only_be_dropped() {
     assert!(poisoned(world.checkpoint().map(drop)));
     assert!(poisoned(world.restore(&checkpoint)));
 }
+
+#[test]
+fn an_override_of_a_decision_changes_nothing_before_it_is_taken() {
+    // The hash of each moment, and how many frames have gone from the first node to the second until then.
+    let course = |tape: Tape| -> Vec<(u128, u64)> {
+        // Else a frame that waits behind another one would arrive at the same moment.
+        let mut network = jittery();
+        network.shape.overtake = true;
+        let mut world = world_off(chatterers(), network, tape, 1);
+        world.start_all().unwrap();
+        let look = |step: u64| {
+            run_to(&mut world, step * 40 * MICRO);
+            let links = &world.counters().networks[0].links;
+            (world.state_hash().unwrap().chain, links[0].counters.sent)
+        };
+        (1..150).map(look).collect()
+    };
+    let mut choices = Tape::new(3).stream("overrides");
+    for seed in 0..30 {
+        let plain = course(Tape::new(seed));
+        let number = choices.below(plain[plain.len() - 1].1);
+        let mut tape = Tape::new(seed);
+        tape.set("net/lan/n0->n1/jitter", number, choices.below(300 * MICRO));
+        let differs = plain
+            .iter()
+            .zip(course(tape))
+            .position(|(one, other)| *one != other);
+        let taken = plain.iter().position(|(_, sent)| *sent > number);
+        assert_eq!(differs, taken, "seed {seed}, decision {number}");
+    }
+}

@@ -108,15 +108,7 @@ impl Lower<'_> {
                 (seed, seed)
             }
         };
-        let fork = |fork: &Arc<Block>| Fork {
-            at_ns: fork.amount("time").unwrap_or(0),
-            faults: fork.unsigned("faults"),
-            inputs: fork.unsigned("inputs"),
-            schedule: fork.unsigned("schedule"),
-            storms: fork.field("storms").map(|_| fork.bool("storms")),
-            ambushes: fork.field("ambushes").map(|_| fork.bool("ambushes")),
-        };
-        let mut forks: Vec<Fork> = block.blocks("fork").map(fork).collect();
+        let mut forks: Vec<Fork> = block.blocks("fork").map(|fork| self.fork(fork)).collect();
         forks.sort_by_key(|fork| fork.at_ns);
         let decision = |decision: &Arc<Block>| Decision {
             stream: decision.text("stream").unwrap_or_default().to_owned(),
@@ -140,6 +132,25 @@ impl Lower<'_> {
             hash_every_ns: block.amount("hash-every").unwrap_or(0),
             stop_on_failure: block.bool("stop-on-failure"),
             wall_limit_ns: block.amount("wall-limit").unwrap_or(0),
+        }
+    }
+
+    fn fork(&mut self, fork: &Block) -> Fork {
+        if fork.has("steps") && !fork.has("schedule") {
+            self.push(
+                Diag::error(codes::MISSING_KEY, "`fork` has `steps` but no `schedule`")
+                    .label(fork.span_of("steps"), "needs a seed")
+                    .help("add `schedule=1`, from which priorities and their changes are drawn"),
+            );
+        }
+        Fork {
+            at_ns: fork.amount("time").unwrap_or(0),
+            faults: fork.unsigned("faults"),
+            inputs: fork.unsigned("inputs"),
+            schedule: fork.unsigned("schedule"),
+            steps: fork.unsigned("steps").map(|steps| steps as u32),
+            storms: fork.field("storms").map(|_| fork.bool("storms")),
+            ambushes: fork.field("ambushes").map(|_| fork.bool("ambushes")),
         }
     }
 

@@ -367,6 +367,13 @@ pub static FORK: Section = Section {
             "The seed of the turns of vCPUs.",
         ),
         key(
+            "steps",
+            Kind::Int(0, 4096),
+            "With `schedule`, on nodes with `interleave \"races\"` or `\"pct\"`: for the next 4,096 \
+            atomic instructions and futex calls vCPUs run by priorities, which change at a few of the first so \
+            many (PCT). With 0 they take turns at each.",
+        ),
+        key(
             "storms",
             Kind::Bool,
             "Whether faults that are drawn come in storms: close behind each other, and mostly on one \

@@ -1,0 +1,183 @@
+//! Probabilistic concurrency testing in two passes (Burckhardt and others, 2010), for races that a program
+//! comes by once.
+//!
+//! Its steps are the atomic instructions and futex calls of programs while several vCPUs can run. The first
+//! pass counts them, and has the vCPUs take turns at each. The second begins at the same moment, and knows
+//! that there are about `k`. It draws priorities and a depth `d`, and at `d - 1` of the steps, each as likely
+//! as any other, the vCPU that runs gets the lowest priority. Of `n` vCPUs, that brings about any `d`
+//! orderings with a probability of `1 / (n k^(d - 1))` at least.
+//!
+//! A kernel spins for other vCPUs, as when it has them flush their TLBs. So whenever the first vCPU has taken
+//! no step for a while the others may run, but not past a step of theirs. If that does not help either, it
+//! gets the lowest priority, and the bound does not hold.
+
+use serde::{Deserialize, Serialize};
+
+use super::Slice;
+use super::ranks::Ranks;
+use crate::engine::Contact;
+use crate::tape::Stream;
+
+/// After so many steps a pass of PCT is over. Each takes the host as long as hundreds of instructions.
+pub(super) const STEPS_MAX: u32 = 4096;
+/// The greatest depth, unless the interleaving says another one.
+pub(super) const DEPTH: u8 = 3;
+/// The instructions without a step after which the others may run, and how often that happens in a row.
+const WHILE: u64 = 1 << 14;
+const PATIENCE: u32 = 256;
+
+/// See the module.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Pass {
+    ranks: Ranks,
+    /// The steps that were taken, and those among which the points are.
+    taken: u32,
+    steps: u32,
+    /// At how many of those that are left priorities change.
+    points: u32,
+    /// A bit for each vCPU that is to run up to its next step before the first one goes on.
+    helpers: u32,
+    /// How often they did since the last step.
+    helped: u32,
+}
+
+impl Pass {
+    /// The second pass over so many steps, with a depth of at most `depth`; the first one if they are none.
+    pub fn new(steps: u32, depth: u8, picks: &mut Stream) -> Self {
+        let (steps, points) = match steps {
+            0 => (STEPS_MAX, STEPS_MAX),
+            _ => (steps.min(STEPS_MAX), picks.below(depth.into()) as u32),
+        };
+        Self {
+            ranks: Ranks::draw(picks),
+            taken: 0,
+            steps,
+            points,
+            helpers: 0,
+            helped: 0,
+        }
+    }
+
+    /// How many steps were taken.
+    pub fn taken(&self) -> u32 {
+        self.taken
+    }
+
+    /// Which of several vCPUs runs, and its slice if it needs a new one.
+    pub fn choose(&mut self, runnable: u32) -> (u32, Slice) {
+        self.helpers &= runnable;
+        let (among, left) = match self.helpers {
+            // One instruction takes it past the step in front of which it stands.
+            0 => (runnable, 1),
+            helpers => (helpers, 0),
+        };
+        let (more, to) = (WHILE, Contact::Synchronization);
+        (self.ranks.first(among), Slice::Sharp { left, more, to })
+    }
+
+    /// The slice of a vCPU is over, in front of a step or not. Returns whether the pass goes on.
+    pub fn note(&mut self, vcpu: u32, is_step: bool, draws: &mut Stream) -> bool {
+        if self.helpers >> vcpu & 1 != 0 {
+            self.helpers ^= 1 << vcpu;
+            return true;
+        }
+        if !is_step && self.helped < PATIENCE {
+            (self.helpers, self.helped) = (!(1 << vcpu), self.helped + 1);
+            return true;
+        }
+        if self.taken >= STEPS_MAX {
+            return false;
+        }
+        // There may be more steps than were counted, since those who wait can run for longer.
+        let left = self.steps.saturating_sub(self.taken);
+        // Selection sampling (Knuth, TAOCP vol. 2, 3.4.2, algorithm S).
+        let is_point = draws.below(left.into()) < self.points.into();
+        self.points -= u32::from(is_point);
+        (self.taken, self.helped) = (self.taken + 1, 0);
+        if is_point || !is_step {
+            self.ranks.demote(vcpu);
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Interleaving, Phase, Scheduler};
+    use super::*;
+    use crate::tape::Tape;
+
+    fn in_pass(seed: u64, steps: u32) -> Scheduler {
+        let races = Interleaving::Races { max: 1000 };
+        let mut scheduler = Scheduler::new(races, &Tape::new(seed), "n/sched");
+        scheduler.set_pass(Some(steps));
+        scheduler
+    }
+
+    /// Lets one of two vCPUs get past its step, and come to the next one or not. Returns which one that was.
+    fn go(scheduler: &mut Scheduler, arrives: bool) -> u32 {
+        let past = scheduler.turn(0b11).unwrap();
+        assert_eq!((past.budget, past.pauses), (1, None));
+        scheduler.ran(1);
+        let on = scheduler.turn(0b11).unwrap();
+        assert_eq!(
+            (on.vcpu, on.pauses),
+            (past.vcpu, Some(Contact::Synchronization))
+        );
+        match arrives {
+            true => scheduler.pause(),
+            false => scheduler.ran(on.budget),
+        }
+        on.vcpu
+    }
+
+    #[test]
+    fn the_first_pass_counts_steps_and_lets_nobody_wait() {
+        let mut scheduler = in_pass(1, 0);
+        let order: Vec<u32> = (0..10).map(|_| go(&mut scheduler, true)).collect();
+        assert!(order.windows(2).all(|two| two[0] != two[1]), "{order:?}");
+        scheduler.turn(0b11);
+        assert_eq!(scheduler.steps(), 10);
+        (10..=STEPS_MAX).for_each(|_| _ = go(&mut scheduler, true));
+        scheduler.turn(0b11);
+        assert!(!matches!(scheduler.phase, Phase::Stepped(_)), "it is over");
+    }
+
+    #[test]
+    fn the_second_pass_changes_priorities_at_up_to_two_steps_which_may_be_any() {
+        const STEPS: usize = 10;
+        let (mut depths, mut places, mut firsts) = ([0; 3], [0; STEPS], [0; 2]);
+        for seed in 0..3000 {
+            let mut scheduler = in_pass(seed, STEPS as u32);
+            let order: Vec<u32> = (0..3 * STEPS).map(|_| go(&mut scheduler, true)).collect();
+            let points = (0..3 * STEPS - 1).filter(|step| order[*step] != order[step + 1]);
+            depths[points.inspect(|step| places[*step] += 1).count()] += 1;
+            firsts[order[0] as usize] += 1;
+        }
+        let is_even = |counts: &[usize]| {
+            let share = 3000 / counts.len();
+            counts.iter().all(|count| count.abs_diff(share) < share / 5)
+        };
+        assert!(
+            is_even(&depths) && is_even(&places) && is_even(&firsts),
+            "{depths:?} {places:?} {firsts:?}"
+        );
+    }
+
+    #[test]
+    fn who_takes_no_step_is_helped_and_at_last_gives_way() {
+        let mut scheduler = in_pass(1, 1000);
+        let first = go(&mut scheduler, false);
+        for _ in 0..PATIENCE {
+            let help = scheduler.turn(0b11).unwrap();
+            assert!(
+                help.vcpu != first && help.pauses.is_some(),
+                "it gets past no step"
+            );
+            scheduler.pause();
+            assert_eq!(go(&mut scheduler, false), first);
+        }
+        assert_eq!(scheduler.steps(), 0);
+        assert_ne!(go(&mut scheduler, true), first);
+    }
+}
