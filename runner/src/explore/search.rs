@@ -323,7 +323,12 @@ impl Search {
             _ => None,
         };
         let from = own.unwrap_or_else(|| self.corpus.choose(&self.tree, &self.settings, draws));
-        let mut tape = arm.change(&self.tree.get(from).tape, draws);
+        let mut tape = self.tree.get(from).tape.clone();
+        if from == ROOT && arm == Arm::Storms {
+            // Else all of these would meet a cluster that has drawn the same, as its first leader.
+            tape = Arm::Fresh.change(&tape, draws);
+        }
+        let mut tape = arm.change(&tape, draws);
         if arm == Arm::Pct {
             tape.set_steps(counted.map_or(0, |(_, steps)| steps));
         }

@@ -241,3 +241,22 @@ fn most_long_storms_begin_in_runs_of_fresh_seeds_and_none_too_deep() {
     }
     assert!((storms / 2..storms).contains(&sound), "{sound} of {storms}");
 }
+
+#[test]
+fn storms_from_the_root_meet_guests_that_draw_other_numbers() {
+    let settings = Settings {
+        branches: 40,
+        depth: 64,
+        stretch_ns: STRETCH,
+        grid_ns: STRETCH,
+        end_ns: 1_000,
+        quiet_ns: 1_000,
+        seed: 1,
+        arms: vec![Arm::Storms],
+        goals: Vec::new(),
+    };
+    let search = Search::new(settings, Tape::new(1), 0, &Sights::default());
+    let storms = search.planned().iter().filter(|one| one.tape.has_storms());
+    let inputs: BTreeSet<u64> = storms.map(|one| one.tape.seed_of(Topic::Inputs)).collect();
+    assert!(inputs.len() > 20, "{inputs:?}");
+}
