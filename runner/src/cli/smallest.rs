@@ -25,8 +25,8 @@ use crate::run::{End, Outcome};
 /// A try may go on for so much longer after its last fault than the run in which the property failed, in
 /// nanoseconds.
 const LONGER_NS: u64 = 1_000_000_000;
-/// How many instructions may be executed for trying, so that it ends within a minute. Where one run takes much
-/// of that, it is as many as `RUNS` of them take.
+/// How many instructions may be executed for trying, so that it ends within a minute. Where one run takes
+/// much of that, it is as many as `RUNS` of them take.
 const INSTRUCTIONS: u64 = 12_000_000_000;
 const RUNS: u64 = 60;
 /// Without how many nodes it is tried at most, by up to two whole runs each.

@@ -103,9 +103,8 @@ impl Cpu {
             watched: _,
             glanced: _,
             glimpsed: _,
-            // Is for coverage, which begins anew where a CPU is put back.
+            // Are for coverage and compiled code, and are found anew where a CPU is put back.
             is_interrupted: _,
-            // Lead to compiled code, and are looked at anew before each use.
             code_place: _,
             landings: _,
             // How far it has followed the protections of its memory, not of this one's content.

@@ -4,8 +4,8 @@
 //! So one vCPU stands still while several others get far, which turns that are drawn one by one hardly ever
 //! bring about. The method needs to know how many steps there will be. A server has no end, so that its
 //! time is cut into epochs of a drawn number of instructions, each with priorities and points of its own.
-//! That also ends the wait of a vCPU that spins for one with a lower priority. A search knows the number from a
-//! branch that it has run, and has [passes](super::pass) as well.
+//! That also ends the wait of a vCPU that spins for one with a lower priority. A search knows the number
+//! from a branch that it has run, and has [passes](super::pass) as well.
 
 use serde::{Deserialize, Serialize};
 

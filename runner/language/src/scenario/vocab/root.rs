@@ -370,8 +370,8 @@ pub static FORK: Section = Section {
             "steps",
             Kind::Int(0, 4096),
             "With `schedule`, on nodes with `interleave \"races\"` or `\"pct\"`: for the next 4,096 \
-            atomic instructions and futex calls vCPUs run by priorities, which change at a few of the first so \
-            many (PCT). With 0 they take turns at each.",
+            atomic instructions and futex calls vCPUs run by priorities, which change at a few of the first \
+            so many (PCT). With 0 they take turns at each.",
         ),
         key(
             "storms",
