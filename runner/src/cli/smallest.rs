@@ -176,6 +176,7 @@ impl Finding<'_> {
         };
         let stop = || interrupt::is_set().then(|| "interrupted".to_owned());
         let Ok(mut trials) = Trials::new(source, self.sweep.jobs, &stop)? else {
+            self.say_left("a run that ends at its first failure ends before all nodes are ready");
             return Ok(None);
         };
         let reducing = Reducing::new(&self.property);

@@ -358,18 +358,19 @@ mod tests {
     fn what_needs_luck_besides_is_found_among_few_faults() {
         // Whatever is changed, only one run in eight shows it, if it has what is needed at all.
         let all = difference(steps(20));
-        let left = |luck: u32| {
+        let is_exact = |luck: &u32| {
             let shows = |one: &Difference| {
                 let lucky = blake3::hash(format!("{luck}{one:?}").as_bytes()).as_bytes()[0] < 32;
                 let needed = ["n16", "n18"].iter().all(|node| nodes(one).contains(node));
                 *one == all || (needed && lucky)
             };
-            nodes(&smallest(20, shows).expect("it shows with all").difference).len()
+            let found = smallest(20, shows).expect("it shows with all").difference;
+            assert!(shows(&found), "what is left shows it");
+            nodes(&found) == ["n16", "n18"]
         };
         // One try would pass or fail by how a difference happens to be printed.
-        let mut left: Vec<usize> = (0..21).map(left).collect();
-        left.sort_unstable();
-        assert!(left[left.len() * 3 / 4] == 2, "{left:?}");
+        let exact = (0..21).filter(is_exact).count();
+        assert!(exact >= 14, "{exact} of 21");
     }
 
     #[test]

@@ -270,7 +270,9 @@ fn a_search_begins_where_a_run_was_ready_and_is_not_charged_for_boots() {
             boots,
             ready,
         };
-        let mut ground = Ground::new(source, 2, u64::MAX, &|| None).unwrap().unwrap();
+        // Only a way from power-on asks whether to go on.
+        let stop = || ready.map(|_| "it began at power-on".to_owned());
+        let mut ground = Ground::new(source, 2, u64::MAX, &stop).unwrap().unwrap();
         let (ready_ns, end_ns) = ground.span_ns;
         let settings = Settings {
             branches: 3,

@@ -249,56 +249,46 @@ fn a_kernel_with_kcov_tells_what_it_does_for_a_program() {
     assert!(ways[1] > ways[0] + 50, "a console takes code: {ways:?}");
 }
 
+/// Searches for a race that violates a property, and returns the finding's scenario. That comes to the same
+/// from power-on, and wherever it is interrupted.
+fn race(place: &Place, property: &str) -> String {
+    let ran = place.run(&[]);
+    ran.exits(PROPERTY_FAILED).judges(property, "fail");
+    let finding = "out/findings/001/scenario.kdl";
+    let again = ["reproduce", "out/findings/001", "--boot", "fresh"];
+    for args in [&again[..], &["verify", finding, "--restore", "-n", "2"]] {
+        place.ran(&mut chaosrun(place, args)).exits(PASSED);
+    }
+    fs::read_to_string(place.path(finding)).unwrap()
+}
+
 #[test]
 fn a_race_that_needs_two_turns_to_end_at_the_right_instruction_is_found() {
     // Turns of any length need a hundred branches and more.
     let explore = r#"mode="schedule" rounds=2 checkpoint-every="100ms""#;
     let place = puzzle("reuse", r#"vcpus 2; interleave "races""#, explore);
-    // The finding is run again from power-on, which has to come to the same.
-    let ran = place.run(&[]);
-    ran.exits(PROPERTY_FAILED)
-        .judges("a thing belongs to one thread", "fail");
-    let again = place.ran(&mut chaosrun(
-        &place,
-        &["reproduce", "out/findings/001", "--boot", "fresh"],
-    ));
-    again.exits(PASSED);
+    race(&place, "a thing belongs to one thread");
 }
 
 #[test]
 fn a_race_is_found_by_priorities_wherever_the_run_is_interrupted() {
     let explore = r#"mode="schedule" rounds=20 checkpoint-every="100ms""#;
     let place = puzzle("lock-order", r#"vcpus 3; interleave "pct""#, explore);
-    let ran = place.run(&[]);
-    ran.exits(PROPERTY_FAILED)
-        .judges("two threads wait for each other", "fail");
-    let verify = [
-        "verify",
-        "out/findings/001/scenario.kdl",
-        "--restore",
-        "-n",
-        "2",
-    ];
-    place.ran(&mut chaosrun(&place, &verify)).exits(PASSED);
+    race(&place, "two threads wait for each other");
 }
 
 #[test]
 fn a_race_that_is_come_by_once_is_found_by_a_second_pass() {
     let explore = r#"mode="schedule" rounds=500 checkpoint-every="2s""#;
     let place = puzzle("closed", r#"vcpus 2; interleave "races""#, explore);
-    let ran = place.run(&[]);
-    ran.exits(PROPERTY_FAILED)
-        .judges("what is used is open", "fail");
-    let finding = "out/findings/001/scenario.kdl";
-    let text = fs::read_to_string(place.path(finding)).unwrap();
-    assert!(
-        text.contains(" steps=") && !text.contains(" steps=0"),
-        "{text}"
-    );
-    let again = ["reproduce", "out/findings/001", "--boot", "fresh"];
-    for args in [&again[..], &["verify", finding, "--restore", "-n", "2"]] {
-        place.ran(&mut chaosrun(&place, args)).exits(PASSED);
-    }
+    let text = race(&place, "what is used is open");
+    let is_second = text.contains(" steps=") && !text.contains(" steps=0");
+    assert!(is_second, "{text}");
+    let unsown = text.replace(" schedule=", " inputs=");
+    let file = "out/findings/001/unsown.kdl";
+    fs::write(place.path(file), unsown).unwrap();
+    let checked = place.ran(&mut chaosrun(&place, &["check", file]));
+    checked.exits(INVALID_SCENARIO).says("but no `schedule`");
 }
 
 #[test]

@@ -4,12 +4,12 @@
 //! Its steps are the atomic instructions and futex calls of programs while several vCPUs can run. The first
 //! pass counts them, and has the vCPUs take turns at each. The second begins at the same moment, and knows
 //! that there are about `k`. It draws priorities and a depth `d`, and at `d - 1` of the steps, each as likely
-//! as any other, the vCPU that runs gets the lowest priority. Of `n` vCPUs, that brings about any `d`
-//! orderings with a probability of `1 / (n k^(d - 1))` at least.
+//! as any other, the vCPU that runs gets the lowest priority. The paper's bound on the probability
+//! of finding a bug is not claimed: priorities are those of vCPUs, between which the kernel may move threads.
 //!
 //! A kernel spins for other vCPUs, as when it has them flush their TLBs. So whenever the first vCPU has taken
 //! no step for a while the others may run, but not past a step of theirs. If that does not help either, it
-//! gets the lowest priority, and the bound does not hold.
+//! gets the lowest priority.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ use super::ranks::Ranks;
 use crate::engine::Contact;
 use crate::tape::Stream;
 
-/// After so many steps a pass of PCT is over. Each takes the host as long as hundreds of instructions.
+/// After so many steps a pass of PCT is over. Each is an exit of the processor.
 pub(super) const STEPS_MAX: u32 = 4096;
 /// The greatest depth, unless the interleaving says another one.
 pub(super) const DEPTH: u8 = 3;
