@@ -234,11 +234,30 @@ fn every_example_is_run_here() {
 #[test]
 #[ignore = "executes hundreds of boots; run with --ignored"]
 fn examples_are_the_same_when_all_boots_are_executed() {
-    let entries = std::fs::read_dir(root().join("scenarios")).expect("it is there");
+    are_the_same_with_fresh_boots("scenarios");
+}
+
+#[test]
+#[ignore = "executes hundreds of boots; run with --ignored"]
+fn bugs_and_puzzles_are_the_same_when_all_boots_are_executed() {
+    are_the_same_with_fresh_boots("scenarios/bugs");
+    are_the_same_with_fresh_boots("scenarios/puzzles");
+}
+
+#[test]
+#[ignore = "runs each server twenty times and more; run with --ignored"]
+fn services_are_the_same_when_all_boots_are_executed() {
+    are_the_same_with_fresh_boots("scenarios/services");
+}
+
+/// Compares five seeds of each scenario in a folder with and without `--boot fresh`.
+fn are_the_same_with_fresh_boots(folder: &str) {
+    let entries = std::fs::read_dir(root().join(folder)).expect("it is there");
     let mut files: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     // Their TOML has the same plans.
     files.retain(|file| file.extension().is_some_and(|ending| ending == "kdl"));
     files.sort();
+    assert!(!files.is_empty(), "{folder}");
     for file in files {
         let hashes = ["once", "fresh"].map(|boot| {
             let out = tempfile::tempdir().expect("a folder can be made");

@@ -18,6 +18,8 @@
 //! misbehave memory           takes memory until there is none
 //! misbehave garbage          calls the SDK port with nonsense
 //! misbehave messages KIND    sends large SDK messages of a kind for ever, each with names of its own
+//! misbehave stammer          says that it is ready, and prints a line letter by letter
+//! misbehave maybe ARGS...    says that it is ready, and does that in half of all timelines
 //! ```
 
 mod channel;
@@ -41,11 +43,22 @@ fn main() -> ExitCode {
         }
         return ExitCode::from(code.parse().unwrap_or(2));
     }
-    let done = match args.as_slice() {
+    match act(&args) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("misbehave: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn act(args: &[&str]) -> io::Result<()> {
+    match args {
         ["calm"] => calm(),
         ["silent"] => silent(),
         ["abort"] => std::process::abort(),
         ["say", text] => say(text),
+        ["stammer"] => stammer(),
         ["leave-behind"] => leave_behind(),
         ["left-behind"] => left_behind(),
         ["spin"] => machine::spin(),
@@ -57,17 +70,34 @@ fn main() -> ExitCode {
         ["memory"] => flood::memory(),
         ["garbage"] => channel::garbage(),
         ["messages", kind] => channel::messages(kind),
+        ["maybe", rest @ ..] => maybe(rest),
         _ => Err(io::Error::other(
             "what it says on top of main.rs is what it can do",
         )),
-    };
-    match done {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("misbehave: {error}");
-            ExitCode::FAILURE
-        }
     }
+}
+
+/// Does something in half of all timelines, which is drawn when all nodes have been ready for a while.
+fn maybe(args: &[&str]) -> io::Result<()> {
+    setup_complete(&json!(null));
+    sleep(Duration::from_millis(100));
+    if chaosrun_sdk::random::below(2) == 0 {
+        return act(args);
+    }
+    loop {
+        sleep(Duration::from_secs(1));
+    }
+}
+
+/// Takes a second for a line, which never rests.
+fn stammer() -> io::Result<()> {
+    setup_complete(&json!(null));
+    for _ in 0..100 {
+        eprint!("x");
+        sleep(Duration::from_millis(10));
+    }
+    eprintln!("y");
+    calm()
 }
 
 /// The node next door, which must not suffer.

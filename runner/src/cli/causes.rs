@@ -7,7 +7,7 @@ use miette::Diagnostic;
 use thiserror::Error;
 
 use super::progress::say;
-use super::recorded::{Opened, Quiet, Recorded};
+use super::recorded::{Opened, Quiet, Recorded, was_ended};
 use super::reproduce::followed;
 use super::{Exit, Failure, OrExit, interrupt, print};
 use crate::debug::causes::{Question, curve, render};
@@ -67,6 +67,9 @@ impl Args {
         };
         let outcome = opened.again(None)?;
         followed(&opened.recording, &outcome)?;
+        if was_ended(&outcome) {
+            return Ok(Exit::Inconclusive);
+        }
         let Some(at_ns) = violated(&outcome, &property) else {
             return Err(CausesError::NoMoment { property }).or_exit(Exit::NothingSelected);
         };
@@ -205,8 +208,7 @@ fn without(opened: &Opened, property: &str, faults: &[Vec<&Happened>]) -> Vec<Op
         .map(|tape| opened.task(&opened.recording.plan, tape));
     let tasks: Vec<Task<'_>> = tasks.collect();
     let fails = |_, outcome: Result<Outcome, TaskError>| {
-        let outcome = outcome.ok()?;
-        Some(violated(&outcome, property).is_some())
+        outcome.ok()?.violates(&opened.recording.plan, property)
     };
     let results = campaign(&tasks, opened.jobs(), &Quiet, &fails);
     results.into_iter().map(Option::flatten).collect()

@@ -15,7 +15,7 @@ use super::run::Options;
 use super::searching::{Shown, Stopwatch};
 use super::sweep::{Sweep, Swept, interrupted};
 use super::units;
-use super::{Exit, Failure, OrExit, interrupt};
+use super::{Exit, Failure, OrExit, gaps, interrupt};
 use crate::explore::arm::Arm;
 use crate::explore::ground::{Ground, Source, Stop, Trouble};
 use crate::explore::saved::{self, Saved, hash_of};
@@ -212,19 +212,20 @@ pub(super) fn run(
     let findings = match resumed {
         // What was found stays where it is, however soon this ends.
         Some(_) => sweep.places.within("findings"),
-        None => (sweep.places.remove(saved::NAME)).and_then(|()| sweep.places.part("findings")),
+        None => (sweep.places.remove(saved::NAME))
+            .and_then(|()| sweep.places.remove(gaps::NAME))
+            .and_then(|()| sweep.places.part("findings")),
     };
     let findings = findings.or_exit(Exit::HostCannot)?;
     let (searched, ended) = search(sweep, explore, arms, resumed, &findings)?;
-    // One more Ctrl-C ends what follows as well.
-    let cut = interrupt::take();
+    let cut = interrupt::is_set();
     let mut reports = match &searched {
         Some(search) => {
             let most = match explore.stop_after {
                 0 => usize::MAX,
                 most => most as usize,
             };
-            Reporter::new(sweep, &findings).report_all(search, explore.minimize && !cut, most)?
+            Reporter::new(sweep, &findings).report_all(search, explore.minimize, most)?
         }
         None => Vec::new(),
     };
@@ -237,8 +238,10 @@ pub(super) fn run(
         };
         reports = plain.reports()?;
     }
+    let mut unwritten = None;
     if let (Some(search), Some(report)) = (&searched, reports.first_mut()) {
         report.exploration = Some(summary(search, explore, &ended));
+        unwritten = gaps::tell(search, sweep, report).err();
         if cut {
             let left = explore.rounds.saturating_sub(search.rounds.len() as u64);
             interrupted(report, &format!("{left} of {} rounds", explore.rounds));
@@ -248,11 +251,10 @@ pub(super) fn run(
         reports.iter_mut().for_each(|one| unexplored(one, &ended));
     }
     // The page shows them. What the one run that is reported showed of them is a part of it.
-    let mut unwritten = None;
     if let Some(search) = &searched {
         let all = search.assertions.properties();
         let all: Vec<_> = all.iter().collect();
-        unwritten = sweep.places.write_assertions(&all).err();
+        unwritten = unwritten.or(sweep.places.write_assertions(&all).err());
     }
     let written = sweep.places.write_documents(&reports);
     let unwritten = unwritten.or(written.err());
@@ -297,6 +299,11 @@ fn arms(plan: &Plan, explore: &Explore) -> Result<Vec<Arm>, Failure> {
             help,
         };
         return Err(error).or_exit(Exit::InvalidScenario);
+    }
+    if explore.branches == 1 && !arms.is_empty() {
+        say(
+            "chaosrun: the only branch of each round is that of a fresh seed; forking takes two or more",
+        );
     }
     Ok(arms)
 }
@@ -495,13 +502,14 @@ fn rounds(
         }
         end
     };
-    let ended = ground.search(&mut search, &mut between, stop)?;
+    let ended = ground.search(&mut search, &mut between, stop);
     saved.search = Some(search.clone());
     keep(saved, sweep);
-    if explore.minimize && !interrupt::is_set() {
-        // That takes its time.
+    // To reduce takes its time, and after an error nothing more is reported.
+    if ended.is_err() || explore.minimize && !interrupt::is_set() {
         reporter.tell_news(&search);
     }
+    let ended = ended?;
     shown.finish(&search, &ended);
     Ok(ended)
 }

@@ -163,8 +163,11 @@ impl<'a> Reporter<'a> {
 }
 
 impl Finding<'_> {
-    /// Makes it smaller, if it can be.
+    /// Makes it smaller, if it can be and nobody interrupts that.
     pub fn reduce(&self, findings: &Places) -> Result<Option<Smallest>, Failure> {
+        if interrupt::is_set() {
+            return Ok(None);
+        }
         let folder = self.folder(findings);
         findings.prepare(&folder).or_exit(Exit::HostCannot)?;
         let mut smallest = self.smallest(&folder, &self.drawn());
@@ -215,15 +218,8 @@ impl Finding<'_> {
 
     /// What makes the difference where it was found.
     pub(super) fn drawn(&self) -> Difference {
-        Difference {
-            faults: None,
-            left_out: Vec::new(),
-            seed: self.sweep.seeds[0],
-            forks: self.forks.clone(),
-            redraws: self.redraws.clone(),
-            decisions: self.sweep.selected.compiled.plan.run.decisions.clone(),
-            duration_ns: self.sweep.selected.compiled.plan.run.duration_ns,
-        }
+        let plan = &self.sweep.selected.compiled.plan;
+        Difference::drawn(plan, self.sweep.seeds[0], &self.forks, &self.redraws)
     }
 
     fn run_in(
@@ -256,6 +252,8 @@ impl Finding<'_> {
             record: true,
             replays: Replays::None,
             quiet,
+            // Else Ctrl-C would make a failure inconclusive, and take its recording.
+            interruptible: false,
             ..*self.sweep
         };
         let mut reports = sweep.reports()?;
@@ -316,10 +314,14 @@ impl Finding<'_> {
             if let Some(smallest) = smallest {
                 finding.faults.minimal = smallest.complete;
                 finding.faults.original_count = smallest.faults_before as u64;
+            } else if interrupt::is_set() {
+                let note = "chaosrun was interrupted; the finding is as it was found";
+                report.notes.push(note.to_owned());
             }
             return;
         }
-        if interrupt::is_set() {
+        // Its `wall-limit` was reached, which is told already.
+        if (report.errors.iter()).any(|error| error.code == "chaosrun::run::stopped") {
             return;
         }
         report.errors.push(ToolError {

@@ -2,10 +2,15 @@
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use super::Exit;
-use super::progress::say;
+use super::progress::{now, say};
 use crate::artifact::end_programs;
+
+/// A signal so soon after another one is the same request: `timeout` sends its signal to the process, and
+/// then to the process's group.
+const ECHO: Duration = Duration::from_millis(300);
 
 static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 /// Whether something is under way that ends by itself when the flag is set.
@@ -16,8 +21,14 @@ static INSTALLED: OnceLock<()> = OnceLock::new();
 /// programs, is made anew next time.
 pub(super) fn prepare() {
     INSTALLED.get_or_init(|| {
+        let mut last: Option<Instant> = None;
         // Without a handler Ctrl-C still ends the process, if less politely.
-        let _ = ctrlc::set_handler(interrupted);
+        let _ = ctrlc::set_handler(move || {
+            if last.is_none_or(|last| last.elapsed() > ECHO) {
+                interrupted();
+                last = Some(now());
+            }
+        });
     });
 }
 
@@ -29,8 +40,7 @@ pub(super) fn watch() -> &'static AtomicBool {
     &INTERRUPTED
 }
 
-/// Forgets that Ctrl-C was pressed, because what it was to end has ended: what was found is still to be
-/// written. True if it was.
+/// Forgets that Ctrl-C was pressed, because what it was to end has ended. True if it was.
 pub(super) fn take() -> bool {
     INTERRUPTED.swap(false, Ordering::Relaxed)
 }

@@ -35,6 +35,7 @@ mod explore;
 mod files;
 mod findings;
 mod fmt;
+mod gaps;
 mod guest;
 mod interrupt;
 mod list;

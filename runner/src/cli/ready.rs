@@ -1,15 +1,13 @@
 //! The moments at which all nodes of a cluster are ready, in the cache, so that running a scenario again
 //! begins there.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
 
 use chaosrun_vmm::sealed::Kind;
 
 use super::artifact::open_store;
-use super::progress::{now, say};
+use super::progress::say;
 use super::{Exit, Failure, OrExit};
 use crate::artifact::Hoard;
 use crate::run::{Kept, ReadyRuns};
@@ -19,17 +17,16 @@ const KIND: Kind = Kind {
     magic: *b"CRREADY\n",
     version: 1,
 };
-/// How long getting ready has to take for being kept. Reading a cluster of four nodes takes a tenth of a
-/// second besides their boots, and so does writing it.
-const SLOW: Duration = Duration::from_millis(500);
+/// How many instructions getting ready has to take besides the boots, for being kept. They are about half a
+/// second, and to read or write a cluster of four nodes is a tenth. By the host's clock, its load would
+/// decide where the next run begins.
+const MANY: u64 = 50_000_000;
 /// How many runs of one process are kept. More would only push each other out of the cache.
 const KEPT_MAX: usize = 50;
 
 /// See the module.
 pub(super) struct StoredReady {
     files: Arc<Hoard>,
-    /// When runs began that are not ready yet.
-    begun: Mutex<BTreeMap<String, Instant>>,
     /// Runs that are being written while they go on.
     writers: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -43,7 +40,6 @@ impl StoredReady {
         let files = Hoard::of_ready(&open_store()?).or_exit(Exit::HostCannot)?;
         Ok(Self {
             files: Arc::new(files),
-            begun: Mutex::default(),
             writers: Mutex::default(),
         })
     }
@@ -61,16 +57,9 @@ impl ReadyRuns for StoredReady {
         }
     }
 
-    fn begin(&self, name: &str) {
-        let mut begun = self.begun.lock().unwrap_or_else(PoisonError::into_inner);
-        begun.insert(name.to_owned(), now());
-    }
-
-    fn wants(&self, name: &str) -> bool {
-        let mut begun = self.begun.lock().unwrap_or_else(PoisonError::into_inner);
-        let since = begun.remove(name);
+    fn wants(&self, executed: u64) -> bool {
         let writers = self.writers.lock().unwrap_or_else(PoisonError::into_inner);
-        writers.len() < KEPT_MAX && since.is_some_and(|since| since.elapsed() >= SLOW)
+        writers.len() < KEPT_MAX && executed >= MANY
     }
 
     fn keep(&self, name: &str, run: Kept) {

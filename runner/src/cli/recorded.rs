@@ -9,6 +9,7 @@ use chaosrun_vmm::world::Boots;
 use super::artifact::open_store;
 use super::boots::BootMode;
 use super::files::is_scenario;
+use super::progress::say;
 use super::reproduce::{images, read, run_until};
 use super::run::record;
 use super::{Exit, Failure, OrExit, cores, engines, interrupt};
@@ -18,7 +19,7 @@ use crate::outcome::text::shell_line;
 use crate::plan::{Origins, Plan};
 use crate::recording::Recording;
 use crate::run::campaign::{Board, Leg, Task, TaskError};
-use crate::run::{Outcome, Progress};
+use crate::run::{End, Outcome, Progress};
 
 /// Which recording, and how it is run.
 #[derive(Debug, clap::Args)]
@@ -140,6 +141,17 @@ impl Opened {
         let found = failed.find(|name| wanted.is_none_or(|wanted| wanted == *name));
         found.map(str::to_owned)
     }
+}
+
+/// Whether a run was ended from outside, so that nothing follows from it. If so, that is told.
+pub(super) fn was_ended(outcome: &Outcome) -> bool {
+    let End::Stopped(why) = &outcome.end else {
+        return false;
+    };
+    say(&format!(
+        "chaosrun: the run was ended before there was an answer: {why}"
+    ));
+    true
 }
 
 /// A board that shows nothing, and ends runs when the user says so.

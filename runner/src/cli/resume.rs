@@ -6,6 +6,7 @@ use miette::Diagnostic;
 use thiserror::Error;
 
 use super::edits::tell_edits;
+use super::progress::say;
 use super::run::Options;
 use super::{Exit, Failure, OrExit, units};
 use crate::explore::saved::{NAME, Saved, SavedError, hash_of};
@@ -81,6 +82,12 @@ impl Args {
         let Some(selected) = self.options.select(&[file])? else {
             return Ok(Exit::InvalidScenario);
         };
+        if selected.is_empty() {
+            say(
+                "chaosrun: nothing is selected; `resume` needs no filter to find what was explored",
+            );
+            return Ok(Exit::NothingSelected);
+        }
         let same = selected.into_iter().find(|one| {
             let plan = &one.compiled.plan;
             plan.name == saved.scenario

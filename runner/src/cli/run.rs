@@ -357,6 +357,7 @@ impl Options {
             record: self.record,
             replays: self.replay,
             quiet: false,
+            interruptible: true,
         })
     }
 

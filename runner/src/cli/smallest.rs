@@ -17,10 +17,11 @@ use crate::explore::minimize::{First, Smallest, minimize};
 use crate::explore::trials::{Trial, Trials};
 use crate::explore::written::{Difference, Step};
 use crate::outcome::time::counted;
+use crate::plan::Plan;
 use crate::plan::model::Engine;
 use crate::property::Judgement;
+use crate::run::Outcome;
 use crate::run::campaign::{Leg, Task, campaign};
-use crate::run::{End, Outcome};
 
 /// A try may go on for so much longer after its last fault than the run in which the property failed, in
 /// nanoseconds.
@@ -41,7 +42,7 @@ impl Finding<'_> {
             self.say_left("runs with nodes on the host's KVM can't be forked exactly");
             return None;
         }
-        let outcome = self.outcome(folder, drawn)?;
+        let (_, outcome) = self.outcome(folder, drawn)?;
         let judgement = Judgement::violated(&outcome.judgements, &self.property)?;
         let moment = judgement.moment.as_ref();
         let ready_ns = outcome.ready_ns?;
@@ -88,8 +89,9 @@ impl Finding<'_> {
                 ),
             ),
         };
+        let most = if smallest.complete { "" } else { "at most " };
         say(&format!(
-            "chaosrun: {} needs {left} of {of} ({} tried)",
+            "chaosrun: {} needs {most}{left} of {of} ({} tried)",
             self.property,
             counted(smallest.tried as u64, "run", "runs"),
         ));
@@ -106,9 +108,8 @@ impl Finding<'_> {
     /// Does without the nodes that nothing names and the failure does not need.
     pub(super) fn leave_nodes_out(&self, folder: &Path, smallest: &mut Smallest) {
         let fails = |difference: &Difference| {
-            let outcome = self.outcome(folder, difference)?;
-            let is_violated = Judgement::violated(&outcome.judgements, &self.property).is_some();
-            (is_violated || outcome.end == End::Complete).then_some(is_violated)
+            let (plan, outcome) = self.outcome(folder, difference)?;
+            outcome.violates(&plan, &self.property)
         };
         for node in self.sweep.images.iter().rev().take(NODES) {
             let mut fewer = smallest.difference.clone();
@@ -135,8 +136,8 @@ impl Finding<'_> {
         }
     }
 
-    /// What comes of a run from power-on; none if its scenario has mistakes.
-    fn outcome(&self, folder: &Path, difference: &Difference) -> Option<Outcome> {
+    /// Its plan, and what comes of a run of that from power-on; none if its scenario has mistakes.
+    fn outcome(&self, folder: &Path, difference: &Difference) -> Option<(Plan, Outcome)> {
         let compiled = compiled(folder, &self.text(folder, difference, None))?;
         let (images, mut plan) = (self.images(&compiled).ok()?, compiled.plan);
         plan.run.stop_on_failure = true;
@@ -152,7 +153,8 @@ impl Finding<'_> {
             leg: Leg::Whole,
         };
         let outcomes = campaign(&[task], self.sweep.jobs, &Quiet, &|_, outcome| outcome);
-        outcomes.into_iter().next()??.ok()
+        let outcome = outcomes.into_iter().next()??.ok()?;
+        Some((plan, outcome))
     }
 
     fn minimize(
@@ -180,7 +182,7 @@ impl Finding<'_> {
             return Ok(None);
         };
         let reducing = Reducing::new(&self.property);
-        let (mut spent, mut tried, mut most) = (0, 0, 0);
+        let (mut spent, mut tried, mut most, mut in_doubt) = (0, 0, 0, false);
         let mut shows = |some: &[Difference], behind_ns, budgets: u64| -> Result<First, Trouble> {
             if spent > budgets * most {
                 return Ok(First::Unknown);
@@ -194,6 +196,7 @@ impl Finding<'_> {
             }
             spent += first.instructions;
             tried += some.len();
+            in_doubt |= first.in_doubt;
             Ok(first.found.map_or(First::None, First::Shows))
         };
         let burst = behind_ns.and_then(|_| Burst::of(from.faults.as_ref()?, at_ns));
@@ -208,6 +211,9 @@ impl Finding<'_> {
             })?;
         }
         drop(reducing);
+        if let Some(smallest) = &mut smallest {
+            smallest.complete &= !in_doubt;
+        }
         if smallest.is_none() && !interrupt::is_set() {
             self.say_left("they do not show it by themselves");
         }

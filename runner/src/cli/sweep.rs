@@ -2,6 +2,7 @@
 //! reports when what has to happen in one of all runs is settled.
 
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 
 use chaosrun_vmm::engine::EngineOptions;
 use chaosrun_vmm::tape::Tape;
@@ -56,6 +57,9 @@ impl Replays {
     }
 }
 
+/// What runs heed that are not [interruptible](Sweep::interruptible).
+static NEVER: AtomicBool = AtomicBool::new(false);
+
 /// A scenario with what its nodes boot, where its reports go, and how it is run.
 pub(super) struct Sweep<'a> {
     pub selected: &'a Selected,
@@ -81,6 +85,8 @@ pub(super) struct Sweep<'a> {
     pub replays: Replays,
     /// Whether nothing is shown of its runs while they are under way.
     pub quiet: bool,
+    /// Whether the first Ctrl-C ends its runs. The second one always ends the process.
+    pub interruptible: bool,
 }
 
 /// What came of a scenario.
@@ -152,7 +158,8 @@ impl Sweep<'_> {
             // Nobody may be looking.
             false => self.tell(runs.len()).ok(),
         };
-        let interrupted = interrupt::watch();
+        let pressed = interrupt::watch();
+        let interrupted = if self.interruptible { pressed } else { &NEVER };
         let bars = Bars::shown(plan, &tasks, self.fail_fast, interrupted, self.quiet);
         let keep = |task: usize, outcome| {
             let run = plain.get(task).and_then(|run| runs.get((*run)?));

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::BufWriter;
 
 use super::debug::begin;
-use super::recorded::Recorded;
+use super::recorded::{Recorded, was_ended};
 use super::{Exit, Failure, OrExit, print};
 use crate::debug::session::{Session, stack_told};
 use crate::outcome::finding::Finding;
@@ -89,6 +89,9 @@ impl Args {
             replay: Err("the recording was run again instead".to_owned()),
         };
         let outcome = session.outcome();
+        if was_ended(outcome) {
+            return Ok(Exit::Inconclusive);
+        }
         let report = report(&recording.plan, &Origins::default(), outcome, &context);
         if matches!(self.format, Format::Html) {
             page(report, outcome).or_exit(Exit::HostCannot)?;

@@ -6,7 +6,7 @@ use miette::Diagnostic;
 use thiserror::Error;
 
 use super::diagnostics::{Checked, Messages};
-use super::recorded::Recorded;
+use super::recorded::{Recorded, was_ended};
 use super::replay::moment;
 use super::reproduce::{followed, run_until};
 use super::run::{Options, images};
@@ -121,6 +121,9 @@ impl Args {
         let opened = self.recorded.open()?;
         let was = opened.again(None)?;
         followed(&opened.recording, &was)?;
+        if was_ended(&was) {
+            return Ok(Exit::Inconclusive);
+        }
         let faults = Happened::all(&was, &opened.recording.tape);
         if !self.differs() {
             list(&faults);
@@ -161,9 +164,18 @@ impl Args {
             ..opened.task(&changed.plan, &changed.tape)
         };
         let now = run_until(task, jobs, None)?;
+        if was_ended(&now) {
+            return Ok(Exit::Inconclusive);
+        }
         self.tell(&was, &now);
         if let Some(path) = &self.record {
             write(path, &images, &changed, &now)?;
+        }
+        if let Some(why) = now.unjudged(&changed.plan) {
+            print(&format!(
+                "but with the difference not all was judged: {why}\n"
+            ));
+            return Ok(Exit::Inconclusive);
         }
         Ok(Exit::Passed)
     }
@@ -237,6 +249,17 @@ impl Args {
                     before.name,
                     before.verdict.word()
                 ));
+                same = false;
+            }
+        }
+        // Assertions that no property names are only judged where they are violated.
+        for after in now.judgements.iter().filter(|after| after.is_violated()) {
+            if was
+                .judgements
+                .iter()
+                .all(|before| before.name != after.name)
+            {
+                print(&format!("{}: not judged, now fail\n", after.name));
                 same = false;
             }
         }

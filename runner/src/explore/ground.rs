@@ -14,6 +14,7 @@ use super::kept::Kept;
 use super::search::{Branch, Search, Shown};
 use super::tree::{MomentId, Place};
 use crate::artifact::node_image::NodeImage;
+use crate::outcome::Verdict;
 use crate::plan::Plan;
 use crate::property::Tally;
 use crate::run::campaign::TaskError;
@@ -275,6 +276,10 @@ pub(crate) fn begin<'a>(
     jobs: usize,
     stop: Stop<'_>,
 ) -> Result<Result<Begun<'a>, End>, Trouble> {
+    // Nobody is asked on the way to a moment that was kept, and the cache is to make no difference.
+    if let Some(why) = stop() {
+        return Err(Trouble::Stopped(why));
+    }
     let Source { plan, tape, .. } = source;
     let walker = |world| Walker::new(Setup { plan, tape, world });
     // A property that is new may end the run before. That shows on the way from power-on.
@@ -372,6 +377,7 @@ fn show(walked: Walked<'_>) -> (Arc<Moment<'_>>, Shown) {
         end,
         moment,
         verdicts,
+        unjudged,
         drawn,
         crashes,
         sights,
@@ -392,14 +398,21 @@ fn show(walked: Walked<'_>) -> (Arc<Moment<'_>>, Shown) {
                 moment.map_or(at_ns, |moment| moment.vtime_ns),
             )
         });
-    let tally = (end == Some(End::Complete)).then(|| {
-        let mut tally = Tally::default();
-        tally.add(&verdicts);
-        tally
-    });
+    let (complete, mut tally) = (end == Some(End::Complete), Tally::default());
+    match complete {
+        true => tally.add(&verdicts),
+        false => tally.add_part(&verdicts),
+    }
+    // What was not reached may be in another branch, which the tally knows.
+    let undecided = verdicts
+        .iter()
+        .filter(|one| complete && one.verdict == Verdict::Inconclusive && !one.unreached);
     let shown = Shown {
         at_ns,
+        unjudged,
+        undecided: undecided.map(|one| one.name.clone()).collect(),
         over: end.is_some(),
+        complete,
         tally,
         drawn,
         crashes,

@@ -42,7 +42,8 @@ pub struct Smallest {
     pub faults_before: usize,
     /// How many runs it took.
     pub tried: usize,
-    /// Whether it was tried to do without each of the faults that are left. Else there was too much to try.
+    /// Whether it was tried to do without each of the faults that are left. Else there was too much to try,
+    /// or a try could not be judged.
     pub complete: bool,
 }
 

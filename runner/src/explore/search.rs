@@ -6,6 +6,7 @@
 //! is random about it is drawn from a stream of the search's own seed.
 
 mod corpus;
+mod gaps;
 mod recent;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -26,6 +27,7 @@ use crate::run::Drawn;
 use crate::run::sights::Sights;
 pub use corpus::Corpus;
 use corpus::News;
+pub use gaps::Gaps;
 use recent::Recent;
 
 /// The most timelines that are kept of those that violate one property.
@@ -84,12 +86,18 @@ pub struct Shown {
     pub at_ns: u64,
     /// Whether the run is over there.
     pub over: bool,
-    /// The verdicts, if it went on to the end.
-    pub tally: Option<Tally>,
+    /// Whether it has had all of its time then.
+    pub complete: bool,
+    /// What of all that has to happen in some run has happened in it.
+    pub tally: Tally,
     /// The guests' assertions on the way from power-on.
     pub assertions: Assertions,
     /// The properties that are certainly violated, each with the moment.
     pub failures: BTreeMap<String, u64>,
+    /// Why not all of it was judged, if it was not: see [`Walked::unjudged`](crate::run::Walked::unjudged).
+    pub unjudged: Option<String>,
+    /// The properties that could not be decided, if it went on to the end.
+    pub undecided: Vec<String>,
     /// What guests have shown of their state.
     pub sights: Sights,
     /// Which ways branches of their programs went, if that is looked at.
@@ -119,7 +127,7 @@ pub struct Found {
     pub branches: u64,
 }
 
-/// A timeline in which a property was violated.
+/// A timeline in which a property was violated, or that could not be judged.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Witness {
     /// The moment from which its last branch went on.
@@ -134,6 +142,26 @@ pub struct Witness {
     pub round: u64,
     /// What was changed in its last branch.
     pub arm: Arm,
+}
+
+impl Witness {
+    /// The timeline of a branch from a moment of `tree`.
+    fn of(branch: &Branch, tree: &Tree, at_ns: u64, round: u64) -> Self {
+        let redraws = branch.tape.redraws().iter().map(|redraw| Redraw {
+            stream: redraw.stream.clone(),
+            number: redraw.numbers.start,
+            count: redraw.numbers.end - redraw.numbers.start,
+            seed: redraw.seed,
+        });
+        Self {
+            from: branch.from,
+            forks: tree.forks(branch.from, &branch.tape),
+            redraws: redraws.collect(),
+            at_ns,
+            round,
+            arm: branch.arm,
+        }
+    }
 }
 
 /// A run that goes on to the end, whether it shows anything new or not: many bugs need more time than a
@@ -180,7 +208,9 @@ pub struct Search {
     pub arms: Arms,
     /// The properties that were violated, by name.
     pub found: BTreeMap<String, Found>,
-    /// The verdicts of the runs that went on to their end.
+    /// What branches left open.
+    pub gaps: Gaps,
+    /// What of all that has to happen in some run has happened in branches.
     pub tally: Tally,
     /// The guests' assertions in all branches.
     pub assertions: Assertions,
@@ -213,6 +243,7 @@ impl Search {
             rounds: Vec::new(),
             arms: Arms::default(),
             found: BTreeMap::new(),
+            gaps: Gaps::default(),
             tally: Tally::default(),
             assertions: Assertions::default(),
             traffic: Vec::new(),
@@ -426,9 +457,7 @@ impl Search {
         round.new_outcomes += news.outcomes;
         round.fruitful += u64::from(news.count() > 0);
         round.failed += u64::from(failed);
-        if let Some(tally) = &shown.tally {
-            self.tally.merge(tally);
-        }
+        self.tally.merge(&shown.tally);
         self.assertions.merge(&shown.assertions);
         if self.traffic.is_empty() {
             self.traffic.clone_from(&shown.traffic);
@@ -444,21 +473,11 @@ impl Search {
     }
 
     fn note_failures(&mut self, branch: &Branch, shown: &Shown) {
+        let (tree, round) = (&self.tree, self.rounds.len() as u64 + 1);
+        let witness = |at_ns| Witness::of(branch, tree, at_ns, round);
+        self.gaps.count(shown, || witness(shown.at_ns));
         for (property, at_ns) in &shown.failures {
-            let redraws = branch.tape.redraws().iter().map(|redraw| Redraw {
-                stream: redraw.stream.clone(),
-                number: redraw.numbers.start,
-                count: redraw.numbers.end - redraw.numbers.start,
-                seed: redraw.seed,
-            });
-            let witness = Witness {
-                from: branch.from,
-                forks: self.tree.forks(branch.from, &branch.tape),
-                redraws: redraws.collect(),
-                at_ns: *at_ns,
-                round: self.rounds.len() as u64 + 1,
-                arm: branch.arm,
-            };
+            let witness = witness(*at_ns);
             let found = self.found.entry(property.clone()).or_insert_with(|| Found {
                 first: witness.clone(),
                 others: Vec::new(),

@@ -30,6 +30,17 @@ pub struct Tried {
     pub found: Option<usize>,
     /// The instructions of the trials up to that one, or of all.
     pub instructions: u64,
+    /// Whether one in front of it was [not judged in full](crate::run::Walked::unjudged), and so may have
+    /// violated the property unseen.
+    pub in_doubt: bool,
+}
+
+/// What came of one trial.
+#[derive(Default)]
+struct Ran {
+    violates: bool,
+    in_doubt: bool,
+    instructions: u64,
 }
 
 /// See the module.
@@ -88,37 +99,37 @@ impl Trials {
             // What comes behind the first one makes no difference.
             let late = || found.load(Ordering::Relaxed) < *number;
             let Some(trial) = trials[*number].as_ref().filter(|_| !late()) else {
-                return Ok((false, 0));
+                return Ok(Ran::default());
             };
             let watch = &mut Asked {
                 stop,
                 unless: &late,
             };
             let shown = trial.run(world, start, property, watch)?;
-            if shown.0 {
+            if shown.violates {
                 found.fetch_min(*number, Ordering::Relaxed);
             }
             Ok(shown)
         };
         let shown = each(&mut self.worlds, &numbers, &go)?;
-        let found = shown.iter().position(|(violates, _)| *violates);
+        let found = shown.iter().position(|ran| ran.violates);
         let tried = &shown[..found.map_or(shown.len(), |found| found + 1)];
         Ok(Tried {
             found,
-            instructions: tried.iter().map(|(_, instructions)| instructions).sum(),
+            instructions: tried.iter().map(|ran| ran.instructions).sum(),
+            in_doubt: tried.iter().any(|ran| ran.in_doubt),
         })
     }
 }
 
 impl Trial {
-    /// Whether it violates the property, and its instructions.
     fn run(
         &self,
         slot: &mut Option<World>,
         start: &Start,
         property: &str,
         watch: &mut Asked<'_>,
-    ) -> Result<(bool, u64), Trouble> {
+    ) -> Result<Ran, Trouble> {
         let Self {
             plan,
             tape,
@@ -136,7 +147,11 @@ impl Trial {
             return Err(Trouble::Stopped(why));
         }
         let violates = Judgement::violated(&walked.verdicts, property).is_some();
-        Ok((violates, walked.instructions))
+        Ok(Ran {
+            violates,
+            in_doubt: !violates && walked.unjudged.is_some(),
+            instructions: walked.instructions,
+        })
     }
 }
 

@@ -12,6 +12,9 @@ use crate::run::director::kdl;
 use crate::scenario::scalar::duration_range;
 use crate::scenario::units::duration;
 
+/// The `wall-limit` of a run that names none, in nanoseconds. A shorter one could only cut a finding short.
+const WALL_LIMIT_NS: u64 = 600_000_000_000;
+
 /// A fault that is written out.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Step {
@@ -81,6 +84,22 @@ pub struct Difference {
     pub redraws: Vec<Redraw>,
     /// How long it runs, in nanoseconds from when all nodes are ready.
     pub duration_ns: u64,
+}
+
+impl Difference {
+    /// A timeline of a plan as it was drawn: with a seed, and other seeds and decisions on the way.
+    #[must_use]
+    pub fn drawn(plan: &Plan, seed: u64, forks: &[Fork], redraws: &[Redraw]) -> Self {
+        Self {
+            faults: None,
+            left_out: Vec::new(),
+            seed,
+            forks: forks.to_vec(),
+            redraws: redraws.to_vec(),
+            decisions: plan.run.decisions.clone(),
+            duration_ns: plan.run.duration_ns,
+        }
+    }
 }
 
 /// The text of the scenario `name`, in a file in `folder`, which is `plan` of the file `original` with a
@@ -156,6 +175,9 @@ fn run(text: &mut String, run: &Run, difference: &Difference) {
     );
     if !run.stop_on_failure {
         text.push_str(" stop-on-failure=#false");
+    }
+    if run.wall_limit_ns > WALL_LIMIT_NS {
+        let _ = write!(text, " wall-limit={:?}", duration(run.wall_limit_ns));
     }
     if forks.is_empty() && decisions.is_empty() && redraws.is_empty() {
         text.push('\n');

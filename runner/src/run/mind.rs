@@ -167,9 +167,17 @@ impl<'a> Mind<'a> {
     /// The verdicts that there are if the run is over now. It can go on all the same.
     pub fn verdicts(&self, end: &End) -> Vec<Judgement> {
         let mut mind = self.clone();
+        if self.over().is_none() {
+            mind.judge.forget_unfinished_lines();
+        }
         mind.end_consoles();
         let judged = mind.judged_end(end);
         mind.judge.finish(&judged)
+    }
+
+    /// How many SDK messages of each node were not looked at so far.
+    pub fn unheard(&self) -> Vec<u64> {
+        self.allowances.iter().map(Allowance::refused).collect()
     }
 
     /// When all nodes were ready, if they are.
@@ -643,7 +651,7 @@ impl<'a> Mind<'a> {
         let now = self.now_ns;
         self.end_consoles();
         let judged = self.judged_end(&end);
-        let faults = std::mem::take(&mut self.record.faults);
+        let (unheard, faults) = (self.unheard(), std::mem::take(&mut self.record.faults));
         let (events, events_dropped) = self.record.finish();
         let mut outcome = Outcome {
             notes: Vec::new(),
@@ -658,7 +666,7 @@ impl<'a> Mind<'a> {
             judgements: self.judge.finish(&judged),
             events,
             events_dropped,
-            unheard: self.allowances.iter().map(Allowance::refused).collect(),
+            unheard,
             captures_cut: ran.captures_cut,
             console_bytes: self.lines.iter().map(Console::bytes).collect(),
             console_lines: self.lines.iter().map(Console::count).collect(),

@@ -1,6 +1,8 @@
 //! What a reader of a report has to know besides the verdicts: what a guest did of which nobody said that it
 //! is wrong, what is not kept because there was too much of it, and what therefore could not be judged.
 
+use chaosrun_vmm::world::Counters;
+
 use super::allowance::PER_SECOND;
 use super::captures::CAPTURE_MAX;
 use super::{End, Outcome};
@@ -135,8 +137,9 @@ pub(super) fn program_ended(event: &Event) -> Option<(&str, &str)> {
     (name == ENDED && !by_fault).then_some((program.as_str()?, status.as_str()?))
 }
 
-/// What was not looked at because a guest sent too much of it, so that no verdict can be a pass.
-pub(super) fn unheard(plan: &Plan, outcome: &Outcome) -> Vec<ToolError> {
+/// What was not looked at because a guest sent too much of it, so that no verdict can be a pass. `refused`
+/// counts the SDK messages of each node.
+pub(super) fn unheard(plan: &Plan, refused: &[u64], counters: &Counters) -> Vec<ToolError> {
     let mut errors = Vec::new();
     let mut add = |message: String| {
         errors.push(ToolError {
@@ -147,7 +150,7 @@ pub(super) fn unheard(plan: &Plan, outcome: &Outcome) -> Vec<ToolError> {
         });
     };
     for (index, node) in plan.nodes.iter().enumerate() {
-        let refused = outcome.unheard[index];
+        let refused = refused[index];
         if refused > 0 {
             let messages = counted(refused, "SDK message was", "SDK messages were");
             let limit = PER_SECOND >> 20;
@@ -156,7 +159,7 @@ pub(super) fn unheard(plan: &Plan, outcome: &Outcome) -> Vec<ToolError> {
                 "{name} sent more than {limit} MiB per second of virtual time: {messages} not looked at"
             ));
         }
-        let Some(counters) = outcome.counters.nodes.get(index) else {
+        let Some(counters) = counters.nodes.get(index) else {
             continue;
         };
         if counters.outputs_lost > 0 {

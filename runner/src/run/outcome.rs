@@ -6,6 +6,7 @@ use chaosrun_vmm::machine::StateHash;
 use chaosrun_vmm::world::Counters;
 
 use super::collect::Collected;
+use super::notes::unheard;
 use crate::outcome::event::Event;
 use crate::plan::Plan;
 use crate::property::{Judgement, NeverReady};
@@ -114,4 +115,27 @@ pub struct Outcome {
     pub unhealed: Vec<String>,
     /// What networks and disks did.
     pub counters: Counters,
+}
+
+impl Outcome {
+    /// Why its verdicts are not about all that its plan says, if they are not, as a clause. A run that ends
+    /// at a failure or whose nodes do not get ready has been judged.
+    #[must_use]
+    pub fn unjudged(&self, plan: &Plan) -> Option<String> {
+        if let End::Stopped(why) | End::Unimplemented(why) = &self.end {
+            return Some(why.clone());
+        }
+        let floods = unheard(plan, &self.unheard, &self.counters).into_iter();
+        let mut all = floods.map(|error| error.message);
+        all.next().or_else(|| self.unhealed.first().cloned())
+    }
+
+    /// Whether it violated a property. None if that is not known, since it ended before its time or was not
+    /// judged in full.
+    #[must_use]
+    pub fn violates(&self, plan: &Plan, property: &str) -> Option<bool> {
+        let is_violated = Judgement::violated(&self.judgements, property).is_some();
+        let is_whole = self.end == End::Complete && self.unjudged(plan).is_none();
+        (is_violated || is_whole).then_some(is_violated)
+    }
 }

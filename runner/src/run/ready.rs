@@ -30,11 +30,9 @@ pub trait ReadyRuns: Sync {
     /// What was kept under a name, if it is there.
     fn find(&self, name: &str) -> Option<Vec<u8>>;
 
-    /// There is nothing usable under a name, and a run of it begins at power-on.
-    fn begin(&self, name: &str);
-
-    /// All nodes of that run are ready. Whether it is worth keeping.
-    fn wants(&self, name: &str) -> bool;
+    /// Whether a run is worth keeping whose nodes are all ready after they have
+    /// [executed](World::executed) so many instructions.
+    fn wants(&self, executed: u64) -> bool;
 
     /// Keeps it.
     fn keep(&self, name: &str, run: Kept);
@@ -77,9 +75,7 @@ pub(super) fn run_by(
             Err(error) => runs.refuse(&name, &error.to_string()),
         }
     }
-    let setup = (makers.new)()?;
-    runs.begin(&name);
-    run_and_keep(setup, runs, &name, task.captures, watch)
+    run_and_keep((makers.new)()?, runs, &name, task.captures, watch)
 }
 
 /// A world of a plan whose nodes are all ready, and how it came there, if a run was kept at that moment.
@@ -116,7 +112,7 @@ fn run_and_keep(
             shown += last.weight();
             let ready = drive.mind.gets_ready();
             if ready
-                && runs.wants(name)
+                && runs.wants(drive.world.executed())
                 // What can't be kept is executed again.
                 && let Ok(kept) = drive.keep(captures)
             {

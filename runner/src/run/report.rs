@@ -365,7 +365,9 @@ fn errors(report: &mut Report, plan: &Plan, outcome: &Outcome) {
             help: None,
         });
     }
-    report.errors.extend(unheard(plan, outcome));
+    report
+        .errors
+        .extend(unheard(plan, &outcome.unheard, &outcome.counters));
     for text in &outcome.unhealed {
         report.errors.push(ToolError {
             cause: ErrorCause::Interrupted,

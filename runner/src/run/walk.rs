@@ -5,13 +5,14 @@ use std::ops::Range;
 
 use chaosrun_vmm::engine::Gone;
 use chaosrun_vmm::tape::{Tape, Topic};
-use chaosrun_vmm::world::{Checkpoint, World};
+use chaosrun_vmm::world::{Checkpoint, Counters, World};
 
 use super::decisions::{Decision, Noted};
 use super::drive::{Drive, RunError, Setup, Watch};
 use super::jumps::Bookmark;
 use super::kept::{SHOWN_MAX, Shown};
 use super::mind::Mind;
+use super::notes::unheard;
 use super::outcome::End;
 use super::report::networks;
 use super::sights::Sights;
@@ -76,6 +77,9 @@ pub struct Walked<'a> {
     pub moment: Moment<'a>,
     /// What can be said of all properties now.
     pub verdicts: Vec<Judgement>,
+    /// Why they are not about all that happened, as a run's error would say: a guest has met a limit of the
+    /// engine or has sent more than is looked at, or a fault was not undone.
+    pub unjudged: Option<String>,
     /// What guests have shown of their state.
     pub sights: Sights,
     /// Which ways the branches of their programs went since the moment that was gone on from, if that is
@@ -272,7 +276,9 @@ impl<'a> Walker<'a> {
             let first = first.get(&stream).copied().or(unknown)?;
             (first < next).then_some((stream, first..next))
         });
+        let counters = drive.world.counters();
         Ok(Walked {
+            unjudged: unjudged(self.plan, &drive.mind, &counters),
             drawn: drawn.collect(),
             crashes: drive
                 .mind
@@ -284,7 +290,7 @@ impl<'a> Walker<'a> {
             sights: drive.mind.sights().clone(),
             coverage: drive.world.take_coverage(),
             traffic: {
-                let now = networks(self.plan, &drive.world.counters());
+                let now = networks(self.plan, &counters);
                 let both = now.iter().zip(&carried);
                 both.map(|(now, before)| now.since(before)).collect()
             },
@@ -317,4 +323,18 @@ fn positions(world: &mut World, mind: &Mind<'_>) -> BTreeMap<String, u64> {
     let of_nodes = (0..mind.plan.nodes.len()).flat_map(|node| world.drawn(node));
     let all = of_nodes.chain(mind.director().drawn().cloned());
     all.map(|state| (state.name, state.next)).collect()
+}
+
+/// See [`Walked::unjudged`].
+fn unjudged(plan: &Plan, mind: &Mind<'_>, counters: &Counters) -> Option<String> {
+    let of_its_end = match mind.over() {
+        Some(End::Unimplemented(what)) => Some(what),
+        Some(End::Complete) => {
+            let (_, unhealed) = mind.director().clone().close(mind.since_ready());
+            unhealed.into_iter().next()
+        }
+        _ => mind.director().unhealed().first().cloned(),
+    };
+    let floods = unheard(plan, &mind.unheard(), counters);
+    of_its_end.or(floods.into_iter().next().map(|error| error.message))
 }

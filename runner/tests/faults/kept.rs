@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use chaosrun::explore::arm::Arm;
 use chaosrun::explore::ground::{Ground, Source};
@@ -147,11 +148,8 @@ impl ReadyRuns for Memory {
         found.inspect(|_| self.note("found"))
     }
 
-    fn begin(&self, _: &str) {
-        self.note("executed");
-    }
-
-    fn wants(&self, _: &str) -> bool {
+    fn wants(&self, _: u64) -> bool {
+        self.note("got ready");
         true
     }
 
@@ -200,7 +198,7 @@ fn a_run_begins_where_an_earlier_one_was_ready_whatever_comes_later() {
         assert!(traffic == again && some, "{text}");
         std::mem::take(&mut *kept.asked.lock().unwrap())
     };
-    assert_eq!(same(READY, 1), ["executed"]);
+    assert_eq!(same(READY, 1), ["got ready"]);
     assert_eq!(same(READY, 1), ["found"]);
     // What comes later and what is judged may change.
     let later = READY
@@ -217,15 +215,15 @@ fn a_run_begins_where_an_earlier_one_was_ready_whatever_comes_later() {
     // A run that ends before all are ready does not begin there.
     let early = later.replace("\"late\"", "\"early\"");
     let early = early.replace("seed=1", "seed=1 stop-on-failure=#true");
-    assert_eq!(same(&early, 1), ["found", "executed"]);
+    assert_eq!(same(&early, 1), ["found"]);
     // What matters before that may not.
     for other in [("300us", "200us"), ("seed=1", "seed=1 hash-every=\"70ms\"")] {
-        assert_eq!(same(&READY.replace(other.0, other.1), 1), ["executed"]);
+        assert_eq!(same(&READY.replace(other.0, other.1), 1), ["got ready"]);
     }
-    assert_eq!(same(READY, 2), ["executed"]);
+    assert_eq!(same(READY, 2), ["got ready"]);
     // Seeds may have the beginning of another one.
     let shared = READY.replace("faults {", "ready seed=1\n faults {");
-    assert_eq!(same(&shared, 1), ["executed"]);
+    assert_eq!(same(&shared, 1), ["got ready"]);
     assert_eq!([same(&shared, 2), same(&shared, 3)], [["found"], ["found"]]);
     for bytes in kept.runs.lock().unwrap().values_mut() {
         bytes.truncate(bytes.len() / 2);
@@ -270,8 +268,12 @@ fn a_search_begins_where_a_run_was_ready_and_is_not_charged_for_boots() {
             boots,
             ready,
         };
-        // Only a way from power-on asks whether to go on.
-        let stop = || ready.map(|_| "it began at power-on".to_owned());
+        // Only a way from power-on asks more than once whether to go on.
+        let asked = AtomicBool::new(false);
+        let stop = || {
+            let again = asked.swap(true, Ordering::Relaxed);
+            (again && ready.is_some()).then(|| "it began at power-on".to_owned())
+        };
         let mut ground = Ground::new(source, 2, u64::MAX, &stop).unwrap().unwrap();
         let (ready_ns, end_ns) = ground.span_ns;
         let settings = Settings {
@@ -291,7 +293,7 @@ fn a_search_begins_where_a_run_was_ready_and_is_not_charged_for_boots() {
         search
     };
     let searched = search(&boots, Some(&kept));
-    assert_eq!(*kept.asked.lock().unwrap(), ["executed", "found"]);
+    assert_eq!(*kept.asked.lock().unwrap(), ["got ready", "found"]);
     assert!(searched == search(&Boots::fresh(), None));
     // The run has three boots and each of three branches has one, which is most of what they retire.
     let charged = searched.rounds[0].instructions;

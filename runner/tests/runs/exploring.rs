@@ -9,7 +9,8 @@ use chaosrun::explore::saved::Saved;
 use serde_json::Value;
 
 use crate::program::{
-    HOST_CANNOT, INCONCLUSIVE, INVALID_SCENARIO, PASSED, PROPERTY_FAILED, Place, Ran, guest,
+    HOST_CANNOT, INCONCLUSIVE, INVALID_SCENARIO, NOTHING_SELECTED, PASSED, PROPERTY_FAILED, Place,
+    Ran, cluster, guest, judged,
 };
 
 const USAGE: Option<i32> = Some(2);
@@ -340,7 +341,7 @@ fn what_is_not_durable_is_lost_in_some_timeline_and_what_is_never() {
 }
 
 /// A store that loses what it has told of, whichever of two kinds of faults hits it.
-fn forgetful(until: &str, rest: &str) -> Place {
+pub fn forgetful(until: &str, rest: &str) -> Place {
     let stores = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/puzzles/stores.kdl");
     Place::new(&format!(
         r#"scenario "forgetful" schema=1 {{
@@ -516,6 +517,7 @@ fn neither_workers_nor_pauses_nor_a_kill_make_a_difference_to_a_search() {
         .spawn()
         .unwrap();
     while !Saved::read(&place.path("killed")).is_ok_and(|saved| saved.search.is_some()) {
+        assert_eq!(child.try_wait().unwrap(), None, "it has ended by itself");
         std::thread::sleep(Duration::from_millis(50));
     }
     child.kill().unwrap();
@@ -586,6 +588,8 @@ fn what_can_not_go_on_is_refused_by_name() {
     says(&seeds, USAGE, "chaosrun::explore::seeds");
     place.run(&[]).exits(PASSED);
     says(&["resume", "out", "--seed", "2"], USAGE, "resume::begun");
+    let none = ["resume", "out", "-E", "scenario(none)"];
+    says(&none, NOTHING_SELECTED, "nothing is selected");
     let path = place.path("out/checkpoint.json");
     let good = fs::read_to_string(&path).unwrap();
     fs::write(&path, good.replace("\"seed\":1", "\"seed\":2")).unwrap();
@@ -605,6 +609,53 @@ fn what_can_not_go_on_is_refused_by_name() {
 fn a_search_without_anything_to_change_says_what_to_add() {
     let place = maze(r#"mode="schedule" rounds=1"#);
     place.run(&[]).exits(INVALID_SCENARIO).says("interleave");
+}
+
+#[test]
+fn a_search_of_one_branch_says_that_it_does_not_fork() {
+    let place = maze(r#"mode="inputs" rounds=1 branches=1"#);
+    place.run(&[]).exits(PASSED).says("forking takes two");
+}
+
+#[test]
+fn a_search_tells_how_often_a_property_could_not_be_decided() {
+    let more = r#"run duration="200ms"; explore mode="random" rounds=1 branches=3"#;
+    let text = judged(&cluster("calm", "", more), r#"monotonic "nothing""#);
+    let ran = Place::new(&text).run(&[]);
+    ran.exits(INCONCLUSIVE)
+        .notes("`monotonic: nothing` could not be decided in 3 of 3 timelines");
+}
+
+/// A node with `misbehave` that is searched by branches of which none comes to the end of the run.
+fn briefly(args: &str, property: &str) -> Place {
+    let guest = guest("misbehave");
+    Place::new(&format!(
+        r#"scenario "brief" schema=1 {{
+    kernel "tiny"
+    guest "g" crate="{guest}" {{ args {args}; }}
+    node "n1" {{ guest "g"; memory "64MiB"; }}
+    properties {{ {property}; }}
+    run duration="2s"
+    explore mode="random" rounds=1 branches=16 checkpoint-every="100ms"
+}}"#
+    ))
+}
+
+#[test]
+fn what_has_to_happen_once_may_do_so_in_a_branch_that_never_ends() {
+    let place = briefly(r#""maybe" "calm""#, r#"sometimes "the calm node goes on""#);
+    let seed = place.seed_that_exits(PROPERTY_FAILED);
+    let ran = place.run(&["--seed", &seed]);
+    let why = ran.exits(PASSED).judges("the calm node goes on", "pass");
+    assert!(why.contains("though not in this one"), "{why}");
+}
+
+#[test]
+fn half_a_line_at_the_end_of_a_branch_is_no_finding() {
+    let place = briefly(r#""stammer""#, r#"never console="/^x+$/""#);
+    place.run(&[]).exits(PASSED);
+    let place = briefly(r#""stammer""#, r#"never console="/^x+y$/""#);
+    place.run(&[]).exits(PROPERTY_FAILED);
 }
 
 #[test]

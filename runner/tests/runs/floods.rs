@@ -1,6 +1,8 @@
 //! Guests that send too much of something, or nonsense: the run ends, neither memory nor disk of the host
 //! fills, what is cut is told, and what could not be judged is no pass.
 
+use std::process::Command;
+
 use crate::program::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Place, Ran, cluster, judged, run};
 
 /// The memory that a run may take, in KiB of address space.
@@ -111,6 +113,27 @@ fn is_cut(ran: &Ran) {
             .iter()
             .all(|(_, message)| !message.contains("calm"))
     );
+}
+
+#[test]
+fn a_search_does_not_pass_if_only_some_of_its_branches_were_cut() {
+    let more = r#"run duration="400ms"; explore mode="random" rounds=1 branches=12"#;
+    let place = Place::new(&cluster("maybe messages event", "speed 100", more));
+    let seed = place.seed_that_exits(PASSED);
+    let ran = place.run(&["--seed", &seed]);
+    let error = ran.exits(INCONCLUSIVE).error("chaosrun::explore::unjudged");
+    assert!(
+        error.contains("of 12 branches") && error.contains("bad sent more"),
+        "{error}"
+    );
+    assert_eq!(ran.errors().len(), 1, "its own run has none");
+    let mut again = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    again.current_dir(place.path(""));
+    again.args(["out/unjudged.kdl", "--replay", "none", "--out", "again"]);
+    place
+        .ran(&mut again)
+        .exits(INCONCLUSIVE)
+        .says("bad sent more than");
 }
 
 #[test]

@@ -1,13 +1,31 @@
-//! The boots that chaosrun keeps for the next run: whatever becomes of the process that writes them, or of
-//! the disk that they are on, all runs come to the same.
+//! The boots and ready clusters that chaosrun keeps for the next run: whatever becomes of the process that
+//! writes them, or of the disk that they are on, all runs come to the same.
 
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use chaosrun::explore::saved::Saved;
+
 use crate::independence::scenario;
-use crate::program::{PASSED, PROPERTY_FAILED, Place, cluster};
+use crate::program::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Place, cluster};
+
+/// The folders of the cache.
+const BOOTS: &str = "boots";
+const READY: &str = "ready";
+
+/// A node that is worth keeping when it is ready, which takes 8 MB then.
+const SLOW_TO_START: &str = r#"scenario "slow" schema=1 {
+    kernel "tiny"
+    guest "g" {
+        packages "busybox-static"
+        command "/bin/sh" "-c" "head -c 8000000 /dev/urandom >/noise; echo up; sleep 9"
+    }
+    node "n1" { guest "g"; memory "64MiB"; }
+    ready console="up"
+    run duration="100ms"
+}"#;
 
 /// A place with a cache that shares kernels and guests with the user's, and has no boots yet.
 fn place(scenario: &str) -> Place {
@@ -20,7 +38,7 @@ fn place(scenario: &str) -> Place {
     fs::create_dir_all(&own).unwrap();
     for entry in fs::read_dir(base.join("chaosrun")).unwrap().flatten() {
         let name = entry.file_name();
-        if !["boots", "ready"].contains(&name.to_str().unwrap()) {
+        if ![BOOTS, READY].contains(&name.to_str().unwrap()) {
             symlink(entry.path(), own.join(name)).unwrap();
         }
     }
@@ -32,9 +50,9 @@ fn with_cache<'a>(place: &Place, command: &'a mut Command) -> &'a mut Command {
     command.env("XDG_CACHE_HOME", place.path("cache"))
 }
 
-/// The files of boots, and what is on its way to become one.
-fn boots(place: &Place) -> Vec<PathBuf> {
-    let files = fs::read_dir(place.path("cache/chaosrun/boots"));
+/// The files in a folder of the cache, with those that are not whole yet.
+fn kept(place: &Place, folder: &str) -> Vec<PathBuf> {
+    let files = fs::read_dir(place.path("cache/chaosrun").join(folder));
     let files = files.into_iter().flatten().flatten();
     files.map(|entry| entry.path()).collect()
 }
@@ -45,18 +63,19 @@ fn state_hash(place: &Place, command: &mut Command) -> serde_json::Value {
     ran.exits(PASSED).report()["run"]["state_hash"].clone()
 }
 
-/// Kills a run as soon as it has begun to write a boot. Returns whether it was in the middle of that.
-fn is_killed_while_it_writes(place: &Place) -> bool {
+/// Kills a run as soon as it has begun to write into a folder of the cache. Returns whether it was in the
+/// middle of that.
+fn is_killed_while_it_writes(place: &Place, folder: &str) -> bool {
     let mut command = place.command(&[]);
     let quiet = command.stdout(Stdio::null()).stderr(Stdio::null());
     let mut child = with_cache(place, quiet).spawn().unwrap();
-    while boots(place).is_empty() && child.try_wait().unwrap().is_none() {
+    while kept(place, folder).is_empty() && child.try_wait().unwrap().is_none() {
         std::thread::yield_now();
     }
     child.kill().unwrap();
     child.wait().unwrap();
-    let left = boots(place);
-    let whole = |file: &PathBuf| file.extension().is_some_and(|ending| ending == "boot");
+    let left = kept(place, folder);
+    let whole = |file: &PathBuf| file.extension().is_some_and(|ending| ending != "part");
     let in_the_middle = !left.is_empty() && !left.iter().any(whole);
     if !in_the_middle {
         left.iter().for_each(|file| fs::remove_file(file).unwrap());
@@ -69,7 +88,7 @@ fn runs_come_to_the_same_whoever_was_killed_while_it_kept_boots() {
     let place = place(&scenario());
     let expected = state_hash(&place, &mut place.command(&["--boot", "fresh"]));
     // On a busy host a file may be complete before anybody has looked.
-    assert!((0..20).any(|_| is_killed_while_it_writes(&place)));
+    assert!((0..20).any(|_| is_killed_while_it_writes(&place, BOOTS)));
     // Once to execute the boots, once to begin behind them.
     assert_eq!(state_hash(&place, &mut place.command(&[])), expected);
     assert_eq!(state_hash(&place, &mut place.command(&[])), expected);
@@ -82,7 +101,7 @@ fn runs_come_to_the_same_without_room_for_boots_and_beside_others() {
     // Reports have room, boots of several megabytes do not.
     let mut full = place.limited("ulimit -f 10000", &[]);
     assert_eq!(state_hash(&place, &mut full), expected);
-    assert!(boots(&place).is_empty(), "{:?}", boots(&place));
+    assert_eq!(kept(&place, BOOTS), [] as [PathBuf; 0]);
 
     // Both have to execute the boots, and both want to keep them.
     let begin = |out: &str| -> Child {
@@ -97,8 +116,57 @@ fn runs_come_to_the_same_without_room_for_boots_and_beside_others() {
         let report: serde_json::Value = serde_json::from_slice(&report).unwrap();
         assert_eq!(report["reports"][0]["run"]["state_hash"], expected);
     }
-    assert!(!boots(&place).is_empty());
+    assert!(!kept(&place, BOOTS).is_empty());
     assert_eq!(state_hash(&place, &mut place.command(&[])), expected);
+}
+
+#[test]
+fn runs_come_to_the_same_whatever_becomes_of_a_ready_cluster() {
+    let place = place(SLOW_TO_START);
+    let expected = state_hash(&place, &mut place.command(&["--boot", "fresh"]));
+    let same = |command: &mut Command| {
+        let ran = place.ran(with_cache(&place, command));
+        assert_eq!(ran.exits(PASSED).report()["run"]["state_hash"], expected);
+        ran
+    };
+    same(&mut place.limited("ulimit -f 4000", &[])).says("a ready cluster was not kept");
+    assert_eq!(kept(&place, READY), [] as [PathBuf; 0]);
+
+    assert!((0..20).any(|_| is_killed_while_it_writes(&place, READY)));
+    let parts = kept(&place, READY);
+    same(&mut place.command(&[]));
+    let mut files = kept(&place, READY).into_iter();
+    let file = files
+        .find(|file| !parts.contains(file))
+        .expect("it is kept");
+    let good = fs::read(&file).unwrap();
+    let mut flipped = good.clone();
+    flipped[good.len() / 2] ^= 1;
+    for damaged in [&flipped, &good[..good.len() - 1]] {
+        fs::write(&file, damaged).unwrap();
+        same(&mut place.command(&[])).says(&format!("{} is not used", file.display()));
+        assert!(fs::read(&file).unwrap() == good, "it is kept again");
+    }
+    let ran = same(&mut place.command(&[]));
+    assert!(!ran.stderr.contains("is not used"), "{}", ran.stderr);
+}
+
+#[test]
+fn a_search_without_time_ends_alike_whether_its_cluster_was_kept_or_not() {
+    let place = place(SLOW_TO_START);
+    let ends_at_once = || {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+        command.current_dir(place.path(""));
+        command.args(["explore", "test.kdl", "--out", "out", "--wall-limit", "1ns"]);
+        place
+            .ran(with_cache(&place, &mut command))
+            .exits(INCONCLUSIVE);
+        assert!(Saved::read(&place.path("out")).unwrap().search.is_none());
+    };
+    ends_at_once();
+    // The scenario's own run was reported instead, and has left it.
+    assert_eq!(kept(&place, READY).len(), 1);
+    ends_at_once();
 }
 
 #[test]

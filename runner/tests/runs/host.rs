@@ -82,6 +82,8 @@ fn an_old_report_is_not_taken_for_the_one_of_a_run_that_did_not_end() {
     place.run(&[]).exits(PASSED);
     assert!(place.path("out/report.json").exists());
     // The next run is killed before it ends.
+    let endless = cluster("spin", "", r#"run duration="1000s""#);
+    fs::write(place.path("test.kdl"), endless).expect("it can be written");
     let mut child = place
         .command(&[])
         .stderr(Stdio::piped())

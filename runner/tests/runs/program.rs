@@ -120,6 +120,13 @@ impl Place {
         self.ran(&mut self.command(options))
     }
 
+    /// A seed with which the scenario's own run exits so, as about every second one does.
+    pub fn seed_that_exits(&self, code: Option<i32>) -> String {
+        let does = |seed: &String| self.run(&["--seeds", &format!("{seed}..{seed}")]).code == code;
+        let mut seeds = (1..30).map(|seed| seed.to_string());
+        seeds.find(does).expect("one of so many does")
+    }
+
     /// Runs a command, and takes what it left in `out`.
     pub fn ran(&self, command: &mut Command) -> Ran {
         let output = command.output().expect("it can be started");

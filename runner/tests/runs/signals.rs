@@ -5,8 +5,10 @@ use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::Duration;
 
+use crate::debugging::failing;
+use crate::exploring::forgetful;
 use crate::host::{folder_of, of_package};
-use crate::program::{INCONCLUSIVE, Place, Ran, cluster};
+use crate::program::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Place, Ran, cluster};
 
 /// Reads stderr until a line has this in it, and goes on reading it elsewhere.
 pub fn wait_for(child: &mut Child, text: &str) -> String {
@@ -92,12 +94,80 @@ fn sigterm_is_as_good_and_seeds_that_did_not_run_are_told() {
 }
 
 #[test]
+fn a_finding_outlives_a_signal_while_it_is_reduced() {
+    let place = forgetful("400ms", r#"run duration="1s"; explore mode="random""#);
+    let is_cut_short = || {
+        let ran = while_it_runs(&place, &[], "looking for the faults", |child| {
+            signal(child, "TERM")
+        });
+        ran.exits(PROPERTY_FAILED).judges("monotonic", "fail");
+        let mut again = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+        again.current_dir(place.path(""));
+        place
+            .ran(again.args(["reproduce", "out/findings/001"]))
+            .exits(PASSED);
+        ran.stdout.contains("the finding is as it was found")
+    };
+    // On a busy host it may be reduced before the signal is sent.
+    assert!((0..20).any(|_| is_cut_short()));
+}
+
+#[test]
+fn a_signal_during_a_search_keeps_the_next_one_from_beginning() {
+    let more = r#"run duration="1s"; explore rounds=1000000 wall-limit="5m"
+    matrix { variant "one"; variant "two"; }"#;
+    let place = Place::new(&cluster("calm", "", more));
+    let ran = while_it_runs(&place, &[], "exploring", |child| signal(child, "TERM"));
+    ran.exits(INCONCLUSIVE)
+        .says("1 of 2 scenarios were not run");
+    assert!(!ran.stderr.contains("[two]"), "{}", ran.stderr);
+}
+
+#[test]
+fn nothing_is_concluded_from_a_recording_that_was_not_run_to_its_end() {
+    let (place, recording) = failing();
+    let is_cut_short = || {
+        let mut triage = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+        triage.arg("triage").arg(&recording);
+        triage.current_dir(place.path("")).stdout(Stdio::piped());
+        let mut child = triage.stderr(Stdio::piped()).spawn().unwrap();
+        wait_for(&mut child, "running");
+        signal(&child, "INT");
+        let output = child.wait_with_output().unwrap();
+        let code = output.status.code();
+        assert!(code == INCONCLUSIVE || code == PASSED, "{code:?}");
+        code == INCONCLUSIVE && output.stdout.is_empty()
+    };
+    // On a busy host it may be over before the signal is sent.
+    assert!((0..20).any(|_| is_cut_short()));
+}
+
+#[test]
 fn ctrl_c_during_the_boot_reports_what_booted() {
     // A node that computes with interrupts off never becomes ready.
     let more = r#"ready within="1000s"; run duration="1s" wall-limit="10m""#;
     let place = Place::new(&cluster("silent", "", more));
     let ran = while_it_runs(&place, &[], "begins", |child| signal(child, "INT"));
     is_partial(&ran);
+}
+
+#[test]
+fn a_signal_that_comes_twice_as_from_timeout_is_one() {
+    let place = Place::new(&cluster("spin", "", ENDLESS));
+    let twice = |child: &Child| {
+        // Two kinds, because a signal that is still pending is not sent again (signal(7)).
+        let mut kill = Command::new("sh");
+        kill.args([
+            "-c",
+            "kill -s INT $0; kill -s TERM $0",
+            &child.id().to_string(),
+        ]);
+        kill.status().expect("there is `kill`");
+    };
+    // On a busy host they may come far apart.
+    let mut runs = (0..5).map(|_| while_it_runs(&place, &[], "begins", twice));
+    let ran = runs.find(|ran| !ran.stderr.contains("interrupted again"));
+    is_partial(&ran.expect("the second one is not heeded"));
 }
 
 #[test]
@@ -116,9 +186,12 @@ fn a_second_signal_ends_it_at_once() {
         .expect("it can be written");
     let ran = while_it_runs(&place, &["--replay", "none"], "begins", |child| {
         has_computed(child, Duration::from_millis(500));
-        // Two kinds, because a signal that is still pending is not sent again (signal(7)).
         signal(child, "INT");
-        signal(child, "TERM");
+        let said = || std::fs::read_to_string(place.path("stderr.txt")).unwrap_or_default();
+        assert!(within(PATIENCE, || said().contains("interrupted")));
+        // One that follows at once is taken for the same.
+        sleep(Duration::from_secs(2));
+        signal(child, "INT");
     });
     ran.exits(INCONCLUSIVE).says("interrupted again");
     assert!(ran.document.is_null());

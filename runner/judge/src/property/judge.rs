@@ -115,6 +115,12 @@ impl Judge {
         self.failed
     }
 
+    /// Keeps [`Judge::finish`] from taking unfinished lines for whole ones, where the run only pauses: half a
+    /// line may match what the whole one will not, or the other way round.
+    pub fn forget_unfinished_lines(&mut self) {
+        self.lines = Lines::default();
+    }
+
     /// Decides: the judgements in the order of the plan's properties, with each SDK assertion's at
     /// the place of `assertions`. There is one for each property at least. Where a plan has no `assertions`,
     /// those that are violated come last: what a program calls impossible must not pass unseen.

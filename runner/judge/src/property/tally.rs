@@ -17,6 +17,7 @@ use crate::outcome::{FindingKind, Verdict};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tally {
     runs: u64,
+    parts: u64,
     properties: BTreeMap<String, Count>,
 }
 
@@ -42,9 +43,22 @@ impl Tally {
         }
     }
 
+    /// Adds the judgements of a part of a run, as a branch of a search is: what happened in it has happened,
+    /// and what did not says nothing.
+    pub fn add_part(&mut self, judgements: &[Judgement]) {
+        self.parts += 1;
+        for judgement in judgements {
+            if !judgement.unreached && judgement.verdict != Verdict::Inconclusive {
+                let count = self.properties.entry(judgement.name.clone()).or_default();
+                count.reached += 1;
+            }
+        }
+    }
+
     /// Adds what another tally counted, in any order.
     pub fn merge(&mut self, other: &Self) {
         self.runs += other.runs;
+        self.parts += other.parts;
         for (name, theirs) in &other.properties {
             let count = self.properties.entry(name.clone()).or_default();
             count.reached += theirs.reached;
@@ -55,14 +69,17 @@ impl Tally {
 
     /// Gives one run's judgements the verdicts that hold over all runs.
     pub fn settle(&self, judgements: &mut [Judgement]) {
-        if self.runs < 2 {
+        if self.runs + self.parts < 2 {
             return;
         }
         for judgement in judgements.iter_mut().filter(|j| j.unreached) {
             let Some(count) = self.properties.get(&judgement.name) else {
                 continue;
             };
-            let runs = counted(self.runs, "run", "runs");
+            let mut runs = counted(self.runs, "run", "runs");
+            if self.parts > 0 {
+                runs += &format!(" and {}", counted(self.parts, "branch", "branches"));
+            }
             if count.reached > 0 {
                 judgement.verdict = Verdict::Pass;
                 judgement.failure = None;

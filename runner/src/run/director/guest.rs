@@ -242,6 +242,11 @@ impl Director<'_> {
         self.unhealed.push(text);
     }
 
+    /// What is known so far not to have been undone, in sentences.
+    pub fn unhealed(&self) -> &[String] {
+        &self.unhealed
+    }
+
     /// The run ends at `now`: what is to be recorded of nodes that never answered, and what could not be
     /// undone, in sentences.
     pub fn close(&mut self, now: u64) -> (Vec<Deed>, Vec<String>) {
