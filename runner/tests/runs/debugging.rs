@@ -13,7 +13,7 @@ use crate::recordings::{chaosrun, said};
 const USAGE: Option<i32> = Some(2);
 
 /// A run that fails because a drawn interrupt hits the node `a`, and not `b`; and the folder of its reports.
-pub fn failing() -> (Place, PathBuf) {
+fn failing() -> (Place, PathBuf) {
     let guest = guest("misbehave");
     let place = Place::new(&format!(
         r#"scenario "test" schema=1 {{

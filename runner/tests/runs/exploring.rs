@@ -36,7 +36,8 @@ fn maze(explore: &str) -> Place {
     puzzle("maze", "", &format!(r#"checkpoint-every="20ms" {explore}"#))
 }
 
-fn chaosrun(place: &Place, args: &[&str]) -> Command {
+/// The program with these arguments and no others, in a place.
+pub fn chaosrun(place: &Place, args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
     command
         .current_dir(place.path("."))

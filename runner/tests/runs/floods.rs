@@ -1,8 +1,7 @@
 //! Guests that send too much of something, or nonsense: the run ends, neither memory nor disk of the host
 //! fills, what is cut is told, and what could not be judged is no pass.
 
-use std::process::Command;
-
+use crate::exploring::chaosrun;
 use crate::program::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Place, Ran, cluster, judged, run};
 
 /// The memory that a run may take, in KiB of address space.
@@ -127,11 +126,9 @@ fn a_search_does_not_pass_if_only_some_of_its_branches_were_cut() {
         "{error}"
     );
     assert_eq!(ran.errors().len(), 1, "its own run has none");
-    let mut again = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
-    again.current_dir(place.path(""));
-    again.args(["out/unjudged.kdl", "--replay", "none", "--out", "again"]);
+    let again = ["out/unjudged.kdl", "--replay", "none", "--out", "again"];
     place
-        .ran(&mut again)
+        .ran(&mut chaosrun(&place, &again))
         .exits(INCONCLUSIVE)
         .says("bad sent more than");
 }

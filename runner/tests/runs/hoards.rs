@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 
 use chaosrun::explore::saved::Saved;
 
+use crate::exploring::chaosrun;
 use crate::independence::scenario;
 use crate::program::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Place, cluster};
 
@@ -155,9 +156,8 @@ fn runs_come_to_the_same_whatever_becomes_of_a_ready_cluster() {
 fn a_search_without_time_ends_alike_whether_its_cluster_was_kept_or_not() {
     let place = place(SLOW_TO_START);
     let ends_at_once = || {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
-        command.current_dir(place.path(""));
-        command.args(["explore", "test.kdl", "--out", "out", "--wall-limit", "1ns"]);
+        let hasty = ["explore", "test.kdl", "--out", "out", "--wall-limit", "1ns"];
+        let mut command = chaosrun(&place, &hasty);
         place
             .ran(with_cache(&place, &mut command))
             .exits(INCONCLUSIVE);
@@ -203,8 +203,7 @@ fn a_search_that_has_to_fetch_packages_is_like_any_later_one() {
     fs::write(place.path("test.kdl"), failing).unwrap();
     let ran = place.ran(with_cache(&place, &mut place.command(&[])));
     ran.exits(PROPERTY_FAILED).says("needs 0 of 1 fault");
-    let mut resume = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
-    resume.current_dir(place.path("")).args(["resume", "out"]);
+    let mut resume = chaosrun(&place, &["resume", "out"]);
     place
         .ran(with_cache(&place, &mut resume))
         .exits(PROPERTY_FAILED);

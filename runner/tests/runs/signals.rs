@@ -5,10 +5,10 @@ use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::Duration;
 
-use crate::debugging::failing;
-use crate::exploring::forgetful;
+use crate::exploring::{chaosrun, forgetful};
 use crate::host::{folder_of, of_package};
-use crate::program::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Place, Ran, cluster};
+use crate::program::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Place, Ran, cluster, judged};
+use crate::recordings::said;
 
 /// Reads stderr until a line has this in it, and goes on reading it elsewhere.
 pub fn wait_for(child: &mut Child, text: &str) -> String {
@@ -101,11 +101,8 @@ fn a_finding_outlives_a_signal_while_it_is_reduced() {
             signal(child, "TERM")
         });
         ran.exits(PROPERTY_FAILED).judges("monotonic", "fail");
-        let mut again = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
-        again.current_dir(place.path(""));
-        place
-            .ran(again.args(["reproduce", "out/findings/001"]))
-            .exits(PASSED);
+        let mut again = chaosrun(&place, &["reproduce", "out/findings/001"]);
+        place.ran(&mut again).exits(PASSED);
         ran.stdout.contains("the finding is as it was found")
     };
     // On a busy host it may be reduced before the signal is sent.
@@ -125,21 +122,29 @@ fn a_signal_during_a_search_keeps_the_next_one_from_beginning() {
 
 #[test]
 fn nothing_is_concluded_from_a_recording_that_was_not_run_to_its_end() {
-    let (place, recording) = failing();
-    let is_cut_short = || {
-        let mut triage = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
-        triage.arg("triage").arg(&recording);
-        triage.current_dir(place.path("")).stdout(Stdio::piped());
-        let mut child = triage.stderr(Stdio::piped()).spawn().unwrap();
-        wait_for(&mut child, "running");
-        signal(&child, "INT");
-        let output = child.wait_with_output().unwrap();
-        let code = output.status.code();
-        assert!(code == INCONCLUSIVE || code == PASSED, "{code:?}");
-        code == INCONCLUSIVE && output.stdout.is_empty()
-    };
-    // On a busy host it may be over before the signal is sent.
-    assert!((0..20).any(|_| is_cut_short()));
+    // A node computes for seconds before it fails.
+    let more = r#"faults { at "3s" { nmi "calm"; }; quiet "0s"; }; run duration="4s""#;
+    let never = r#"never console="NMI received""#;
+    let place = Place::new(&judged(&cluster("spin", "", more), never));
+    place.run(&[]).exits(PROPERTY_FAILED);
+    for subcommand in ["triage", "causes", "whatif"] {
+        let after = |millis| {
+            let mut command = chaosrun(&place, &[subcommand, "out"]);
+            command.stdout(Stdio::piped()).stderr(Stdio::piped());
+            let child = command.spawn().expect("it can be started");
+            sleep(Duration::from_millis(millis));
+            signal(&child, "TERM");
+            child.wait_with_output().expect("it ends")
+        };
+        // A signal that comes before the run has begun ends it by other means, so later ones are tried.
+        let mut outputs = (0..10).map(|doublings| after(50 << doublings));
+        let output = outputs.find(|output| {
+            output.status.code().is_some() && !said(output).contains("before anything was run")
+        });
+        let output = output.expect("it begins to run");
+        assert_eq!(output.status.code(), INCONCLUSIVE, "{}", said(&output));
+        assert!(said(&output).contains("the run was ended before there was an answer"));
+    }
 }
 
 #[test]
