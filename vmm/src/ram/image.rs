@@ -7,12 +7,14 @@ use std::fs::File;
 use std::io::{self, BufWriter, Seek, SeekFrom, Write};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use chaosrun_x86::{CodeCache, CodeStore, Memory, PAGE_SIZE};
+use chaosrun_x86::{CodeCache, CodeStore, Memory, PAGE_SIZE, PageBytes};
+use vm_memory::mmap::MmapRegionError;
 use vm_memory::{FileOffset, MmapRegion};
 
-use super::Known;
 use super::hashes::PageHashes;
+use super::page::Whole;
 use super::pages::Pages;
+use super::{Known, offset};
 
 /// The most pages that the host has found for mappings that wait to be used again, 64 MiB: a run of many
 /// scenarios has many images.
@@ -56,40 +58,70 @@ impl fmt::Debug for RamImage {
     }
 }
 
-impl RamImage {
-    /// Copies what RAM held into a file of memory.
-    ///
-    /// # Errors
-    /// If the host has no room for it.
-    pub fn new(pages: Pages) -> io::Result<Self> {
+/// A mapping of an image for reading.
+#[derive(Debug)]
+pub struct View(MmapRegion<()>);
+
+impl View {
+    /// # Panics
+    /// If there is no such page.
+    pub fn page(&self, index: u32) -> &PageBytes {
+        let at = offset(index) as usize;
+        assert!(at < self.0.size(), "an image has page {index}");
+        // SAFETY: the page lies in the mapping, of a file that is sealed against all changes.
+        unsafe { &*self.0.as_ptr().add(at).cast() }
+    }
+}
+
+/// An image that is being written.
+pub(super) struct Draft {
+    out: BufWriter<File>,
+    count: usize,
+    /// The indices of the pages so far.
+    held: Vec<u32>,
+    hashes: PageHashes,
+}
+
+impl Draft {
+    /// `count` pages of zeros.
+    pub fn new(count: usize) -> io::Result<Self> {
         let file = memory_file()?;
-        file.set_len(pages.count() as u64 * PAGE_SIZE)?;
-        let mut hashes = PageHashes::new(pages.count() as u64);
-        let mut out = BufWriter::with_capacity(WRITTEN_AT_ONCE, &file);
-        let (mut written, mut next) = (Ok(()), 0);
-        pages.each(&mut |index, bytes| {
-            hashes.update(index.into(), bytes);
-            if written.is_ok() && index != next {
-                written = out
-                    .seek(SeekFrom::Start(u64::from(index) * PAGE_SIZE))
-                    .map(drop);
-            }
-            if written.is_ok() {
-                written = out.write_all(bytes);
-            }
-            next = index + 1;
-        });
-        written?;
-        out.into_inner()?;
-        seal(&file)?;
+        file.set_len(count as u64 * PAGE_SIZE)?;
         Ok(Self {
-            file: Arc::new(file),
-            pages,
-            hashes,
-            spares: Mutex::default(),
+            out: BufWriter::with_capacity(WRITTEN_AT_ONCE, file),
+            count,
+            held: Vec::new(),
+            hashes: PageHashes::new(count as u64),
         })
     }
 
+    pub fn add(&mut self, index: u32, bytes: &PageBytes) -> io::Result<()> {
+        if index != self.held.last().map_or(0, |last| last + 1) {
+            self.out.seek(SeekFrom::Start(offset(index)))?;
+        }
+        self.held.push(index);
+        self.hashes.update(index.into(), bytes);
+        self.out.write_all(bytes)
+    }
+
+    pub fn finish(self) -> io::Result<RamImage> {
+        let file = Arc::new(self.out.into_inner()?);
+        seal(&file)?;
+        let view = map(&file, self.count, libc::PROT_READ).map_err(io::Error::other)?;
+        let (view, mut pages) = (Arc::new(View(view)), Pages::zeros(self.count));
+        for index in self.held {
+            pages.set(index, Whole::InImage(Arc::clone(&view), index));
+        }
+        Ok(RamImage {
+            file,
+            pages,
+            hashes: self.hashes,
+            spares: Mutex::default(),
+        })
+    }
+}
+
+impl RamImage {
     /// Keeps a mapping for whoever maps the image next, as far as there is room.
     pub fn keep_spare(&self, spare: Spare) {
         let mut spares = self.spares();
@@ -122,16 +154,22 @@ impl RamImage {
     ///
     /// # Errors
     /// If the host refuses the mapping.
-    pub fn map(&self) -> Result<MmapRegion<()>, vm_memory::mmap::MmapRegionError> {
-        let size = self.pages.count() * PAGE_SIZE as usize;
-        let file = FileOffset::from_arc(Arc::clone(&self.file), 0);
-        MmapRegion::build(
-            Some(file),
-            size,
+    pub fn map(&self) -> Result<MmapRegion<()>, MmapRegionError> {
+        map(
+            &self.file,
+            self.pages.count(),
             libc::PROT_READ | libc::PROT_WRITE,
-            libc::MAP_NORESERVE | libc::MAP_PRIVATE,
         )
     }
+}
+
+fn map(file: &Arc<File>, pages: usize, protection: i32) -> Result<MmapRegion<()>, MmapRegionError> {
+    MmapRegion::build(
+        Some(FileOffset::from_arc(Arc::clone(file), 0)),
+        pages * PAGE_SIZE as usize,
+        protection,
+        libc::MAP_NORESERVE | libc::MAP_PRIVATE,
+    )
 }
 
 /// A file that has no name and is not on any disk.

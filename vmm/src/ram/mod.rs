@@ -16,7 +16,7 @@ use chaosrun_x86::{CodeStore, Memory, PAGE_SIZE};
 use hashes::PageHashes;
 pub use image::Heritage;
 use image::Spare;
-pub use pages::Pages;
+pub use pages::{Pages, Settling};
 use vm_memory::MmapRegion;
 
 /// The least RAM of a machine, enough for the boot structures of the first mebibyte and a program.
@@ -505,7 +505,7 @@ mod tests {
         packing.write(&mut bytes).unwrap();
         let shelf = Shelf::read(&mut &bytes[..], 3).unwrap();
         let pages = settled.unpack(&places, &shelf).unwrap();
-        assert!(pages.image().is_some() && !pages.holds(1));
+        assert!(pages.image().is_some() && pages.held() == 5);
         let mut other = GuestRam::of(&pages, &CodeStore::default()).unwrap();
         assert!(content(&other) == content(&ram));
         assert_eq!(other.digest(|_, _| {}), ram.digest(|_, _| {}));

@@ -1,10 +1,12 @@
 //! A page of RAM at a moment. What a guest changes of a page is a few lines most of the time, so that moments
 //! keep those, and share the rest.
 
+use std::ops::Deref;
 use std::sync::Arc;
 
 use chaosrun_x86::{LineBytes, PageBytes, PageContent};
 
+use super::image::View;
 use crate::tree::Shared;
 
 /// Lines of a page that are kept apart; a page with more is kept whole.
@@ -13,15 +15,34 @@ const LINES_MAX: u32 = 24;
 /// The content of a page that is not all zeros.
 #[derive(Debug, Clone)]
 pub enum Page {
-    Whole(Arc<PageBytes>),
+    Whole(Whole),
     Patched(Arc<Patch>),
+}
+
+/// All bytes of a page, which never change.
+#[derive(Debug, Clone)]
+pub enum Whole {
+    Own(Arc<PageBytes>),
+    /// The one with this index of what RAMs are mapped over, which is in memory anyway.
+    InImage(Arc<View>, u32),
+}
+
+impl Deref for Whole {
+    type Target = PageBytes;
+
+    fn deref(&self) -> &PageBytes {
+        match self {
+            Self::Own(bytes) => bytes,
+            Self::InImage(view, index) => view.page(*index),
+        }
+    }
 }
 
 /// What another page holds, but for some lines.
 #[derive(Debug)]
 pub struct Patch {
     /// Zeros if there is none.
-    base: Option<Arc<PageBytes>>,
+    base: Option<Whole>,
     /// A bit for each line that is another one.
     patched: u64,
     /// Those lines.
@@ -31,7 +52,7 @@ pub struct Patch {
 impl Shared for Page {
     fn is(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Whole(a), Self::Whole(b)) => Arc::ptr_eq(a, b),
+            (Self::Whole(a), Self::Whole(b)) => std::ptr::eq(&**a, &**b),
             (Self::Patched(a), Self::Patched(b)) => Arc::ptr_eq(a, b),
             _ => false,
         }
@@ -55,7 +76,7 @@ impl Page {
         let near = Some(below).filter(|below| !below.is_far_from(bytes));
         let Some(patched) = near.and_then(|near| near.differences(bytes, LINES_MAX)) else {
             let is_zero = PageContent::default().differences(bytes, 0) == Some(0);
-            return (!is_zero).then(|| Self::Whole(shared(bytes)));
+            return (!is_zero).then(|| Self::Whole(Whole::Own(shared(bytes))));
         };
         if patched == 0 {
             return base.cloned().map(Self::Whole);
@@ -100,8 +121,8 @@ impl Page {
     /// What it holds, in one piece.
     pub fn bytes(&self) -> Arc<PageBytes> {
         match self {
-            Self::Whole(bytes) => Arc::clone(bytes),
-            Self::Patched(_) => Arc::new(self.content().bytes()),
+            Self::Whole(Whole::Own(bytes)) => Arc::clone(bytes),
+            _ => Arc::new(self.content().bytes()),
         }
     }
 }

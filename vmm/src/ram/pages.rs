@@ -1,12 +1,13 @@
 //! What RAM held at a moment, which shares with other moments what is the same in both.
 
+use std::io;
 use std::sync::Arc;
 
 use chaosrun_x86::{Memory, PageBytes, PageContent};
 
-use super::image::RamImage;
+use super::image::{Draft, RamImage};
 use super::offset;
-use super::page::Page;
+use super::page::{Page, Whole};
 use crate::shelf::{Packing, Places, Shelf, UnpackError};
 use crate::tree::{Tree, same};
 
@@ -32,7 +33,15 @@ impl Pages {
     /// Has RAMs that begin with this content share it until they write, which costs once what it holds.
     /// Without room for that, they copy it as before.
     pub fn settle(&mut self) {
-        self.image = RamImage::new(self.alone()).ok().map(Arc::new);
+        let (mut settling, mut added) = (Settling::new(self.count), Ok(()));
+        self.each(&mut |index, bytes| {
+            if added.is_ok() {
+                added = settling.add(index, bytes);
+            }
+        });
+        if let Ok(settled) = added.and_then(|()| settling.finish()) {
+            *self = settled;
+        }
     }
 
     /// The same, without what new RAMs are mapped over.
@@ -66,13 +75,15 @@ impl Pages {
         held.map_or_else(PageContent::default, Page::content)
     }
 
-    /// Whether a page is not one of zeros.
-    pub fn holds(&self, index: u32) -> bool {
-        self.held.get(index.into()).is_some()
+    /// How many pages are not of zeros.
+    pub fn held(&self) -> usize {
+        let mut held = 0;
+        self.held.each(&mut |_, _| held += 1);
+        held
     }
 
     /// Sets a page.
-    pub fn set(&mut self, index: u32, bytes: Arc<PageBytes>) {
+    pub(super) fn set(&mut self, index: u32, bytes: Whole) {
         *self.held.place(index.into()) = Some(Page::Whole(bytes));
     }
 
@@ -127,7 +138,7 @@ impl Pages {
         let mut changes = Vec::new();
         places.each(self.count as u64, shelf, |index, page| {
             let is_zero = PageContent::default().differences(&page, 0).is_some();
-            changes.push((index, (!is_zero).then_some(Page::Whole(page))));
+            changes.push((index, (!is_zero).then_some(Page::Whole(Whole::Own(page)))));
         })?;
         self.held.set_all(changes);
         Ok(self)
@@ -142,5 +153,49 @@ impl Pages {
         assert_eq!(self.count, other.count, "both are of one machine");
         self.held
             .differences(&other.held, &mut |index| differs(index as u32));
+    }
+}
+
+/// Makes pages that are [settled](Pages::settle) from the beginning, and so are never in memory twice.
+pub struct Settling {
+    /// Where they go; none if the host has no room for a file of memory.
+    draft: Option<Draft>,
+    /// Where they go then.
+    loose: Pages,
+}
+
+impl Settling {
+    /// For a RAM of `count` pages.
+    pub fn new(count: usize) -> Self {
+        Self {
+            draft: Draft::new(count).ok(),
+            loose: Pages::zeros(count),
+        }
+    }
+
+    /// Adds a page of the RAM that is not one of zeros, behind those that were added so far.
+    ///
+    /// # Errors
+    /// If the host has no room for it.
+    pub fn add(&mut self, index: u32, bytes: &PageBytes) -> io::Result<()> {
+        match &mut self.draft {
+            Some(draft) => draft.add(index, bytes)?,
+            None => self.loose.set(index, Whole::Own(Arc::new(*bytes))),
+        }
+        Ok(())
+    }
+
+    /// All that were added, and zeros.
+    ///
+    /// # Errors
+    /// If the host has no room for them.
+    pub fn finish(self) -> io::Result<Pages> {
+        let Some(draft) = self.draft else {
+            return Ok(self.loose);
+        };
+        let image = draft.finish()?;
+        let pages = image.pages.clone();
+        let image = Some(Arc::new(image));
+        Ok(Pages { image, ..pages })
     }
 }

@@ -5,9 +5,8 @@
 //! chaosrun only, whose hash is in the name, because what a machine does is a matter of each version.
 
 use std::io::{self, Read, Write};
-use std::sync::Arc;
 
-use chaosrun_x86::{PAGE_SIZE, PageBytes};
+use chaosrun_x86::PAGE_SIZE;
 use serde::{Deserialize, Serialize};
 
 use super::{Beginning, Jump};
@@ -20,7 +19,7 @@ use crate::machine::io::{Output, Outputs};
 use crate::machine::platform::PlatformState;
 use crate::machine::saved::{SavedMachine, SavedPlatform};
 use crate::machine::sched::SchedState;
-use crate::ram::Pages;
+use crate::ram::{Pages, Settling};
 use crate::sealed::{Kind, SealError};
 use crate::tape::StreamState;
 use crate::time::VirtTime;
@@ -50,7 +49,7 @@ pub enum FileError {
     /// It says something impossible.
     #[error("it is not understood: {0}")]
     Head(#[from] postcard::Error),
-    /// A page is outside of the RAM, or comes twice.
+    /// A page is outside of the RAM, or out of order.
     #[error("page {0} has no place in the RAM")]
     Page(u32),
 }
@@ -91,7 +90,6 @@ impl Beginning {
         let Self {
             end,
             machine,
-            pages,
             outputs,
             jumps,
         } = self;
@@ -129,7 +127,7 @@ impl Beginning {
             scheduler: scheduler.clone(),
             booted: booted.clone(),
             windows: *windows,
-            pages: *pages as u32,
+            pages: ram.held() as u32,
         };
         let head = postcard::to_allocvec(&head).map_err(io::Error::other)?;
         let mut out = zstd::Encoder::new(Vec::new(), LEVEL)?;
@@ -181,7 +179,12 @@ impl Beginning {
             windows: head.windows,
             over: None,
         };
-        Ok(Self::new(head.end, machine, head.outputs, head.jumps))
+        Ok(Self {
+            end: head.end,
+            machine,
+            outputs: head.outputs,
+            jumps: head.jumps,
+        })
     }
 }
 
@@ -196,19 +199,17 @@ fn read_head(packed: &mut impl Read) -> Result<Head, FileError> {
 
 fn read_pages(packed: &mut impl Read, count: u32, memory: u64) -> Result<Pages, FileError> {
     let all = memory / PAGE_SIZE;
-    let mut pages = Pages::zeros(all as usize);
+    let (mut pages, mut next) = (Settling::new(all as usize), 0);
+    let (mut index, mut bytes) = ([0; 4], [0; PAGE_SIZE as usize]);
     for _ in 0..count {
-        let mut index = [0; 4];
         packed.read_exact(&mut index)?;
         let index = u32::from_le_bytes(index);
-        if u64::from(index) >= all || pages.holds(index) {
+        if !(next..all).contains(&index.into()) {
             return Err(FileError::Page(index));
         }
-        let mut bytes: Arc<PageBytes> = Arc::new([0; PAGE_SIZE as usize]);
-        if let Some(bytes) = Arc::get_mut(&mut bytes) {
-            packed.read_exact(bytes)?;
-        }
-        pages.set(index, bytes);
+        next = u64::from(index) + 1;
+        packed.read_exact(&mut bytes)?;
+        pages.add(index, &bytes)?;
     }
-    Ok(pages)
+    Ok(pages.finish()?)
 }

@@ -39,8 +39,6 @@ pub struct Beginning {
     end: VirtTime,
     /// The machine at that moment, in front of the answer.
     machine: SavedMachine,
-    /// How many of its pages are not zero.
-    pages: usize,
     /// What it gives out until then, the console byte by byte.
     outputs: Vec<Output>,
     /// The times in which all vCPUs idled, in order; first one of no length at power-on.
@@ -105,25 +103,14 @@ impl Beginning {
         }
         let end = machine.now();
         let jumps = machine.jumps.take().unwrap_or_default();
-        Ok(Some(Self::new(end, machine.save()?, outputs, jumps)))
-    }
-
-    fn new(
-        end: VirtTime,
-        mut machine: SavedMachine,
-        outputs: Vec<Output>,
-        jumps: Vec<Jump>,
-    ) -> Self {
+        let mut machine = machine.save()?;
         machine.ram.settle();
-        let mut pages = 0;
-        machine.ram.each(&mut |_, _| pages += 1);
-        Self {
+        Ok(Some(Self {
             end,
-            pages,
             machine,
             outputs,
             jumps,
-        }
+        }))
     }
 
     /// What RAM holds at its end.

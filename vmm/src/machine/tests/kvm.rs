@@ -229,6 +229,45 @@ fn pages_that_the_guest_writes_are_found_as_on_the_exact_engine() {
 }
 
 #[test]
+fn a_machine_that_is_put_back_does_the_same_again() {
+    if !has_kvm() {
+        return;
+    }
+    // mov ebx, 0x200000; mov ecx, 200; loop: add [rbx], ecx; mov al, [rbx]; out to the console;
+    // add ebx, 0x1000; dec ecx; jnz; then power-off. A page that is not put back shows another sum.
+    let mut code = vec![0xbb, 0, 0, 0x20, 0, 0xb9, 200, 0, 0, 0, 0xba, 0xf8, 3, 0, 0];
+    code.extend([
+        0x01, 0x0b, 0x8a, 0x03, 0xee, 0x81, 0xc3, 0, 0x10, 0, 0, 0xff, 0xc9, 0x75, 0xf1,
+    ]);
+    code.extend(out(0x600, 5 << 2 | 1 << 5));
+    let halfway = || {
+        let mut machine = machine(&code, EngineOptions::default());
+        assert_eq!(
+            machine.run_until(VirtTime(MILLI / 10)).unwrap(),
+            Stop::Reached
+        );
+        machine
+    };
+    let rest = |machine: &mut Machine| {
+        let before = machine.state_hash().unwrap();
+        assert_eq!(machine.run_until(VirtTime(MILLI)).unwrap(), Stop::PowerOff);
+        (
+            before,
+            machine.take_console(),
+            machine.state_hash().unwrap(),
+        )
+    };
+    let expected = rest(&mut halfway());
+    assert_eq!(expected.1, Vec::from_iter((1..=200).rev()));
+    let mut machine = halfway();
+    let saved = machine.save().unwrap();
+    for _ in 0..3 {
+        assert_eq!(rest(&mut machine), expected);
+        machine.restore(&saved).unwrap();
+    }
+}
+
+#[test]
 fn signals_from_elsewhere_change_nothing() {
     if !has_kvm() {
         return;
