@@ -5,8 +5,10 @@
 //! chaosrun tells which one no longer does.
 //!
 //! ```text
-//! demo [--iterations N] [--threads N]
+//! demo [--iterations N] [--threads N] [--position-bits N]
 //! ```
+//!
+//! `--position-bits 4` plants a race in the queue, for a search to find.
 
 mod bank;
 mod queue;
@@ -21,6 +23,7 @@ use serde_json::json;
 struct Options {
     iterations: u64,
     threads: u64,
+    position_bits: u64,
 }
 
 fn main() -> ExitCode {
@@ -44,7 +47,7 @@ fn main() -> ExitCode {
     }));
 
     bank::run(options.iterations);
-    queue::run(options.threads, options.iterations);
+    queue::run(options.threads, options.iterations, options.position_bits);
 
     // A value that the host follows; a scenario can say `final "iterations" ...` or `progress ...`.
     publish("iterations", options.iterations);
@@ -62,6 +65,7 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Options, String>
     let mut options = Options {
         iterations: 100,
         threads: 2,
+        position_bits: 64,
     };
     while let Some(name) = arguments.next() {
         let mut number = || -> Result<u64, String> {
@@ -73,6 +77,7 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Options, String>
         match name.as_str() {
             "--iterations" => options.iterations = number()?.max(1),
             "--threads" => options.threads = number()?.clamp(1, 64),
+            "--position-bits" => options.position_bits = number()?.clamp(4, 64),
             other => {
                 // A place that no run may come to: the scenario would be wrong, not the program.
                 assert_unreachable!(

@@ -19,6 +19,9 @@ struct Queue {
     slots: [Slot; SLOTS],
     pushes: AtomicU64,
     pops: AtomicU64,
+    /// The bits that positions and tickets have. With few, a counter can come round to where a thread has
+    /// seen it, which then takes it for unchanged: the ABA problem.
+    mask: u64,
 }
 
 struct Slot {
@@ -27,7 +30,7 @@ struct Slot {
 }
 
 impl Queue {
-    fn new() -> Self {
+    fn new(bits: u64) -> Self {
         Self {
             slots: std::array::from_fn(|number| Slot {
                 ticket: AtomicU64::new(number as u64),
@@ -35,6 +38,7 @@ impl Queue {
             }),
             pushes: AtomicU64::new(0),
             pops: AtomicU64::new(0),
+            mask: u64::MAX >> (64 - bits),
         }
     }
 
@@ -48,7 +52,8 @@ impl Queue {
             thread::yield_now();
         }
         slot.value.store(value, Ordering::Relaxed);
-        slot.ticket.store(position + 1, Ordering::Release);
+        slot.ticket
+            .store((position + 1) & self.mask, Ordering::Release);
         true
     }
 
@@ -57,7 +62,7 @@ impl Queue {
         let (position, slot) = self.claim(&self.pops, 1)?;
         let value = slot.value.load(Ordering::Relaxed);
         slot.ticket
-            .store(position + SLOTS as u64, Ordering::Release);
+            .store((position + SLOTS as u64) & self.mask, Ordering::Release);
         Some(value)
     }
 
@@ -67,27 +72,32 @@ impl Queue {
         loop {
             let slot = &self.slots[position as usize % SLOTS];
             let ticket = slot.ticket.load(Ordering::Acquire);
-            if ticket < position + ahead {
+            let lead = ticket.wrapping_sub(position + ahead) & self.mask;
+            if lead > self.mask / 2 {
                 return None;
             }
             // A higher ticket says that another thread was here since the counter was read.
-            let next = position + u64::from(ticket == position + ahead);
+            let next = (position + u64::from(lead == 0)) & self.mask;
             match counter.compare_exchange_weak(
                 position,
                 next,
                 Ordering::Relaxed,
                 Ordering::Relaxed,
             ) {
-                Ok(_) if next > position => return Some((position, slot)),
+                Ok(_) if lead == 0 => {
+                    let is_same = slot.ticket.load(Ordering::Acquire) == ticket;
+                    assert_always!(is_same, "a slot is claimed with the ticket that it has");
+                    return Some((position, slot));
+                }
                 Ok(now) | Err(now) => position = now,
             }
         }
     }
 }
 
-/// Each of the threads pushes `count` numbers and pops as many.
-pub fn run(threads: u64, count: u64) {
-    let queue = Queue::new();
+/// Each of the threads pushes `count` numbers and pops as many. Positions have so many `bits`, 4 to 64.
+pub fn run(threads: u64, count: u64, bits: u64) {
+    let queue = Queue::new(bits);
     fill_and_drain(&queue);
     let popped: Vec<Vec<u64>> = thread::scope(|scope| {
         let queue = &queue;
@@ -184,7 +194,7 @@ mod tests {
 
     #[test]
     fn queue_refuses_when_full_and_when_empty() {
-        let queue = Queue::new();
+        let queue = Queue::new(4);
         assert_eq!(queue.pop(), None);
         for round in 0..10 {
             for number in 0..SLOTS as u64 {
@@ -200,7 +210,7 @@ mod tests {
 
     #[test]
     fn numbers_of_many_threads_all_arrive() {
-        let queue = Queue::new();
+        let queue = Queue::new(64);
         let popped: Vec<Vec<u64>> = thread::scope(|scope| {
             let queue = &queue;
             let threads: Vec<_> = (0..4)
