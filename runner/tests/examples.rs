@@ -259,7 +259,7 @@ fn are_the_same_with_fresh_boots(folder: &str) {
     files.sort();
     assert!(!files.is_empty(), "{folder}");
     for file in files {
-        let hashes = ["once", "fresh"].map(|boot| {
+        let [once, fresh] = ["once", "fresh"].map(|boot| {
             let out = tempfile::tempdir().expect("a folder can be made");
             let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
             command.arg("run").arg(&file).arg("--out").arg(out.path());
@@ -277,19 +277,32 @@ fn are_the_same_with_fresh_boots(folder: &str) {
             let all: serde_json::Value =
                 serde_json::from_slice(&output.stdout).expect("it is JSON");
             let reports = all["reports"].as_array().expect("it has reports").iter();
-            let hash = |report: &serde_json::Value| {
-                report["run"]["state_hash"].as_str().map(str::to_owned)
+            let facts = |report: &serde_json::Value| {
+                let hash = report["run"]["state_hash"].as_str().expect("each has run");
+                (hash.to_owned(), report["properties"].clone())
             };
-            reports
-                .map(hash)
-                .collect::<Option<Vec<_>>>()
-                .expect("each has run")
+            (
+                reports.map(facts).collect::<Vec<_>>(),
+                events_below(out.path()),
+            )
         });
-        assert!(
-            hashes[0].len() >= 5 && hashes[0] == hashes[1],
-            "{}: {hashes:?}",
-            file.display()
+        let file = file.display();
+        assert!(once.0.len() >= 5 && !once.1.is_empty(), "{file}");
+        assert_eq!(once.0, fresh.0, "{file}");
+        assert!(once.1 == fresh.1, "{file}: events differ");
+        eprintln!(
+            "{file}: {} runs agree, {} with their events",
+            once.0.len(),
+            once.1.len()
         );
-        eprintln!("{}: {} runs agree", file.display(), hashes[0].len());
     }
+}
+
+/// The hashes of all `events.jsonl` below a folder, in the order of their paths.
+fn events_below(folder: &std::path::Path) -> Vec<blake3::Hash> {
+    let pattern = format!("{}/**/events.jsonl", folder.display());
+    let files = glob::glob(&pattern).expect("it is a pattern").flatten();
+    files
+        .map(|file| blake3::hash(&std::fs::read(file).expect("it is there")))
+        .collect()
 }

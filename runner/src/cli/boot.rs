@@ -173,6 +173,17 @@ impl Listener for Terminal {
 }
 
 impl Args {
+    /// Those of `--for AT --keep FILE`, with `at_ns` in nanoseconds of virtual time since power-on.
+    pub(super) fn keeping(guest: GuestArgs, at_ns: u64, file: PathBuf, boot: BootMode) -> Self {
+        Self {
+            guest,
+            limit: Some(at_ns),
+            keep: Some(file),
+            boot,
+            ..super::by_default()
+        }
+    }
+
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let limits = Limits {
             until: self.until,

@@ -95,7 +95,10 @@ impl Args {
                 return Ok(Exit::Inconclusive);
             }
             Err(Trouble::Failed(source)) => {
-                return Err(CausesError::Failed { source }).or_exit(Exit::HostCannot);
+                return Err(Failure::new(
+                    Exit::of(&source),
+                    CausesError::Failed { source },
+                ));
             }
         };
         let before: Vec<_> = outcome

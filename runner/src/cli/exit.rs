@@ -4,6 +4,9 @@ use std::process::ExitCode;
 
 use miette::{Diagnostic, Report};
 
+use super::guest::exit_of_engine;
+use crate::run::campaign::TaskError;
+
 /// The end of `chaosrun --help`.
 pub(super) const HELP: &str = "\
 Exit codes:
@@ -39,6 +42,16 @@ pub enum Exit {
     HostCannot = 69,
     /// A defect or a limit of chaosrun itself, such as an instruction that is not implemented.
     Internal = 70,
+}
+
+impl Exit {
+    /// What ends a subcommand whose world failed.
+    pub(super) fn of(error: &TaskError) -> Self {
+        match error {
+            TaskError::Panicked(_) => Self::Internal,
+            _ => error.engine().map_or(Self::HostCannot, exit_of_engine),
+        }
+    }
 }
 
 impl From<Exit> for ExitCode {

@@ -340,7 +340,7 @@ fn search(
     };
     let broken = |source| {
         let scenario = plan.name.clone();
-        Failure::new(Exit::HostCannot, ExploreError::Failed { scenario, source })
+        Failure::new(Exit::of(&source), ExploreError::Failed { scenario, source })
     };
     let mut saved = saved(sweep, explore, resumed);
     // Whatever ends it from now on, it can go on.

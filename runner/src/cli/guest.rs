@@ -59,6 +59,16 @@ pub(super) struct GuestArgs {
 }
 
 impl GuestArgs {
+    /// A machine of which nothing else is said.
+    pub(super) fn of(kernel: String, initrd: Option<PathBuf>, seed: Option<u64>) -> Self {
+        Self {
+            kernel,
+            initrd,
+            seed,
+            ..super::by_default()
+        }
+    }
+
     /// What the engine is told.
     pub(super) fn engine_options(&self) -> EngineOptions {
         self.stopping.options()

@@ -189,6 +189,12 @@ pub(crate) fn guarded(run: impl FnOnce() -> Result<Exit, Failure>) -> Exit {
     }
 }
 
+/// The arguments of a subcommand that is given one word and no option.
+fn by_default<A: clap::Args>() -> A {
+    let given = A::augment_args(clap::Command::new("")).get_matches_from(["", "-"]);
+    A::from_arg_matches(&given).expect("it needs no more")
+}
+
 /// Ends the process where a thread cannot go on.
 fn exit_at_once() -> ! {
     crate::artifact::end_programs();

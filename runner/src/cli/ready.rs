@@ -12,10 +12,11 @@ use super::{Exit, Failure, OrExit};
 use crate::artifact::Hoard;
 use crate::run::{Kept, ReadyRuns};
 
-/// What files have in front. The version changes with what a [`Kept`] has.
+/// What files have in front of their name, which stands for plan and seed, and of the run. The version
+/// changes with what a [`Kept`] has.
 const KIND: Kind = Kind {
     magic: *b"CRREADY\n",
-    version: 1,
+    version: 2,
 };
 /// How many instructions getting ready has to take besides the boots, for being kept. They are about half a
 /// second, and to read or write a cluster of four nodes is a tenth. By the host's clock, its load would
@@ -48,13 +49,13 @@ impl StoredReady {
 impl ReadyRuns for StoredReady {
     fn find(&self, name: &str) -> Option<Vec<u8>> {
         let file = self.files.load(name)?;
-        match KIND.open(&file) {
-            Ok(content) => Some(content.to_vec()),
-            Err(error) => {
-                self.refuse(name, &error.to_string());
-                None
-            }
-        }
+        let content = KIND.open(&file).map_err(|error| error.to_string());
+        let run = content.and_then(|content| {
+            let run = content.strip_prefix(name.as_bytes());
+            run.ok_or_else(|| "it is of another plan or seed".to_owned())
+        });
+        let run = run.inspect_err(|why| self.refuse(name, why));
+        run.ok().map(<[u8]>::to_vec)
     }
 
     fn wants(&self, executed: u64) -> bool {
@@ -65,8 +66,8 @@ impl ReadyRuns for StoredReady {
     fn keep(&self, name: &str, run: Kept) {
         let (files, name) = (Arc::clone(&self.files), name.to_owned());
         let write = move || {
-            let stored = run.to_bytes();
-            let stored = stored.and_then(|bytes| files.store(&name, &KIND.seal(&bytes)));
+            let named = run.to_bytes().map(|run| [name.as_bytes(), &run].concat());
+            let stored = named.and_then(|bytes| files.store(&name, &KIND.seal(&bytes)));
             if let Err(error) = stored {
                 let path = files.path(&name);
                 let path = path.display();

@@ -10,7 +10,6 @@ use thiserror::Error;
 
 use super::artifact::open_store;
 use super::edits::tell_edits;
-use super::guest::exit_of_engine;
 use super::progress::Bars;
 use super::recorded::Recorded;
 use super::{Exit, Failure, OrExit, cores, engines, interrupt, print};
@@ -44,6 +43,9 @@ pub(super) struct InfoArgs {
     /// Print the scenario as it was written, with the files that it includes.
     #[arg(long, conflicts_with = "json")]
     scenario: bool,
+    /// Print its last events, as in `events.jsonl`, without running anything; `chaosrun replay` shows all.
+    #[arg(long, conflicts_with_all = ["json", "scenario"])]
+    events: bool,
 }
 
 /// A recording can't be run again, or gives something else.
@@ -211,7 +213,7 @@ pub(super) fn run_until(
     let outcome = outcomes.pop().flatten();
     let outcome = outcome.expect("a campaign of one run begins it");
     outcome.map_err(|source| {
-        let exit = source.engine().map_or(Exit::HostCannot, exit_of_engine);
+        let exit = Exit::of(&source);
         let scenario = task.plan.name.clone();
         Failure::new(exit, ReproduceError::Failed { scenario, source })
     })
@@ -321,6 +323,14 @@ impl InfoArgs {
                     .map(|line| text::line(line, usize::MAX) + "\n");
                 print(&lines.collect::<String>());
             }
+            return Ok(Exit::Passed);
+        }
+        if self.events {
+            let lines = recording
+                .events
+                .iter()
+                .map(|event| text::line(event, usize::MAX) + "\n");
+            print(&lines.collect::<String>());
             return Ok(Exit::Passed);
         }
         facts(&recording, "length");

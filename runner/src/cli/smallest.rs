@@ -65,7 +65,9 @@ impl Finding<'_> {
         } else if from.decisions.is_empty() && from.redraws.is_empty() {
             return None;
         }
-        let minimized = self.minimize(folder, from, at_ns, behind_ns);
+        let burst = behind_ns.and_then(|_| Burst::of(from.faults.as_ref()?, at_ns));
+        let burst = burst.map(|burst| burst.among(&outcome.events, ready_ns));
+        let minimized = self.minimize(folder, from, at_ns, behind_ns, burst);
         if interrupt::is_set() {
             // What was cut short shows nothing, and is no reason to believe that a fault is needed.
             return None;
@@ -91,9 +93,8 @@ impl Finding<'_> {
         };
         let most = if smallest.complete { "" } else { "at most " };
         say(&format!(
-            "chaosrun: {} needs {most}{left} of {of} ({} tried)",
-            self.property,
-            counted(smallest.tried as u64, "run", "runs"),
+            "chaosrun: {} needs {most}{left} of {of} ({})",
+            self.property, smallest.tried,
         ));
         Some(smallest)
     }
@@ -163,6 +164,7 @@ impl Finding<'_> {
         from: Difference,
         at_ns: u64,
         behind_ns: Option<u64>,
+        burst: Option<Burst>,
     ) -> Result<Option<Smallest>, Trouble> {
         let Some(first) = self.trial(folder, &from, behind_ns) else {
             self.say_left("the scenario or what its nodes boot has changed meanwhile");
@@ -199,7 +201,6 @@ impl Finding<'_> {
             in_doubt |= first.in_doubt;
             Ok(first.found.map_or(First::None, First::Shows))
         };
-        let burst = behind_ns.and_then(|_| Burst::of(from.faults.as_ref()?, at_ns));
         let mut smallest = minimize(from, behind_ns.is_some(), &mut |some| {
             shows(some, behind_ns, 1)
         })?;
@@ -235,12 +236,14 @@ impl Finding<'_> {
         }
         plan.run.stop_on_failure = true;
         let last = difference.faults.as_ref().and_then(|steps| steps.last());
+        // A cue may come later than it is expected.
+        let last_ns = last.map_or(0, |step| {
+            step.at_ns + step.cue.as_ref().map_or(0, |_| step.at_ns / 2)
+        });
         Some(Trial {
             tape: crate::run::tape(&plan, difference.seed),
             plan,
-            most_ns: behind_ns.map_or(u64::MAX, |behind_ns| {
-                behind_ns + last.map_or(0, |step| step.at_ns)
-            }),
+            most_ns: behind_ns.map_or(u64::MAX, |behind_ns| behind_ns + last_ns),
         })
     }
 }

@@ -8,10 +8,11 @@ use miette::Diagnostic;
 use thiserror::Error;
 
 use super::boots::BootMode;
+use super::guest::GuestArgs;
 use super::reproduce::{facts, run_one};
 use super::run::{Options, images};
 use super::sweep::Selected;
-use super::{Exit, Failure, OrExit, engines, files, print, units};
+use super::{Exit, Failure, OrExit, boot, engines, files, print, units};
 use crate::artifact::node_image::NodeImage;
 use crate::filter::Selection;
 use crate::outcome::time::human_duration;
@@ -40,11 +41,15 @@ enum Action {
     },
 }
 
-/// Run a scenario up to a moment, and keep the run there.
+/// Run a scenario or a kernel up to a moment, and keep the run there.
 #[derive(Debug, clap::Args)]
 struct TakeArgs {
-    /// The scenario's file, in KDL or TOML.
+    /// The scenario's file, in KDL or TOML; or a kernel for a single machine, as with `chaosrun boot`, whose
+    /// `--keep` does the same for machines of other sizes.
+    #[arg(value_name = "SCENARIO|KERNEL")]
     scenario: PathBuf,
+    /// The kernel's initial RAM disk: a file, or a directory to make one of.
+    initrd: Option<PathBuf>,
     /// The moment, as in `5s`: virtual time since power-on, as reports have it. The run is kept where it
     /// looks around next, a few milliseconds later at most as long as a node has something to do.
     #[arg(long, value_name = "TIME", value_parser = units::duration)]
@@ -68,13 +73,16 @@ struct TakeArgs {
 /// There is no snapshot, or it can't be used.
 #[derive(Debug, Error, Diagnostic)]
 enum SnapshotError {
-    #[error("`{}` is no scenario", path.display())]
+    #[error("`{}` is a scenario, which says itself what its nodes boot", path.display())]
+    #[diagnostic(
+        code(chaosrun::snapshot::initrd),
+        help("an initial RAM disk is for a kernel")
+    )]
+    Initrd { path: PathBuf },
+    #[error("`{}` is no scenario, so that there is nothing to select", path.display())]
     #[diagnostic(
         code(chaosrun::snapshot::no_scenario),
-        help(
-            "`chaosrun boot KERNEL --for 5s --keep FILE` keeps a single machine at a moment, and \
-             `chaosrun boot FILE` goes on from there"
-        )
+        help("scenarios end in `.kdl` or `.toml`")
     )]
     NoScenario { path: PathBuf },
     #[error("`{}` has a single machine, which was kept by `chaosrun boot`", path.display())]
@@ -137,9 +145,12 @@ impl TakeArgs {
     fn run(self) -> Result<Exit, Failure> {
         let path = self.scenario.clone();
         let is_scenario = path.extension().is_some_and(|e| e == "kdl" || e == "toml");
-        files::exist(std::slice::from_ref(&path))?;
         if !is_scenario && !files::is_folder(&path) {
-            return Err(SnapshotError::NoScenario { path }).or_exit(Exit::Usage);
+            return self.take_machine();
+        }
+        files::exist(std::slice::from_ref(&path))?;
+        if self.initrd.is_some() {
+            return Err(SnapshotError::Initrd { path }).or_exit(Exit::Usage);
         }
         let options = Options::of_one(self.jobs, self.selection.clone());
         let Some(selected) = options.select(std::slice::from_ref(&path))? else {
@@ -151,6 +162,15 @@ impl TakeArgs {
         };
         let images = images(&selected)?;
         self.take(one, &images[0])
+    }
+
+    fn take_machine(self) -> Result<Exit, Failure> {
+        let path = self.scenario;
+        if self.selection.narrows() {
+            return Err(SnapshotError::NoScenario { path }).or_exit(Exit::Usage);
+        }
+        let guest = GuestArgs::of(path.display().to_string(), self.initrd, self.seed);
+        boot::Args::keeping(guest, self.at, self.output, self.boot).run()
     }
 
     fn take(&self, one: &Selected, images: &[NodeImage]) -> Result<Exit, Failure> {

@@ -13,8 +13,7 @@ use crate::explore::arm::Arm;
 use crate::explore::ground::{Asked, Source, Stop, Trouble, begin, each, go};
 use crate::outcome::event::Event;
 use crate::outcome::time::seconds_millis;
-use crate::property::Judgement;
-use crate::run::{End, Moment, Walked, Walker};
+use crate::run::{End, Moment, Walker};
 
 /// How many moments there are at first.
 const MOMENTS: u64 = 8;
@@ -39,21 +38,38 @@ pub struct Question<'a> {
 }
 
 /// What came of going on from a moment.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Point {
     /// The moment, in nanoseconds of virtual time since power-on.
     pub at_ns: u64,
     /// How many runs violated the property.
     pub failed: u64,
-    /// How many there were.
+    /// How many there were, without the following.
     pub runs: u64,
+    /// How many were [not judged in full](crate::run::Walked::unjudged), and so may have violated it unseen.
+    pub unjudged: u64,
 }
 
 impl Point {
+    /// Of a thousand runs that were judged, how many failed.
+    fn share(&self) -> u64 {
+        self.failed * 1000 / self.runs.max(1)
+    }
+
+    /// Counts a run, of which this is known.
+    fn add(&mut self, failed: Option<bool>) {
+        self.failed += u64::from(failed == Some(true));
+        self.runs += u64::from(failed.is_some());
+        self.unjudged += u64::from(failed.is_none());
+    }
+
     /// Between which chances the true one is, with 95 % confidence (Wilson, 1927).
     #[must_use]
     pub fn interval(&self) -> (f64, f64) {
-        let (runs, z) = (self.runs.max(1) as f64, 1.96f64);
+        if self.runs == 0 {
+            return (0.0, 1.0);
+        }
+        let (runs, z) = (self.runs as f64, 1.96f64);
         let chance = self.failed as f64 / runs;
         let middle = chance + z * z / (2.0 * runs);
         let width = z * (chance * (1.0 - chance) / runs + z * z / (4.0 * runs * runs)).sqrt();
@@ -170,17 +186,15 @@ impl<'a> Inquiry<'a, '_> {
         let (moments, until, property) = (&self.moments, self.until_ns, self.question.property);
         let fails = |walker: &mut Walker<'a>, (at, tape): &(u64, Tape)| {
             let walked = go(walker, &moments[at], tape, until, stop)?;
-            Ok(violates(&walked, property))
+            Ok(walked.violates(property))
         };
         let failed = each(walkers, &works, &fails)?;
         for ((at_ns, _), failed) in works.iter().zip(failed) {
             let point = self.points.entry(*at_ns).or_insert(Point {
                 at_ns: *at_ns,
-                failed: 0,
-                runs: 0,
+                ..Point::default()
             });
-            point.runs += 1;
-            point.failed += u64::from(failed);
+            point.add(failed);
         }
         Ok(())
     }
@@ -191,11 +205,7 @@ impl<'a> Inquiry<'a, '_> {
         walkers: &mut [Walker<'a>],
         stop: Stop<'_>,
     ) -> Result<Option<Decisive>, Trouble> {
-        let share = |point: &Point| point.failed * 1000 / point.runs.max(1);
-        let points = self
-            .points
-            .values()
-            .map(|point| (point.at_ns, share(point)));
+        let points = self.known().map(|point| (point.at_ns, point.share()));
         // When it has failed, it has.
         let points = points.chain(std::iter::once((self.question.at_ns, 1000)));
         let points: Vec<(u64, u64)> = points.collect();
@@ -220,22 +230,24 @@ impl<'a> Inquiry<'a, '_> {
         decisive::search(walkers, place, stop)
     }
 
+    /// The points of which anything is known.
+    fn known(&self) -> impl Iterator<Item = &Point> {
+        self.points.values().filter(|point| point.runs > 0)
+    }
+
     /// A moment in the middle of the steepest part of the curve. None if there is none to be looked at.
     fn steepest(&self) -> Option<u64> {
-        let points: Vec<&Point> = self.points.values().collect();
+        let points: Vec<&Point> = self.known().collect();
         let pairs = points.windows(2).filter_map(|pair| {
             let (a, b) = (pair[0], pair[1]);
             let middle = (a.at_ns + b.at_ns) / 2 / self.grid * self.grid;
-            let step = a.failed.abs_diff(b.failed);
-            (middle > a.at_ns && step > 0).then_some((step, middle))
+            let step = a.share().abs_diff(b.share());
+            (!self.points.contains_key(&middle) && middle > a.at_ns && step > 0)
+                .then_some((step, middle))
         });
         // Of steps that are equal, the last one is closest to the failure.
         pairs.max().map(|(_, middle)| middle)
     }
-}
-
-pub(super) fn violates(walked: &Walked<'_>, property: &str) -> bool {
-    Judgement::violated(&walked.verdicts, property).is_some()
 }
 
 /// The curve with what happened between its moments: of `events`, faults and what they did.
@@ -257,13 +269,18 @@ pub fn render(points: &[Point], events: &[Event]) -> String {
             at_ns,
             failed,
             runs,
+            unjudged,
         } = point;
         let full = (failed * BAR).div_ceil((*runs).max(1));
         let bar: String = (0..BAR).map(|n| if n < full { '█' } else { '·' }).collect();
         let (low, high) = point.interval();
+        let more = match unjudged {
+            0 => String::new(),
+            more => format!(" ({more} more could not be judged)"),
+        };
         let _ = writeln!(
             out,
-            "{:>10} s  {bar}  {failed} of {runs}, {:.0} to {:.0} %",
+            "{:>10} s  {bar}  {failed} of {runs}, {:.0} to {:.0} %{more}",
             seconds_millis(*at_ns),
             low * 100.0,
             high * 100.0
@@ -280,9 +297,9 @@ mod tests {
     fn intervals_are_those_of_the_tables() {
         let interval = |failed, runs| {
             let point = Point {
-                at_ns: 0,
                 failed,
                 runs,
+                ..Point::default()
             };
             let (low, high) = point.interval();
             ((low * 1000.0).round(), (high * 1000.0).round())
@@ -290,5 +307,20 @@ mod tests {
         assert_eq!(interval(0, 20), (0.0, 161.0));
         assert_eq!(interval(10, 20), (299.0, 701.0));
         assert_eq!(interval(20, 20), (839.0, 1000.0));
+    }
+
+    #[test]
+    fn a_run_that_was_not_judged_counts_neither_way() {
+        let line = |runs: &[Option<bool>]| {
+            let mut point = Point::default();
+            runs.iter().for_each(|run| point.add(*run));
+            render(&[point], &[])
+        };
+        let some = line(&[Some(true), None, Some(false), None]);
+        assert!(
+            some.ends_with("1 of 2, 9 to 91 % (2 more could not be judged)\n"),
+            "{some}"
+        );
+        assert!(line(&[None]).contains("0 of 0, 0 to 100 %"));
     }
 }

@@ -6,7 +6,6 @@
 
 use std::fmt::Write;
 
-use super::causes::violates;
 use crate::explore::ground::{Asked, Stop, Trouble, each, unless_stopped};
 use crate::outcome::time::{seconds_micros, seconds_millis};
 use crate::report::timeline::told;
@@ -52,6 +51,8 @@ pub struct Kind {
     pub count: usize,
     /// Those without which the property does not fail.
     pub needed: Vec<Part>,
+    /// How many runs were not judged in full, so that it may need others.
+    pub unjudged: usize,
 }
 
 /// What came of it.
@@ -76,7 +77,7 @@ pub(super) fn search<'a>(
     place: Place<'_, 'a>,
     stop: Stop<'_>,
 ) -> Result<Option<Decisive>, Trouble> {
-    if !place.fails(&mut walkers[0], &[], 0, stop)? {
+    if place.fails(&mut walkers[0], &[], 0, stop)? != Some(true) {
         return Ok(None);
     }
     let mut all = walkers[0].decisions(place.from, place.to_ns, &mut Asked(stop))?;
@@ -91,6 +92,7 @@ pub(super) fn search<'a>(
             place,
             stop,
             left: RUNS_MAX,
+            unjudged: 0,
         };
         let mut needed = Vec::new();
         for (part, other) in search.needed(&of_kind, PARTS[0])? {
@@ -101,6 +103,7 @@ pub(super) fn search<'a>(
                 name,
                 count: of_kind.len(),
                 needed,
+                unjudged: search.unjudged,
             });
         }
     }
@@ -112,20 +115,20 @@ pub(super) fn search<'a>(
 }
 
 impl<'a> Place<'_, 'a> {
-    /// Whether the property fails although some decisions are other ones.
+    /// Whether the property fails although some decisions are other ones; none if that is not known.
     fn fails(
         &self,
         walker: &mut Walker<'a>,
         changed: &[Decision],
         other: u64,
         stop: Stop<'_>,
-    ) -> Result<bool, Trouble> {
+    ) -> Result<Option<bool>, Trouble> {
         let mut tape = self.from.tape().clone();
         let changed = changed.iter();
         changed.for_each(|decision| decision.change(&mut tape, other));
         let watch = &mut Asked(stop);
         let walked = walker.walk_as_planned(self.from, &tape, self.until_ns, watch)?;
-        Ok(violates(&unless_stopped(walked)?, self.property))
+        Ok(unless_stopped(walked)?.violates(self.property))
     }
 }
 
@@ -143,6 +146,7 @@ struct Search<'s, 'a> {
     stop: Stop<'s>,
     /// How many more runs there may be.
     left: usize,
+    unjudged: usize,
 }
 
 impl<'a> Search<'_, 'a> {
@@ -166,9 +170,10 @@ impl<'a> Search<'_, 'a> {
             place.fails(walker, part, *other, stop)
         };
         let fails = each(self.walkers, &tried, &fails)?;
+        self.unjudged += fails.iter().filter(|fails| fails.is_none()).count();
         let both = tried.into_iter().zip(fails);
         let mut needed: Vec<_> = both
-            .filter(|(_, fails)| !fails)
+            .filter(|(_, fails)| *fails == Some(false))
             .map(|(part, _)| part)
             .collect();
         needed.dedup_by_key(|(part, _)| part.as_ptr());
@@ -215,10 +220,12 @@ impl Decisive {
             name,
             count,
             needed,
+            unjudged,
         } in &self.kinds
         {
-            let found = match needed.len() {
-                0 => "it needs none by itself",
+            let found = match (needed.len(), unjudged) {
+                (0, 0) => "it needs none by itself",
+                (0, _) => "none is known to be needed",
                 _ => "it needs these:",
             };
             let _ = writeln!(out, "\n  of {count} {name}, {found}");
@@ -227,6 +234,9 @@ impl Decisive {
             }
             if needed.len() > SHOWN_MAX {
                 let _ = writeln!(out, "    and {} more", needed.len() - SHOWN_MAX);
+            }
+            if *unjudged > 0 {
+                let _ = writeln!(out, "    {unjudged} of the runs could not be judged");
             }
         }
         out

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::outcome::model::{Counts, FileLocation, Origin, Property, PropertyKind, Verdict};
-use crate::outcome::time::counted;
+use crate::outcome::time::{counted, thousands};
 use crate::property::Judgement;
 
 /// An assertion in several timelines.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Assertion {
+    name: String,
     kind: PropertyKind,
     place: Option<FileLocation>,
     /// In how many it was true at least once.
@@ -23,6 +24,7 @@ struct Assertion {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assertions {
     timelines: u64,
+    /// By their [identities](Judgement::identity).
     known: BTreeMap<String, Assertion>,
 }
 
@@ -33,12 +35,13 @@ impl Assertions {
         let own = judgements.iter().filter(|j| j.origin == Origin::Sdk);
         let known = own.map(|judgement| {
             let assertion = Assertion {
+                name: judgement.name.clone(),
                 kind: judgement.kind,
                 place: judgement.guest_location.clone(),
                 held: u64::from(judgement.counts.passed > 0),
                 not: u64::from(judgement.counts.failed > 0),
             };
-            (judgement.name.clone(), assertion)
+            (judgement.identity(), assertion)
         });
         Self {
             timelines: 1,
@@ -67,8 +70,9 @@ impl Assertions {
     #[must_use]
     pub fn properties(&self) -> Vec<Property> {
         let all = counted(self.timelines, "timeline", "timelines");
-        let property = |(name, assertion): (&String, &Assertion)| {
+        let property = |assertion: &Assertion| {
             let Assertion {
+                name,
                 kind,
                 place,
                 held,
@@ -76,7 +80,11 @@ impl Assertions {
             } = assertion;
             let reason = match (held, not) {
                 (0, 0) => format!("never reached in {all}"),
-                _ => format!("true in {held} and false in {not} of {all}"),
+                _ => format!(
+                    "true in {} and false in {} of {all}",
+                    thousands(*held),
+                    thousands(*not)
+                ),
             };
             Property {
                 origin: Origin::Sdk,
@@ -89,7 +97,7 @@ impl Assertions {
                 ..Property::new(name, *kind, verdict(*kind, *held, *not))
             }
         };
-        self.known.iter().map(property).collect()
+        self.known.values().map(property).collect()
     }
 }
 

@@ -2,15 +2,19 @@
 //!
 //! Nothing before such crashes can be taken away without moving what they have to hit, so that all faults
 //! seem to be needed. But by themselves, as far apart as they were and at the beginning of a run, they take
-//! so little time that they can be tried hundreds of times.
+//! so little time that they can be tried hundreds of times. What they have to hit comes at another moment
+//! each time, so that in half of those they wait for what a node told beside them.
 
 use std::collections::BTreeSet;
 
 use chaosrun_vmm::tape::Tape;
 
 use super::minimize::{AT_ONCE, First, Shows, Smallest};
-use super::written::{Difference, Step};
+use super::tries::Try;
+use super::written::{Cue, Difference, Step};
+use crate::outcome::event::{Event, EventKind};
 use crate::plan::model::Fork;
+use crate::run::OWN_EVENTS;
 use crate::run::director::is_crash;
 use crate::scenario::vocab::FaultKind;
 
@@ -22,12 +26,58 @@ const WAYS: usize = 1024;
 const BEFORE_NS: u64 = 3_000_000_000;
 /// The first one is tried up to so many microseconds after all nodes are ready.
 const LATEST_US: u64 = 300_000;
+/// How far from a crash what it waits for was told at most, in nanoseconds.
+const NEAR_NS: u64 = 10_000_000;
+/// How many cues are tried at most: the last ones.
+const CUES: usize = 4;
 
 /// The last crashes before a failure.
 pub struct Burst {
     crashes: Vec<Step>,
     /// All nodes that ever crashed, any of which may have another's role at the beginning of a run.
     nodes: Vec<String>,
+    /// What those told between the first crash and the last one, and shortly before that.
+    told: Vec<Told>,
+}
+
+/// What could be a [`Cue`].
+struct Told {
+    at_ns: u64,
+    node: String,
+    what: String,
+}
+
+impl Told {
+    fn of(event: &Event, ready_ns: u64) -> Option<Self> {
+        let what = match &event.kind {
+            EventKind::Guest { name, .. } if OWN_EVENTS.contains(&name.as_str()) => return None,
+            EventKind::Guest { name, .. } if is_plain(name) => format!("{name:?}"),
+            EventKind::Console { line } if is_plain(line) => {
+                // Its numbers are others in another run.
+                let parts = line.split(|letter: char| letter.is_ascii_digit());
+                let parts: Vec<_> = parts
+                    .filter(|part| !part.is_empty())
+                    .map(regex::escape)
+                    .collect();
+                format!("console={:?}", format!("/{}/", parts.join(r"\d+")))
+            }
+            _ => return None,
+        };
+        Some(Self {
+            at_ns: event.vtime_ns.checked_sub(ready_ns)?,
+            node: event.node.clone()?,
+            what,
+        })
+    }
+}
+
+/// Whether a guest's text is fit for a scenario that people read.
+fn is_plain(text: &str) -> bool {
+    text.len() <= 200
+        && text
+            .bytes()
+            .all(|byte| byte == b' ' || byte.is_ascii_graphic())
+        && text.bytes().any(|byte| byte.is_ascii_alphabetic())
 }
 
 impl Burst {
@@ -47,7 +97,29 @@ impl Burst {
             .collect();
         crashes.drain(..crashes.len().saturating_sub(CRASHES));
         let nodes = nodes.into_iter().collect();
-        (!crashes.is_empty()).then_some(Self { crashes, nodes })
+        (!crashes.is_empty()).then_some(Self {
+            crashes,
+            nodes,
+            told: Vec::new(),
+        })
+    }
+
+    /// With the events of its run, in which all nodes were ready at `ready_ns` since power-on.
+    #[must_use]
+    pub fn among(mut self, events: &[Event], ready_ns: u64) -> Self {
+        let (first_ns, last_ns) = (self.crashes[0].at_ns, self.last_ns());
+        let span = ready_ns + first_ns.saturating_sub(LATEST_US * 1_000)..=ready_ns + last_ns;
+        let lately = events.iter().filter(|event| span.contains(&event.vtime_ns));
+        // A fault waits for the first time, which of what is told again and again would be too soon.
+        let mut known = BTreeSet::new();
+        let told = lately.filter_map(|event| Told::of(event, ready_ns));
+        let new = told.filter(|told| known.insert((told.node.clone(), told.what.clone())));
+        let near = new.filter(|told| told.at_ns > first_ns && told.at_ns + NEAR_NS >= last_ns);
+        self.told = near
+            .filter(|told| self.nodes.contains(&told.node))
+            .collect();
+        self.told.drain(..self.told.len().saturating_sub(CUES));
+        self
     }
 
     /// When the last one was, in nanoseconds since all nodes were ready.
@@ -73,10 +145,10 @@ impl Burst {
         let ways: Vec<Difference> = self.ways(like).take(WAYS).collect();
         for some in ways.chunks(AT_ONCE) {
             match shows(some)? {
-                First::None => smallest.tried += some.len(),
+                First::None => smallest.tried.add(Try::Burst, some.len()),
                 First::Unknown => break,
                 First::Shows(found) => {
-                    smallest.tried += found + 1;
+                    smallest.tried.add(Try::Burst, found + 1);
                     (smallest.difference, smallest.complete) = (some[found].clone(), false);
                     break;
                 }
@@ -94,9 +166,25 @@ impl Burst {
                 roles.swap(last, draws.range(0, last as u64) as usize);
             }
             let mut steps = self.crashes.clone();
+            let cue = draws.below(2 * self.told.len() as u64) as usize;
+            if let Some(told) = self.told.get(cue) {
+                let near = |step: &&mut Step| step.at_ns.abs_diff(told.at_ns) <= NEAR_NS;
+                for step in steps.iter_mut().skip(1).filter(near) {
+                    // Too soon is more often in time than too late.
+                    let delay_ns =
+                        draws.range(0, step.at_ns.saturating_sub(told.at_ns) / 1_000) * 1_000;
+                    let (what, node) = (told.what.clone(), told.node.clone());
+                    step.cue = Some(Cue {
+                        what,
+                        node,
+                        delay_ns,
+                    });
+                }
+            }
             for step in &mut steps {
                 step.at_ns = step.at_ns - self.crashes[0].at_ns + first_ns;
-                for node in &mut step.fault.affected_nodes {
+                let teller = step.cue.as_mut().map(|cue| &mut cue.node);
+                for node in step.fault.affected_nodes.iter_mut().chain(teller) {
                     node.clone_from(
                         &roles[self.nodes.binary_search(node).expect("it has crashed")],
                     );
@@ -122,13 +210,16 @@ impl Burst {
 mod tests {
     use super::*;
     use crate::outcome::event::Fault;
+    use crate::plan::fault::{Signal, Trigger};
+    use crate::plan::model::Pattern;
+    use crate::plan::{NamesOnly, compile_all};
+    use crate::scenario::load_text;
+    use crate::scenario::source::Language;
 
     #[test]
     fn many_faults_give_way_to_a_burst_that_hits_a_rare_moment() {
-        let kill = |second: u64| Step {
-            at_ns: second * 1_000_000_000,
-            fault: Fault::new("kill", "node", &["a"]),
-        };
+        let kill =
+            |second: u64| Step::at(second * 1_000_000_000, Fault::new("kill", "node", &["a"]));
         let steps = [1, 2, 3, 9].map(kill).to_vec();
         let burst = Burst::of(&steps, steps[3].at_ns).unwrap();
         let left = |window: std::ops::Range<u64>| {
@@ -139,7 +230,7 @@ mod tests {
             let mut smallest = Smallest {
                 difference,
                 faults_before: 4,
-                tried: 0,
+                tried: Default::default(),
                 complete: true,
             };
             let hits = |one: &Difference| {
@@ -168,10 +259,8 @@ mod tests {
             (9_004, "pause", "d"),
             (9_007, "power-loss", "c"),
         ];
-        let steps = steps.map(|(ms, kind, node)| Step {
-            at_ns: ms * MS,
-            fault: Fault::new(kind, "node", &[node]),
-        });
+        let steps =
+            steps.map(|(ms, kind, node)| Step::at(ms * MS, Fault::new(kind, "node", &[node])));
         assert!(Burst::of(&steps, 20_000 * MS).is_none());
         let (burst, mut pairs) = (Burst::of(&steps, 9_500 * MS).unwrap(), BTreeSet::new());
         for way in burst.ways(&Difference::default()).take(100) {
@@ -184,5 +273,70 @@ mod tests {
             );
         }
         assert_eq!(Vec::from_iter(pairs), ["ab", "ac", "ba", "bc", "ca", "cb"]);
+    }
+
+    #[test]
+    fn later_crashes_wait_for_what_was_told_beside_them_by_whoever_has_that_role() {
+        const MS: u64 = 1_000_000;
+        let steps = [(100, "a"), (297, "b"), (303, "c")];
+        let steps = steps.map(|(ms, node)| Step::at(ms * MS, Fault::new("kill", "node", &[node])));
+        let shown = |(ms, node, line): (u64, &str, &str)| {
+            let line = line.to_owned();
+            Event::new(
+                0,
+                (1_000 + ms) * MS,
+                Some(node),
+                EventKind::Console { line },
+            )
+        };
+        let events = [
+            (50, "b", "tick 1"),
+            (200, "c", "long before"),
+            (299, "b", "tick 2"),
+            (300, "c", r#"n3 leads ("a/b\#", term 16)"#),
+            (300, "c", "\x1b[0m"),
+            (301, "client", "never crashed"),
+            (304, "c", "too late"),
+        ];
+        let burst = Burst::of(&steps, 500 * MS)
+            .unwrap()
+            .among(&events.map(shown), 1_000 * MS);
+        let mut cued = 0;
+        for way in burst.ways(&Difference::default()).take(100) {
+            let [first, second, third] = <[Step; 3]>::try_from(way.faults.unwrap()).unwrap();
+            assert_eq!(first.cue, None);
+            if let (Some(early), Some(late)) = (&second.cue, &third.cue) {
+                assert!(
+                    wakes(&third, r#"n1 leads ("a/b\#", term 2)"#) && !wakes(&third, "n1 leads")
+                );
+                assert_eq!([&*late.node], *third.fault.affected_nodes);
+                assert!(early.delay_ns == 0 && late.delay_ns <= 3 * MS);
+                cued += 1;
+            }
+        }
+        assert!((30..70).contains(&cued), "{cued}");
+    }
+
+    /// Whether a step as it is written happens after a line.
+    fn wakes(step: &Step, line: &str) -> bool {
+        let text = format!(
+            r#"scenario "s" schema=1 {{
+                guest "g" binary="g"; node "a" "b" "c" {{ guest "g" }}
+                faults {{ {} {{ kill "a" }} }}
+            }}"#,
+            step.trigger()
+        );
+        let mut loaded = load_text(&text, Language::Kdl, "s.kdl", "".as_ref());
+        let plan = compile_all(&mut loaded, &NamesOnly).remove(0).plan;
+        match &plan.faults.schedule[0].trigger {
+            Trigger::After {
+                signal:
+                    Signal::Console {
+                        pattern: Pattern::Regex(pattern),
+                    },
+                ..
+            } => regex::Regex::new(pattern).unwrap().is_match(line),
+            other => panic!("{other:?}"),
+        }
     }
 }

@@ -17,7 +17,7 @@ use crate::artifact::node_image::NodeImage;
 use crate::outcome::Verdict;
 use crate::plan::Plan;
 use crate::property::Tally;
-use crate::run::campaign::TaskError;
+use crate::run::campaign::{TaskError, guarded};
 use crate::run::cluster::{self, Means};
 use crate::run::room::resident;
 use crate::run::sights::Sights;
@@ -157,7 +157,8 @@ pub struct Ground<'a> {
 
 impl<'a> Ground<'a> {
     /// Runs a cluster until all nodes are ready, and makes `jobs` worlds that go on from there. How the run
-    /// ended if they never are. Of `memory` bytes of the host no more are taken for moments.
+    /// ended if they never are. Whenever the process has grown beyond `memory` bytes between two rounds,
+    /// fewer moments are kept.
     ///
     /// # Errors
     /// If a world can't be made or fails.
@@ -178,6 +179,12 @@ impl<'a> Ground<'a> {
             kept: Kept::new(Arc::new(root), memory),
             walkers,
         }))
+    }
+
+    /// How often a moment was not in memory, and was derived again from an earlier one.
+    #[must_use]
+    pub const fn derived(&self) -> u64 {
+        self.kept.missed
     }
 
     /// Goes on with a search until `between` or `stop` says why not, which is returned. Wherever it ends, it
@@ -203,8 +210,13 @@ impl<'a> Ground<'a> {
                 // What the host does not give is done without.
                 let _ = thread.spawn_scoped(scope, move || {
                     while let Some(job) = next() {
+                        let done = guarded(|| job.run(walker, &stop));
+                        let is_broken = matches!(done, Err(Trouble::Failed(_)));
                         // Nobody waits for it any more if the search is over.
-                        let _ = job.answer.send(job.run(walker, &stop));
+                        let _ = job.answer.send(done);
+                        if is_broken {
+                            break;
+                        }
                     }
                 });
             }
@@ -320,7 +332,7 @@ pub(crate) fn each<R: Send, W: Sync, T: Send>(
         while let number = next.fetch_add(1, Ordering::Relaxed)
             && let Some(work) = works.get(number)
         {
-            let done = go(walker, work);
+            let done = guarded(|| go(walker, work));
             let failed = done.is_err();
             if let Ok(mut slot) = results[number].lock() {
                 *slot = Some(done);
@@ -426,4 +438,21 @@ fn show(walked: Walked<'_>) -> (Arc<Moment<'_>>, Shown) {
         steps,
     };
     (Arc::new(moment), shown)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_panic_on_any_thread_is_trouble_like_another() {
+        for threads in [1, 3] {
+            let go = |(): &mut (), work: &u32| match work {
+                5 => panic!("the fifth"),
+                _ => Ok(*work),
+            };
+            let done = each(&mut vec![(); threads], &Vec::from_iter(0..20), &go);
+            assert_eq!(done.unwrap_err().to_string(), "the run panicked: the fifth");
+        }
+    }
 }

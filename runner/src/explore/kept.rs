@@ -13,6 +13,8 @@ pub(super) struct Kept<M> {
     /// Each with when it was used last.
     moments: BTreeMap<MomentId, (M, u64)>,
     uses: u64,
+    /// How many were missing on the ways to those that were asked for.
+    pub missed: u64,
     /// How many are kept at most, once that is known.
     most: usize,
     /// If the process takes more bytes than these, fewer are kept.
@@ -25,6 +27,7 @@ impl<M: Clone> Kept<M> {
         Self {
             moments: [(ROOT, (root, 0))].into(),
             uses: 0,
+            missed: 0,
             most: usize::MAX,
             memory,
         }
@@ -45,6 +48,7 @@ impl<M: Clone> Kept<M> {
                 return (moment.clone(), way);
             }
             way.push(id);
+            self.missed += 1;
             id = tree.get(id).parent;
         }
     }

@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use chaosrun_vmm::tape::{Stream, Tape};
 
 use super::simpler::simpler;
+use super::tries::{Tries, Try};
 use super::written::{Difference, Step};
 use crate::plan::model::Fork;
 
@@ -40,8 +41,8 @@ pub struct Smallest {
     pub difference: Difference,
     /// How many faults there were.
     pub faults_before: usize,
-    /// How many runs it took.
-    pub tried: usize,
+    /// The runs that it took.
+    pub tried: Tries,
     /// Whether it was tried to do without each of the faults that are left. Else there was too much to try,
     /// or a try could not be judged.
     pub complete: bool,
@@ -88,17 +89,20 @@ pub fn minimize<E>(
         shows,
         may_move,
         draws: Tape::new(0).stream("minimize"),
-        tried: 0,
+        tried: Tries::default(),
         enough: false,
     };
-    if search.first(std::slice::from_ref(&from))?.is_none() {
+    if search
+        .first(Try::All, std::slice::from_ref(&from))?
+        .is_none()
+    {
         return Ok(None);
     }
     let few = search.few(&from)?;
     let mut best = search.fewer(few.unwrap_or(from))?;
     let complete = !search.enough;
     best = search.without_forks(best)?;
-    while let Some(plainer) = search.first(&simpler(&best))? {
+    while let Some(plainer) = search.first(Try::Milder, &simpler(&best))? {
         best = plainer;
     }
     best = search.rounder(best)?;
@@ -116,20 +120,20 @@ struct Attempts<'a, E> {
     /// How long it runs behind the last fault.
     behind_ns: u64,
     draws: Stream,
-    tried: usize,
+    tried: Tries,
     enough: bool,
 }
 
 impl<E> Attempts<'_, E> {
     /// The first of several that shows the finding.
-    fn first(&mut self, all: &[Difference]) -> Result<Option<Difference>, E> {
+    fn first(&mut self, what: Try, all: &[Difference]) -> Result<Option<Difference>, E> {
         for some in all.chunks(AT_ONCE) {
             match (self.shows)(some)? {
                 First::Shows(found) => {
-                    self.tried += found + 1;
+                    self.tried.add(what, found + 1);
                     return Ok(Some(some[found].clone()));
                 }
-                First::None => self.tried += some.len(),
+                First::None => self.tried.add(what, some.len()),
                 First::Unknown => {
                     self.enough = true;
                     break;
@@ -154,7 +158,7 @@ impl<E> Attempts<'_, E> {
                 self.vary(from, chosen, true)
             };
             let some: Vec<Difference> = (0..ways).map(some).collect();
-            if let Some(found) = self.first(&some)? {
+            if let Some(found) = self.first(Try::Few, &some)? {
                 return Ok(Some(found));
             }
         }
@@ -233,7 +237,7 @@ impl<E> Attempts<'_, E> {
                     some.push(self.vary(&best, part.clone(), true));
                 }
             }
-            match self.first(&some)? {
+            match self.first(Try::Fewer, &some)? {
                 Some(smaller) => {
                     best = smaller;
                     parts = parts.saturating_sub(1).max(2);
@@ -252,7 +256,7 @@ impl<E> Attempts<'_, E> {
         }
         let plain = (0..WITHOUT).map(|_| self.vary(&from, steps.clone(), false));
         let plain: Vec<Difference> = plain.collect();
-        Ok(self.first(&plain)?.unwrap_or(from))
+        Ok(self.first(Try::Unforked, &plain)?.unwrap_or(from))
     }
 
     /// Rounds moments and durations, as far as that goes.
@@ -264,7 +268,7 @@ impl<E> Attempts<'_, E> {
             if rounded == best.faults.as_deref().unwrap_or_default() {
                 continue;
             }
-            match self.first(&with_faults(&best, std::iter::once(rounded)))? {
+            match self.first(Try::Rounder, &with_faults(&best, std::iter::once(rounded)))? {
                 Some(simpler) => best = simpler,
                 None => break,
             }
@@ -295,9 +299,9 @@ mod tests {
     use crate::plan::model::Redraw;
 
     fn steps(count: u64) -> Vec<Step> {
-        let step = |number: u64| Step {
-            at_ns: 1_234_567_891 * (number + 1),
-            fault: Fault::new("kill", "node", &[&format!("n{number}")]),
+        let step = |number: u64| {
+            let fault = Fault::new("kill", "node", &[&format!("n{number}")]);
+            Step::at(1_234_567_891 * (number + 1), fault)
         };
         (0..count).map(step).collect()
     }
@@ -396,7 +400,7 @@ mod tests {
     #[test]
     fn decisions_targets_and_time_that_are_not_needed_go() {
         let fault = Fault::new("pause", "node", &["a", "b", "c"]).lasting(64 * SECOND_NS);
-        let mut from = difference(vec![Step { at_ns: 0, fault }]);
+        let mut from = difference(vec![Step::at(0, fault)]);
         let redraw = |number| Redraw {
             stream: "s".to_owned(),
             number,
@@ -422,7 +426,7 @@ mod tests {
         let found = found.expect("it shows with all").difference;
         assert_eq!(found.redraws, needed);
         let fault = Fault::new("pause", "node", &["b"]).lasting(4 * SECOND_NS);
-        assert_eq!(found.faults, Some(vec![Step { at_ns: 0, fault }]));
+        assert_eq!(found.faults, Some(vec![Step::at(0, fault)]));
     }
 
     #[test]
@@ -434,6 +438,12 @@ mod tests {
     fn no_fault_is_left_where_none_is_needed() {
         let found = smallest(9, |_| true).expect("it shows with all");
         assert_eq!(found.difference.faults, Some(Vec::new()));
+        assert!(
+            found
+                .tried
+                .to_string()
+                .contains(" tried: 1 as it was found, 1 with few of the last faults")
+        );
     }
 
     #[test]

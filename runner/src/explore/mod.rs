@@ -19,4 +19,5 @@ pub mod summary;
 mod toward;
 pub mod tree;
 pub mod trials;
+pub mod tries;
 pub mod written;

@@ -19,7 +19,7 @@ use crate::plan::model::Explore;
 /// The name of the file in the folder of an exploration.
 pub const NAME: &str = "checkpoint.json";
 /// Changes with what a [`Saved`] has.
-const FORMAT: u32 = 11;
+const FORMAT: u32 = 12;
 /// The largest file, in bytes.
 const BYTES_MAX: u64 = 1 << 30;
 

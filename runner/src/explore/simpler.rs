@@ -54,7 +54,7 @@ fn shorter(step: &Step) -> impl Iterator<Item = Step> {
         .into_iter()
         .filter(|ns| *ns >= SHORTEST_NS)
         .map(|ns| Step {
-            at_ns: step.at_ns,
             fault: step.fault.clone().lasting(ns),
+            ..step.clone()
         })
 }

@@ -10,7 +10,6 @@ use chaosrun_vmm::world::World;
 
 use super::ground::{Source, Stop, Trouble, each};
 use crate::plan::Plan;
-use crate::property::Judgement;
 use crate::run::{End, Progress, Setup, Start, Walker, Watch};
 
 /// A plan to try.
@@ -141,15 +140,15 @@ impl Trial {
         let until_ns = from.at_ns().saturating_add(*most_ns).min(walker.end_ns());
         let walked = walker.walk_as_planned(&from, tape, until_ns, watch)?;
         *slot = Some(walker.into_world());
+        let violates = walked.violates(property);
         if let Some(End::Stopped(why)) = walked.end
             && !(watch.unless)()
         {
             return Err(Trouble::Stopped(why));
         }
-        let violates = Judgement::violated(&walked.verdicts, property).is_some();
         Ok(Ran {
-            violates,
-            in_doubt: !violates && walked.unjudged.is_some(),
+            violates: violates == Some(true),
+            in_doubt: violates.is_none(),
             instructions: walked.instructions,
         })
     }

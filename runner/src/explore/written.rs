@@ -22,18 +22,55 @@ pub struct Step {
     pub at_ns: u64,
     /// The fault, with everything that was drawn.
     pub fault: Fault,
+    /// What it waits for instead of that moment, which is then when it is expected.
+    pub cue: Option<Cue>,
+}
+
+/// Something that a node tells, after which a fault happens.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Cue {
+    /// The event or the line, as the language's `after` takes it.
+    pub what: String,
+    /// Who tells it.
+    pub node: String,
+    /// How long after it, in nanoseconds.
+    pub delay_ns: u64,
 }
 
 impl Step {
+    /// A fault at a moment, in nanoseconds from when all nodes are ready.
+    #[must_use]
+    pub const fn at(at_ns: u64, fault: Fault) -> Self {
+        Self {
+            at_ns,
+            fault,
+            cue: None,
+        }
+    }
+
+    /// When it happens, in the language.
+    pub(super) fn trigger(&self) -> String {
+        match &self.cue {
+            None => format!("at {:?}", duration(self.at_ns)),
+            Some(Cue {
+                what,
+                node,
+                delay_ns,
+            }) => {
+                format!("after {what} on={node:?} delay={:?}", duration(*delay_ns))
+            }
+        }
+    }
+
     /// The faults of a run, in order.
     #[must_use]
     pub fn of(outcome: &Outcome) -> Vec<Self> {
         let ready_ns = outcome.ready_ns.unwrap_or(0);
         let begun = outcome.events.iter().filter_map(|event| match &event.kind {
-            EventKind::Fault(record) if record.fault.begins() => Some(Self {
-                at_ns: event.vtime_ns.saturating_sub(ready_ns),
-                fault: record.fault.clone(),
-            }),
+            EventKind::Fault(record) if record.fault.begins() => Some(Self::at(
+                event.vtime_ns.saturating_sub(ready_ns),
+                record.fault.clone(),
+            )),
             _ => None,
         });
         begun.collect()
@@ -63,6 +100,7 @@ impl Step {
         Self {
             at_ns: down(self.at_ns),
             fault,
+            cue: self.cue.clone(),
         }
     }
 }
@@ -142,12 +180,12 @@ pub fn scenario(
             .duration_ns
             .saturating_sub(plan.faults.quiet_from_ns);
         let _ = writeln!(text, "    faults {{");
-        for Step { at_ns, fault } in steps {
+        for step in steps {
             let _ = writeln!(
                 text,
-                "        at {:?} {{ {} }}",
-                duration(*at_ns),
-                kdl(fault)
+                "        {} {{ {} }}",
+                step.trigger(),
+                kdl(&step.fault)
             );
         }
         let _ = writeln!(text, "        quiet {:?}\n    }}\n", duration(quiet));
@@ -287,13 +325,7 @@ mod tests {
             .with("jitter", "37315us")
             .lasting(1_414_000_001);
         let at_ns = 16_237_000_123;
-        let rounded = |to_ns| {
-            Step {
-                at_ns,
-                fault: fault.clone(),
-            }
-            .rounded(to_ns)
-        };
+        let rounded = |to_ns| Step::at(at_ns, fault.clone()).rounded(to_ns);
         let few = rounded(10_000_000);
         assert_eq!(few.at_ns, 16_230_000_000);
         assert_eq!(

@@ -28,6 +28,12 @@ pub struct Selector {
 }
 
 impl Selection {
+    /// Whether any flag was given.
+    #[must_use]
+    pub const fn narrows(&self) -> bool {
+        !self.filtersets.is_empty() || self.partition.is_some()
+    }
+
     /// Parses the filtersets.
     ///
     /// # Errors

@@ -58,6 +58,10 @@ pub struct Recording {
     pub images: Vec<Image>,
     /// The chain of state hashes.
     pub chain: Vec<Link>,
+    /// The last events, up to a mebibyte of them, as lines of `events.jsonl`. They are for people who can't
+    /// run it: a run gives all.
+    #[serde(default)]
+    pub events: Vec<String>,
     /// When it was over, in nanoseconds of virtual time since power-on.
     pub end_ns: u64,
     /// Instructions of all nodes.
@@ -67,6 +71,23 @@ pub struct Recording {
     /// What the nodes booted, for machines that have none of it; empty if only its hashes are known.
     #[serde(skip)]
     packed: Vec<u8>,
+}
+
+/// See [`Recording::events`].
+fn last_events(outcome: &Outcome) -> Vec<String> {
+    let mut room = 1_usize << 20;
+    let lines = outcome
+        .events
+        .iter()
+        .rev()
+        .filter_map(|event| serde_json::to_string(event).ok());
+    let fits = |line: String| {
+        room = room.checked_sub(line.len())?;
+        Some(line)
+    };
+    let mut last: Vec<String> = lines.map_while(fits).collect();
+    last.reverse();
+    last
 }
 
 /// What a node booted.
@@ -146,6 +167,7 @@ impl Recording {
             tape: origin.tape.clone(),
             images: origin.images.iter().map(image).collect(),
             chain: outcome.chain.iter().map(Link::of).collect(),
+            events: last_events(outcome),
             end_ns: outcome.end_ns,
             instructions: outcome.instructions,
             verdicts: judged.map(|j| (j.name.clone(), j.verdict)).collect(),

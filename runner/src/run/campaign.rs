@@ -113,7 +113,7 @@ pub fn campaign<T: Send>(
                 break;
             };
             board.begin(index);
-            let outcome = guarded(task, index, &crew, board);
+            let outcome = guarded(|| one(task, index, &crew, board));
             if !board.end(index, &outcome) {
                 stop.store(true, Ordering::Relaxed);
             }
@@ -172,20 +172,16 @@ impl Drop for Shift<'_> {
     }
 }
 
-/// A defect in one run must not take the results of the others with it.
-fn guarded(
-    task: &Task<'_>,
-    index: usize,
-    crew: &Crew,
-    board: &dyn Board,
-) -> Result<Outcome, TaskError> {
-    let attempt = std::panic::AssertUnwindSafe(|| one(task, index, crew, board));
-    std::panic::catch_unwind(attempt).unwrap_or_else(|panic| {
+/// Makes an error of a panic: a defect in one run or branch must not take the results of the others with it.
+/// Whatever `attempt` worked on is of no more use then.
+pub(crate) fn guarded<T, E: From<TaskError>>(
+    attempt: impl FnOnce() -> Result<T, E>,
+) -> Result<T, E> {
+    std::panic::catch_unwind(std::panic::AssertUnwindSafe(attempt)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-        Err(TaskError::Panicked(
-            text.unwrap_or_else(|| "for an unknown reason".to_owned()),
-        ))
+        let text = text.unwrap_or_else(|| "for an unknown reason".to_owned());
+        Err(TaskError::Panicked(text).into())
     })
 }
 

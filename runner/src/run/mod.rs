@@ -39,6 +39,7 @@ pub use jumps::run_with_jumps;
 pub use kept::{Halt, Kept};
 pub use outcome::{End, Lost, Outcome};
 pub use ready::{ReadyRuns, kept_start};
+pub use record::OWN_EVENTS;
 pub use travel::Traveller;
 pub use walk::{Drawn, Moment, Start, Walked, Walker};
 

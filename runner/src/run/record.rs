@@ -180,6 +180,18 @@ fn published(value: &Published) -> serde_json::Value {
     }
 }
 
+/// The names of guests' events that chaosrun gives itself. No program sends them, so nothing waits for them.
+pub const OWN_EVENTS: [&str; 8] = [
+    "all processes ended",
+    "bad SDK message",
+    "command failed",
+    "no process is left",
+    "process ended",
+    "process not started",
+    "process started",
+    "trouble",
+];
+
 fn init(report: &InitReport) -> Option<EventKind> {
     let (name, details) = match report {
         InitReport::Stage(_) => return None,
@@ -214,6 +226,7 @@ fn init(report: &InitReport) -> Option<EventKind> {
             serde_json::json!({ "id": id, "why": why }),
         ),
     };
+    assert!(OWN_EVENTS.contains(&name), "{name} is listed");
     Some(EventKind::Guest {
         name: name.to_owned(),
         details,

@@ -99,6 +99,15 @@ pub struct Walked<'a> {
     pub steps: u32,
 }
 
+impl Walked<'_> {
+    /// Whether a property was violated; none if that may have gone [unseen](Self::unjudged).
+    #[must_use]
+    pub fn violates(&self, property: &str) -> Option<bool> {
+        let violated = Judgement::violated(&self.verdicts, property).is_some();
+        (violated || self.unjudged.is_none()).then_some(violated)
+    }
+}
+
 impl<'a> Walker<'a> {
     /// A walker in a world of the plan. Where that is does not matter.
     #[must_use]

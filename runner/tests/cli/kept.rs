@@ -78,7 +78,7 @@ fn what_took_long_is_not_executed_again() {
         &["--for", "1ms"][..],
         &["--until", "here"],
         &["--for", "2ms", "--seed", "2"],
-        &["--for", "1ms", "--boot", "fresh"],
+        &["--for", "1s", "--boot", "fresh"],
     ] {
         let output = world.run(&[&["boot", guest], other].concat());
         assert!(!stderr(&output).contains("earlier"), "{other:?}");
@@ -89,6 +89,31 @@ fn what_took_long_is_not_executed_again() {
     }
     let listed = world.run(&["artifact", "list"]);
     assert!(stdout(&listed).contains("machines"), "{}", stdout(&listed));
+
+    let files = fs::read_dir(world.path("cache/chaosrun/machines")).unwrap();
+    let file = files.flatten().next().expect("it is kept").path();
+    let mut bytes = fs::read(&file).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    fs::write(&file, bytes).unwrap();
+    let anew = world.run(&["boot", guest, "--for", "1s"]);
+    assert_exit(&anew, 0, &[&format!("{} is not used", file.display())]);
+    assert_eq!(facts(&anew), facts(&first));
+}
+
+#[test]
+fn a_snapshot_is_taken_of_a_kernel() {
+    let world = World::new();
+    let guest = talker(&world);
+    let take = [
+        "snapshot", "take", guest, "--at", "10ms", "--seed", "7", "-o", "kept",
+    ];
+    assert_exit(&world.run(&take), 0, &[]);
+    let on = world.run(&["boot", "kept"]);
+    assert_exit(&on, 0, &["10000000 of them by an earlier run"]);
+    assert_eq!(
+        facts(&on),
+        facts(&world.run(&["boot", guest, "--seed", "7"]))
+    );
 }
 
 #[test]

@@ -5,6 +5,8 @@ use std::sync::{Arc, Mutex};
 
 use chaosrun::artifact::node_image::NodeImage;
 use chaosrun::plan::Compiled;
+use chaosrun::property::decode::decode;
+use chaosrun::property::observation::{InitReport, ObservationKind};
 use chaosrun::run::compare::difference;
 use chaosrun::run::{Setup, Unwatched, run_with_jumps};
 use chaosrun_vmm::machine::{
@@ -14,7 +16,7 @@ use chaosrun_vmm::tape::{Stream, Tape};
 use chaosrun_vmm::time::VirtTime;
 use chaosrun_vmm::world::{
     BootFiles, Boots, BootsCounters, Chance, Checkpoint, Command, NodeConfig, World, WorldConfig,
-    WorldEvent,
+    WorldEvent, WorldEventKind,
 };
 use serde_json::Value;
 
@@ -49,6 +51,47 @@ fn each_life_has_random_numbers_of_its_own_whatever_it_shares_with_others() {
     let different: BTreeSet<&String> = first.iter().chain(&second).collect();
     assert_eq!(different.len(), 6, "{first:?} {second:?}");
     assert_eq!(random_numbers(1, &Boots::fresh()), first);
+}
+
+#[test]
+fn a_life_executes_a_tenth_of_its_boot_at_most() {
+    let is_start = |event: &WorldEvent| match &event.kind {
+        WorldEventKind::Machine(MachineEvent::Sdk(message)) => {
+            let told = decode(message).1;
+            matches!(
+                told[..],
+                [ObservationKind::Init(InitReport::Started { .. })]
+            )
+        }
+        _ => false,
+    };
+    // With a file system it is a little more than a tenth of the short boot of `tiny`.
+    for (kernel, disk) in [
+        ("tiny", ""),
+        ("debian", r#"filesystem="ext4" mount="/data""#),
+    ] {
+        let devices = format!(r#"network "lan"; disk "data" size="16MiB" {disk};"#);
+        let text = ALIKE
+            .replace("tiny", kernel)
+            .replace(r#""64MiB";"#, &format!(r#""128MiB"; {devices}"#))
+            .replace("faults {", "network \"lan\"\n faults {");
+        let compiled = compiled(&text);
+        let (images, boots) = (images(&text, &compiled), Boots::once(None));
+        let mut world = world(&compiled, &images, &Tape::new(1), &boots);
+        let mut started = BTreeSet::new();
+        while started.len() < images.len() {
+            assert!(world.now().0 < 20_000 * MILLI, "programs begin");
+            world.step(world.now().after(MILLI / 10)).unwrap();
+            let events = world.take_events().into_iter();
+            started.extend(events.filter(is_start).map(|event| event.node));
+        }
+        let (own, all) = (world.executed(), world.retired());
+        println!("{kernel}: {own} of {all} instructions");
+        assert!(
+            own > 0 && own * 10 <= all,
+            "{kernel}: {own} of {all} instructions"
+        );
+    }
 }
 
 /// Runs a machine and what stands for it side by side. Returns at how many moments all vCPUs idled.

@@ -235,6 +235,61 @@ fn a_run_begins_where_an_earlier_one_was_ready_whatever_comes_later() {
     );
 }
 
+/// So many rounds of a search with other faults, whose branches take so many nanoseconds.
+fn search_of(
+    ground: &mut Ground<'_>,
+    source: Source<'_>,
+    rounds: usize,
+    stretch_ns: u64,
+) -> Search {
+    let (ready_ns, end_ns) = ground.span_ns;
+    let settings = Settings {
+        branches: 3,
+        depth: 4,
+        stretch_ns,
+        grid_ns: source.plan.run.hash_every_ns,
+        end_ns,
+        quiet_ns: end_ns,
+        seed: 1,
+        arms: vec![Arm::Faults],
+        goals: Vec::new(),
+    };
+    let mut search = Search::new(settings, source.tape.later(), ready_ns, &ground.sights);
+    let mut enough = |search: &Search| (search.rounds.len() == rounds).then(String::new);
+    ground.search(&mut search, &mut enough, &|| None).unwrap();
+    search
+}
+
+#[test]
+fn a_search_without_room_derives_its_moments_again_and_comes_to_the_same() {
+    let pauses = r#"faults { every "15ms" jitter="7ms" { pause "n2" for="1ms..5ms" };"#;
+    let text = READY.replace("faults {", pauses);
+    let compiled = compiled(&text.replace("seed=1", "seed=1 hash-every=\"10ms\""));
+    let source = Source {
+        plan: &compiled.plan,
+        images: &images(READY, &compiled),
+        tape: &chaosrun::run::tape(&compiled.plan, 1),
+        engine_options: EngineOptions {
+            coverage: Covered::Kernel,
+            ..EngineOptions::default()
+        },
+        boots: &Boots::once(None),
+        ready: None,
+    };
+    let [(roomy, none), (tight, some)] = [u64::MAX, 1].map(|memory| {
+        let mut ground = Ground::new(source, 2, memory, &|| None).unwrap().unwrap();
+        (
+            search_of(&mut ground, source, 40, 10 * MILLI),
+            ground.derived(),
+        )
+    });
+    assert!(
+        none == 0 && some >= 5,
+        "{none} and {some} were derived again"
+    );
+    assert!(roomy == tight);
+}
+
 #[test]
 fn a_search_begins_where_a_run_was_ready_and_is_not_charged_for_boots() {
     let crash = r#"faults { between "10ms" "50ms" { kill "n2" restart-after="1ms" };"#;
@@ -275,22 +330,7 @@ fn a_search_begins_where_a_run_was_ready_and_is_not_charged_for_boots() {
             (again && ready.is_some()).then(|| "it began at power-on".to_owned())
         };
         let mut ground = Ground::new(source, 2, u64::MAX, &stop).unwrap().unwrap();
-        let (ready_ns, end_ns) = ground.span_ns;
-        let settings = Settings {
-            branches: 3,
-            depth: 4,
-            stretch_ns: 200 * MILLI,
-            grid_ns: plan.run.hash_every_ns,
-            end_ns,
-            quiet_ns: end_ns,
-            seed: 1,
-            arms: vec![Arm::Faults],
-            goals: Vec::new(),
-        };
-        let mut search = Search::new(settings, tape.later(), ready_ns, &ground.sights);
-        let mut enough = |search: &Search| search.rounds.first().map(|_| String::new());
-        ground.search(&mut search, &mut enough, &|| None).unwrap();
-        search
+        search_of(&mut ground, source, 1, 200 * MILLI)
     };
     let searched = search(&boots, Some(&kept));
     assert_eq!(*kept.asked.lock().unwrap(), ["got ready", "found"]);

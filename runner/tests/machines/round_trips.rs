@@ -174,7 +174,10 @@ impl Cluster {
         };
         let moments: Vec<_> = (1..).zip(steps).map(moment).collect();
         self.straight.branch(&self.booted, tape)?;
-        let expected: Vec<Shown> = moments
+        // What was put back is hashed at once, and again when it has gone on.
+        let pass =
+            |world: &mut World, moment| (world.state_hash().unwrap().chain, pass(world, moment));
+        let expected: Vec<(u128, Shown)> = moments
             .iter()
             .map(|moment| pass(&mut self.straight, moment))
             .collect();

@@ -16,7 +16,7 @@ use crate::program::{
 const USAGE: Option<i32> = Some(2);
 
 /// One of the small programs that go wrong on one way of very many, on a node with these keys besides.
-fn puzzle(name: &str, node: &str, explore: &str) -> Place {
+pub fn puzzle(name: &str, node: &str, explore: &str) -> Place {
     let (guest, args) = (guest("puzzle"), name.replace(' ', r#"" ""#));
     let name = name.replace(' ', "-");
     Place::new(&format!(
@@ -32,7 +32,7 @@ fn puzzle(name: &str, node: &str, explore: &str) -> Place {
 }
 
 /// A program that comes to its last room only if it chooses the right door many times in a row.
-fn maze(explore: &str) -> Place {
+pub fn maze(explore: &str) -> Place {
     puzzle("maze", "", &format!(r#"checkpoint-every="20ms" {explore}"#))
 }
 
@@ -47,7 +47,7 @@ pub fn chaosrun(place: &Place, args: &[&str]) -> Command {
 }
 
 /// How far a search came, as it was written down.
-fn searched(folder: &Path) -> Value {
+pub fn searched(folder: &Path) -> Value {
     let text = fs::read(folder.join("checkpoint.json")).expect("a search leaves it");
     let mut file: Value = serde_json::from_slice(&text).expect("it is JSON");
     file["state"]["search"].take()
@@ -253,7 +253,7 @@ fn a_kernel_with_kcov_tells_what_it_does_for_a_program() {
 
 /// Searches for a race that violates a property, and returns the finding's scenario. That comes to the same
 /// from power-on, and wherever it is interrupted.
-fn race(place: &Place, property: &str) -> String {
+pub fn race(place: &Place, property: &str) -> String {
     let ran = place.run(&[]);
     ran.exits(PROPERTY_FAILED).judges(property, "fail");
     let finding = "out/findings/001/scenario.kdl";
@@ -291,6 +291,17 @@ fn a_race_that_is_come_by_once_is_found_by_a_second_pass() {
     fs::write(place.path(file), unsown).unwrap();
     let checked = place.ran(&mut chaosrun(&place, &["check", file]));
     checked.exits(INVALID_SCENARIO).says("but no `schedule`");
+    let is_warned_of = |text: &str| {
+        fs::write(place.path(file), text).unwrap();
+        let checked = place.ran(&mut chaosrun(&place, &["check", file]));
+        checked
+            .stderr
+            .contains("no node has vCPUs that run by priorities")
+    };
+    assert!(!is_warned_of(&text));
+    assert!(is_warned_of(
+        &text.replace("    run ", "    node \"n1\" { vcpus 1 }\n    run ")
+    ));
 }
 
 #[test]
@@ -335,9 +346,11 @@ fn what_is_not_durable_is_lost_in_some_timeline_and_what_is_never() {
         let mut command = chaosrun(&place, &["explore", "--out", "out", "--rounds", rounds]);
         place.ran(command.args(["-E", &filter]).arg(&scenario))
     };
-    let lost = search("directory", "50");
-    lost.exits(PROPERTY_FAILED)
-        .judges("monotonic: kept", "fail");
+    for wrong in ["unsynced", "directory", "early"] {
+        let lost = search(wrong, "50");
+        lost.exits(PROPERTY_FAILED)
+            .judges("monotonic: kept", "fail");
+    }
     search("right", "3").exits(PASSED);
 }
 

@@ -64,6 +64,22 @@ fn state_hash(place: &Place, command: &mut Command) -> serde_json::Value {
     ran.exits(PASSED).report()["run"]["state_hash"].clone()
 }
 
+/// Has two processes share the place's cache.
+fn two_at_once_come_to(place: &Place, state_hash: &serde_json::Value) {
+    let begin = |out: &str| -> Child {
+        let mut command = place.command(&["--out", out]);
+        let quiet = command.stdout(Stdio::null()).stderr(Stdio::null());
+        with_cache(place, quiet).spawn().unwrap()
+    };
+    let children = [begin("one"), begin("two")];
+    for (mut child, out) in children.into_iter().zip(["one", "two"]) {
+        assert_eq!(child.wait().unwrap().code(), PASSED);
+        let report = fs::read(place.path(out).join("report.json")).unwrap();
+        let report: serde_json::Value = serde_json::from_slice(&report).unwrap();
+        assert_eq!(&report["reports"][0]["run"]["state_hash"], state_hash);
+    }
+}
+
 /// Kills a run as soon as it has begun to write into a folder of the cache. Returns whether it was in the
 /// middle of that.
 fn is_killed_while_it_writes(place: &Place, folder: &str) -> bool {
@@ -105,18 +121,7 @@ fn runs_come_to_the_same_without_room_for_boots_and_beside_others() {
     assert_eq!(kept(&place, BOOTS), [] as [PathBuf; 0]);
 
     // Both have to execute the boots, and both want to keep them.
-    let begin = |out: &str| -> Child {
-        let mut command = place.command(&["--out", out]);
-        let quiet = command.stdout(Stdio::null()).stderr(Stdio::null());
-        with_cache(&place, quiet).spawn().unwrap()
-    };
-    let children = [begin("one"), begin("two")];
-    for (mut child, out) in children.into_iter().zip(["one", "two"]) {
-        assert_eq!(child.wait().unwrap().code(), PASSED);
-        let report = fs::read(place.path(out).join("report.json")).unwrap();
-        let report: serde_json::Value = serde_json::from_slice(&report).unwrap();
-        assert_eq!(report["reports"][0]["run"]["state_hash"], expected);
-    }
+    two_at_once_come_to(&place, &expected);
     assert!(!kept(&place, BOOTS).is_empty());
     assert_eq!(state_hash(&place, &mut place.command(&[])), expected);
 }
@@ -148,6 +153,17 @@ fn runs_come_to_the_same_whatever_becomes_of_a_ready_cluster() {
         same(&mut place.command(&[])).says(&format!("{} is not used", file.display()));
         assert!(fs::read(&file).unwrap() == good, "it is kept again");
     }
+    // A file that is whole, in the place of another one.
+    let before = kept(&place, READY);
+    state_hash(&place, &mut place.command(&["--seeds", "2"]));
+    let mut files = kept(&place, READY).into_iter();
+    let other = files.find(|file| !before.contains(file));
+    fs::rename(other.expect("it is kept"), &file).unwrap();
+    same(&mut place.command(&[])).says("it is of another plan or seed");
+
+    fs::remove_file(&file).unwrap();
+    two_at_once_come_to(&place, &expected);
+    assert!(fs::read(&file).unwrap() == good, "one of them is kept");
     let ran = same(&mut place.command(&[]));
     assert!(!ran.stderr.contains("is not used"), "{}", ran.stderr);
 }

@@ -10,6 +10,7 @@ mod debugging;
 mod elf;
 mod ends;
 mod exploring;
+mod findings;
 mod floods;
 mod hoards;
 mod host;

@@ -164,15 +164,20 @@ fn of_another_build(file: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn only_moments_of_scenarios_are_kept() {
+fn what_can_not_be_kept_as_it_is_asked_for_is_refused() {
     let place = bare();
     let folder = place.path("");
     let args = ["snapshot", "take", "test.kdl", "--at", "60s", "-o", "a.crs"];
     let said = ends(&folder, &args, USAGE);
     assert!(said.contains("the run was over at"), "{said}");
-    let args = ["snapshot", "take", "kernel", "--at", "1s", "-o", "a.crs"];
-    let said = ends(&folder, &args, USAGE);
-    assert!(said.contains("`kernel` is no scenario"), "{said}");
+    for (what, why) in [
+        (&["kernel", "-E", "all()"][..], "`kernel` is no scenario"),
+        (&["test.kdl", "kernel"], "says itself what its nodes boot"),
+    ] {
+        let args = [&["snapshot", "take", "--at", "1s", "-o", "a.crs"], what].concat();
+        let said = ends(&folder, &args, USAGE);
+        assert!(said.contains(why), "{said}");
+    }
     assert!(!place.path("a.crs").exists());
 }
 

@@ -191,6 +191,7 @@ impl Checker for Assertions {
             let name = self.property_name(message, *kind, &mut used);
             let mut judgement = state.judge(&name, end).counted(state.held, state.not);
             judgement.origin = Origin::Sdk;
+            judgement.message = Some(message.clone());
             judgement.guest_location = state.site.location.as_ref().map(file_location);
             out.push(judgement);
         }

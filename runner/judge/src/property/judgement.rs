@@ -18,6 +18,9 @@ const MAX_REASON_BYTES: usize = 1024;
 pub struct Judgement {
     /// The property's name.
     pub name: String,
+    /// The message, if it is an assertion of a guest. Its name has more in runs in which another property has
+    /// that name, too.
+    pub message: Option<String>,
     /// What it asks for.
     pub kind: PropertyKind,
     /// Who declared it.
@@ -44,6 +47,15 @@ pub struct Judgement {
 }
 
 impl Judgement {
+    /// What tells its property from all others, and is the same in every run.
+    #[must_use]
+    pub fn identity(&self) -> String {
+        match &self.message {
+            Some(message) => format!("{message} [{}]", self.kind.name()),
+            None => format!("{} []", self.name),
+        }
+    }
+
     /// Whether it was certainly violated in this run. What was not reached may be in another one.
     #[must_use]
     pub fn is_violated(&self) -> bool {
@@ -74,6 +86,7 @@ impl Judgement {
         cut(&mut reason, MAX_REASON_BYTES);
         Self {
             name: name.to_owned(),
+            message: None,
             kind,
             origin,
             verdict,

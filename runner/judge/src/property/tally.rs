@@ -33,7 +33,7 @@ impl Tally {
     pub fn add(&mut self, judgements: &[Judgement]) {
         self.runs += 1;
         for judgement in judgements {
-            let count = self.properties.entry(judgement.name.clone()).or_default();
+            let count = self.properties.entry(judgement.identity()).or_default();
             match (judgement.unreached, judgement.verdict) {
                 (true, Verdict::Inconclusive) => count.unreached_cut += 1,
                 (true, _) => count.unreached_complete += 1,
@@ -49,7 +49,7 @@ impl Tally {
         self.parts += 1;
         for judgement in judgements {
             if !judgement.unreached && judgement.verdict != Verdict::Inconclusive {
-                let count = self.properties.entry(judgement.name.clone()).or_default();
+                let count = self.properties.entry(judgement.identity()).or_default();
                 count.reached += 1;
             }
         }
@@ -73,7 +73,7 @@ impl Tally {
             return;
         }
         for judgement in judgements.iter_mut().filter(|j| j.unreached) {
-            let Some(count) = self.properties.get(&judgement.name) else {
+            let Some(count) = self.properties.get(&judgement.identity()) else {
                 continue;
             };
             let mut runs = counted(self.runs, "run", "runs");
@@ -147,5 +147,23 @@ mod tests {
         let runs = [violated, unreached(Verdict::Fail)];
         // It was reached in the first run, and violated there.
         assert_eq!(settled(&runs), [Verdict::Fail, Verdict::Pass]);
+    }
+
+    #[test]
+    fn assertions_with_one_message_are_settled_each_by_its_own_kind() {
+        let beside = |name, kind| {
+            let mut runs = [
+                unreached(Verdict::Fail),
+                Judgement::pass(name, kind, "seen"),
+            ];
+            runs.iter_mut()
+                .for_each(|run| run.message = Some("p".to_owned()));
+            settled(&runs)[0]
+        };
+        assert_eq!(beside("p", PropertyKind::Always), Verdict::Fail);
+        assert_eq!(
+            beside("p (sometimes)", PropertyKind::Sometimes),
+            Verdict::Pass
+        );
     }
 }

@@ -321,7 +321,8 @@ NO_PUBLISHER = "plan::no_sdk", "no guest can report what the property needs",
 "The property is about SDK assertions, published values or recorded operations, but no node runs a guest.";
 
 UNUSED = "plan::unused", "something is defined and never used",
-"A guest, network or template is defined, but no node uses it. Maybe a line is missing in a node.";
+"A guest, network or template is defined, but no node uses it; or no node heeds the `steps` of a fork. \
+Maybe a line is missing in a node.";
 }
 
 #[cfg(test)]

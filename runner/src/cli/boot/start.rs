@@ -177,7 +177,19 @@ impl Start {
         }
         if let Some(Cached { files, name }) = cache {
             // What the cache's disk refuses is executed again.
-            let _ = kept.to_bytes().map(|bytes| files.store(&name, &bytes));
+            let bytes = kept.to_bytes().map_err(|error| error.to_string());
+            let store = |bytes: Vec<u8>| {
+                files
+                    .store(&name, &bytes)
+                    .map_err(|error| error.to_string())
+            };
+            if let Err(why) = bytes.and_then(store) {
+                let path = files.path(&name);
+                say(&format!(
+                    "chaosrun: the machine was not kept as {}: {why}",
+                    path.display()
+                ));
+            }
         }
         Ok(())
     }

@@ -621,3 +621,46 @@ fn a_budget_that_is_exceeded_is_noticed() {
     assert!(!ledger.is_kept(&[1].into(), |_| true), "two are impaired");
     assert!(!ledger.is_kept(&[0].into(), |_| false), "by nothing");
 }
+
+#[test]
+fn another_decision_changes_the_time_the_target_or_the_length_of_one_fault() {
+    let pause = r#"{ pause any=1 for="1ms..1s" }"#;
+    let plan = plan(&format!(
+        r#"between "1s" "9s" {pause}; between "20s" "25s" {pause}"#
+    ));
+    let facts = |tape: &Tape| -> Vec<[u64; 3]> {
+        let all = commands(&play_by(&plan, tape));
+        let fault = |pair: &[(u64, Command)]| match pair {
+            [(from, Command::Pause { node }), (to, _)] => [*from, *node as u64, to - from],
+            _ => panic!("{pair:?}"),
+        };
+        all.chunks(2).map(fault).collect()
+    };
+    let (plain, mut changed) = (facts(&Tape::new(1)), std::collections::BTreeSet::new());
+    let mut director = Director::new(&plan, &Tape::new(1));
+    (0..5).for_each(|node| director.listens(0, node));
+    director.advance(15 * S);
+    let drawn = director
+        .drawn()
+        .flat_map(|stream| (0..stream.next).map(|number| (stream.name.clone(), number)));
+    for (stream, number) in drawn {
+        for seed in 2..6 {
+            let (mut tape, stream, numbers) = (Tape::new(1), stream.clone(), number..number + 1);
+            tape.redraw(chaosrun_vmm::tape::Redraw {
+                stream,
+                numbers,
+                seed,
+            });
+            let other = facts(&tape);
+            let both = plain.iter().flatten().zip(other.iter().flatten());
+            let differing: Vec<_> = both
+                .enumerate()
+                .filter(|(_, (a, b))| a != b)
+                .map(|(at, _)| at)
+                .collect();
+            assert!(differing.len() <= 1, "{plain:?} {other:?}");
+            changed.extend(differing);
+        }
+    }
+    assert!(changed.is_superset(&[0, 1, 2].into()), "{changed:?}");
+}

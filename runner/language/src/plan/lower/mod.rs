@@ -107,7 +107,7 @@ pub(super) fn lower(
     ctx.unite(&nodes);
     let networks = ctx.networks(body, &mut nodes);
     let ready = ctx.ready(body);
-    let run = ctx.run(body);
+    let run = ctx.run(body, &nodes);
     let faults = ctx.faults(body, run.duration_ns);
     let properties = ctx.properties(body, run.duration_ns, &faults);
     let explore = ctx.explore(body);

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::Lower;
 use crate::plan::model::{
-    Coverage, Decision, Explore, ExploreMode, Fork, Goal, Ready, ReadySignal, Redraw, Run, Shard,
-    ShardBy, Way,
+    Coverage, Decision, Explore, ExploreMode, Fork, Goal, Interleave, Node, Ready, ReadySignal,
+    Redraw, Run, Shard, ShardBy, Way,
 };
 use crate::scenario::block::{Block, Datum};
 use crate::scenario::codes;
@@ -80,7 +80,7 @@ impl Lower<'_> {
     }
 
     /// How long, and with which seeds.
-    pub(super) fn run(&mut self, body: &Block) -> Run {
+    pub(super) fn run(&mut self, body: &Block, nodes: &[Node]) -> Run {
         let empty = Block::empty(&vocab::RUN, body.span);
         let block = body.block("run").cloned();
         let block = block.as_deref().unwrap_or(&empty);
@@ -108,7 +108,10 @@ impl Lower<'_> {
                 (seed, seed)
             }
         };
-        let mut forks: Vec<Fork> = block.blocks("fork").map(|fork| self.fork(fork)).collect();
+        let mut forks: Vec<Fork> = block
+            .blocks("fork")
+            .map(|fork| self.fork(fork, nodes))
+            .collect();
         forks.sort_by_key(|fork| fork.at_ns);
         let decision = |decision: &Arc<Block>| Decision {
             stream: decision.text("stream").unwrap_or_default().to_owned(),
@@ -135,7 +138,21 @@ impl Lower<'_> {
         }
     }
 
-    fn fork(&mut self, fork: &Block) -> Fork {
+    fn fork(&mut self, fork: &Block, nodes: &[Node]) -> Fork {
+        let has_steps = |node: &Node| {
+            node.vcpus > 1
+                && matches!(
+                    node.interleave,
+                    Interleave::Races { .. } | Interleave::Pct { .. }
+                )
+        };
+        if fork.has("steps") && !nodes.iter().any(has_steps) {
+            self.push(
+                Diag::warning(codes::UNUSED, "no node has vCPUs that run by priorities")
+                    .label(fork.span_of("steps"), "does nothing")
+                    .help("give a node `vcpus 2` or more and `interleave \"races\"`"),
+            );
+        }
         if fork.has("steps") && !fork.has("schedule") {
             self.push(
                 Diag::error(codes::MISSING_KEY, "`fork` has `steps` but no `schedule`")
