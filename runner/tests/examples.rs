@@ -238,7 +238,7 @@ fn examples_are_the_same_when_all_boots_are_executed() {
 }
 
 #[test]
-#[ignore = "executes hundreds of boots; run with --ignored"]
+#[ignore = "executes hundreds of boots, and needs `go`; run with --ignored"]
 fn bugs_and_puzzles_are_the_same_when_all_boots_are_executed() {
     are_the_same_with_fresh_boots("scenarios/bugs");
     are_the_same_with_fresh_boots("scenarios/puzzles");
@@ -274,8 +274,8 @@ fn are_the_same_with_fresh_boots(folder: &str) {
                 "json",
             ]);
             let output = command.output().expect("it can be started");
-            let all: serde_json::Value =
-                serde_json::from_slice(&output.stdout).expect("it is JSON");
+            let all: serde_json::Value = serde_json::from_slice(&output.stdout)
+                .unwrap_or_else(|_| panic!("{}", String::from_utf8_lossy(&output.stderr)));
             let reports = all["reports"].as_array().expect("it has reports").iter();
             let facts = |report: &serde_json::Value| {
                 let hash = report["run"]["state_hash"].as_str().expect("each has run");

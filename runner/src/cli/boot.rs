@@ -48,6 +48,9 @@ pub(super) struct Args {
     /// Whether what the same machine did before is executed again. It has no effect on results.
     #[arg(long, value_enum, default_value_t, value_name = "HOW")]
     boot: BootMode,
+    /// Whether the machine is kept only if it gets to the end of the time.
+    #[arg(skip)]
+    has_to_last: bool,
 }
 
 /// The options that say what a machine is, which one that was kept knows.
@@ -122,6 +125,13 @@ pub(super) enum BootError {
         /// Why no more is to come.
         why: String,
     },
+    /// The moment of a snapshot did not come.
+    #[error("the run was over before it could be kept: {why}")]
+    #[diagnostic(code(chaosrun::snapshot::over), help("`--at` counts from power-on"))]
+    Over {
+        /// How it ended.
+        why: String,
+    },
     /// The engine failed.
     #[error("the machine cannot go on")]
     #[diagnostic(
@@ -180,6 +190,7 @@ impl Args {
             limit: Some(at_ns),
             keep: Some(file),
             boot,
+            has_to_last: true,
             ..super::by_default()
         }
     }
@@ -203,6 +214,10 @@ impl Args {
         let before = start.machine.retired();
         let (result, wall) = timed(&mut start, &limits, &mut terminal);
         let kept = match &result {
+            Ok(summary) if self.has_to_last && !matches!(summary.end, End::TimeUp) => {
+                let why = described(&summary.end);
+                Err(Failure::new(Exit::Usage, BootError::Over { why }))
+            }
             Ok(_) => {
                 let executed = start.machine.retired() - before;
                 start.keep(self.keep.as_deref(), executed)

@@ -160,6 +160,7 @@ impl Command {
 /// code. Errors are shown on stderr; stdout has nothing but what the subcommand is asked for.
 pub fn main(args: Vec<OsString>) -> ExitCode {
     defect::install(&args, progress::say, exit_at_once);
+    chaosrun_vmm::ram::survive_file_size_limit();
     let cli = match parse(with_implied_run(args)) {
         Ok(cli) => cli,
         Err(error) => {

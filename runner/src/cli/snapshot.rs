@@ -169,6 +169,9 @@ impl TakeArgs {
         if self.selection.narrows() {
             return Err(SnapshotError::NoScenario { path }).or_exit(Exit::Usage);
         }
+        if matches!(KeptMachine::is_one(&path), Ok(true)) {
+            return Err(SnapshotError::Machine { path }).or_exit(Exit::Usage);
+        }
         let guest = GuestArgs::of(path.display().to_string(), self.initrd, self.seed);
         boot::Args::keeping(guest, self.at, self.output, self.boot).run()
     }

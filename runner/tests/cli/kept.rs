@@ -108,6 +108,10 @@ fn a_snapshot_is_taken_of_a_kernel() {
         "snapshot", "take", guest, "--at", "10ms", "--seed", "7", "-o", "kept",
     ];
     assert_exit(&world.run(&take), 0, &[]);
+    let late = world.run(&["snapshot", "take", guest, "--at", "1s", "-o", "kept"]);
+    assert_exit(&late, 2, &["before it could be kept: powered off"]);
+    let again = world.run(&["snapshot", "take", "kept", "--at", "1s", "-o", "other"]);
+    assert_exit(&again, 2, &["`chaosrun boot kept` goes on"]);
     let on = world.run(&["boot", "kept"]);
     assert_exit(&on, 0, &["10000000 of them by an earlier run"]);
     assert_eq!(

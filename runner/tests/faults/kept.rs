@@ -291,6 +291,26 @@ fn a_search_without_room_derives_its_moments_again_and_comes_to_the_same() {
 }
 
 #[test]
+fn a_panic_in_a_branch_ends_a_search_and_leaves_what_it_has() {
+    let compiled = compiled(READY);
+    let source = Source {
+        plan: &compiled.plan,
+        images: &images(READY, &compiled),
+        tape: &Tape::new(1),
+        engine_options: EngineOptions::default(),
+        boots: &Boots::once(None),
+        ready: None,
+    };
+    let mut ground = Ground::new(source, 2, u64::MAX, &|| None).unwrap().unwrap();
+    let mut search = search_of(&mut ground, source, 1, 100 * MILLI);
+    let before = search.branches;
+    // Workers ask this.
+    let ended = ground.search(&mut search, &mut |_| None, &|| panic!("a defect"));
+    assert_eq!(ended.unwrap_err().to_string(), "the run panicked: a defect");
+    assert_eq!(search.branches, before);
+}
+
+#[test]
 fn a_search_begins_where_a_run_was_ready_and_is_not_charged_for_boots() {
     let crash = r#"faults { between "10ms" "50ms" { kill "n2" restart-after="1ms" };"#;
     let compiled = compiled(&READY.replace("faults {", crash));

@@ -123,6 +123,14 @@ fn runs_come_to_the_same_without_room_for_boots_and_beside_others() {
     // Both have to execute the boots, and both want to keep them.
     two_at_once_come_to(&place, &expected);
     assert!(!kept(&place, BOOTS).is_empty());
+    // Files of memory have no room either, which is no reason to refuse the boots.
+    let ran = place.ran(with_cache(&place, &mut full));
+    assert_eq!(ran.exits(PASSED).report()["run"]["state_hash"], expected);
+    assert!(
+        !ran.stderr.contains("booting a new image"),
+        "{}",
+        ran.stderr
+    );
     assert_eq!(state_hash(&place, &mut place.command(&[])), expected);
 }
 

@@ -103,13 +103,12 @@ impl Place {
         command
     }
 
-    /// The same after a command of a shell, such as `ulimit`; what exceeds a limit is an error of the call,
-    /// not a signal.
+    /// The same after a command of a shell, such as `ulimit`.
     pub fn limited(&self, limit: &str, options: &[&str]) -> Command {
         let inner = self.command(options);
         let mut command = Command::new("sh");
         command.current_dir(self.folder.path()).stdin(Stdio::null());
-        let script = format!("trap '' XFSZ; {limit}; exec \"$0\" \"$@\"");
+        let script = format!("{limit}; exec \"$0\" \"$@\"");
         command.args(["-c", &script]).arg(inner.get_program());
         command.args(inner.get_args());
         command

@@ -214,11 +214,7 @@ int main(void) {
 
 #[test]
 fn programs_for_x86_64_v3_compute_what_they_compute_here() {
-    if !["avx2", "fma", "bmi2"].iter().all(|feature| {
-        let flags = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-        flags.split_whitespace().any(|flag| flag == *feature)
-    }) {
-        println!("NOT CHECKED: this host is no x86-64-v3");
+    if !crate::processors::host_is_v3() {
         return;
     }
     let scenario = |level: &str| {

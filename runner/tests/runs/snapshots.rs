@@ -190,11 +190,7 @@ fn a_snapshot_stays_when_there_is_no_room_for_the_next_or_its_writer_is_killed()
     let program = env!("CARGO_BIN_EXE_chaosrun");
     let mut full = Command::new("sh");
     full.current_dir(&folder);
-    full.args([
-        "-c",
-        "trap '' XFSZ; ulimit -f 1; exec \"$0\" \"$@\"",
-        program,
-    ]);
+    full.args(["-c", "ulimit -f 1; exec \"$0\" \"$@\"", program]);
     let output = full.args(TAKE).output().unwrap();
     assert_eq!(output.status.code(), HOST_CANNOT, "{}", said(&output));
     assert!(

@@ -73,8 +73,9 @@ impl View {
     }
 }
 
-/// An image that is being written.
-pub(super) struct Draft {
+/// Makes pages that are [settled](Pages::settle) from the beginning, and so are never in memory twice. All of
+/// its errors say that the host has no room for that.
+pub struct Draft {
     out: BufWriter<File>,
     count: usize,
     /// The indices of the pages so far.
@@ -95,6 +96,7 @@ impl Draft {
         })
     }
 
+    /// Adds a page that is not one of zeros, behind those that were added so far.
     pub fn add(&mut self, index: u32, bytes: &PageBytes) -> io::Result<()> {
         if index != self.held.last().map_or(0, |last| last + 1) {
             self.out.seek(SeekFrom::Start(offset(index)))?;
@@ -104,7 +106,8 @@ impl Draft {
         self.out.write_all(bytes)
     }
 
-    pub fn finish(self) -> io::Result<RamImage> {
+    /// All that were added, and zeros.
+    pub fn finish(self) -> io::Result<Pages> {
         let file = Arc::new(self.out.into_inner()?);
         seal(&file)?;
         let view = map(&file, self.count, libc::PROT_READ).map_err(io::Error::other)?;
@@ -112,12 +115,12 @@ impl Draft {
         for index in self.held {
             pages.set(index, Whole::InImage(Arc::clone(&view), index));
         }
-        Ok(RamImage {
+        Ok(Pages::of(RamImage {
             file,
             pages,
             hashes: self.hashes,
             spares: Mutex::default(),
-        })
+        }))
     }
 }
 
@@ -170,6 +173,13 @@ fn map(file: &Arc<File>, pages: usize, protection: i32) -> Result<MmapRegion<()>
         protection,
         libc::MAP_NORESERVE | libc::MAP_PRIVATE,
     )
+}
+
+/// Makes it an error of the call, and no longer the end of the process, that a file would be larger than
+/// `ulimit -f` allows. That limit is about files of memory, too, without which machines are only slower.
+pub fn survive_file_size_limit() {
+    // SAFETY: to ignore a signal installs no handler.
+    unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
 }
 
 /// A file that has no name and is not on any disk.

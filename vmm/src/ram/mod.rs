@@ -14,9 +14,9 @@ use std::ops::{Deref, DerefMut};
 
 use chaosrun_x86::{CodeStore, Memory, PAGE_SIZE};
 use hashes::PageHashes;
-pub use image::Heritage;
 use image::Spare;
-pub use pages::{Pages, Settling};
+pub use image::{Draft, Heritage, survive_file_size_limit};
+pub use pages::Pages;
 use vm_memory::MmapRegion;
 
 /// The least RAM of a machine, enough for the boot structures of the first mebibyte and a program.
@@ -454,6 +454,14 @@ mod tests {
         let mut settled = plain.save();
         settled.settle();
         assert!(settled.image().is_some(), "the host has files of memory");
+        let is_in_image = |index| {
+            let view = settled.get(index).base.map(|bytes| bytes.as_ptr() as usize);
+            view.is_none_or(|at| at.is_multiple_of(PAGE_SIZE as usize))
+        };
+        assert!(
+            settled.held() > 10 && (0..512).all(is_in_image),
+            "its pages are not kept besides"
+        );
         let mut rams = vec![GuestRam::of(&settled, &CodeStore::default()).unwrap()];
         for round in 0..40 {
             let from = stream.below(rams.len() as u64) as usize;

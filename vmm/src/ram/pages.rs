@@ -1,6 +1,5 @@
 //! What RAM held at a moment, which shares with other moments what is the same in both.
 
-use std::io;
 use std::sync::Arc;
 
 use chaosrun_x86::{Memory, PageBytes, PageContent};
@@ -33,15 +32,25 @@ impl Pages {
     /// Has RAMs that begin with this content share it until they write, which costs once what it holds.
     /// Without room for that, they copy it as before.
     pub fn settle(&mut self) {
-        let (mut settling, mut added) = (Settling::new(self.count), Ok(()));
+        let Ok(mut draft) = Draft::new(self.count) else {
+            return;
+        };
+        let mut added = Ok(());
         self.each(&mut |index, bytes| {
             if added.is_ok() {
-                added = settling.add(index, bytes);
+                added = draft.add(index, bytes);
             }
         });
-        if let Ok(settled) = added.and_then(|()| settling.finish()) {
+        if let Ok(settled) = added.and_then(|()| draft.finish()) {
             *self = settled;
         }
+    }
+
+    /// What an image holds.
+    pub(super) fn of(image: RamImage) -> Self {
+        let pages = image.pages.clone();
+        let image = Some(Arc::new(image));
+        Self { image, ..pages }
     }
 
     /// The same, without what new RAMs are mapped over.
@@ -80,6 +89,11 @@ impl Pages {
         let mut held = 0;
         self.held.each(&mut |_, _| held += 1);
         held
+    }
+
+    /// Sets a page to a copy of some bytes.
+    pub fn copy_in(&mut self, index: u32, bytes: &PageBytes) {
+        self.set(index, Whole::Own(Arc::new(*bytes)));
     }
 
     /// Sets a page.
@@ -153,49 +167,5 @@ impl Pages {
         assert_eq!(self.count, other.count, "both are of one machine");
         self.held
             .differences(&other.held, &mut |index| differs(index as u32));
-    }
-}
-
-/// Makes pages that are [settled](Pages::settle) from the beginning, and so are never in memory twice.
-pub struct Settling {
-    /// Where they go; none if the host has no room for a file of memory.
-    draft: Option<Draft>,
-    /// Where they go then.
-    loose: Pages,
-}
-
-impl Settling {
-    /// For a RAM of `count` pages.
-    pub fn new(count: usize) -> Self {
-        Self {
-            draft: Draft::new(count).ok(),
-            loose: Pages::zeros(count),
-        }
-    }
-
-    /// Adds a page of the RAM that is not one of zeros, behind those that were added so far.
-    ///
-    /// # Errors
-    /// If the host has no room for it.
-    pub fn add(&mut self, index: u32, bytes: &PageBytes) -> io::Result<()> {
-        match &mut self.draft {
-            Some(draft) => draft.add(index, bytes)?,
-            None => self.loose.set(index, Whole::Own(Arc::new(*bytes))),
-        }
-        Ok(())
-    }
-
-    /// All that were added, and zeros.
-    ///
-    /// # Errors
-    /// If the host has no room for them.
-    pub fn finish(self) -> io::Result<Pages> {
-        let Some(draft) = self.draft else {
-            return Ok(self.loose);
-        };
-        let image = draft.finish()?;
-        let pages = image.pages.clone();
-        let image = Some(Arc::new(image));
-        Ok(Pages { image, ..pages })
     }
 }

@@ -6,7 +6,7 @@
 
 use std::io::{self, Read, Write};
 
-use chaosrun_x86::PAGE_SIZE;
+use chaosrun_x86::{PAGE_SIZE, PageBytes};
 use serde::{Deserialize, Serialize};
 
 use super::{Beginning, Jump};
@@ -19,7 +19,7 @@ use crate::machine::io::{Output, Outputs};
 use crate::machine::platform::PlatformState;
 use crate::machine::saved::{SavedMachine, SavedPlatform};
 use crate::machine::sched::SchedState;
-use crate::ram::{Pages, Settling};
+use crate::ram::{Draft, Pages};
 use crate::sealed::{Kind, SealError};
 use crate::tape::StreamState;
 use crate::time::VirtTime;
@@ -153,12 +153,29 @@ impl Beginning {
         config: &MachineConfig<'_>,
         image: ImageId,
     ) -> Result<Self, FileError> {
-        let mut packed = zstd::Decoder::new(KIND.open(bytes)?)?;
+        let content = KIND.open(bytes)?;
+        let mut packed = zstd::Decoder::new(content)?;
         let head = read_head(&mut packed)?;
         if head.build != SOURCES || head.image != image {
             return Err(FileError::Other);
         }
-        let ram = read_pages(&mut packed, head.pages, config.memory)?;
+        let all = (config.memory / PAGE_SIZE) as usize;
+        let mut draft = Draft::new(all).ok();
+        read_pages(&mut packed, head.pages, all, |index, bytes| {
+            draft.take_if(|draft| draft.add(index, bytes).is_err());
+        })?;
+        let ram = match draft.and_then(|draft| draft.finish().ok()) {
+            Some(settled) => settled,
+            // The file is good, and machines will copy what it has.
+            None => {
+                let (mut again, mut loose) = (zstd::Decoder::new(content)?, Pages::zeros(all));
+                read_head(&mut again)?;
+                read_pages(&mut again, head.pages, all, |index, bytes| {
+                    loose.copy_in(index, bytes)
+                })?;
+                loose
+            }
+        };
         let machine = SavedMachine {
             vcpus: head.vcpus,
             ram,
@@ -197,19 +214,23 @@ fn read_head(packed: &mut impl Read) -> Result<Head, FileError> {
     Ok(postcard::from_bytes(&head)?)
 }
 
-fn read_pages(packed: &mut impl Read, count: u32, memory: u64) -> Result<Pages, FileError> {
-    let all = memory / PAGE_SIZE;
-    let (mut pages, mut next) = (Settling::new(all as usize), 0);
-    let (mut index, mut bytes) = ([0; 4], [0; PAGE_SIZE as usize]);
+/// Hands out `count` pages of a RAM that has so many in `all`.
+fn read_pages(
+    packed: &mut impl Read,
+    count: u32,
+    all: usize,
+    mut page: impl FnMut(u32, &PageBytes),
+) -> Result<(), FileError> {
+    let (mut index, mut bytes, mut next) = ([0; 4], [0; PAGE_SIZE as usize], 0);
     for _ in 0..count {
         packed.read_exact(&mut index)?;
         let index = u32::from_le_bytes(index);
-        if !(next..all).contains(&index.into()) {
+        if !(next..all).contains(&(index as usize)) {
             return Err(FileError::Page(index));
         }
-        next = u64::from(index) + 1;
+        next = index as usize + 1;
         packed.read_exact(&mut bytes)?;
-        pages.add(index, &bytes)?;
+        page(index, &bytes);
     }
-    Ok(pages.finish()?)
+    Ok(())
 }
