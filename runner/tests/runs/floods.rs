@@ -4,8 +4,9 @@
 use crate::exploring::chaosrun;
 use crate::program::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Place, Ran, cluster, judged, run};
 
-/// The memory that a run may take, in KiB of address space.
-const MEMORY: &str = "ulimit -v 3500000";
+/// The memory that a run may take, in KiB of address space. Most of it is only reserved, for compiled code
+/// and by the allocator, and each of two boots is mapped once more for reading.
+const MEMORY: &str = "ulimit -v 3631072";
 /// What its reports may take on the disk, in bytes.
 const DISK: u64 = 400 << 20;
 
