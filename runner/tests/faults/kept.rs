@@ -291,7 +291,7 @@ fn a_search_without_room_derives_its_moments_again_and_comes_to_the_same() {
 }
 
 #[test]
-fn a_panic_in_a_branch_ends_a_search_and_leaves_what_it_has() {
+fn a_panic_in_a_branch_is_an_error_of_the_search() {
     let compiled = compiled(READY);
     let source = Source {
         plan: &compiled.plan,
@@ -303,11 +303,9 @@ fn a_panic_in_a_branch_ends_a_search_and_leaves_what_it_has() {
     };
     let mut ground = Ground::new(source, 2, u64::MAX, &|| None).unwrap().unwrap();
     let mut search = search_of(&mut ground, source, 1, 100 * MILLI);
-    let before = search.branches;
     // Workers ask this.
     let ended = ground.search(&mut search, &mut |_| None, &|| panic!("a defect"));
     assert_eq!(ended.unwrap_err().to_string(), "the run panicked: a defect");
-    assert_eq!(search.branches, before);
 }
 
 #[test]

@@ -167,7 +167,8 @@ fn a_recording_has_events_and_is_told_from_a_run_that_diverges_or_is_judged_othe
 fn a_search_whose_guest_is_never_ready_says_so() {
     let place = maze(r#"mode="inputs" rounds=3; ready console="never shown" within="200ms""#);
     let ran = place.run(&[]);
-    ran.exits(PROPERTY_FAILED).says("ready");
+    let why = ran.exits(PROPERTY_FAILED).judges("no-hang", "fail");
+    assert_eq!(why, "not ready 200 ms after power-on: n1");
     assert!(ran.report()["exploration"].is_null());
 }
 
