@@ -75,6 +75,8 @@ pub(crate) enum Departure {
     GatheredMask,
     /// VCVTPS2PH to memory that cannot be written.
     HalvesNotStored,
+    /// An instruction of SHA whose operand in memory is not aligned.
+    MisalignedDigest,
     /// FSCALE of a denormal by zero with an unmasked underflow.
     ScaledByZero,
     /// FCOMI and its kind with an unmasked invalid operation.
@@ -99,6 +101,10 @@ impl Departure {
             }
             Self::HalvesNotStored => {
                 "Intel's processors note the exceptions of the conversion before they write, AMD's after"
+            }
+            Self::MisalignedDigest => {
+                "Intel's processors raise #GP for a misaligned operand of SHA (SDM vol. 2, exceptions of \
+                 type 4), AMD's read it"
             }
             Self::PushedSelector => {
                 "Intel's processors write 16 bits of the slot (SDM vol. 2, PUSH), AMD's all 32, zero-extended"

@@ -22,8 +22,9 @@ pub struct CpuModel {
     pub crystal_hz: u32,
     /// The number of logical processors in the package (1 to 8).
     pub cpus: u32,
-    /// Whether it is an x86-64-v3 processor: AVX and AVX2, FMA, F16C, BMI1 and BMI2, LZCNT and MOVBE, and AES
-    /// and PCLMULQDQ as well. They are slow where the host lacks them: see [`CpuModel::missing`].
+    /// Whether it is an x86-64-v3 processor: AVX and AVX2, FMA, F16C, BMI1 and BMI2, LZCNT and MOVBE, and AES,
+    /// PCLMULQDQ, SHA, ADX and RDPID as well. They are slow where the host lacks them: see
+    /// [`CpuModel::missing`].
     #[serde(default)]
     pub avx2: bool,
     /// Ports that programs may use without being allowed to, if there are any.
@@ -85,6 +86,7 @@ impl CpuModel {
     }
 
     /// What this processor has and the host does not. If that is anything, all of it is computed in software.
+    /// SHA is not counted, since only it is then; nor are ADX and RDPID, which need nothing of the host.
     pub fn missing(&self) -> Vec<&'static str> {
         macro_rules! lacks {
             ($($feature:tt)*) => {

@@ -43,6 +43,8 @@ const LEAVES: [(u32, u32); 26] = [
 const TSC_DEADLINE: u32 = 1 << 24;
 /// Leaf 8000_0001, EDX: RDTSCP.
 const RDTSCP: u32 = 1 << 27;
+/// Leaf 7, EBX and ECX: ADX and SHA, which many hosts with AVX2 lack, and RDPID, which goes with RDTSCP.
+const NOT_OF_ALL_HOSTS: [u32; 2] = [1 << 19 | 1 << 29, 1 << 22];
 
 /// Names of bits of a register.
 type Bits = &'static [(u32, &'static str)];
@@ -75,6 +77,10 @@ fn leaf(model: &CpuModel, id: u32, function: u32, index: u32) -> [u32; 4] {
     let mut registers = model.cpuid(id, function, index, false);
     match function {
         1 => registers[2] &= !TSC_DEADLINE,
+        7 => {
+            registers[1] &= !NOT_OF_ALL_HOSTS[0];
+            registers[2] &= !NOT_OF_ALL_HOSTS[1];
+        }
         0x8000_0001 => registers[3] &= !RDTSCP,
         _ => {}
     }
@@ -219,6 +225,14 @@ mod tests {
         };
         assert_eq!(leaves(false), (0, 0, (3, 576), (0, 0)));
         assert_eq!(leaves(true), (1, 1, (7, 832), (256, 576)));
+    }
+
+    #[test]
+    fn what_only_some_hosts_have_is_not_told_of() {
+        let extras = |[_, ebx, ecx, _]: [u32; 4]| [ebx >> 19, ebx >> 29, ecx >> 22].map(|n| n & 1);
+        let model = CpuModel::v3();
+        assert_eq!(extras(model.cpuid(0, 7, 0, false)), [1; 3]);
+        assert_eq!(extras(leaf(&model, 0, 7, 0)), [0; 3]);
     }
 
     #[test]

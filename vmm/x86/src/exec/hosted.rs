@@ -5,7 +5,7 @@ use iced_x86::{Mnemonic, OpKind, Register};
 
 use super::{Decoded, Done, Extra, simd};
 use crate::cpu::{Cpu, gpr, slot};
-use crate::flags::Lazy;
+use crate::flags::{CF, Lazy, OF, ZF};
 use crate::hosted::{Frame, Hosted, Needs, Operand, Vector};
 use crate::mmu::{Raised, Res, vector};
 use crate::mode::{cr0, cr4};
@@ -351,10 +351,31 @@ pub(crate) fn count_zeros(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
         _ => value.leading_zeros() - (64 - bits),
     };
     cpu.write_operand(ins, 0, count.into())?;
-    const CF: u64 = 1;
-    const ZF: u64 = 1 << 6;
     // The others are undefined, and zero here.
     let flags = if value == 0 { CF } else { 0 } | if count == 0 { ZF } else { 0 };
     cpu.lazy = Lazy::from_bits(flags);
+    Ok(Done::Next)
+}
+
+/// ADCX and ADOX, which carry by CF and by OF, and leave all other flags.
+pub(crate) fn add_by_flag(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+    cpu.check_new(Needs::Nothing)?;
+    let flag = match ins.mnemonic() {
+        Mnemonic::Adcx => CF,
+        _ => OF,
+    };
+    let (before, other) = (cpu.lazy.bits(), cpu.read_operand(ins, 1)?);
+    let own = cpu.read_operand(ins, 0)?;
+    let sum = u128::from(own) + u128::from(other) + u128::from(before & flag != 0);
+    cpu.write_operand(ins, 0, sum as u64)?;
+    let carry = (sum >> (8 * super::operand::operand_size(ins, 0))) as u64;
+    cpu.lazy = Lazy::from_bits(before & !flag | (carry * flag));
+    Ok(Done::Next)
+}
+
+/// RDPID, which unlike RDTSCP can't be forbidden.
+pub(crate) fn read_processor_id(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+    cpu.check_new(Needs::Nothing)?;
+    cpu.write_operand(ins, 0, cpu.system.msrs.tsc_aux)?;
     Ok(Done::Next)
 }

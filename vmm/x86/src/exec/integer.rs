@@ -105,7 +105,8 @@ pub(crate) fn shift_double(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
 }
 
 /// The result of SHLD and the last bit shifted out. For 16-bit operands and counts above 16, which
-/// are undefined, the first operand follows the second, as on Intel and AMD processors.
+/// are undefined, the first operand follows the second, as on Intel's processors. An EPYC of family 25
+/// repeats the second instead.
 fn double_left(a: u64, b: u64, bits: u32, count: u32) -> (u64, bool) {
     if bits == 64 {
         let wide = u128::from(a) << 64 | u128::from(b);

@@ -1,5 +1,5 @@
 //! Instructions that the host executes itself, on copies of their operands: AVX and AVX2, FMA, F16C, BMI1 and
-//! BMI2, MOVBE, AES and PCLMULQDQ.
+//! BMI2, MOVBE, AES, PCLMULQDQ and SHA.
 //!
 //! All of them are defined to the last bit by the architecture, so that the host's own instruction is the
 //! shortest right implementation. A [`Hosted`] says where the operands of one instruction come from and go;
@@ -89,14 +89,24 @@ enum By {
     Soft(soft::Soft),
 }
 
-/// Whether the host's own instructions are used. `CHAOSRUN_HOST_CPU=v2` in the environment has it do without,
-/// which changes nothing but the time that things take.
+/// Whether the environment has the host taken for one of a level: `CHAOSRUN_HOST_CPU=v2` or `v3`. That
+/// changes nothing but the time that things take.
+fn is_masked_to(level: &str) -> bool {
+    std::env::var_os("CHAOSRUN_HOST_CPU").is_some_and(|asked| asked == level)
+}
+
+/// Whether the host's own instructions are used, but for those of SHA.
 pub(crate) fn host_has_them() -> bool {
-    static HAS: LazyLock<bool> = LazyLock::new(|| {
-        let is_masked = std::env::var_os("CHAOSRUN_HOST_CPU").is_some_and(|level| level == "v2");
-        !is_masked && crate::CpuModel::v3().missing().is_empty()
-    });
+    static HAS: LazyLock<bool> =
+        LazyLock::new(|| !is_masked_to("v2") && crate::CpuModel::v3().missing().is_empty());
     *HAS
+}
+
+/// Whether the host's own is used for an instruction. Many hosts have all but SHA.
+pub(crate) fn host_has(ins: &Instruction) -> bool {
+    static SHA: LazyLock<bool> =
+        LazyLock::new(|| !is_masked_to("v3") && is_x86_feature_detected!("sha"));
+    host_has_them() && (*SHA || !ins.cpuid_features().contains(&CpuidFeature::SHA))
 }
 
 /// What an instruction needs, reads and writes.
@@ -123,7 +133,7 @@ pub(crate) struct Effects {
 }
 
 /// The extensions whose instructions are executed like this.
-pub(crate) const EXTENSIONS: [CpuidFeature; 9] = [
+pub(crate) const EXTENSIONS: [CpuidFeature; 10] = [
     CpuidFeature::AVX,
     CpuidFeature::AVX2,
     CpuidFeature::FMA,
@@ -133,6 +143,7 @@ pub(crate) const EXTENSIONS: [CpuidFeature; 9] = [
     CpuidFeature::MOVBE,
     CpuidFeature::AES,
     CpuidFeature::PCLMULQDQ,
+    CpuidFeature::SHA,
 ];
 
 /// Whether an instruction belongs to what x86-64-v3 has beyond x86-64-v2.
@@ -142,9 +153,8 @@ pub(crate) fn is_new(ins: &Instruction) -> bool {
 }
 
 impl Effects {
-    /// What is known of an instruction, and the same instruction on registers of the host: operand `n` is
-    /// vector register `n`, or general register `n` from R8 on. None if it is not one that the host
-    /// executes.
+    /// What is known of an instruction, and the same instruction on registers of the host: those that
+    /// `stubs::register` has for its operands. None if it is not one that the host executes.
     pub(crate) fn of(ins: &Instruction) -> Option<(Self, Instruction)> {
         if !is_new(ins) || ins.op_count() > 4 {
             return None;
@@ -171,6 +181,9 @@ impl Effects {
             if ins.op_kind(n) == OpKind::Register {
                 plain.set_op_register(n, stubs::register(register, n)?);
             }
+        }
+        if ins.mnemonic() == Mnemonic::Sha256rnds2 {
+            operands[stubs::IN_XMM0] = Operand::Vector(0);
         }
         let mut factory = InstructionInfoFactory::new();
         // Of one register twice, some read nothing.
@@ -241,7 +254,7 @@ impl Hosted {
     pub(crate) fn of(ins: &Instruction) -> Option<Self> {
         let (effects, plain) = Effects::of(ins)?;
         let is_vector = effects.needs != Needs::Nothing;
-        let stub = host_has_them().then(|| stubs::stub(plain, &effects.operands, is_vector));
+        let stub = host_has(ins).then(|| stubs::stub(plain, &effects.operands, is_vector));
         // A host may give no memory for code, which must make no difference to guests.
         let by = match stub.flatten() {
             Some(stub) => By::Stub(stub),

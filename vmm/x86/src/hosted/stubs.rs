@@ -20,11 +20,20 @@ pub(super) type Stub = unsafe extern "sysv64" fn(*mut Frame);
 const ROOM: usize = 8 << 20;
 const NAME: &CStr = c"chaosrun-stubs";
 
-/// The register that stands for operand `n`: vector register `n`, or R8 to R11.
+/// The position of the operand that stubs have in XMM0, where SHA256RNDS2 wants its third one.
+pub(super) const IN_XMM0: usize = 2;
+
+/// The number of the vector register that stands for operand `n`.
+fn vector_register(n: u8) -> u8 {
+    n ^ IN_XMM0 as u8
+}
+
+/// The register that stands for operand `n`: one of the first four vector registers, or R8 to R11.
 pub(super) fn register(register: Register, n: u32) -> Option<Register> {
+    let vector = u32::from(vector_register(n as u8));
     let first = match register {
-        _ if register.is_xmm() => Register::XMM0,
-        _ if register.is_ymm() => Register::YMM0,
+        _ if register.is_xmm() => return Some(Register::XMM0 + vector),
+        _ if register.is_ymm() => return Some(Register::YMM0 + vector),
         _ if register.is_gpr64() => Register::R8,
         _ if register.is_gpr32() => Register::R8D,
         _ if register.is_gpr16() => Register::R8W,
@@ -73,7 +82,7 @@ fn around(instruction: &[u8], operands: &[Operand; 4], is_vector: bool) -> Vec<u
         at(&[0x0f, 0xae], 2, offset_of!(Frame, mxcsr));
     }
     // VMOVDQA of a YMM register from memory, MOV of R8 to R11, and of RDX.
-    vectors().for_each(|n| at(&[0xc5, 0xfd, 0x6f], n, vector(n)));
+    vectors().for_each(|n| at(&[0xc5, 0xfd, 0x6f], vector_register(n), vector(n)));
     generals().for_each(|n| at(&[0x4c, 0x8b], n, general(n)));
     at(&[0x48, 0x8b], 2, offset_of!(Frame, rdx));
     code.extend(instruction);
@@ -86,7 +95,7 @@ fn around(instruction: &[u8], operands: &[Operand; 4], is_vector: bool) -> Vec<u
     };
     // POP to memory.
     at(&[0x8f], 0, offset_of!(Frame, flags));
-    vectors().for_each(|n| at(&[0xc5, 0xfd, 0x7f], n, vector(n)));
+    vectors().for_each(|n| at(&[0xc5, 0xfd, 0x7f], vector_register(n), vector(n)));
     generals().for_each(|n| at(&[0x4c, 0x89], n, general(n)));
     if is_vector {
         at(&[0x0f, 0xae], 3, offset_of!(Frame, mxcsr));

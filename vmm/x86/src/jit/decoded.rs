@@ -83,6 +83,12 @@ fn general(ins: &Instruction) -> Option<Act> {
             from: Place::of(ins, 1)?,
             size: operand_size(ins, 1),
         }),
+        Mnemonic::Adcx | Mnemonic::Adox => Some(Act::AddByFlag {
+            overflow: ins.mnemonic() == Mnemonic::Adox,
+            dst: offset(ins.op0_register()),
+            from: Place::of(ins, 1)?,
+            size,
+        }),
         Mnemonic::Cmpxchg16b => Some(Act::CompareExchangePair(lower::memory_operand(ins)?)),
         _ => None,
     }

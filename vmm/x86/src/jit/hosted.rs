@@ -8,7 +8,7 @@ use super::emit::{Emitter, R11, RAX, RCX, RDX};
 use super::running::Part;
 use crate::cpu::gpr;
 use crate::flags::{self, CF, SF, ZF};
-use crate::hosted::{Effects, Needs, Operand, host_has_them, put_memory_at};
+use crate::hosted::{Effects, Needs, Operand, host_has, put_memory_at};
 use crate::lower::{self, is_hosted};
 
 /// An instruction of the host, and what it does.
@@ -27,7 +27,7 @@ const ALL_OR_NONE: [u64; 2] = [0, flags::ARITHMETIC];
 impl HostedOp {
     /// The code of an instruction; `None` if its handler does it.
     pub(super) fn of(ins: &Instruction) -> Option<Self> {
-        if !is_hosted(ins) || !host_has_them() {
+        if !is_hosted(ins) || !host_has(ins) {
             return None;
         }
         let (effects, mut instruction) = Effects::of(ins)?;

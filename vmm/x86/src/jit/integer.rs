@@ -9,6 +9,7 @@ use super::emit::{Emitter, JAE, JBE, JNE, Out, R11, RAX, RCX, RDX, Tail, asm};
 use super::encode::Operand;
 use super::field;
 use super::flagging::ZERO;
+use super::running::Part;
 use crate::cpu::gpr;
 use crate::flags::{CF, ZF};
 use crate::op::Op;
@@ -169,6 +170,25 @@ impl Emitter<'_> {
             Operand::Host(RCX),
         );
         self.put(dst, sum, 4);
+    }
+
+    /// ADOX or ADCX, by an ADC, so that the host need not have them. OF and CF are each the lowest bit of a
+    /// byte of their own where [flags](super::flagging) are kept, so that two chains don't wait for each other.
+    pub(super) fn add_by_flag(
+        &mut self,
+        index: usize,
+        overflow: bool,
+        (dst, from): (u8, Place),
+        size: u64,
+    ) {
+        self.need(index, Part::V3);
+        self.fetch(index, RCX, from, size);
+        let flag = field::FLAGS + i8::from(!overflow);
+        asm!(self, movzx eax, BYTE [BYTE rdi + flag]; shr eax, 1);
+        self.change_register(dst, size, |this, first| {
+            this.instruction(size, &[0x11], RCX, first)
+        });
+        asm!(self, adc eax, eax; mov BYTE [BYTE rdi + flag], al);
     }
 
     pub(super) fn compare_exchange_pair(&mut self, index: usize, operand: &Op, flags: bool) {

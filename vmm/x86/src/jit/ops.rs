@@ -223,6 +223,12 @@ impl Emitter<'_> {
                 self.count(index, POPCNT, (dst, from), size, flags);
             }
             Act::Checksum { dst, from, size } => self.checksum(index, dst, from, size),
+            Act::AddByFlag {
+                overflow,
+                dst,
+                from,
+                size,
+            } => self.add_by_flag(index, overflow, (dst, from), size),
             Act::CompareExchangePair(op) => self.compare_exchange_pair(index, &op, flags),
             Act::ReadSegment { dst, segment, size } => self.read_segment(dst, segment, size),
             Act::Hosted(op) => self.hosted(index, &op, flags),

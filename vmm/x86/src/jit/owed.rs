@@ -155,6 +155,7 @@ pub(super) fn changes(act: Act, op: &Op) -> Registers {
         Act::Scan { dst, .. }
         | Act::CountOnes { dst, .. }
         | Act::Checksum { dst, .. }
+        | Act::AddByFlag { dst, .. }
         | Act::ShiftDouble { dst, .. } => register(dst),
         Act::ExchangeAdd(_) | Act::ExchangeMemory(_) => register(op.src),
         Act::WidenA { .. } | Act::CompareExchange(_) => 1 << gpr::RAX,

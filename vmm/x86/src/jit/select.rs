@@ -80,6 +80,13 @@ pub(super) enum Act {
         form: Form,
         size: u64,
     },
+    /// ADOX, or ADCX.
+    AddByFlag {
+        overflow: bool,
+        dst: u8,
+        from: Place,
+        size: u64,
+    },
     /// MUL or IMUL with one operand.
     MultiplyPair {
         signed: bool,
@@ -221,6 +228,7 @@ impl Act {
         matches!(
             self,
             Self::WithCarry { .. }
+                | Self::AddByFlag { .. }
                 | Self::Set
                 | Self::SetMemory
                 | Self::Choose { .. }
@@ -339,17 +347,11 @@ fn binary(ins: &Instruction) -> Option<Binary> {
 fn plain(ins: &Instruction, op: &Op) -> Option<Act> {
     let form = lower::form(ins);
     let two = matches!(form, Form::RR | Form::RI | Form::RM | Form::MR | Form::MI);
+    if lower::zeroes(ins) {
+        return Some(Act::Zero);
+    }
     if let Some(kind) = binary(ins) {
-        let size = operand_size(ins, 0);
-        let zero = kind == Binary::Xor
-            && form == Form::RR
-            && size >= 4
-            && ins.op0_register() == ins.op1_register();
-        return if zero {
-            Some(Act::Zero)
-        } else {
-            two.then_some(Act::Binary(kind, form, size))
-        };
+        return two.then(|| Act::Binary(kind, form, operand_size(ins, 0)));
     }
     match ins.mnemonic() {
         Mnemonic::Mov => two.then(|| Act::Move(form, operand_size(ins, 0))),

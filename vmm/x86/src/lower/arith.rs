@@ -25,7 +25,8 @@ pub(super) fn lower(ins: &Instruction, mem: &Operand, mode: Mode) -> Option<Op> 
         Mnemonic::Sbb => binary::<Sbb>(ins, mem),
         Mnemonic::And => binary::<And>(ins, mem),
         Mnemonic::Sub => binary::<Sub>(ins, mem),
-        Mnemonic::Xor => xor(ins, mem),
+        Mnemonic::Xor if zeroes(ins) => Some(op(alu::zero, ins, mem)),
+        Mnemonic::Xor => binary::<Xor>(ins, mem),
         Mnemonic::Cmp => binary::<Cmp>(ins, mem),
         Mnemonic::Test => binary::<Test>(ins, mem),
         Mnemonic::Inc => unary::<Inc>(ins, mem),
@@ -93,12 +94,12 @@ fn binary<O: Binary>(ins: &Instruction, mem: &Operand) -> Option<Op> {
     })
 }
 
-fn xor(ins: &Instruction, mem: &Operand) -> Option<Op> {
-    let same = form(ins) == Form::RR && ins.op0_register() == ins.op1_register();
-    if same && operand_size(ins, 0) >= 4 {
-        return Some(op(alu::zero, ins, mem));
-    }
-    binary::<Xor>(ins, mem)
+/// Whether an instruction is an XOR that clears a whole register, whatever that held.
+pub(crate) fn zeroes(ins: &Instruction) -> bool {
+    ins.mnemonic() == Mnemonic::Xor
+        && form(ins) == Form::RR
+        && ins.op0_register() == ins.op1_register()
+        && operand_size(ins, 0) >= 4
 }
 
 fn unary<O: Unary>(ins: &Instruction, mem: &Operand) -> Option<Op> {

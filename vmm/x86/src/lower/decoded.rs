@@ -99,6 +99,8 @@ fn general(ins: &Instruction) -> Option<(DecodedFn, End)> {
         Bswap => integer::bswap16,
         Popcnt => integer::popcnt,
         Lzcnt | Tzcnt => hosted::count_zeros,
+        Adcx | Adox => hosted::add_by_flag,
+        Rdpid => hosted::read_processor_id,
         Crc32 => integer::crc32,
         Cmpxchg => integer::cmpxchg_register,
         Xadd => integer::xadd_register,

@@ -112,6 +112,7 @@ pub(crate) fn lower(ins: &Instruction, bytes: &[u8], mode: Mode) -> Lowered {
     lowered
 }
 
+pub(crate) use arith::zeroes;
 pub(crate) use branch::fused;
 pub(crate) use hosted::is_hosted;
 

@@ -13,6 +13,8 @@ type Done = Result<(), IcedError>;
 /// Makes functions.
 pub struct Writer {
     pub random: ChaCha8Rng,
+    /// Whether they may have instructions of x86-64-v3.
+    pub v3: bool,
 }
 
 /// The page that functions are assembled for: they are the same in any other.
@@ -177,7 +179,7 @@ impl Writer {
     }
 
     fn tail(&mut self, end: u64) -> Vec<u8> {
-        let kind = self.below(12);
+        let kind = self.below(if self.v3 { 15 } else { 12 });
         let callee = self.callee(LAST);
         let page = self.page();
         let mut code = self.assemble(end - 0x40, |g, a| {
@@ -211,6 +213,10 @@ impl Writer {
                 code.push(0xe8);
                 code.extend(&(callee as i32 - 1).to_le_bytes()[..3]);
             }
+            // VPERMQ, RORX and SHA1RNDS4, whose immediates are in the next page.
+            12 => code.extend([0xc4, 0xe3, 0xfd, 0x00, 0xc1]),
+            13 => code.extend([0xc4, 0xe3, 0xfb, 0xf0, 0xd9]),
+            14 => code.extend([0x0f, 0x3a, 0xcc, 0xc8]),
             _ => {}
         }
         code
@@ -228,7 +234,7 @@ impl Writer {
             let (to, from) = (self.register(), self.register());
             let value = self.below(1 << 20) as i32;
             let at = 8 * self.below(64) as i32;
-            match self.below(14) {
+            match self.below(if self.v3 { 24 } else { 14 }) {
                 0 => a.add(to, from)?,
                 1 => a.sub(to, value)?,
                 2 => a.xor(to, from)?,
@@ -248,10 +254,38 @@ impl Writer {
                     a.pop(to)?;
                 }
                 12 => a.movq(xmm0, from)?,
-                _ => a.inc(to)?,
+                13 => a.inc(to)?,
+                _ => self.of_v3(a, (to, from), r14 + at)?,
             }
         }
         Ok(())
+    }
+
+    /// An instruction of x86-64-v3, with some of these operands.
+    fn of_v3(
+        &mut self,
+        a: &mut CodeAssembler,
+        (to, from): (AsmRegister64, AsmRegister64),
+        at: AsmMemoryOperand,
+    ) -> Done {
+        let [one, other] = [(); 2].map(|()| [ymm0, ymm1, ymm2, ymm9][self.below(4) as usize]);
+        match self.below(14) {
+            0 => a.vmovdqu(ymmword_ptr(at), one),
+            1 => a.vpaddq(one, other, ymmword_ptr(at)),
+            2 => a.vpbroadcastq(one, qword_ptr(at)),
+            3 => a.vfmadd231pd(one, other, ymm1),
+            4 => a.vcvtdq2ps(one, other),
+            5 => a.vptest(one, other),
+            6 => a.vmovq(to, xmm1),
+            7 => a.vzeroupper(),
+            // It stays with its handler.
+            8 => a.vrcpps(one, other),
+            9 => a.sha256rnds2(xmm1, xmm2),
+            10 => a.mulx(to, from, qword_ptr(at)),
+            11 => a.adcx(to, qword_ptr(at)),
+            12 => a.adox(to, from),
+            _ => a.andn(to, from, to),
+        }
     }
 
     /// Pieces of code that fall through.
@@ -338,6 +372,10 @@ impl Writer {
     /// Writes data to its own page, or to another one.
     fn write_beside(&mut self, a: &mut CodeAssembler) -> Done {
         let at = (DATA_IN_PAGE + 8 * self.below(4)) as i32;
+        if self.v3 && self.below(3) == 0 {
+            let page = PAGES + self.below(COUNT) * 0x1000;
+            return a.vmovdqu(ymmword_ptr(page + DATA_IN_PAGE), ymm1);
+        }
         if self.below(4) != 0 {
             return a.inc(qword_ptr(PAGES + self.below(COUNT) * 0x1000 + at as u64));
         }

@@ -1,6 +1,6 @@
 //! A machine with two CPUs that change the code that both execute.
 
-use chaosrun_x86::{Activity, Cpu, CpuModel, CpuState, Exit, Memory};
+use chaosrun_x86::{Activity, Cpu, CpuState, Exit, Memory};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 
@@ -24,8 +24,13 @@ impl Guest {
     pub fn new(seed: u64, turn: u64, after: u8) -> Self {
         let mut g = Writer {
             random: ChaCha8Rng::seed_from_u64(seed),
+            v3: seed % 2 == 1,
         };
-        let mut machine = Machine::new();
+        let mut machine = if g.v3 {
+            Machine::with_avx()
+        } else {
+            Machine::new()
+        };
         machine.code.compile_after(after);
         install_functions(&mut g, &mut machine);
         install_tables(&mut g, &mut machine);
@@ -40,8 +45,8 @@ impl Guest {
         }
         let mut guest = Self {
             start: machine.cpu.state(),
+            second: Cpu::new(1, machine.cpu.model().clone()),
             machine,
-            second: Cpu::new(1, CpuModel::default()),
             bus: Script::default(),
         };
         for cpu in 0..2 {

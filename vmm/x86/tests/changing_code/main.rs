@@ -5,7 +5,8 @@
 //! hashes are equal, map other pages there, change pages and make them what they were, return to where they
 //! were not called from, go to compatibility mode and to another address space, and do some of that step by
 //! step. Two CPUs of a machine do that to each other; they are interrupted anywhere, and written to from
-//! outside. Machines on two threads share what is compiled, which is forgotten now and then.
+//! outside. Machines on two threads share what is compiled, which is forgotten now and then. Programs
+//! with an odd seed are for x86-64-v3, and keep values in vector registers through all that.
 //!
 //! Variables of the environment: `CHAOSRUN_HUNT_SEED` is the first program's seed, `CHAOSRUN_HUNT_COUNT` how
 //! many programs there are; `CHAOSRUN_HUNT_SECONDS` is how much processor time the campaign takes:

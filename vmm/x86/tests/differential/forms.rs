@@ -83,6 +83,8 @@ const NEW: &[F] = &[
     F::MOVBE,
     F::AES,
     F::PCLMULQDQ,
+    F::SHA,
+    F::ADX,
 ];
 
 /// Whether x86-64-v3 has the form and x86-64-v2 does not.
@@ -119,4 +121,13 @@ pub fn is_modelled(code: Code) -> bool {
 fn has_features(code: Code, features: &[F]) -> bool {
     let of_form = code.cpuid_features();
     !of_form.is_empty() && of_form.iter().all(|feature| features.contains(feature))
+}
+
+/// Whether the form is of an extension that even some hosts of x86-64-v3 lack, as this one does.
+pub fn is_beyond_the_host(code: Code) -> bool {
+    code.cpuid_features().iter().any(|feature| match feature {
+        F::SHA => !is_x86_feature_detected!("sha"),
+        F::ADX => !is_x86_feature_detected!("adx"),
+        _ => false,
+    })
 }

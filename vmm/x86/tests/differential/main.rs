@@ -288,9 +288,17 @@ fn every_new_form_of_x86_64_v3_agrees_with_the_processor() {
         emulated: Emulated::v3(),
         ..Pair::new()
     };
-    let forms = forms::new_ones();
-    let (report, impossible, _) = run(pair, &forms, 60, |_| Plan::Compare);
-    println!("{} forms in {} cases", forms.len(), report.cases());
+    let (lacked, forms): (Vec<_>, Vec<_>) =
+        (forms::new_ones().into_iter()).partition(|form| forms::is_beyond_the_host(*form));
+    if !lacked.is_empty() {
+        println!("NOT CHECKED: this host lacks {lacked:?}");
+    }
+    let (report, impossible, particular) = run(pair, &forms, 60, |_| Plan::Compare);
+    println!(
+        "{} forms in {} cases\n{particular}",
+        forms.len(),
+        report.cases()
+    );
     assert!(impossible.is_empty(), "not tested: {impossible:?}");
     let failed = report.failed_forms();
     assert!(failed == 0, "{failed} forms differ\n{}", report.text());
@@ -298,7 +306,7 @@ fn every_new_form_of_x86_64_v3_agrees_with_the_processor() {
 
 /// What the emulated processor made of the new forms of x86-64-v3 on an AMD EPYC of family 25 and on a Xeon
 /// of signature 0x50654, a line for each: its name, and a hash of everything that came of twenty cases. The
-/// own instructions of all hosts have to give the same.
+/// own instructions of all hosts have to give the same. The lines of SHA and ADX are from the EPYC alone.
 const MADE_OF_V3: &str = include_str!("../written_down/v3.txt");
 
 #[test]
@@ -326,14 +334,16 @@ fn new_forms_of_x86_64_v3_are_the_same_on_every_host() {
 }
 
 #[test]
-fn a_host_without_x86_64_v3_makes_the_same_of_its_forms() {
-    let output = std::process::Command::new(std::env::current_exe().unwrap())
-        .arg("new_forms_of_x86_64_v3_are_the_same_on_every_host")
-        .env("CHAOSRUN_HOST_CPU", "v2")
-        .env_remove("DIFF_WRITE")
-        .output();
-    let said = String::from_utf8(output.unwrap().stdout).unwrap();
-    assert!(said.contains("ok. 1 passed"), "{said}");
+fn a_host_without_x86_64_v3_or_sha_makes_the_same_of_its_forms() {
+    for level in ["v2", "v3"] {
+        let output = std::process::Command::new(std::env::current_exe().unwrap())
+            .arg("new_forms_of_x86_64_v3_are_the_same_on_every_host")
+            .env("CHAOSRUN_HOST_CPU", level)
+            .env_remove("DIFF_WRITE")
+            .output();
+        let said = String::from_utf8(output.unwrap().stdout).unwrap();
+        assert!(said.contains("ok. 1 passed"), "{said}");
+    }
 }
 
 #[test]

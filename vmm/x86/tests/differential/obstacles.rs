@@ -2,10 +2,11 @@
 
 use std::sync::OnceLock;
 
-use iced_x86::{Instruction, Mnemonic as M, OpKind};
+use iced_x86::{CpuidFeature, Instruction, Mnemonic as M, OpKind};
 
 use crate::builder::{self, RSP};
 use crate::layout::WINDOW;
+use crate::make::{Departure, Make, host};
 use crate::state::{Case, apply_patches};
 
 /// The size of a cache line, which a locked access must not leave where the kernel looks for that.
@@ -25,10 +26,20 @@ pub fn obstacle(case: &Case, background: &[u8]) -> Option<&'static str> {
         );
     }
     let address = builder::memory_address(case, &instruction)?;
+    if takes_misaligned_digest(&instruction, address) {
+        return Some(Departure::MisalignedDigest.reason());
+    }
     splits_lock(&instruction, address).then_some(
         "locked access across cache lines: this host's kernel has split locks raise \
          #AC, and slows the thread or ends it",
     )
+}
+
+/// Whether the host goes on where the modelled processor faults, so that there is no result to compare with.
+pub fn takes_misaligned_digest(instruction: &Instruction, address: u64) -> bool {
+    instruction.cpuid_features() == [CpuidFeature::SHA]
+        && !address.is_multiple_of(16)
+        && host() == Make::Amd
 }
 
 /// Whether an IRET finds AC in the flags that it pops, and its stack misaligned.

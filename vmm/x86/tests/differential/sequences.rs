@@ -304,10 +304,11 @@ fn check_programs(v3: bool) {
     }
     println!(
         "{programs} programs, {steps} instructions, {faults} ended by a fault; {rejected} attempts dropped; \
-         {} instructions left out that would split a lock or meet one of these: {}; {}",
+         {} instructions left out that would split a lock or meet one of these: {}; {}; {}",
         bench.left_out,
         Departure::DotProduct.reason(),
         Departure::HalvesNotStored.reason(),
+        Departure::MisalignedDigest.reason(),
     );
     assert!(rejected * 10 <= programs, "the generator fails too often");
     assert!(

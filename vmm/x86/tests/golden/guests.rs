@@ -29,7 +29,7 @@ type Done = Result<(), IcedError>;
 
 /// A random program with these forms on numbers of all kinds.
 fn generated(program: u64, forms: &[Code]) -> Machine {
-    let mut m = generator::machine(SEEDS + program, forms);
+    let mut m = generator::machine(Machine::new(), SEEDS + program, forms);
     let mut random = ChaCha8Rng::seed_from_u64(program);
     for line in (DATA..DATA + 0x1000).step_by(16) {
         let bits = random.next_u64();

@@ -37,12 +37,19 @@ fn instruction(values: &mut Values) -> Vec<u8> {
     let op = loop {
         let code = Code::try_from(values.below(Code::values().len() as u64) as usize)
             .expect("codes are numbered from zero");
-        if code.op_code().is_instruction() && code.op_code().encoding() == EncodingKind::Legacy {
+        let is_wanted = match code.op_code().encoding() {
+            EncodingKind::Legacy => true,
+            EncodingKind::VEX => values.chance(60),
+            _ => false,
+        };
+        if code.op_code().is_instruction() && is_wanted {
             break code.op_code();
         }
     };
-    let mut bytes = prefixes(op, values);
-    bytes.extend(opcode(op));
+    let mut bytes = match op.encoding() {
+        EncodingKind::VEX => vex(op, values),
+        _ => [prefixes(op, values), opcode(op)].concat(),
+    };
     bytes.extend(operands(op, values));
     if values.chance(10) {
         let at = values.below(bytes.len() as u64) as usize;
@@ -71,6 +78,37 @@ fn prefixes(op: &OpCodeInfo, values: &mut Values) -> Vec<u8> {
     if op.operand_size() == 64 || values.chance(10) {
         bytes.push(0x48 | values.bits() as u8 & 7);
     }
+    bytes
+}
+
+/// A VEX prefix of three bytes, now and then behind another prefix, and the opcode (Intel SDM vol. 2, 2.3.5).
+fn vex(op: &OpCodeInfo, values: &mut Values) -> Vec<u8> {
+    let map = match op.table() {
+        OpCodeTableKind::T0F => 1,
+        OpCodeTableKind::T0F38 => 2,
+        _ => 3,
+    };
+    let prefix = match op.mandatory_prefix() {
+        MandatoryPrefix::P66 => 1,
+        MandatoryPrefix::PF3 => 2,
+        MandatoryPrefix::PF2 => 3,
+        _ => 0,
+    };
+    // Both are inverted, and many forms and modes want all ones.
+    let any = values.bits() as u8;
+    let extensions = values.pick(&[0xe0, 0xe0, any & 0xe0]);
+    let register = values.pick(&[0x78, 0x78, any & 0x78]);
+    let sizes = (op.w() << 7 | op.l() << 2) as u8;
+    let mut bytes = Vec::new();
+    if values.chance(8) {
+        bytes.push(values.pick(&[0x2e, 0x64, 0x66, 0x67, 0xf0, 0x48]));
+    }
+    bytes.extend([
+        0xc4,
+        extensions | map,
+        sizes | register | prefix,
+        op.op_code() as u8,
+    ]);
     bytes
 }
 

@@ -162,7 +162,12 @@ impl Machine {
     pub fn new(values: &mut Values, data: &[u8]) -> Self {
         let mut machine = Self::empty(values);
         setup::fill_memory(&mut machine.memory, values, data);
-        let state = setup::state(machine.cpu.state(), values, data);
+        let mut state = setup::state(machine.cpu.state(), values, data);
+        if machine.cpu.model().avx2 && values.chance(80) {
+            // OSXSAVE, and the state of AVX.
+            (state.cr4, state.xcr0) = (state.cr4 | 1 << 18, 7);
+            state.ymm_high = std::array::from_fn(|_| [values.bits(), values.bits()]);
+        }
         machine.cpu.set_state(&state);
         machine
     }
@@ -196,8 +201,13 @@ impl Machine {
             stops,
             asked: Vec::new(),
         };
+        let model = if values.chance(70) {
+            CpuModel::v3()
+        } else {
+            CpuModel::default()
+        };
         Self {
-            cpu: Cpu::new(0, CpuModel::default()),
+            cpu: Cpu::new(0, model),
             memory,
             code: CodeCache::new(),
             bus,

@@ -1,24 +1,53 @@
 //! Random programs with loops, calls and branches of all kinds: compiled or not, they do the same.
 
-use crate::generator::{forms, machine};
+use std::ops::Range;
+
+use iced_x86::{Code, CpuidFeature};
+
+use crate::generator::{forms, forms_of_v3, machine};
+use crate::harness::Machine;
 use crate::modes;
 
-#[test]
-fn random_programs_do_the_same_compiled() {
-    let forms = forms();
-    assert!(forms.len() > 300, "{} forms", forms.len());
-    for seed in 0..40 {
+fn compare(new: fn() -> Machine, forms: &[Code], seeds: Range<u64>) {
+    for seed in seeds {
         let what = format!("program {seed}");
         let budgets: &[u64] = match seed % 20 {
             0 => &[1, 3, 7],
             1 => &[2, 5, 13],
             _ => &[],
         };
-        modes::check(
-            &what,
-            || machine(seed, &forms),
-            modes::skip_faulting,
-            budgets,
-        );
+        let build = || machine(new(), seed, forms);
+        modes::check(&what, build, modes::skip_faulting, budgets);
     }
+}
+
+#[test]
+fn random_programs_do_the_same_compiled() {
+    let forms = forms();
+    assert!(forms.len() > 300, "{} forms", forms.len());
+    compare(Machine::new, &forms, 0..40);
+}
+
+/// The old forms and the new ones. Of these the few that go by general registers and flags count many times.
+fn mixed_forms() -> Vec<Code> {
+    use CpuidFeature::{ADX, BMI1, BMI2, SHA};
+    let new = forms_of_v3();
+    assert!(new.len() > 600, "{} forms", new.len());
+    let often = new.iter().flat_map(|form| match form.cpuid_features() {
+        [ADX] => vec![*form; 30],
+        [BMI1 | BMI2 | SHA] => vec![*form; 5],
+        _ => vec![*form],
+    });
+    often.chain(forms().repeat(2)).collect()
+}
+
+#[test]
+fn random_programs_of_x86_64_v3_do_the_same_compiled() {
+    compare(Machine::with_avx, &mixed_forms(), 0..40);
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn many_random_programs_of_x86_64_v3_do_the_same_compiled() {
+    compare(Machine::with_avx, &mixed_forms(), 40..4000);
 }

@@ -182,6 +182,22 @@ pub fn forms_of(wanted: impl Fn(Code) -> bool) -> Vec<Code> {
         .collect()
 }
 
+/// Forms of all that x86-64-v3 has beyond x86-64-v2, as far as there are operands for them.
+pub fn forms_of_v3() -> Vec<Code> {
+    use iced_x86::CpuidFeature::*;
+    let new = [
+        AVX, AVX2, FMA, F16C, BMI1, BMI2, MOVBE, AES, PCLMULQDQ, SHA, ADX,
+    ];
+    let is_wanted = |code: &Code| {
+        let (info, features) = (code.op_code(), code.cpuid_features());
+        info.is_instruction()
+            && info.mode64()
+            && features.iter().all(|feature| new.contains(feature))
+            && info.op_kinds().iter().all(|kind| supported(*kind))
+    };
+    Code::values().filter(is_wanted).collect()
+}
+
 /// The first of the registers of x87 or MMX that an operand may be, how many there are, and whether it may be
 /// memory.
 fn stacked(kind: Kind) -> Option<(Register, u32, bool)> {
@@ -197,13 +213,20 @@ fn stacked(kind: Kind) -> Option<(Register, u32, bool)> {
 fn supported(kind: Kind) -> bool {
     general(kind).is_some()
         || immediate(kind).is_some()
-        || is_vector(kind)
+        || vector(kind).is_some()
         || matches!(kind, Kind::mem | Kind::seg_reg)
         || matches!(kind, Kind::cl | Kind::al | Kind::ax | Kind::eax | Kind::rax)
 }
 
-fn is_vector(kind: Kind) -> bool {
-    matches!(kind, Kind::xmm_or_mem | Kind::xmm_reg | Kind::xmm_rm)
+/// The first of the vector registers that an operand may be.
+fn vector(kind: Kind) -> Option<Register> {
+    use Kind::{xmm_is4, xmm_or_mem, xmm_reg, xmm_rm, xmm_vvvv};
+    use Kind::{ymm_is4, ymm_or_mem, ymm_reg, ymm_rm, ymm_vvvv};
+    match kind {
+        xmm_or_mem | xmm_reg | xmm_rm | xmm_vvvv | xmm_is4 => Some(Register::XMM0),
+        ymm_or_mem | ymm_reg | ymm_rm | ymm_vvvv | ymm_is4 => Some(Register::YMM0),
+        _ => None,
+    }
 }
 
 /// The size of a general register, and whether it may be memory.
@@ -215,8 +238,8 @@ fn general(kind: Kind) -> Option<(u8, bool)> {
         Kind::r64_or_mem => (8, true),
         Kind::r8_reg | Kind::r8_opcode => (1, false),
         Kind::r16_reg | Kind::r16_rm | Kind::r16_opcode => (2, false),
-        Kind::r32_reg | Kind::r32_rm | Kind::r32_opcode => (4, false),
-        Kind::r64_reg | Kind::r64_rm | Kind::r64_opcode => (8, false),
+        Kind::r32_reg | Kind::r32_rm | Kind::r32_opcode | Kind::r32_vvvv => (4, false),
+        Kind::r64_reg | Kind::r64_rm | Kind::r64_opcode | Kind::r64_vvvv => (8, false),
         _ => return None,
     })
 }
@@ -331,7 +354,7 @@ impl Generator {
                 }
                 continue;
             }
-            let may_be_memory = matches!(kind, Kind::xmm_or_mem | Kind::mem)
+            let may_be_memory = matches!(kind, Kind::xmm_or_mem | Kind::ymm_or_mem | Kind::mem)
                 || general(*kind).is_some_and(|(_, memory)| memory)
                 || stacked(*kind).is_some_and(|(.., memory)| memory);
             if *kind == Kind::mem || may_be_memory && any_memory {
@@ -350,7 +373,7 @@ impl Generator {
                     let (first, count, _) = stacked(kind).expect("it was just seen");
                     first + self.below(count.into()) as u32
                 }
-                kind if is_vector(kind) => Register::XMM0 + self.below(4) as u32,
+                kind if let Some(first) = vector(kind) => first + self.below(4) as u32,
                 kind => self.register(general(kind).map_or(8, |(size, _)| size)),
             };
             ins.set_op_kind(n, OpKind::Register);
@@ -457,13 +480,12 @@ fn function(n: u64) -> u64 {
     FUNCTIONS + n * 0x1000 + 0x100 * n
 }
 
-/// A machine with the program of a seed.
-pub fn machine(seed: u64, forms: &[Code]) -> Machine {
+/// Gives a new machine the program of a seed.
+pub fn machine(mut m: Machine, seed: u64, forms: &[Code]) -> Machine {
     let mut g = Generator {
         random: ChaCha8Rng::seed_from_u64(seed),
         forms: forms.to_vec(),
     };
-    let mut m = Machine::new();
     // Across the end of a page.
     m.load(CODE + 0xe80, 64, |a| {
         modes::repeat(a, ROUNDS, |a| {

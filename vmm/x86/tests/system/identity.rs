@@ -1,6 +1,6 @@
 //! The time stamp counter, random numbers and CPUID.
 
-use chaosrun_x86::{CpuModel, Exit, OpenPorts};
+use chaosrun_x86::{Cpu, CpuModel, Exit, OpenPorts};
 use iced_x86::code_asm::*;
 
 use crate::harness::layout::*;
@@ -78,6 +78,24 @@ fn tsd_keeps_the_counter_from_users_only() {
         a.ud2()
     });
     assert_eq!(m.event().what(), (vector::UD, None, p.at(2)));
+}
+
+#[test]
+fn rdpid_tells_tsc_aux_even_if_time_is_not_to_be_read() {
+    for model in [CpuModel::v3(), CpuModel::default()] {
+        let has_it = model.avx2;
+        let (mut m, p) = Machine::user(|a| {
+            a.rdpid(rbx)?;
+            a.ud2()
+        });
+        let mut state = m.cpu.state();
+        state.cr4 |= control::CR4_TSD;
+        (state.msrs.tsc_aux, state.gpr[reg::RBX]) = (0x1007, u64::MAX);
+        m.cpu = Cpu::new(0, model);
+        m.cpu.set_state(&state);
+        assert_eq!(m.event().what(), (vector::UD, None, p.at(has_it.into())));
+        assert_eq!(m.gpr(reg::RBX), if has_it { 0x1007 } else { u64::MAX });
+    }
 }
 
 #[test]

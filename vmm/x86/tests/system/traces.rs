@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use chaosrun_x86::{CpuModel, Exit};
+use chaosrun_x86::Exit;
 use iced_x86::IcedError;
 use iced_x86::code_asm::*;
 use rand_chacha::ChaCha8Rng;
@@ -163,7 +163,7 @@ impl Writer {
 
 fn machine(seed: u64) -> Machine {
     let mut writer = Writer(ChaCha8Rng::seed_from_u64(seed));
-    let mut m = Machine::with_model(CpuModel::v3());
+    let mut m = Machine::with_avx();
     m.load(CODE, 64, |a| repeat(a, ROUNDS, |a| writer.round(a)));
     for number in 0..FUNCTIONS {
         m.place(function(number), 64, |a| {
@@ -189,8 +189,6 @@ fn machine(seed: u64) -> Machine {
         state.gpr[crate::harness::reg::RSP] = STACK - writer.one_of(&[0, 0xf10, 0xff0]);
         state.segments[crate::harness::seg::GS].base = FIELDS;
         state.msrs.kernel_gs_base = FIELDS + 0xfd0;
-        state.cr4 |= 1 << 18;
-        state.xcr0 = 7;
     });
     m
 }

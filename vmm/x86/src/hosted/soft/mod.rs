@@ -4,6 +4,7 @@
 //! SDM vol. 2 describes each instruction.
 
 mod cipher;
+mod digest;
 mod elements;
 mod float;
 mod general;
@@ -75,7 +76,7 @@ fn ones(bits: usize) -> u64 {
 impl Soft {
     /// None if it is not one that hosts execute.
     pub(super) fn of(ins: &Instruction) -> Option<Self> {
-        let kinds = [general::of, cipher::of, elements::of, float::of];
+        let kinds = [general::of, cipher::of, digest::of, elements::of, float::of];
         let own = kinds.into_iter().find_map(|of| of(ins));
         own.map(Self::Own)
             .or_else(|| Halves::of(ins).map(Self::Halves))

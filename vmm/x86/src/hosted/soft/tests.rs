@@ -8,7 +8,7 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use super::number::{DOUBLE, HALF, SINGLE};
 use super::*;
-use crate::hosted::{host_has_them, is_new, stubs};
+use crate::hosted::{host_has, host_has_them, is_new, stubs};
 
 /// Parts of the names of instructions that have handlers of their own on all hosts.
 const NEVER_THE_HOSTS: [&str; 10] = [
@@ -132,24 +132,26 @@ fn software_computes_what_the_host_does() {
     }
     let (forms, mut rng) = (forms(), ChaCha8Rng::seed_from_u64(1));
     assert!(forms.len() > 1_200, "{} forms", forms.len());
+    let (forms, lacked): (Vec<_>, Vec<_>) = forms.into_values().partition(host_has);
+    if !lacked.is_empty() {
+        println!("NOT CHECKED: this host lacks SHA");
+    }
     let differs = |ins| (0..1_000).find_map(|_| difference(ins, &mut rng));
-    let differences: Vec<String> = forms.into_values().filter_map(differs).collect();
+    let differences: Vec<String> = forms.into_iter().filter_map(differs).collect();
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
 #[test]
 fn the_environment_hides_what_the_host_has() {
-    if std::env::var_os("CHAOSRUN_HOST_CPU").is_some() {
-        return assert!(!crate::hosted::host_has_them());
+    if let Some(level) = std::env::var_os("CHAOSRUN_HOST_CPU") {
+        let sha = Decoder::new(64, &[0x0f, 0x38, 0xc9, 0xc1], DecoderOptions::NONE).decode();
+        return assert!(!host_has(&sha) && (level == "v3" || !host_has_them()));
     }
-    let mut again = std::process::Command::new(std::env::current_exe().unwrap());
-    let output = again
-        .arg("the_environment_hides")
-        .env("CHAOSRUN_HOST_CPU", "v2")
-        .output();
-    assert!(
-        String::from_utf8(output.unwrap().stdout)
-            .unwrap()
-            .contains("ok. 1 passed")
-    );
+    for level in ["v2", "v3"] {
+        let mut again = std::process::Command::new(std::env::current_exe().unwrap());
+        again.arg("the_environment_hides");
+        let output = again.env("CHAOSRUN_HOST_CPU", level).output().unwrap();
+        let said = String::from_utf8(output.stdout).unwrap();
+        assert!(said.contains("ok. 1 passed"), "{said}");
+    }
 }

@@ -108,6 +108,8 @@ const CLASSES: &[&[M]] = &[
 
 /// General instructions of x86-64-v3.
 const NEW: &[M] = &[
+    M::Adcx,
+    M::Adox,
     M::Andn,
     M::Bextr,
     M::Blsi,
@@ -178,7 +180,7 @@ fn is_vector(code: Code, v3: bool) -> bool {
             | M::Vdppd
     ) && features.iter().all(|feature| match feature {
         F::SSE | F::SSE2 | F::SSE3 | F::SSSE3 | F::SSE4_1 | F::SSE4_2 => true,
-        F::AVX | F::AVX2 | F::FMA | F::F16C | F::AES | F::PCLMULQDQ => v3,
+        F::AVX | F::AVX2 | F::FMA | F::F16C | F::AES | F::PCLMULQDQ | F::SHA => v3,
         _ => false,
     })
 }
@@ -218,6 +220,7 @@ fn is_usable(code: Code, bits: u32) -> bool {
     );
     exists(code, bits)
         && !undefined
+        && !crate::forms::is_beyond_the_host(code)
         && code.op_code().op_kinds().iter().all(|kind| {
             matches!(
                 kind,

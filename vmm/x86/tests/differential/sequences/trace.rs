@@ -114,7 +114,8 @@ fn departs(instruction: &Instruction, state: &CpuState, window: &dyn Fn(u64) -> 
             })
         });
     if let Some(address) = address
-        && obstacles::splits_lock(instruction, address)
+        && (obstacles::splits_lock(instruction, address)
+            || obstacles::takes_misaligned_digest(instruction, address))
     {
         return true;
     }

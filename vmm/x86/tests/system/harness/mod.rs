@@ -87,6 +87,16 @@ impl Machine {
         Self::with_model(CpuModel::default())
     }
 
+    /// As [`Self::new`], with a processor of x86-64-v3 that has AVX switched on.
+    pub fn with_avx() -> Self {
+        let mut machine = Self::with_model(CpuModel::v3());
+        machine.change(|state| {
+            state.cr4 |= layout::control::CR4_OSXSAVE;
+            state.xcr0 = 7;
+        });
+        machine
+    }
+
     /// As [`Self::new`], with a processor of the given identity.
     pub fn with_model(model: CpuModel) -> Self {
         let mut ram = vec![0u8; RAM as usize + 4096];
