@@ -76,7 +76,11 @@ impl TscClock {
 
     /// Ticks since power-on, which 64 bits don't hold at the end of time.
     fn ticks(&self, now: VirtTime) -> u128 {
-        u128::from(now.as_nanos()) * u128::from(self.khz) / Self::NANOS_PER_KHZ_TICK
+        // Guests ask all the time, and a division of 128 bits is a call.
+        match now.as_nanos().checked_mul(self.khz) {
+            Some(product) => (product / Self::NANOS_PER_KHZ_TICK as u64).into(),
+            None => u128::from(now.as_nanos()) * u128::from(self.khz) / Self::NANOS_PER_KHZ_TICK,
+        }
     }
 }
 

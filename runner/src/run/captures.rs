@@ -30,7 +30,10 @@ pub(super) fn path(folder: &Path, network: &str) -> PathBuf {
 /// # Errors
 /// It can't be written.
 pub(super) fn begin(path: &Path, before: Option<&Traffic>) -> io::Result<Box<dyn Write + Send>> {
-    let mut file = Capped::new(BufWriter::new(File::create(path)?), CAPTURE_MAX);
+    let mut file = Capped::new(
+        BufWriter::with_capacity(1 << 17, File::create(path)?),
+        CAPTURE_MAX,
+    );
     if let Some(Traffic { bytes, is_cut }) = before {
         file.write_all(bytes)?;
         if *is_cut {

@@ -228,11 +228,12 @@ impl Platform {
         let state = &self.state;
         let lapics = state.lapics.iter().filter_map(LapicState::deadline).min();
         let lapics = lapics.map(|moment| moment.after(state.timer_delay));
-        let virtio = state.virtio.deadline();
-        [lapics, state.pit.deadline(), state.rtc.deadline(), virtio]
-            .into_iter()
-            .flatten()
-            .min()
+        let sooner = |one: Deadline, other: Deadline| match (one, other) {
+            (Some(one), Some(other)) => Some(one.min(other)),
+            _ => one.or(other),
+        };
+        let legacy = sooner(state.pit.deadline(), state.rtc.deadline());
+        sooner(sooner(lapics, state.virtio.deadline()), legacy)
     }
 
     /// Steps the devices whose deadline has come. Returns the next deadline.

@@ -251,6 +251,7 @@ impl Memory {
 
     /// Copies guest-physical bytes into `into`. Returns `false`, with nothing promised about
     /// `into`, if part of the range is not RAM.
+    #[inline]
     pub fn read(&self, gpa: u64, into: &mut [u8]) -> bool {
         let Some(offset) = self.range(gpa, into.len()) else {
             return false;
@@ -265,6 +266,7 @@ impl Memory {
     /// Copies `bytes` to guest-physical memory, marks the pages dirty, and code that was decoded there is
     /// dropped before the next instruction. Returns `false`, having written nothing, if part of the range is
     /// not RAM.
+    #[inline]
     pub fn write(&mut self, gpa: u64, bytes: &[u8]) -> bool {
         let Some(offset) = self.range(gpa, bytes.len()) else {
             return false;
@@ -473,6 +475,7 @@ impl Memory {
         u64::from_le_bytes(bytes)
     }
 
+    #[inline]
     fn range(&self, gpa: u64, len: usize) -> Option<usize> {
         let offset = self.offset(gpa)?;
         let end = if gpa < self.low {

@@ -133,7 +133,8 @@ impl NetState {
             return Ok(());
         };
         self.counters.received += 1;
-        let mut bytes = vec![0; HEADER];
+        let mut bytes = Vec::with_capacity(HEADER + frame.len());
+        bytes.resize(HEADER, 0);
         let count = (buffers.len() as u16).to_le_bytes();
         bytes[BUFFERS..HEADER].copy_from_slice(&count);
         bytes.extend_from_slice(frame);
