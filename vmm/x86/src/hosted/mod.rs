@@ -16,6 +16,8 @@ use iced_x86::{
     OpCodeTableKind, OpKind, Register, RflagsBits,
 };
 
+pub(crate) use soft::digest;
+
 /// A vector register of 256 bits, the lowest quadword first.
 pub(crate) type Vector = [u64; 4];
 

@@ -1,13 +1,15 @@
-//! Instructions for which compiled code calls a function and goes on, since kernels execute them all the
+//! Instructions for which compiled code calls a function and goes on, since they are executed all the
 //! time. To leave for their handlers and to come back would take several times as long.
 
 use dynasmrt::{DynasmApi, DynasmLabelApi, dynasm};
 use iced_x86::{Instruction, Mnemonic, OpKind, Register};
 
 use super::emit::{Asm, Emitter, JE, Out, Tail, asm};
+use super::running::Part;
 use super::vectors::Vectors;
 use super::{field, homes};
 use crate::cpu::Cpu;
+use crate::hosted::digest;
 
 /// What a function does. None of them looks at the arithmetic flags, or at where the instruction is.
 #[derive(Clone, Copy)]
@@ -18,17 +20,21 @@ pub(super) enum Errand {
     Fill(u8),
     /// REP MOVS, likewise.
     Copy(u8),
+    /// An instruction of SHA on a host without: its [number](digest::number), its two registers, and its
+    /// immediate.
+    Digest([u8; 4]),
 }
 
 /// Returns `false` if it is left to the handler.
 type Function = extern "sysv64" fn(&mut Cpu, u32) -> bool;
 
 /// By the numbers of their stubs.
-pub(super) const FUNCTIONS: [Function; 4] = [
+pub(super) const FUNCTIONS: [Function; 5] = [
     read_time::<false>,
     read_time::<true>,
     repeat::<false>,
     repeat::<true>,
+    digest,
 ];
 
 impl Errand {
@@ -43,6 +49,15 @@ impl Errand {
             Rdtscp => Some(Self::ReadTime { with_aux: true }),
             Stosb | Stosw | Stosd | Stosq if is_plain => Some(Self::Fill(size)),
             Movsb | Movsw | Movsd | Movsq if is_plain => Some(Self::Copy(size)),
+            _ if ins.op1_register().is_xmm() => {
+                let [dst, src] = [0, 1].map(|n| ins.op_register(n).number() as u8);
+                Some(Self::Digest([
+                    digest::number(ins)?,
+                    dst,
+                    src,
+                    ins.immediate8(),
+                ]))
+            }
             _ => None,
         }
     }
@@ -57,6 +72,13 @@ extern "sysv64" fn repeat<const COPIES: bool>(cpu: &mut Cpu, size: u32) -> bool 
     cpu.repeat_at_once(size.into(), COPIES).is_some()
 }
 
+extern "sysv64" fn digest(cpu: &mut Cpu, instruction: u32) -> bool {
+    let [number, dst, src, immediate] = instruction.to_le_bytes();
+    let operands = [dst, src, 0].map(|register| cpu.xmm[usize::from(register)]);
+    cpu.xmm[usize::from(dst)] = digest::compute(number, operands, immediate);
+    true
+}
+
 /// See [`Stubs::errands`](super::stubs::Stubs::errands).
 pub(super) fn stub(asm: &mut Asm, function: Function, vectors: Vectors) {
     vectors.before_call(asm);
@@ -66,7 +88,7 @@ pub(super) fn stub(asm: &mut Asm, function: Function, vectors: Vectors) {
         ; mov rbx, rdi
         ; mov rbp, r10
         ; add rdi, DWORD -field::BIAS
-        ; movzx esi, cl
+        ; mov esi, ecx
         ; call extern function as usize
         ; mov rdi, rbx
         ; mov r10, rbp
@@ -79,12 +101,17 @@ pub(super) fn stub(asm: &mut Asm, function: Function, vectors: Vectors) {
 impl Emitter<'_> {
     pub(super) fn errand(&mut self, index: usize, errand: Errand) {
         let (number, argument) = match errand {
-            Errand::ReadTime { with_aux } => (usize::from(with_aux), self.ops[index].rest),
-            Errand::Fill(size) => (2, size),
-            Errand::Copy(size) => (3, size),
+            Errand::ReadTime { with_aux } => (usize::from(with_aux), self.ops[index].rest.into()),
+            Errand::Fill(size) => (2, size.into()),
+            Errand::Copy(size) => (3, size.into()),
+            Errand::Digest(instruction) => {
+                self.need(index, Part::V3);
+                self.need(index, Part::Sse);
+                (4, i32::from_le_bytes(instruction))
+            }
         };
         let stub = self.stubs.errands[number];
-        asm!(self, mov cl, argument as i8; call extern stub);
+        asm!(self, mov ecx, argument; call extern stub);
         self.jump(JE, Tail::Out(Out::Handler(index)));
     }
 }

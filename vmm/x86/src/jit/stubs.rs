@@ -26,8 +26,8 @@ pub(super) struct Stubs {
     pub missed: [usize; 2],
     /// RCX an address in the page that is executed next. Changes RAX. Fails unless it makes a shortcut.
     pub missed_code: usize,
-    /// Call the [`errand::FUNCTIONS`] with CL. They change all that has no home, and may fail.
-    pub errands: [usize; 4],
+    /// Call the [`errand::FUNCTIONS`] with ECX. They change all that has no home, and may fail.
+    pub errands: [usize; errand::FUNCTIONS.len()],
     /// Gives the host the guest's MXCSR; it has the vector registers already. Changes RDX. Fails if SSE is
     /// off, or an exception is not masked.
     pub floats: usize,

@@ -5,50 +5,63 @@ use std::array::from_fn;
 
 use iced_x86::{Instruction, Mnemonic};
 
-use super::{Compute, Values, Vector};
+use super::Compute;
 use crate::hosted::stubs::IN_XMM0;
 
 /// The words of an XMM register, the lowest first.
 type Words = [u32; 4];
 
+/// What an instruction makes of its two operands, of XMM0, and of its immediate.
+type Step = fn([Words; 3], u8) -> Words;
+
+const STEPS: [(Mnemonic, Step); 7] = [
+    (Mnemonic::Sha256rnds2, |[cdgh, abef, xmm0], _| {
+        rounds_256(cdgh, abef, [xmm0[0], xmm0[1]])
+    }),
+    (Mnemonic::Sha256msg1, |[words, behind, _], _| {
+        let next = [words[1], words[2], words[3], behind[0]];
+        from_fn(|n| words[n].wrapping_add(small_sigma(next[n], [7, 18, 3])))
+    }),
+    (Mnemonic::Sha256msg2, |[begun, last, _], _| {
+        schedule_256(begun, last)
+    }),
+    (Mnemonic::Sha1rnds4, |[state, words, _], quarter| {
+        rounds_1(state, words, quarter & 3)
+    }),
+    (Mnemonic::Sha1nexte, |[[.., a], [w3, w2, w1, w0], _], _| {
+        [w3, w2, w1, w0.wrapping_add(a.rotate_left(30))]
+    }),
+    (
+        Mnemonic::Sha1msg1,
+        |[[w3, w2, w1, w0], [_, _, w5, w4], _], _| [w5 ^ w3, w4 ^ w2, w3 ^ w1, w2 ^ w0],
+    ),
+    (Mnemonic::Sha1msg2, |[begun, last, _], _| {
+        schedule_1(begun, last)
+    }),
+];
+
+/// The number by which [`compute`] knows an instruction, if it is one of SHA.
+pub(crate) fn number(ins: &Instruction) -> Option<u8> {
+    let position = STEPS.iter().position(|step| step.0 == ins.mnemonic());
+    position.map(|position| position as u8)
+}
+
+/// What the instruction with a number makes of its two operands, of XMM0, and of its immediate.
+#[inline]
+pub(crate) fn compute(number: u8, operands: [[u64; 2]; 3], immediate: u8) -> [u64; 2] {
+    let words = |halves: [u64; 2]| from_fn(|n| (halves[n / 2] >> (n % 2 * 32)) as u32);
+    let [a, b, c, d] = STEPS[usize::from(number)].1(operands.map(words), immediate).map(u64::from);
+    [a | b << 32, c | d << 32]
+}
+
 pub(super) fn of(ins: &Instruction) -> Option<Compute> {
-    use Mnemonic::*;
-    Some(match ins.mnemonic() {
-        Sha1rnds4 => |v| with(v, |state, words| rounds_1(state, words, v.immediate() & 3)),
-        Sha1nexte => |v| {
-            with(v, |[.., a], [w3, w2, w1, w0]| {
-                [w3, w2, w1, w0.wrapping_add(a.rotate_left(30))]
-            })
-        },
-        Sha1msg1 => |v| {
-            with(v, |[w3, w2, w1, w0], [_, _, w5, w4]| {
-                [w5 ^ w3, w4 ^ w2, w3 ^ w1, w2 ^ w0]
-            })
-        },
-        Sha1msg2 => |v| with(v, schedule_1),
-        Sha256rnds2 => |v| {
-            let [first, second, ..] = words(v.frame.vectors[IN_XMM0]);
-            with(v, |cdgh, abef| rounds_256(cdgh, abef, [first, second]))
-        },
-        Sha256msg1 => |v| {
-            with(v, |words, [behind, ..]| {
-                let next = [words[1], words[2], words[3], behind];
-                from_fn(|n| words[n].wrapping_add(small_sigma(next[n], [7, 18, 3])))
-            })
-        },
-        Sha256msg2 => |v| with(v, schedule_256),
-        _ => return None,
+    number(ins)?;
+    Some(|v| {
+        let operands = [v.of[0], v.of[1], v.frame.vectors[IN_XMM0]].map(|[a, b, ..]| [a, b]);
+        let number = number(v.ins).expect("it has one");
+        let [low, high] = compute(number, operands, v.ins.immediate8());
+        [low, high, 0, 0]
     })
-}
-
-fn words(vector: Vector) -> Words {
-    from_fn(|n| (vector[n / 2] >> (n % 2 * 32)) as u32)
-}
-
-/// What `compute` makes of the first two operands.
-fn with(v: &Values<'_>, compute: impl Fn(Words, Words) -> Words) -> Vector {
-    let [a, b, c, d] = compute(words(v.of[0]), words(v.of[1])).map(u64::from);
-    [a | b << 32, c | d << 32, 0, 0]
 }
 
 fn sum<const N: usize>(words: [u32; N]) -> u32 {
@@ -64,7 +77,7 @@ fn majority(x: u32, y: u32, z: u32) -> u32 {
 }
 
 /// Four rounds of a quarter of all. The highest word has E added already.
-fn rounds_1([mut d, mut c, mut b, mut a]: Words, words: Words, quarter: usize) -> Words {
+fn rounds_1([mut d, mut c, mut b, mut a]: Words, words: Words, quarter: u8) -> Words {
     let mut e = 0;
     for word in words.into_iter().rev() {
         let (mixed, constant) = match quarter {

@@ -4,7 +4,7 @@
 //! SDM vol. 2 describes each instruction.
 
 mod cipher;
-mod digest;
+pub(crate) mod digest;
 mod elements;
 mod float;
 mod general;
