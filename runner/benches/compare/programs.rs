@@ -8,7 +8,7 @@ use chaosrun::artifact::{self, Progress, Store};
 use crate::{Work, packages};
 
 /// Their commands change the root, which natively takes a namespace of users.
-pub const WORKS: [Work; 5] = [
+pub const WORKS: [Work; 7] = [
     (
         "SQLite: 100,000 rows, an index, a join",
         "./busybox chroot debian /usr/bin/sqlite3 :memory: 'create table t as select value a, \
@@ -29,12 +29,28 @@ pub const WORKS: [Work; 5] = [
         "java=/usr/lib/jvm/default-java; LD_LIBRARY_PATH=$java/lib \
          ./busybox chroot debian $java/bin/java -Xmx64m -XX:ActiveProcessorCount=1 --list-modules",
     ),
+    (
+        "OpenSSL: digest of 123 MiB",
+        "./busybox chroot debian /usr/bin/openssl dgst -sha256 /usr/lib/jvm/default-java/lib/modules",
+    ),
+    (
+        "OpenSSL: test of a prime of 1,279 bits",
+        "digits=$(./busybox printf %0319d 0 | ./busybox tr 0 F); \
+         ./busybox chroot debian /usr/bin/openssl prime -hex 7$digits",
+    ),
     ("Go: 4,000 requests to a web server", "GOMAXPROCS=1 ./web"),
 ];
 
 /// Puts the programs into the folder.
 pub fn build(folder: &Path) {
-    let names = ["sqlite3", "jq", "python3", "default-jre-headless"].map(str::to_owned);
+    let names = [
+        "sqlite3",
+        "jq",
+        "python3",
+        "default-jre-headless",
+        "openssl",
+    ]
+    .map(str::to_owned);
     let store = Store::open(Progress::Silent).expect("there is a cache");
     let tree = artifact::packages::tree(&store, &names).expect("Debian has them");
     let mut copy = Command::new("cp");

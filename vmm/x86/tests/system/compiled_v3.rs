@@ -5,7 +5,7 @@ use iced_x86::code_asm::*;
 
 use crate::harness::layout::*;
 use crate::harness::{Machine, reg};
-use crate::modes::{ALL_CUTS, check};
+use crate::modes::{ALL_CUTS, check, repeat};
 
 /// More than it takes until something is compiled.
 const ROUNDS: u32 = 64;
@@ -106,4 +106,34 @@ fn processors_with_and_without_it_share_their_code() {
         let faults = u64::from(ROUNDS) / 4 * of_each * NEW;
         assert_eq!(m.peek64(FAULTS), faults, "with v3: {v3}");
     }
+}
+
+/// In every other eight rounds CR0.TS is set, which SHA heeds and ADX does not.
+fn extras(model: CpuModel) -> Machine {
+    let mut m = Machine::with_model(model);
+    m.load(CODE, 64, |a| {
+        repeat(a, ROUNDS, |a| {
+            a.clts()?;
+            a.mov(rax, cr0)?;
+            a.mov(rbx, r15)?;
+            a.and(ebx, 8)?;
+            a.or(rax, rbx)?;
+            a.mov(cr0, rax)?;
+            a.inc(rdi)?;
+            a.sha1nexte(xmm1, xmm2)?;
+            a.adox(rsi, r15)
+        })
+    });
+    m.change(|state| state.xmm[2] = [1, 1 << 32]);
+    m
+}
+
+#[test]
+fn sha_and_adx_fault_where_they_are_off_or_not_there() {
+    let rounds = u64::from(ROUNDS);
+    let m = check("extras", || extras(CpuModel::v3()), skip, &ALL_CUTS);
+    assert_eq!(m.peek64(FAULTS), rounds / 2);
+    assert_eq!(m.gpr(reg::RSI), (1..=rounds).sum::<u64>());
+    let m = check("none", || extras(CpuModel::default()), skip, &ALL_CUTS);
+    assert_eq!((m.peek64(FAULTS), m.gpr(reg::RSI)), (2 * rounds, 0));
 }

@@ -50,13 +50,10 @@ fn random_programs_of_x86_64_v3_do_the_same_compiled() {
 fn they_do_so_on_hosts_without_it_or_without_sha() {
     for level in ["v2", "v3"] {
         let mut again = std::process::Command::new(std::env::current_exe().unwrap());
-        again.args([
-            "--exact",
-            "generated::random_programs_of_x86_64_v3_do_the_same_compiled",
-        ]);
+        again.args(["random_programs_of_x86_64_v3_do", "sha_and_adx_fault"]);
         let output = again.env("CHAOSRUN_HOST_CPU", level).output().unwrap();
         let said = String::from_utf8(output.stdout).unwrap();
-        assert!(said.contains("ok. 1 passed"), "{said}");
+        assert!(said.contains("ok. 2 passed"), "{said}");
     }
 }
 

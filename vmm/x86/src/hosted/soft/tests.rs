@@ -145,7 +145,8 @@ fn software_computes_what_the_host_does() {
 fn the_environment_hides_what_the_host_has() {
     if let Some(level) = std::env::var_os("CHAOSRUN_HOST_CPU") {
         let sha = Decoder::new(64, &[0x0f, 0x38, 0xc9, 0xc1], DecoderOptions::NONE).decode();
-        return assert!(!host_has(&sha) && (level == "v3" || !host_has_them()));
+        let keeps_v3 = level == "v3" && crate::CpuModel::v3().missing().is_empty();
+        return assert!(!host_has(&sha) && host_has_them() == keeps_v3);
     }
     for level in ["v2", "v3"] {
         let mut again = std::process::Command::new(std::env::current_exe().unwrap());
