@@ -88,6 +88,7 @@ impl Machine {
     }
 
     /// As [`Self::new`], with a processor of x86-64-v3 that has AVX switched on.
+    #[allow(dead_code, reason = "not all tests that share the harness have AVX")]
     pub fn with_avx() -> Self {
         let mut machine = Self::with_model(CpuModel::v3());
         machine.change(|state| {
