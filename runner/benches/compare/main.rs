@@ -197,8 +197,8 @@ impl Setup {
         if self.works.is_empty() { 256 } else { 1536 }
     }
 
-    /// With these options besides. Where it stands still, as it does now and then, another one goes on with the
-    /// next work.
+    /// With these options besides. Where it stands still, as it does now and then, another one goes on with
+    /// the next work.
     fn qemu(&self, more: &[&str]) -> Option<Times> {
         let (mut watch, mut first) = (Stopwatch::new(&self.works), 0);
         loop {
@@ -366,8 +366,8 @@ impl<'a> Stopwatch<'a> {
         self.under_way = next.next().map(|(name, _)| (*name, now));
     }
 
-    /// Reads what a program says until it ends, and tells whether it did so well and in time. None if it is not
-    /// there.
+    /// Reads what a program says until it ends, and tells whether it did so well and in time. None if it is
+    /// not there.
     fn follow(&mut self, command: &mut Command) -> Option<bool> {
         let command = command.stdin(Stdio::null()).stdout(Stdio::piped());
         let mut child = command.spawn().ok()?;

@@ -22,8 +22,8 @@ pub struct CpuModel {
     pub crystal_hz: u32,
     /// The number of logical processors in the package (1 to 8).
     pub cpus: u32,
-    /// Whether it is an x86-64-v3 processor: AVX and AVX2, FMA, F16C, BMI1 and BMI2, LZCNT and MOVBE, and AES,
-    /// PCLMULQDQ, SHA, ADX and RDPID as well. They are slow where the host lacks them: see
+    /// Whether it is an x86-64-v3 processor: AVX and AVX2, FMA, F16C, BMI1 and BMI2, LZCNT and MOVBE, and
+    /// AES, PCLMULQDQ, SHA, ADX and RDPID as well. They are slow where the host lacks them: see
     /// [`CpuModel::missing`].
     #[serde(default)]
     pub avx2: bool,

@@ -173,7 +173,7 @@ impl Emitter<'_> {
     }
 
     /// ADOX or ADCX, by an ADC, so that the host need not have them. OF and CF are each the lowest bit of a
-    /// byte of their own where [flags](super::flagging) are kept, so that two chains don't wait for each other.
+    /// byte of their own where [flags](super::flagging) are kept, so that neither chain waits for the other.
     pub(super) fn add_by_flag(
         &mut self,
         index: usize,
