@@ -52,7 +52,7 @@ pub fn repeat(
 /// Lets the handler that has just reported return behind the instruction that faulted.
 pub fn skip_faulting(m: &mut Machine) {
     let event = m.reported();
-    if !matches!(event.vector, 0 | 6 | 12..=14 | 17) {
+    if !matches!(event.vector, 0 | 6 | 12..=14 | 17 | 19) {
         return;
     }
     let mut code = [0; 15];
