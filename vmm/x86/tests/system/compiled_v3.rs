@@ -22,6 +22,15 @@ fn host_has_it() -> bool {
     missing.is_empty()
 }
 
+/// Sets CR0.TS in every other eight rounds.
+fn switch_task_at_times(a: &mut CodeAssembler) -> Result<(), IcedError> {
+    a.mov(rax, cr0)?;
+    a.mov(rbx, r15)?;
+    a.and(ebx, 8)?;
+    a.or(rax, rbx)?;
+    a.mov(cr0, rax)
+}
+
 /// In 8 of 32 rounds CR0.TS is set, and in 16 XCR0 is without AVX. RSI counts what is executed or not.
 fn switching(model: CpuModel) -> Machine {
     let v3 = model.avx2;
@@ -40,11 +49,7 @@ fn switching(model: CpuModel) -> Machine {
         if v3 {
             a.xsetbv()?;
         }
-        a.mov(rax, cr0)?;
-        a.mov(rbx, r15)?;
-        a.and(ebx, 8)?;
-        a.or(rax, rbx)?;
-        a.mov(cr0, rax)?;
+        switch_task_at_times(a)?;
         a.vmovdqu(ymm1, ymmword_ptr(DATA + 0x20))?;
         a.inc(rsi)?;
         a.vpaddq(ymm2, ymm1, ymm2)?;
@@ -114,11 +119,7 @@ fn extras(model: CpuModel) -> Machine {
     m.load(CODE, 64, |a| {
         repeat(a, ROUNDS, |a| {
             a.clts()?;
-            a.mov(rax, cr0)?;
-            a.mov(rbx, r15)?;
-            a.and(ebx, 8)?;
-            a.or(rax, rbx)?;
-            a.mov(cr0, rax)?;
+            switch_task_at_times(a)?;
             a.inc(rdi)?;
             a.sha1nexte(xmm1, xmm2)?;
             a.adox(rsi, r15)
@@ -134,6 +135,9 @@ fn sha_and_adx_fault_where_they_are_off_or_not_there() {
     let m = check("extras", || extras(CpuModel::v3()), skip, &ALL_CUTS);
     assert_eq!(m.peek64(FAULTS), rounds / 2);
     assert_eq!(m.gpr(reg::RSI), (1..=rounds).sum::<u64>());
+    // Each time it adds one to the highest word, rotated right by two bits, and takes the other three.
+    let highest = (0..rounds / 2).fold(0_u32, |word, _| word.rotate_right(2).wrapping_add(1));
+    assert_eq!(m.cpu.state().xmm[1], [1, u64::from(highest) << 32]);
     let m = check("none", || extras(CpuModel::default()), skip, &ALL_CUTS);
     assert_eq!((m.peek64(FAULTS), m.gpr(reg::RSI)), (2 * rounds, 0));
 }

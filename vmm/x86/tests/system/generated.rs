@@ -58,7 +58,7 @@ fn they_do_so_on_hosts_without_it_or_without_sha() {
 }
 
 #[test]
-#[ignore = "takes minutes"]
+#[ignore = "a campaign of two minutes"]
 fn many_random_programs_of_x86_64_v3_do_the_same_compiled() {
     compare(Machine::with_avx, &mixed_forms(), 40..2000);
 }
