@@ -36,7 +36,7 @@ pub enum UnpackError {
 }
 
 /// Writes a head in postcard with its length in front, which calls pages by their numbers, and then those
-/// pages. It is for this build of chaosrun only: what machines do next is a matter of each.
+/// pages. The head names this build of chaosrun.
 ///
 /// # Errors
 /// It can't be written.
@@ -47,11 +47,15 @@ pub fn write(out: &mut dyn Write, head: &impl Serialize, packing: &Packing) -> i
     packing.write(out)
 }
 
-/// Reads the head of what [`write`] wrote. [`Shelf::read`] reads what follows.
+/// Reads the head of what [`write`] wrote. [`Shelf::read`] reads what follows. `any_build` is for layouts
+/// that later builds promise to read.
 ///
 /// # Errors
 /// It is of another build, or says something impossible.
-pub fn read_head<T: DeserializeOwned>(input: &mut dyn Read) -> Result<T, UnpackError> {
+pub fn read_head<T: DeserializeOwned>(
+    input: &mut dyn Read,
+    any_build: bool,
+) -> Result<T, UnpackError> {
     let mut length = [0; 8];
     input.read_exact(&mut length)?;
     let length = u64::from_le_bytes(length);
@@ -59,7 +63,7 @@ pub fn read_head<T: DeserializeOwned>(input: &mut dyn Read) -> Result<T, UnpackE
     input.take(length.min(HEAD_MAX)).read_to_end(&mut head)?;
     // What follows the name of another build is not looked at.
     let (sources, head): (&str, &[u8]) = postcard::take_from_bytes(&head)?;
-    if sources != SOURCES {
+    if sources != SOURCES && !any_build {
         return Err(UnpackError::OtherBuild);
     }
     Ok(postcard::from_bytes(head)?)

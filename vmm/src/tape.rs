@@ -22,6 +22,7 @@ use rand_core::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 
 use crate::invariant::invariant;
+use crate::model::MachineModel;
 
 /// Separates these keys from any other use of the hash.
 const KEY_CONTEXT: &str = "chaosrun 2026 decision tape: stream key";
@@ -78,6 +79,9 @@ pub struct Tape {
     /// Decisions that other seeds make; of two the later one counts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     redraws: Vec<Redraw>,
+    /// The machine model that interprets the decisions.
+    #[serde(default, skip_serializing_if = "MachineModel::is_implied")]
+    model: MachineModel,
 }
 
 /// Decisions in a row that another seed makes. Unlike an override it needs no knowledge of what is asked for.
@@ -92,12 +96,23 @@ pub struct Redraw {
 }
 
 impl Tape {
-    /// A tape without overrides.
+    /// A tape without overrides, for machine model 1.
     pub fn new(seed: u64) -> Self {
         Self {
             seed,
             ..Self::default()
         }
+    }
+
+    /// The same decisions for another machine model. Machines and worlds take their model from their tape.
+    #[must_use]
+    pub fn with_model(self, model: MachineModel) -> Self {
+        Self { model, ..self }
+    }
+
+    /// The machine model that interprets the decisions.
+    pub fn model(&self) -> MachineModel {
+        self.model
     }
 
     /// Has another seed decide everything, until whoever runs the world goes on by [`Self::later`].
@@ -125,6 +140,7 @@ impl Tape {
                 seed,
                 overrides: self.overrides.clone(),
                 redraws: self.redraws.clone(),
+                model: self.model,
                 ..Self::default()
             },
             None => self.clone(),

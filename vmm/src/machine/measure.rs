@@ -38,7 +38,8 @@ impl Machine {
             digest_of(self.platform.entropy.state()),
         );
         part("ram".to_owned(), self.hash_ram()?);
-        let hash = StateHash::chained(self.chain, self.now(), parts);
+        let before = self.chain ^ self.machine_model.hash_salt();
+        let hash = StateHash::chained(before, self.now(), parts);
         self.chain = hash.chain;
         self.log_registers()?;
         self.platform.note(|| Event::Hash { chain: hash.chain });

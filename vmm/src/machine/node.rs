@@ -21,6 +21,7 @@ use crate::devices::virtio::VirtioState;
 use crate::dlog::{DlogError, Event};
 use crate::engine::{self, Engine, EngineError, EngineKind, EngineOptions};
 use crate::invariant::invariant;
+use crate::model::MachineModel;
 use crate::ram::GuestRam;
 use crate::time::VirtTime;
 
@@ -35,6 +36,7 @@ pub struct Machine {
     pub(super) scheduler: Scheduler,
     pub(super) chain: u128,
     pub(super) model: CpuModel,
+    pub(super) machine_model: MachineModel,
     pub(super) code: CodeStore,
     pub(super) booted: Booted,
     pub(super) external_input: bool,
@@ -123,6 +125,7 @@ impl Machine {
             watch: Watch::default(),
             jumps: None,
             model: config.model.clone(),
+            machine_model: config.tape.model(),
             code: config.code.clone(),
             booted,
             external_input: config.external_input,
@@ -259,6 +262,11 @@ impl Machine {
         self.engine = engine;
         self.windows = 0;
         Ok(())
+    }
+
+    /// The machine model that it implements.
+    pub fn machine_model(&self) -> MachineModel {
+        self.machine_model
     }
 
     /// Where kernel and initrd were put.

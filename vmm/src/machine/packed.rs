@@ -60,7 +60,7 @@ impl Fitting<'_> {
 }
 
 impl SavedMachine {
-    /// Writes the machine, for this build of chaosrun only: what machines do next is a matter of each.
+    /// Writes the machine. Other builds read it only if its machine model is released.
     ///
     /// # Errors
     /// It can't be written.
@@ -75,7 +75,7 @@ impl SavedMachine {
     /// # Errors
     /// It is of another build or of another machine, or says something impossible.
     pub fn read(input: &mut dyn Read, config: &MachineConfig<'_>) -> Result<Self, UnpackError> {
-        let machine: PackedMachine = shelf::read_head(input)?;
+        let machine: PackedMachine = shelf::read_head(input, config.tape.model().is_released())?;
         let fitting = Fitting {
             pages: (config.memory / PAGE_SIZE) as usize,
             vcpus: config.vcpus as usize,

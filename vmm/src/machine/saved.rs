@@ -54,6 +54,7 @@ impl Machine {
             chain,
             // What it is, and where its code is.
             model: _,
+            machine_model: _,
             image: _,
             code: _,
             booted,

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use super::code::Stores;
 use crate::machine::{Beginning, ImageId, MachineConfig, MachineError};
+use crate::model::MachineModel;
 
 /// The most images whose beginnings are kept in memory.
 const IMAGES_MAX: usize = 16;
@@ -66,7 +67,7 @@ pub struct BootsCounters {
 #[derive(Default)]
 struct Images {
     /// By image, with when it was used last.
-    known: BTreeMap<ImageId, (u64, Arc<Slot>)>,
+    known: BTreeMap<(ImageId, MachineModel), (u64, Arc<Slot>)>,
     uses: u64,
 }
 
@@ -110,7 +111,7 @@ impl Boots {
     /// need the same images share the work, instead of waiting for each other at each.
     pub(super) fn prepare(&self, config: &MachineConfig<'_>, image: ImageId) {
         if let Some(known) = &self.0
-            && !known.slot(image).is_claimed.swap(true, Relaxed)
+            && !known.slot(config, image).is_claimed.swap(true, Relaxed)
         {
             known.get(config, image);
         }
@@ -141,10 +142,12 @@ impl Known {
     fn get(&self, config: &MachineConfig<'_>, image: ImageId) -> Option<Arc<Beginning>> {
         // Whoever comes second waits for the first. An error is found again by whoever makes the machine.
         let make = || self.make(config, image).unwrap_or_default().map(Arc::new);
-        self.slot(image).beginning.get_or_init(make).clone()
+        self.slot(config, image).beginning.get_or_init(make).clone()
     }
 
-    fn slot(&self, image: ImageId) -> Arc<Slot> {
+    fn slot(&self, config: &MachineConfig<'_>, image: ImageId) -> Arc<Slot> {
+        // One image boots differently under different machine models.
+        let image = (image, config.tape.model());
         let mut images = self.images.lock().unwrap_or_else(|lock| lock.into_inner());
         images.uses += 1;
         let now = images.uses;
@@ -164,7 +167,7 @@ impl Known {
         config: &MachineConfig<'_>,
         image: ImageId,
     ) -> Result<Option<Beginning>, MachineError> {
-        let name = Beginning::file_name(&image);
+        let name = format!("{}-{}", Beginning::file_name(&image), config.tape.model());
         if let Some(files) = &self.files
             && let Some(bytes) = files.load(&name)
         {

@@ -143,6 +143,7 @@ impl World {
     }
 
     /// As [`World::restore`], and from there on decides by another tape: another branch of what may happen.
+    /// The world keeps its machine model, whichever the tape names.
     ///
     /// # Errors
     /// As [`World::restore`].
@@ -150,7 +151,7 @@ impl World {
     /// # Panics
     /// As [`World::restore`].
     pub fn branch(&mut self, checkpoint: &Checkpoint, tape: &Tape) -> Result<(), WorldError> {
-        self.tape = Arc::new(tape.clone());
+        self.tape = Arc::new(tape.clone().with_model(self.tape.model()));
         for node in &self.nodes {
             node.maker.decide_by(&self.tape);
         }

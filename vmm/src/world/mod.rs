@@ -481,7 +481,8 @@ impl World {
         }
         part("travelling".to_owned(), digest_of(&fabric.flight));
         part("waiting".to_owned(), self.pending_digest());
-        let hash = StateHash::chained(self.chain, self.now, parts);
+        let before = self.chain ^ self.tape.model().hash_salt();
+        let hash = StateHash::chained(before, self.now, parts);
         self.chain = hash.chain;
         Ok(hash)
     }

@@ -158,7 +158,7 @@ fn nobody<'a>(config: &MachineConfig<'a>) -> MachineConfig<'a> {
         name: String::new(),
         date_ns: 0,
         moved_ns: 0,
-        tape: Tape::default(),
+        tape: Tape::default().with_model(config.tape.model()),
         disks: config.disks.iter().map(|_| blank()).collect(),
         nics: config.nics.iter().map(|_| [0; 6]).collect(),
         identity: Some([].into()),

@@ -79,7 +79,7 @@ impl Checkpoint {
     /// # Errors
     /// It is of another build or of another world, or says something impossible.
     pub fn read(input: &mut dyn Read, config: &WorldConfig) -> Result<Self, UnpackError> {
-        let world: PackedWorld = shelf::read_head(input)?;
+        let world: PackedWorld = shelf::read_head(input, false)?;
         if world.nodes.len() != config.nodes.len() {
             return Err(UnpackError::Other("it has another number of nodes"));
         }

@@ -1,0 +1,116 @@
+//! Numbered machine models: the behaviour that decides a run and is not part of its plan.
+//!
+//! A released model never changes, so that its recordings keep replaying. Every difference between
+//! models in this crate and in the processor is a method here; other code asks, and does not compare
+//! model numbers.
+
+use std::fmt;
+
+use chaosrun_x86::CpuModel;
+use serde::{Deserialize, Serialize};
+
+/// A version of the simulated hardware, like one of QEMU's versioned machine types.
+///
+/// The default is model 1, which is what files without a model number mean.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "u32", into = "u32")]
+#[non_exhaustive]
+pub enum MachineModel {
+    /// The behaviour of release 678e370.
+    #[default]
+    V1,
+    /// Its state hashes cover the model number.
+    V2,
+}
+
+/// A model number that this build does not implement.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "machine model {0} is unknown; this chaosrun implements models 1 to {newest}",
+    newest = MachineModel::NEWEST
+)]
+pub struct UnknownModel(pub u32);
+
+impl MachineModel {
+    /// The model of new runs.
+    pub const NEWEST: Self = Self::V2;
+
+    /// The number by which files and scenarios name the model.
+    pub const fn number(self) -> u32 {
+        match self {
+            Self::V1 => 1,
+            Self::V2 => 2,
+        }
+    }
+
+    /// Whether the model has been released. An unreleased one may differ between two builds.
+    pub const fn is_released(self) -> bool {
+        match self {
+            Self::V1 => true,
+            Self::V2 => false,
+        }
+    }
+
+    /// The processor of this model: x86-64-v3 with `avx2`, otherwise x86-64-v2.
+    pub fn cpu(self, avx2: bool) -> CpuModel {
+        match (self, avx2) {
+            (Self::V1 | Self::V2, false) => CpuModel::default(),
+            (Self::V1 | Self::V2, true) => CpuModel::v3(),
+        }
+    }
+
+    /// Mixed into every link of the state hash chain, so that a run under the wrong model diverges at
+    /// its first hash instead of wherever the models happen to differ.
+    pub(crate) const fn hash_salt(self) -> u128 {
+        match self {
+            Self::V1 => 0,
+            Self::V2 => 2,
+        }
+    }
+
+    pub(crate) fn is_implied(&self) -> bool {
+        *self == Self::V1
+    }
+}
+
+impl TryFrom<u32> for MachineModel {
+    type Error = UnknownModel;
+
+    fn try_from(number: u32) -> Result<Self, UnknownModel> {
+        match number {
+            1 => Ok(Self::V1),
+            2 => Ok(Self::V2),
+            _ => Err(UnknownModel(number)),
+        }
+    }
+}
+
+impl From<MachineModel> for u32 {
+    fn from(model: MachineModel) -> Self {
+        model.number()
+    }
+}
+
+impl fmt::Display for MachineModel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.number().fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn models_are_numbered_without_gaps_and_only_the_newest_is_unreleased() {
+        let newest = MachineModel::NEWEST.number();
+        for number in 1..=newest {
+            let model = MachineModel::try_from(number).unwrap();
+            assert_eq!(model.number(), number);
+            assert!(model.is_released() || number == newest, "{model}");
+        }
+        for number in [0, newest + 1] {
+            assert_eq!(MachineModel::try_from(number), Err(UnknownModel(number)));
+        }
+    }
+}
