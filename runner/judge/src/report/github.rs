@@ -1,5 +1,7 @@
 //! GitHub Actions: the step summary in Markdown, and annotations of the scenario's lines.
 
+use chaosrun_language::scenario::annotation::repository_path;
+
 use crate::outcome::finding::Finding;
 use crate::outcome::model::{Document, Property, Report, Verdict};
 use crate::outcome::{text, time};
@@ -300,7 +302,7 @@ fn command(kind: &str, place: Option<(&String, Option<u32>)>, title: &str, body:
     if let Some((file, line)) = place {
         properties.push(format!(
             "file={}",
-            escape_property(&text::line(file, 1_000))
+            escape_property(&text::line(&repository_path(file), 1_000))
         ));
         properties.extend(line.map(|line| format!("line={line}")));
     }

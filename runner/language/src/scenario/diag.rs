@@ -280,7 +280,7 @@ fn github(sources: &Sources, diag: &Diag) -> String {
         let _ = write!(
             out,
             "file={},line={line},col={column},",
-            property(&source.name)
+            property(&super::annotation::repository_path(&source.name))
         );
     }
     let help = diag

@@ -5,6 +5,7 @@
 //! included files and [`variant`] makes one scenario per combination of the matrix. What names refer
 //! to is the business of [`crate::plan`].
 
+pub mod annotation;
 pub mod block;
 pub mod codes;
 pub mod diag;
