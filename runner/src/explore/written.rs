@@ -170,6 +170,7 @@ pub fn scenario(
         None => "explore,run",
     };
     let _ = writeln!(text, " without={without:?}");
+    let _ = writeln!(text, "    model {}", plan.model);
     for node in &difference.left_out {
         let _ = writeln!(text, "    leave-out {node:?}");
     }

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use chaosrun_vmm::CpuModel;
 use chaosrun_vmm::disk::{Base, Content, Disk, DiskConfig, DiskError, LATENCY};
 use chaosrun_vmm::engine::{Covered, EngineKind, EngineOptions};
 use chaosrun_vmm::machine::Interleaving;
+use chaosrun_vmm::model::MachineModel;
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::config::{
     Layer, LinkRule, LinkShape, NetworkConfig, NicConfig, NodeConfig, Reach, WorldConfig,
@@ -129,6 +129,7 @@ fn config(
         crew: _,
         boots,
     } = means;
+    let model = super::model(plan).map_err(|error| ClusterError::Plan(error.to_string()))?;
     let mut networks = Vec::new();
     for network in &plan.networks {
         networks.push(network_config(plan, network, captures, before)?);
@@ -143,19 +144,24 @@ fn config(
         }
         nodes.push(NodeConfig {
             engine_options,
-            ..node_config(plan, node, image)?
+            ..node_config(plan, model, node, image)?
         });
     }
     Ok(WorldConfig {
         nodes,
         networks,
         boots,
-        tape: tape.clone(),
+        tape: tape.clone().with_model(model),
         jobs: 1,
     })
 }
 
-fn node_config(plan: &Plan, node: &Node, image: &NodeImage) -> Result<NodeConfig, ClusterError> {
+fn node_config(
+    plan: &Plan,
+    model: MachineModel,
+    node: &Node,
+    image: &NodeImage,
+) -> Result<NodeConfig, ClusterError> {
     let mut nics = Vec::new();
     for nic in &node.nics {
         let network = plan
@@ -187,10 +193,7 @@ fn node_config(plan: &Plan, node: &Node, image: &NodeImage) -> Result<NodeConfig
             Interleave::Pct { depth, max } => Interleaving::Pct { depth, max },
             Interleave::Races { max } => Interleaving::Races { max },
         },
-        model: match node.cpu {
-            CpuLevel::V2 => CpuModel::default(),
-            CpuLevel::V3 => CpuModel::v3(),
-        },
+        model: model.cpu(node.cpu == CpuLevel::V3),
         rate: node.instructions_per_us,
         skew_ns: node.clock.skew_ns,
         drift_ppb: node.clock.drift_ppb,

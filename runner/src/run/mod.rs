@@ -44,12 +44,22 @@ pub use travel::Traveller;
 pub use walk::{Drawn, Moment, Start, Walked, Walker};
 
 use crate::plan::Plan;
+use chaosrun_vmm::model::{MachineModel, UnknownModel};
 use chaosrun_vmm::tape::{Redraw, Tape};
+
+/// The machine model of a plan.
+///
+/// # Errors
+/// The plan was made by a newer chaosrun.
+pub fn model(plan: &Plan) -> Result<MachineModel, UnknownModel> {
+    MachineModel::try_from(plan.model)
+}
 
 /// What decides a run of a plan with this seed.
 #[must_use]
 pub fn tape(plan: &Plan, seed: u64) -> Tape {
-    let mut tape = Tape::new(seed);
+    // No world is made of a plan whose model is unknown.
+    let mut tape = Tape::new(seed).with_model(model(plan).unwrap_or_default());
     for decision in &plan.run.decisions {
         tape.set(&decision.stream, decision.number, decision.value);
     }
@@ -71,4 +81,13 @@ pub fn tape(plan: &Plan, seed: u64) -> Tape {
 #[must_use]
 pub fn build() -> String {
     format!("{}{}", chaosrun_vmm::SOURCES, env!("CHAOSRUN_DRIVING"))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_language_and_the_machines_agree_on_the_newest_model() {
+        let newest = crate::scenario::vocab::NEWEST_MODEL;
+        assert_eq!(super::MachineModel::NEWEST.number(), newest);
+    }
 }

@@ -134,6 +134,7 @@ fn name(plan: &Plan, images: &[NodeImage], tape: &Tape) -> Option<String> {
     // Every field is named, so that it is said of a new one whether it matters.
     let Plan {
         format,
+        model,
         node_sets,
         networks,
         nodes,
@@ -174,6 +175,7 @@ fn name(plan: &Plan, images: &[NodeImage], tape: &Tape) -> Option<String> {
         (
             super::build(),
             format,
+            model,
             tape.at_first(),
             hash_every_ns,
             ready,

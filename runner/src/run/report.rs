@@ -88,6 +88,7 @@ fn info(plan: &Plan, outcome: &Outcome, context: &Context) -> RunInfo {
         engine: engine(plan).to_owned(),
         caveats: caveats(plan, outcome),
         artifacts: artifacts(plan),
+        legacy_artifacts: artifacts(plan),
         timelines: 1,
         virtual_time_ns: outcome.end_ns,
         instructions: outcome.instructions,

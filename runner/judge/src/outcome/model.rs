@@ -333,7 +333,11 @@ pub struct RunInfo {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub caveats: Vec<String>,
     /// The blake3 hashes of the kernels, guests and disks, by name.
+    #[serde(default)]
     pub artifacts: BTreeMap<String, String>,
+    /// Deprecated copy of `artifacts`, under the name that the first release used.
+    #[serde(default, rename = "artefacts")]
+    pub legacy_artifacts: BTreeMap<String, String>,
     /// How many timelines were run.
     pub timelines: u64,
     /// The virtual time of all timelines together, in nanoseconds.

@@ -55,7 +55,11 @@ impl Compiled {
         } else {
             format!(" [{}]", plan.variant)
         };
-        let _ = writeln!(out, "{}{variant}   plan {}", plan.name, &plan.hash()[..16]);
+        let (name, hash, model) = (&plan.name, plan.hash(), plan.model);
+        let _ = writeln!(
+            out,
+            "{name}{variant}   plan {hash:.16}   machine model {model}"
+        );
         if !plan.description.is_empty() {
             let _ = writeln!(out, "  {}", plan.description);
         }

@@ -3,6 +3,7 @@
 pub mod account;
 pub mod artifacts;
 pub mod canonical;
+mod compat;
 pub mod disk;
 pub mod fault;
 pub mod guest;

@@ -11,6 +11,7 @@ use chaosrun_chance::Chance;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::compat;
 use super::fault::Faults;
 use super::kernel::{KernelChoice, KernelName};
 use super::property::Property;
@@ -26,6 +27,13 @@ pub const FORMAT: u32 = 1;
 pub struct Plan {
     /// The version of this form, [`FORMAT`].
     pub format: u32,
+    /// The machine model: the version of all behaviour that the plan does not describe. 1 if absent.
+    #[serde(
+        default = "compat::first_model",
+        skip_serializing_if = "compat::is_first_model"
+    )]
+    #[schemars(range(min = 1))]
+    pub model: u32,
     /// The scenario's name.
     pub name: String,
     /// Which combination of the matrix this is, or empty.
@@ -134,6 +142,7 @@ pub enum FileContent {
     /// Written in the scenario.
     Text(String),
     /// A file of the host.
+    #[serde(alias = "artefact")]
     Artifact(Artifact),
     /// A directory of the host, with all that is in it.
     Tree(Artifact),
@@ -340,6 +349,7 @@ pub struct LinkShape {
     /// How much longer it may travel.
     pub jitter_ns: u64,
     /// Whether frames overtake each other by that.
+    #[serde(default = "compat::overtake")]
     pub overtake: bool,
     /// How much gets through.
     pub bandwidth_bps: u64,
@@ -416,6 +426,7 @@ pub struct Network {
     /// How links treat frames.
     pub shape: LinkShape,
     /// What losses and faults are about.
+    #[serde(default = "compat::layer")]
     pub layer: Layer,
     /// Exceptions.
     pub links: Vec<LinkRule>,
@@ -619,6 +630,7 @@ pub struct Explore {
     /// How many forks deep.
     pub depth: u64,
     /// What counts as new ground, besides what guests show of their state.
+    #[serde(deserialize_with = "compat::coverage")]
     pub coverage: Coverage,
     /// The set of nodes whose coverage counts, if not that of all does.
     #[serde(default, skip_serializing_if = "Option::is_none")]

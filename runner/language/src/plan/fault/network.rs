@@ -74,12 +74,14 @@ pub enum NetworkAction {
         frames: Frames,
         by_ns: u64,
         jitter_ns: u64,
+        #[serde(default = "crate::plan::compat::overtake")]
         overtake: bool,
     },
     /// Frames travel longer by a drawn time.
     Jitter {
         frames: Frames,
         by_ns: u64,
+        #[serde(default = "crate::plan::compat::overtake")]
         overtake: bool,
     },
     /// A network gets slow.

@@ -32,8 +32,10 @@ pub enum ProcessAction {
     ProcessRestart {
         target: Target,
         process: Option<String>,
+        #[serde(default)]
         grace_ns: u64,
         /// Without the SIG before it.
+        #[serde(default = "crate::plan::compat::signal")]
         signal: String,
     },
     /// A command is run.

@@ -31,6 +31,7 @@ use crate::scenario::codes;
 use crate::scenario::diag::{Diag, Diags};
 use crate::scenario::source::{Source, Sources, Span, Spanned};
 use crate::scenario::suggest::{did_you_mean, one_of};
+use crate::scenario::vocab::NEWEST_MODEL;
 use crate::scenario::wording::clipped;
 
 /// What is known of a node while the rest refers to it.
@@ -115,6 +116,9 @@ pub(super) fn lower(
     ctx.unused(body);
     let plan = Plan {
         format: FORMAT,
+        model: body
+            .unsigned("model")
+            .map_or(NEWEST_MODEL, |model| model as u32),
         name: scenario.name.value.clone(),
         variant: scenario.variant.clone(),
         description: body.text("description").unwrap_or_default().to_owned(),

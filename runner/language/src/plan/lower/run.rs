@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Lower;
+use crate::plan::compat;
 use crate::plan::model::{
     Coverage, Decision, Explore, ExploreMode, Fork, Goal, Interleave, Node, Ready, ReadySignal,
     Redraw, Run, Shard, ShardBy, Way,
@@ -12,6 +13,7 @@ use crate::scenario::block::{Block, Datum};
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::Span;
+use crate::scenario::source::Spanned;
 use crate::scenario::vocab;
 
 impl Lower<'_> {
@@ -214,13 +216,7 @@ fn searched(block: &Block) -> Explore {
         rounds: block.unsigned("rounds").unwrap_or(0),
         branches: block.unsigned("branches").unwrap_or(0),
         depth: block.unsigned("depth").unwrap_or(0),
-        coverage: match block.text("coverage") {
-            Some("none") => Coverage::None,
-            Some("kernel") => Coverage::Kernel,
-            Some("sancov") => Coverage::Sancov,
-            Some("kcov") => Coverage::Kcov,
-            _ => Coverage::Cpu,
-        },
+        coverage: coverage(block),
         coverage_on: None,
         logs: BTreeMap::new(),
         plateau: block.unsigned("plateau"),
@@ -249,4 +245,16 @@ pub(super) fn shard(body: &Block) -> Shard {
             _ => ShardBy::Seed,
         },
     }
+}
+
+fn coverage(block: &Block) -> Coverage {
+    let kind = |word: &Spanned<String>| match word.value.as_str() {
+        "none" => Coverage::None,
+        "kernel" => Coverage::Kernel,
+        "sancov" => Coverage::Sancov,
+        "kcov" => Coverage::Kcov,
+        _ => Coverage::Cpu,
+    };
+    let kinds: Vec<Coverage> = block.texts("coverage").iter().map(kind).collect();
+    compat::union(&kinds)
 }

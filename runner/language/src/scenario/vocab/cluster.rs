@@ -6,7 +6,7 @@ use super::{Key, Kind, Ref, Section, key};
 pub static KERNEL: Section = Section {
     name: "kernel",
     doc: "The kernel to boot: `debian` (Debian's current cloud kernel, unmodified, or \
-        another of Debian's; on Ubuntu one of Ubuntu's), `tiny` (a small one that boots \
+        another of Debian's), `tiny` (a small one that boots \
         faster), `tiny-kcov` (which reports its own coverage), `tiny-kvm` (which never \
         reads the time stamp counter, for the kvm engine), or a file.",
     args: &["name"],
@@ -23,8 +23,7 @@ pub static KERNEL: Section = Section {
             "package",
             Kind::Text,
             "For `debian`: the package that is the kernel or depends on it, e.g. \
-             `linux-image-rt-amd64`, instead of `linux-image-cloud-amd64` (on Ubuntu \
-             `linux-image-virtual`).",
+             `linux-image-rt-amd64`, instead of `linux-image-cloud-amd64`.",
         ),
         key(
             "version",
@@ -36,8 +35,8 @@ pub static KERNEL: Section = Section {
         key(
             "suite",
             Kind::Text,
-            "For `debian`: the suite of the archives that the host's apt uses, e.g. \
-             `trixie`, `sid` or `bookworm-backports`, instead of the host's own. It \
+            "For `debian`: the Debian suite, e.g. \
+             `trixie`, `sid` or `bookworm-backports`, instead of the scenario's. It \
              is resolved when it is first used; `chaosrun artifact list` tells when \
              there is a newer one, and `chaosrun artifact build` fetches it.",
         ),
@@ -329,7 +328,7 @@ pub static DISK: Section = Section {
         key(
             "filesystem",
             Kind::Choice(&["ext4", "xfs", "btrfs"]),
-            "An empty file system on a disk without an image. The host needs mke2fs for ext4. The others \
+            "An empty file system on a disk without an image. ext4 is made on the host. The others \
              are made by the node at its first start, take one of Debian's kernels, and are never full.",
         ),
         key(

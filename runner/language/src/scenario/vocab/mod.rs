@@ -24,6 +24,9 @@ pub use root::{
     AXIS, DECIDE, EXPLORE, FORK, INCLUDE, LOG, MATRIX, READY, REDRAW, ROOT, RUN, SHARD, VARIANT,
 };
 
+/// The machine model of a scenario that pins none.
+pub const NEWEST_MODEL: u32 = 2;
+
 /// What kind of thing a name refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ref {

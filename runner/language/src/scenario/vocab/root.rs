@@ -28,9 +28,15 @@ const BODY: &[Key] = &[
     key(
         "suite",
         Kind::Text,
-        "From which suite of the archives that the host's apt uses packages and Debian's kernels come, e.g. \
-         `trixie`, instead of the host's own. With a day behind it, as in `bookworm@2026-12-23`, it is as it \
-         was then, so that a run next year is the same.",
+        "The Debian suite that packages and kernels come from, such as `trixie`; `bookworm` on every host \
+         if none is named. With a day, as in `bookworm@2026-12-23`, it is the suite as it was then, so that \
+         a run next year is the same. [More](PACKAGES.md).",
+    ),
+    key(
+        "model",
+        Kind::Int(1, super::NEWEST_MODEL as i64),
+        "Pins the machine model, so that an upgrade of chaosrun does not change what a seed does. The \
+         default is the newest. [More](COMPATIBILITY.md#machine-models).",
     ),
     key(
         "engine",
@@ -424,11 +430,12 @@ pub static EXPLORE: Section = Section {
         .default("64"),
         key(
             "coverage",
-            Kind::Choice(&["cpu", "kernel", "sancov", "kcov", "none"]),
+            Kind::Choices(&["cpu", "kernel", "sancov", "kcov", "none"]),
             "What counts as new ground, besides what guests show of their state: `cpu` for branches of \
              programs that go another way than ever before, which the processor itself sees in all \
              programs, whatever they are written in; `kernel` for those of kernels as well; `sancov` and \
-             `kcov` for what instrumented programs and kernels tell. [More](EXPLORING.md#coverage).",
+             `kcov` for what instrumented programs and kernels tell. Several kinds mean the narrowest \
+             one that includes them all. [More](EXPLORING.md#coverage).",
         )
         .default("cpu"),
         key(

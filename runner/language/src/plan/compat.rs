@@ -1,0 +1,69 @@
+//! What plans mean that were stored before a field existed or changed its shape.
+
+use serde::{Deserialize, Deserializer};
+
+use super::model::{Coverage, Layer};
+
+pub(super) const fn first_model() -> u32 {
+    1
+}
+
+/// Model 1 is not written, so that a stored plan keeps its hash.
+pub(super) const fn is_first_model(model: &u32) -> bool {
+    *model == first_model()
+}
+
+pub(super) const fn overtake() -> bool {
+    true
+}
+
+pub(super) const fn layer() -> Layer {
+    Layer::Ethernet
+}
+
+pub(super) fn signal() -> String {
+    "TERM".to_owned()
+}
+
+/// Reads one kind of coverage, or the list that release a544e72 wrote.
+pub(super) fn coverage<'de, D: Deserializer<'de>>(input: D) -> Result<Coverage, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged)]
+    enum Stored {
+        One(Coverage),
+        List(Vec<Coverage>),
+    }
+    Ok(match Stored::deserialize(input)? {
+        Stored::One(one) => one,
+        Stored::List(list) => union(&list),
+    })
+}
+
+/// The narrowest kind of coverage that includes all of `kinds`. The processor sees every edge that
+/// instrumentation reports, and `sancov` and `kcov` share one channel.
+pub(super) fn union(kinds: &[Coverage]) -> Coverage {
+    let has = |kind| kinds.contains(&kind);
+    if has(Coverage::Kernel) || has(Coverage::Cpu) && has(Coverage::Kcov) {
+        return Coverage::Kernel;
+    }
+    let rest = [Coverage::Cpu, Coverage::Sancov, Coverage::Kcov];
+    let widest = rest.into_iter().find(|kind| has(*kind));
+    widest.unwrap_or(Coverage::None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Coverage::{Cpu, Kcov, Kernel, None, Sancov};
+    use super::*;
+
+    #[test]
+    fn a_list_of_coverage_kinds_means_the_narrowest_that_includes_all() {
+        for one in [Cpu, Kcov, Kernel, None, Sancov] {
+            assert_eq!(union(&[one]), one);
+        }
+        assert_eq!(union(&[Cpu, Sancov]), Cpu);
+        assert_eq!(union(&[Kcov, Cpu]), Kernel);
+        assert_eq!(union(&[Kcov, Sancov]), Sancov);
+        assert_eq!(union(&[None, Cpu]), Cpu);
+    }
+}
