@@ -26,6 +26,16 @@ const PARTS: &[&str] = &[
     "sdk/protocol/src",
 ];
 
+/// The sources of chaosrun itself, relative to the project's folder.
+const PROGRAM: &[&str] = &[
+    "runner/src",
+    "runner/judge/src",
+    "runner/language/src",
+    "vmm/src",
+    "vmm/chance/src",
+    "vmm/x86/src",
+];
+
 /// What makes a world of a plan and tells it what to do, relative to the package.
 const DRIVING: &str = "src/run";
 
@@ -50,6 +60,9 @@ fn main() {
     let program = fs::read(&made).expect("it is there");
     fs::write(out.join("chaosrun-init"), program).expect("OUT_DIR can be written");
     fs::write(out.join("sdk.rs"), sdk(root)).expect("OUT_DIR can be written");
+    let sources = embedded(root, PARTS.iter().copied());
+    fs::write(out.join("init.rs"), sources).expect("OUT_DIR can be written");
+    println!("cargo::rustc-env=CHAOSRUN_BUILD_COMMIT={}", commit(root));
     let mut hasher = DefaultHasher::new();
     println!("cargo::rerun-if-changed={DRIVING}");
     for file in files(vec![package.join(DRIVING)]) {
@@ -71,12 +84,38 @@ fn files(mut open: Vec<PathBuf>) -> Vec<PathBuf> {
     files
 }
 
-/// What `chaosrun new` gives to projects of the SDK, as an expression of Rust: a list of paths below `root`,
-/// with contents.
+/// The commit that is being built, with `-changed` if the checkout has changes; empty if it is unknown.
+fn commit(root: &Path) -> String {
+    println!("cargo::rerun-if-env-changed=CHAOSRUN_COMMIT");
+    // Watching `.git` would rebuild chaosrun after every commit. It is asked when the sources change.
+    for part in PROGRAM {
+        println!("cargo::rerun-if-changed={}", root.join(part).display());
+    }
+    let git = |args: &[&str]| {
+        let output = Command::new("git").args(args).current_dir(root).output();
+        let output = output.ok().filter(|output| output.status.success())?;
+        String::from_utf8(output.stdout).ok()
+    };
+    let checked_out = || {
+        root.join(".git").exists().then_some(())?;
+        let head = git(&["rev-parse", "--short=12", "HEAD"])?;
+        let changes = git(&["--no-optional-locks", "status", "--porcelain", "-uno"])?;
+        let mark = if changes.is_empty() { "" } else { "-changed" };
+        Some(format!("{}{mark}", head.trim()))
+    };
+    let given = env::var("CHAOSRUN_COMMIT").ok();
+    given.or_else(checked_out).unwrap_or_default()
+}
+
+/// What `chaosrun new` gives to projects of the SDK, as [`embedded`] returns it.
 fn sdk(root: &Path) -> String {
     let sources = PARTS.iter().filter(|part| part.starts_with("sdk/"));
     let others = ["Cargo.toml", "LICENSE-APACHE", "LICENSE-MIT"];
-    let parts = sources.copied().chain(others);
+    embedded(root, sources.copied().chain(others))
+}
+
+/// A Rust expression for the files of these parts: a list of their paths below `root`, with contents.
+fn embedded<'a>(root: &Path, parts: impl Iterator<Item = &'a str>) -> String {
     let files = files(parts.map(|part| root.join(part)).collect());
     let entries = files.iter().map(|path| {
         let place = path.strip_prefix(root).expect("it is below");

@@ -107,7 +107,7 @@ pub enum ArtifactError {
         /// What is missing.
         program: String,
     },
-    /// There is no apt-get.
+    /// No longer returned: without apt, the archive is read directly.
     #[error("`{package}` comes from Debian's package archive, and this machine has no `{program}`")]
     #[diagnostic(
         code(chaosrun::artifact::no_apt),
@@ -120,12 +120,11 @@ pub enum ArtifactError {
         program: String,
     },
     /// The package sources of this machine do not know the package.
-    #[error("the package sources of this machine do not have `{package}`")]
+    #[error("the package archive does not have `{package}`")]
     #[diagnostic(
         code(chaosrun::artifact::no_package),
         help(
-            "{}check its name, for instance with `apt-cache search`, and that /etc/apt/sources.list* \
-             has the archive that it is in",
+            "{}check the name; without a `suite`, packages come from Debian 12 (bookworm)",
             similar.as_ref().map(|name| format!("did you mean `{name}`? Else ")).unwrap_or_default()
         )
     )]
@@ -153,15 +152,10 @@ pub enum ArtifactError {
         known: Vec<String>,
     },
     /// No source of this machine has the suite, or not with the package.
-    #[error(
-        "the package sources of this machine do not have `{package}` in the suite `{suite}`\n{output}"
-    )]
+    #[error("cannot look for `{package}`: the archive has no packages in `{suite}`\n{output}")]
     #[diagnostic(
         code(chaosrun::artifact::no_suite),
-        help(
-            "the archives are those of Debian or Ubuntu in /etc/apt/sources.list*; check the suite's \
-             name there and the network"
-        )
+        help("check the name of the suite, such as `bookworm` or `trixie`, and the network")
     )]
     NoSuite {
         /// The package that was wanted.
@@ -171,7 +165,7 @@ pub enum ArtifactError {
         /// What apt complained about.
         output: String,
     },
-    /// None of this machine's package sources is Debian's or Ubuntu's.
+    /// No longer returned: without such a source, the archive is read directly.
     #[error("none of this machine's package sources is Debian's or Ubuntu's\n{output}")]
     #[diagnostic(
         code(chaosrun::artifact::no_archive),
@@ -182,10 +176,10 @@ pub enum ArtifactError {
         output: String,
     },
     /// A part of a kernel is missing in the package sources.
-    #[error("`{package}` needs `{part}`, which the package sources of this machine do not have")]
+    #[error("`{package}` needs `{part}`, which the package archive does not have")]
     #[diagnostic(
         code(chaosrun::artifact::missing_part),
-        help("run `apt-get update`; or name another version, package or suite of the kernel")
+        help("name another version, package or suite")
     )]
     MissingPart {
         /// The package that needs it.
@@ -218,12 +212,12 @@ pub enum ArtifactError {
         why: &'static str,
     },
     /// apt could not fetch.
-    #[error("apt could not {action}:\n{output}")]
+    #[error("cannot {action}:\n{output}")]
     #[diagnostic(
         code(chaosrun::artifact::fetch_failed),
         help(
-            "check the network and the proxy settings of apt; what is in the cache already needs \
-             no network (`chaosrun artifact list`)"
+            "check the network and the proxy settings, or set CHAOSRUN_DEBIAN_MIRROR to a Debian mirror; \
+             what is in the cache needs no network (`chaosrun artifact list`)"
         )
     )]
     Fetch {

@@ -1,12 +1,13 @@
-//! Empty file systems for disks, made by the host's mke2fs with everything fixed that it would draw
-//! or look up: identifiers, times and features. The same mke2fs makes the same bytes.
+//! Empty file systems for disks, made by the host's mke2fs or else Debian's. Everything that it would draw
+//! or look up is fixed: identifiers, times and features. The same mke2fs makes the same bytes.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use super::error::ArtifactError;
 use super::sparse::Sparse;
-use super::{Product, Store, Workshop, tools};
+use super::{Product, Store, Workshop, host_tools, tools};
 
 /// What of a file system is a matter of taste, instead of the host's /etc/mke2fs.conf.
 const CONFIG: &str = "\
@@ -36,9 +37,9 @@ const PLACES: &[&str] = &["/usr/sbin", "/sbin"];
 /// An empty ext4 of this size in bytes.
 ///
 /// # Errors
-/// mke2fs is missing or fails.
+/// mke2fs cannot be fetched, or fails.
 pub(super) fn ext4(store: &Store, size_bytes: u64) -> Result<Sparse, ArtifactError> {
-    let program = program()?;
+    let program = Mke2fs::find(store)?;
     let mut hasher = blake3::Hasher::new();
     for part in ["ext4 2", CONFIG, IDENTIFIER, TIME, &version(&program)?] {
         hasher.update(&(part.len() as u64).to_le_bytes());
@@ -52,28 +53,40 @@ pub(super) fn ext4(store: &Store, size_bytes: u64) -> Result<Sparse, ArtifactErr
     Ok(Sparse::packed(packed.into()))
 }
 
-fn program() -> Result<String, ArtifactError> {
-    if tools::is_installed("mke2fs") {
-        return Ok("mke2fs".to_owned());
-    }
-    let mut places = PLACES.iter().map(|place| format!("{place}/mke2fs"));
-    places
-        .find(|path| Path::new(path).is_file())
-        .ok_or_else(|| ArtifactError::MissingTools {
-            what: "making an ext4 file system".to_owned(),
-            missing: vec!["`mke2fs`".to_owned()],
-            packages: vec!["e2fsprogs".to_owned()],
-        })
+enum Mke2fs {
+    Installed(PathBuf),
+    /// In this package tree.
+    Fetched(PathBuf),
 }
 
-fn version(program: &str) -> Result<String, ArtifactError> {
-    let output = tools::output(tools::command(program).arg("-V"))
-        .map_err(ArtifactError::io("run", Path::new(program)))?;
+impl Mke2fs {
+    fn find(store: &Store) -> Result<Self, ArtifactError> {
+        if tools::is_installed("mke2fs") {
+            return Ok(Self::Installed("mke2fs".into()));
+        }
+        let mut places = PLACES.iter().map(|place| Path::new(place).join("mke2fs"));
+        match places.find(|path| path.is_file()) {
+            Some(path) => Ok(Self::Installed(path)),
+            None => host_tools::fetch(store, &["e2fsprogs"]).map(Self::Fetched),
+        }
+    }
+
+    fn command(&self) -> Command {
+        match self {
+            Self::Installed(path) => tools::command(path),
+            Self::Fetched(tree) => host_tools::command_in(tree, "usr/sbin/mke2fs"),
+        }
+    }
+}
+
+fn version(program: &Mke2fs) -> Result<String, ArtifactError> {
+    let output = tools::output(program.command().arg("-V"))
+        .map_err(ArtifactError::io("run", Path::new("mke2fs")))?;
     Ok(String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
 fn format(
-    program: &str,
+    program: &Mke2fs,
     size_bytes: u64,
     workshop: &Workshop<'_>,
 ) -> Result<Product, ArtifactError> {
@@ -86,7 +99,7 @@ fn format(
     let settings = format!(
         "hash_seed={IDENTIFIER},lazy_itable_init=0,lazy_journal_init=0,nodiscard,root_owner=0:0"
     );
-    let mut command = tools::command(program);
+    let mut command = program.command();
     command
         .env("MKE2FS_CONFIG", &config)
         .env("E2FSPROGS_FAKE_TIME", TIME)
@@ -127,6 +140,19 @@ mod tests {
         assert!(image != make(first.path(), 32 << 20));
         // Most of it is zeros.
         assert!(make(first.path(), 8 << 30).bytes().len() < 16 << 20);
+    }
+
+    #[test]
+    fn debians_mke2fs_serves_a_host_that_has_none() {
+        let user = Store::open(crate::artifact::Progress::Silent).unwrap();
+        let fetched = Mke2fs::Fetched(host_tools::fetch(&user, &["e2fsprogs"]).unwrap());
+        let root = tempfile::tempdir().unwrap();
+        let store = Store::at(root.path(), Vec::new());
+        let make = |workshop: &Workshop<'_>| format(&fetched, 16 << 20, workshop);
+        let packed = fs::read(store.obtain("ext4", "recipe", &make).unwrap()).unwrap();
+        let mut magic = [0; 2];
+        Sparse::packed(packed.into()).read(1080, &mut magic);
+        assert_eq!(magic, [0x53, 0xef]);
     }
 
     #[test]

@@ -9,7 +9,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-mod apt;
+mod archive;
 mod boots;
 mod cache;
 mod container;
@@ -20,12 +20,14 @@ mod filesystem;
 pub mod guest;
 mod hoard;
 mod host_files;
+mod host_tools;
 pub mod initrd;
 mod made;
 mod mask;
 pub mod node_image;
 pub mod packages;
 mod progress;
+pub(crate) mod provenance;
 pub mod sparse;
 mod squash;
 mod tiny;
@@ -37,6 +39,7 @@ mod tests;
 
 use crate::plan::kernel::KernelChoice;
 use crate::scenario::suggest::nearest;
+use archive::Archives;
 use cache::{Cache, Entry};
 
 pub use boots::StoredBoots;
@@ -125,12 +128,11 @@ pub(crate) struct Product {
 }
 
 /// What a source may use while it makes an artifact.
-#[derive(Debug)]
 pub(crate) struct Workshop<'a> {
+    /// Where other artifacts and Debian's packages come from.
+    store: &'a Store,
     /// An empty directory in the cache's file system.
     scratch: &'a Path,
-    /// The directory for package lists.
-    apt: &'a Path,
     /// The directory for what cargo keeps between builds.
     build: &'a Path,
     /// The file for the output of programs.
@@ -148,9 +150,8 @@ pub(crate) trait Source {
     /// The hash of everything in this program that decides how it is made. When it changes, what is
     /// in the cache is stale.
     fn recipe(&self) -> String;
-    /// The version that would be fetched now, as far as that can be told without the network. The
-    /// package lists of our own are below `lists`.
-    fn available(&self, _lists: &Path) -> Option<String> {
+    /// The version that would be fetched now, as far as that is known without the network.
+    fn available(&self, _store: &Store) -> Option<String> {
         None
     }
     /// Fetches or builds it.
@@ -198,6 +199,7 @@ impl Named<'_> {
 /// Finds artifacts by name or path, and makes those that the cache lacks.
 pub struct Store {
     cache: Cache,
+    archives: Archives,
     sources: Vec<Box<dyn Source>>,
     progress: Progress,
     /// Whether commands that plans name are run.
@@ -210,21 +212,21 @@ impl Store {
     /// # Errors
     /// Neither `XDG_CACHE_HOME` nor `HOME` is set.
     pub fn open(progress: Progress) -> Result<Self, ArtifactError> {
-        Ok(Self {
-            cache: Cache::of_user()?,
-            sources: sources(),
-            progress,
-            commands: true,
-        })
+        Ok(Self::new(Cache::of_user()?, sources(), progress))
     }
 
     /// A store at `root` with other sources.
     #[cfg(test)]
     fn at(root: &Path, sources: Vec<Box<dyn Source>>) -> Self {
+        Self::new(Cache::at(root), sources, Progress::Silent)
+    }
+
+    fn new(cache: Cache, sources: Vec<Box<dyn Source>>, progress: Progress) -> Self {
         Self {
-            cache: Cache::at(root),
+            archives: Archives::new(cache.root().join("apt"), progress),
+            cache,
             sources,
-            progress: Progress::Silent,
+            progress,
             commands: true,
         }
     }
@@ -261,6 +263,20 @@ impl Store {
         let (name, recipe) = (source.name(), source.recipe());
         let entry = self.entry(name, &recipe, &|workshop| source.produce(workshop))?;
         Ok(self.kernel_of(entry))
+    }
+
+    /// The kernel with this hash, if the cache still has it. Its name may stand for a newer one by now.
+    pub(crate) fn cached_kernel(&self, name: &str, hash: &str) -> Option<Kernel> {
+        let hash = blake3::Hash::from_hex(hash).ok()?.to_hex().to_string();
+        let (path, modules) = (self.cache.object(&hash), self.cache.tree(&hash));
+        Some(Kernel {
+            name: name.to_owned(),
+            bytes: fs::metadata(&path).ok()?.len(),
+            path,
+            hash,
+            version: None,
+            modules: modules.is_dir().then_some(modules),
+        })
     }
 
     /// The path of the file that the cache has under `name`, made if need be, or if `recipe` is
@@ -354,16 +370,15 @@ impl Store {
     /// Finds out of which of the listed artifacts there is a newer version.
     ///
     /// # Errors
-    /// Versions cannot be compared.
+    /// A name is not a valid choice of a kernel.
     pub fn look_for_newer(&self, listed: &mut [Listed]) -> Result<(), ArtifactError> {
-        let lists = self.cache.root().join("apt");
         for item in listed {
             let have = item.kernel.as_ref().and_then(|k| k.version.as_deref());
             let (Some(have), Some(named)) = (have, self.source(&item.name)?) else {
                 continue;
             };
-            if let Some(version) = named.source().available(&lists)
-                && apt::is_newer(&version, have)?
+            if let Some(version) = named.source().available(self)
+                && archive::is_newer(&version, have)
             {
                 item.newer = Some(version);
             }
@@ -432,12 +447,11 @@ impl Store {
         make: &dyn Fn(&Workshop<'_>) -> Result<Product, ArtifactError>,
     ) -> Result<Entry, ArtifactError> {
         let scratch = self.cache.scratch(name)?;
-        let apt = self.cache.directory("apt")?;
         let build = self.cache.directory("build")?;
         let log = self.cache.directory("logs")?.join(format!("{name}.log"));
         let workshop = Workshop {
             scratch: scratch.path(),
-            apt: &apt,
+            store: self,
             build: &build,
             log: &log,
             progress: self.progress,

@@ -9,10 +9,10 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::apt::{self, Stanza};
+use super::archive::{PinnedPackages, Stanza, closure, deb, relations};
 use super::error::ArtifactError;
 use super::tree::{Detail, hash_tree};
-use super::{Product, Store, Workshop, debian, tools};
+use super::{Product, Store, Workshop, tools};
 use chaosrun_language::plan::entry_problem;
 use chaosrun_language::plan::kernel::suite_problem;
 use chaosrun_language::plan::model::Artifact;
@@ -69,13 +69,16 @@ const LEFT_OUT: &[&str] = &[
 ];
 
 /// The directories that are links into `usr` on every Debian system since 2023.
-const MERGED: &[&str] = &["bin", "lib", "lib64", "sbin"];
+pub(super) const MERGED: &[&str] = &["bin", "lib", "lib64", "sbin"];
 
 /// What stands in front of packages that are not wanted although others depend on them.
 const LEFT_OUT_MARK: char = '-';
 
 /// What stands in front of the suite that packages come from.
 const SUITE_MARK: char = '@';
+
+/// Ends the first line of a listing if all packages can be fetched from Debian again.
+const OF_DEBIAN: &str = " debian";
 
 /// A tree of packages.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -149,6 +152,17 @@ pub fn cached(store: &Store, names: &[String]) -> Result<Option<Packages>, Artif
     }
 }
 
+/// The cached tree of these packages with their exact versions, if they are all Debian's.
+pub(super) fn pinned(store: &Store, names: &[String]) -> Option<(Packages, PinnedPackages)> {
+    let recipe = recipe(names);
+    let listing = store.obtained(&cache_name(&recipe), &recipe).ok()??;
+    let text = fs::read_to_string(&listing).ok()?;
+    let mut lines = text.lines();
+    lines.next().filter(|first| first.ends_with(OF_DEBIAN))?;
+    let pinned = PinnedPackages::parse(suite(names), lines);
+    Some((read(store, &listing).ok()?, pinned))
+}
+
 /// The tree that a plan names, fetched if need be. Its files are not looked at.
 ///
 /// # Errors
@@ -186,6 +200,11 @@ pub(super) fn verified(
     }
 }
 
+/// The suite that a list of packages names, if it names one.
+fn suite(names: &[String]) -> Option<&str> {
+    names.iter().find_map(|name| name.strip_prefix(SUITE_MARK))
+}
+
 fn cache_name(recipe: &str) -> String {
     format!("packages-{recipe:.16}")
 }
@@ -212,40 +231,29 @@ fn read(store: &Store, listing: &Path) -> Result<Packages, ArtifactError> {
 }
 
 fn fetch(names: &[String], workshop: &Workshop<'_>) -> Result<Product, ArtifactError> {
-    let files = workshop.scratch.join("packages");
-    fs::create_dir(&files).map_err(ArtifactError::io("create", &files))?;
     let mut wanted: Vec<String> = names
         .iter()
         .filter(|name| !name.starts_with([LEFT_OUT_MARK, SUITE_MARK]))
         .cloned()
         .collect();
-    // The static one is another package, and apt has only one of them.
+    // The static one is another package, and they conflict.
     if !wanted.iter().any(|name| name.starts_with("busybox-static")) {
         wanted.push(BUSYBOX.to_owned());
     }
     if !wanted.iter().any(|name| name.starts_with(OF_ALL)) {
         wanted.push(OF_ALL.to_owned());
     }
-    let mut suites = names
-        .iter()
-        .filter_map(|name| name.strip_prefix(SUITE_MARK));
-    let stanzas = apt::download_with_dependencies(
-        &wanted,
-        suites.next(),
-        |all| needed(&wanted, names, all),
-        workshop.apt,
-        &files,
-        workshop.progress,
-    )?;
+    let archives = &workshop.store.archives;
+    let (all, catalog) = archives.find(suite(names), |catalog| closure(catalog, &wanted))?;
+    let stanzas = needed(&wanted, names, all);
+    let into = workshop.scratch.join("packages");
+    let downloaded = catalog.download(&stanzas, &into, workshop.progress)?;
     let root = workshop.scratch.join("root");
-    let mut downloaded = apt::packages_in(&files);
-    downloaded.sort();
     let step = workshop.progress.spinner("unpacking");
     let mut offers = Vec::new();
     for package in &downloaded {
-        debian::unpack(package, &root, workshop)?;
-        let script = debian::script_after_unpacking(package, workshop)?;
-        offers.extend(alternatives::offers(&script));
+        deb::unpack(package, &root)?;
+        offers.extend(alternatives::offers(&deb::postinst(package)?));
     }
     drop(step);
     merge_usr(&root).map_err(ArtifactError::io("arrange", &root))?;
@@ -261,7 +269,8 @@ fn fetch(names: &[String], workshop: &Workshop<'_>) -> Result<Product, ArtifactE
     let (hash, bytes) = hash_tree(&root, Detail::FileSystem, &|_| true).map_err(|problem| {
         ArtifactError::io("read", &root)(io::Error::other(problem.to_string()))
     })?;
-    let mut listing = format!("{hash} {bytes}\n");
+    let origin = if catalog.is_debian { OF_DEBIAN } else { "" };
+    let mut listing = format!("{hash} {bytes}{origin}\n");
     for stanza in &stanzas {
         listing += &format!("{} {}\n", stanza.package, stanza.version);
     }
@@ -281,14 +290,14 @@ fn note_libraries(root: &Path, workshop: &Workshop<'_>) -> Result<(), ArtifactEr
     if !program.is_file() {
         return Ok(());
     }
-    let mut command = tools::command(&program.to_string_lossy());
+    let mut command = tools::command(&program);
     command.args(["-i", "-X", "-r"]).arg(root);
     tools::run_logged("noting libraries", &mut command, workshop)?;
     // When each file was changed, for the next time.
     remove(&root.join("var/cache/ldconfig"))
 }
 
-/// Of all packages that apt would install, those that the wanted ones need while they run. `names` also has
+/// Of all packages that would be installed, those that the wanted ones need while they run. `names` also has
 /// those that are left out.
 fn needed(wanted: &[String], names: &[String], all: Vec<Stanza>) -> Vec<Stanza> {
     let named: BTreeSet<&str> = wanted.iter().filter_map(|n| n.split('=').next()).collect();
@@ -297,7 +306,7 @@ fn needed(wanted: &[String], names: &[String], all: Vec<Stanza>) -> Vec<Stanza> 
     let mut by_name: BTreeMap<&str, &Stanza> = BTreeMap::new();
     for stanza in &all {
         for provided in relations(&stanza.provides).into_iter().flatten() {
-            by_name.entry(provided).or_insert(stanza);
+            by_name.entry(provided.name).or_insert(stanza);
         }
     }
     by_name.extend(all.iter().map(|stanza| (stanza.package.as_str(), stanza)));
@@ -313,32 +322,17 @@ fn needed(wanted: &[String], names: &[String], all: Vec<Stanza>) -> Vec<Stanza> 
             continue;
         }
         for alternatives in relations(&stanza.depends) {
-            // apt has chosen one of the alternatives, so only that is among all packages.
+            // The resolver has chosen one of the alternatives.
             pending.extend(
                 alternatives
                     .into_iter()
+                    .map(|relation| relation.name)
                     .find(|name| by_name.contains_key(name)),
             );
         }
     }
     all.into_iter()
         .filter(|stanza| found.contains(&stanza.package))
-        .collect()
-}
-
-/// The name at the start of one relation.
-fn relation(text: &str) -> Option<&str> {
-    let text = text.trim();
-    let end = text.find([' ', '(', ':']).unwrap_or(text.len());
-    text.get(..end).filter(|name| !name.is_empty())
-}
-
-/// The names in a field such as `a (>= 1), b | c:any`, of which each entry has alternatives.
-fn relations(field: &str) -> Vec<Vec<&str>> {
-    field
-        .split(',')
-        .map(|entry| entry.split('|').filter_map(relation).collect())
-        .filter(|alternatives: &Vec<&str>| !alternatives.is_empty())
         .collect()
 }
 
@@ -389,7 +383,7 @@ fn remove(path: &Path) -> Result<(), ArtifactError> {
 mod tests {
     use super::*;
 
-    fn stanza(package: &str, depends: &str, priority: &str, section: &str) -> Stanza {
+    fn stanza(package: &str, depends: &str, priority: &str) -> Stanza {
         Stanza {
             package: package.into(),
             version: "1".into(),
@@ -399,9 +393,8 @@ mod tests {
             } else {
                 String::new()
             },
-            section: section.into(),
             priority: priority.into(),
-            size: 1,
+            ..Stanza::default()
         }
     }
 
@@ -411,14 +404,13 @@ mod tests {
                 "server",
                 "libc6 (>= 2), adduser, other | tools:any, awk",
                 "optional",
-                "net",
             ),
-            stanza("tools", "server", "optional", "net"),
-            stanza("libc6", "libgcc (= 1)", "required", "libs"),
-            stanza("libgcc", "", "optional", "libs"),
-            stanza("adduser", "perl", "important", "admin"),
-            stanza("perl", "", "optional", "perl"),
-            stanza("mawk", "", "optional", "utils"),
+            stanza("tools", "server", "optional"),
+            stanza("libc6", "libgcc (= 1)", "required"),
+            stanza("libgcc", "", "optional"),
+            stanza("adduser", "perl", "important"),
+            stanza("perl", "", "optional"),
+            stanza("mawk", "", "optional"),
         ]
     }
 

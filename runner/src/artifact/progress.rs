@@ -37,6 +37,13 @@ impl Progress {
         self.start(what, None, "{spinner} {msg} {elapsed}")
     }
 
+    /// Prints a line about something that the user may want to change.
+    pub(super) fn note(self, text: &str) {
+        if self != Self::Silent {
+            eprintln!("chaosrun: {text}");
+        }
+    }
+
     fn start(self, what: &str, total: Option<u64>, style: &str) -> Step {
         if self == Self::Lines {
             eprintln!("chaosrun: {what}");

@@ -32,24 +32,28 @@ impl Sparse {
         &self.0
     }
 
+    /// The pages of some content that are not all zeros.
+    pub(crate) fn of(content: &dyn Content) -> Self {
+        let read = |page: &mut [u8], at| {
+            content.read(at, page);
+            Ok(())
+        };
+        let packed = pages(content.len(), |at| content.zeros_until(at), read);
+        Self(packed.unwrap_or_default().into())
+    }
+
+    /// Whether whole pages fit a disk of this size.
+    pub(crate) const fn fits(size_bytes: u64) -> bool {
+        size_bytes.is_multiple_of(PAGE as u64)
+    }
+
     /// The first `size` bytes of a file, in that form.
     ///
     /// # Errors
     /// It can't be read.
     pub(super) fn pack(file: &File, size: u64) -> io::Result<Vec<u8>> {
-        let (mut packed, mut at) = (Vec::new(), 0);
-        while at < size {
-            at = zeros_until(file, at, size) / PAGE as u64 * PAGE as u64;
-            let mut page = [0; PAGE];
-            let there = (size.saturating_sub(at)).min(PAGE as u64) as usize;
-            file.read_exact_at(&mut page[..there], at)?;
-            if page != [0; PAGE] {
-                packed.extend((at / PAGE as u64).to_le_bytes());
-                packed.extend(page);
-            }
-            at += PAGE as u64;
-        }
-        Ok(packed)
+        let read = |page: &mut [u8], at| file.read_exact_at(page, at);
+        pages(size, |at| zeros_until(file, at, size), read)
     }
 
     fn entries(&self) -> &[[u8; ENTRY]] {
@@ -64,6 +68,27 @@ impl Sparse {
             .get(behind)
             .map(|entry| (number(entry), &entry[8..]))
     }
+}
+
+/// Packs `size` bytes. `zeros_until` skips holes.
+fn pages(
+    size: u64,
+    zeros_until: impl Fn(u64) -> u64,
+    read: impl Fn(&mut [u8], u64) -> io::Result<()>,
+) -> io::Result<Vec<u8>> {
+    let (mut packed, mut at) = (Vec::new(), 0);
+    while at < size {
+        at = zeros_until(at) / PAGE as u64 * PAGE as u64;
+        let mut page = [0; PAGE];
+        let there = (size.saturating_sub(at)).min(PAGE as u64) as usize;
+        read(&mut page[..there], at)?;
+        if page != [0; PAGE] {
+            packed.extend((at / PAGE as u64).to_le_bytes());
+            packed.extend(page);
+        }
+        at += PAGE as u64;
+    }
+    Ok(packed)
 }
 
 fn number(entry: &[u8; ENTRY]) -> u64 {

@@ -1,10 +1,12 @@
 //! Minimal kernels, built from Debian's kernel source by `guests/kernel/build.sh`.
 
+use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::apt::{self, Apt, Stanza};
+use super::archive::{Stanza, deb};
 use super::error::ArtifactError;
+use super::host_tools::{self, Wrappers};
 use super::{Product, Source, Workshop, debian, tools};
 
 /// The package with the source.
@@ -73,12 +75,9 @@ impl Source for Built {
     }
 
     fn produce(&self, workshop: &Workshop<'_>) -> Result<Product, ArtifactError> {
-        require_tools(self.name)?;
-        let packages = workshop.scratch.join("packages");
-        fs::create_dir(&packages).map_err(ArtifactError::io("create", &packages))?;
-        let (stanza, file) = fetch(workshop, &packages)?;
+        let path = search_path(self.name, workshop)?;
         let root = workshop.scratch.join("root");
-        debian::unpack(&file, &root, workshop)?;
+        let stanza = fetch_source(workshop, &root)?;
         let archive =
             debian::only_child(&root.join("usr/src"), "linux-source-").ok_or_else(|| {
                 ArtifactError::BadPackage {
@@ -86,7 +85,7 @@ impl Source for Built {
                     wanted: "usr/src/linux-source-*".to_owned(),
                 }
             })?;
-        let file = self.compile(&archive, workshop)?;
+        let file = self.compile(&archive, &path, workshop)?;
         Ok(Product {
             file,
             version: stanza.version,
@@ -97,7 +96,12 @@ impl Source for Built {
 
 impl Built {
     /// Runs the script on the archive and returns the kernel.
-    fn compile(&self, archive: &Path, workshop: &Workshop<'_>) -> Result<PathBuf, ArtifactError> {
+    fn compile(
+        &self,
+        archive: &Path,
+        path: &OsString,
+        workshop: &Workshop<'_>,
+    ) -> Result<PathBuf, ArtifactError> {
         let recipe = workshop.scratch.join("recipe");
         let out = workshop.scratch.join("out");
         fs::create_dir(&recipe).map_err(ArtifactError::io("create", &recipe))?;
@@ -113,6 +117,7 @@ impl Built {
         }
         let mut command = tools::command("bash");
         command
+            .env("PATH", path)
             .arg(script)
             .arg(archive)
             .arg(workshop.scratch.join("work"))
@@ -131,79 +136,82 @@ impl Built {
     }
 }
 
-/// Fetches the sources: from the host's own suite or, if that has other versions only, as newer ones do,
-/// from the one that has them.
-fn fetch(workshop: &Workshop<'_>, into: &Path) -> Result<(Stanza, PathBuf), ArtifactError> {
-    let candidate = |apt: &Apt| apt.candidate(SOURCE_PACKAGE);
-    let (lists, progress) = (workshop.apt, workshop.progress);
-    match apt::download(SOURCE_PACKAGE, candidate, lists, into, progress) {
-        Err(ArtifactError::NoPackage { package, .. }) => {
-            let stanzas = apt::download_chosen(
-                &package,
-                Some(SOURCE_SUITE),
-                |apt| Ok(candidate(apt)?.map(|stanza| vec![stanza])),
-                Vec::as_slice,
-                lists,
-                into,
-                progress,
-            )?;
-            let found = stanzas.into_iter().next().zip(apt::packages_in(into).pop());
-            found.ok_or(ArtifactError::NoPackage {
-                package,
-                similar: None,
-            })
-        }
-        fetched => fetched,
+/// Unpacks the source package below `root`: the default suite's, or else that of the suite which has it.
+fn fetch_source(workshop: &Workshop<'_>, root: &Path) -> Result<Stanza, ArtifactError> {
+    let find = |suite| {
+        workshop.store.archives.find(suite, |catalog| {
+            let newest = catalog.index.versions(SOURCE_PACKAGE).first();
+            newest
+                .cloned()
+                .ok_or_else(|| catalog.missing(SOURCE_PACKAGE))
+        })
+    };
+    let (stanza, catalog) = match find(None) {
+        Err(ArtifactError::NoPackage { .. }) => find(Some(SOURCE_SUITE))?,
+        found => found?,
+    };
+    let into = workshop.scratch.join("packages");
+    for file in catalog.download(std::slice::from_ref(&stanza), &into, workshop.progress)? {
+        deb::unpack(&file, root)?;
     }
+    Ok(stanza)
 }
 
-/// The programs that the build runs, with the Debian packages that have them.
-const PROGRAMS: &[(&str, &str)] = &[
+/// The programs that the host must have, with their Debian packages.
+const REQUIRED: &[(&str, &str)] = &[
     ("bash", "bash"),
-    ("make", "build-essential"),
-    ("gcc", "build-essential"),
-    ("ld", "build-essential"),
-    ("strip", "build-essential"),
-    ("flex", "flex"),
-    ("bison", "bison"),
+    ("gcc", "gcc"),
+    ("ld", "binutils"),
+    ("strip", "binutils"),
+];
+
+/// The programs that are fetched if the host lacks them, with their Debian packages.
+const FETCHED: &[(&str, &str)] = &[
     ("bc", "bc"),
+    ("bison", "bison"),
+    ("flex", "flex"),
+    ("m4", "m4"),
+    ("make", "make"),
     ("xz", "xz-utils"),
 ];
 
-/// Names everything that is missing in one message, before anything is fetched.
-fn require_tools(name: &str) -> Result<(), ArtifactError> {
-    let mut missing = Vec::new();
-    let mut packages = Vec::new();
-    let mut lacks = |what: &str, package: &str| {
-        missing.push(format!("`{what}`"));
-        packages.push(package.to_owned());
-    };
-    for (program, package) in PROGRAMS {
-        if !tools::is_installed(program) {
-            lacks(program, package);
-        }
+/// The `PATH` of the build, with wrappers for the tools that the host lacks.
+fn search_path(name: &str, workshop: &Workshop<'_>) -> Result<OsString, ArtifactError> {
+    let lacks = |(program, _): &&(&str, &str)| !tools::is_installed(program);
+    let missing = REQUIRED.iter().filter(lacks);
+    let (missing, mut packages): (Vec<String>, Vec<String>) = missing
+        .map(|(program, package)| (format!("`{program}`"), (*package).to_owned()))
+        .unzip();
+    if !missing.is_empty() {
+        packages.dedup();
+        return Err(ArtifactError::MissingTools {
+            what: format!("building the kernel `{name}`"),
+            missing,
+            packages,
+        });
     }
+    let path = std::env::var_os("PATH").unwrap_or_default();
     // objtool, which every x86-64 kernel build runs, is linked with libelf.
-    if !has_header("gelf.h") {
-        lacks("gelf.h", "libelf-dev");
+    if has_header("gelf.h") && !FETCHED.iter().any(|tool| lacks(&tool)) {
+        return Ok(path);
     }
-    packages.dedup();
-    if missing.is_empty() {
-        return Ok(());
-    }
-    let what = format!("building the kernel `{name}`");
-    Err(ArtifactError::MissingTools {
-        what,
-        missing,
-        packages,
-    })
+    // One set for every host, so that there is one combination of versions to test.
+    let mut packages: Vec<&str> = FETCHED.iter().map(|(_, package)| *package).collect();
+    packages.push("libelf-dev");
+    let directory = workshop.scratch.join("tools");
+    let wrappers = Wrappers {
+        directory: &directory,
+        tree: &host_tools::fetch(workshop.store, &packages)?,
+    };
+    (FETCHED.iter())
+        .try_for_each(|(program, _)| wrappers.program(program))
+        .and_then(|()| wrappers.libelf())
+        .map_err(ArtifactError::io("write to", &directory))?;
+    Ok([directory.into_os_string(), path].join(":".as_ref()))
 }
 
-/// Whether the C compiler finds a header; without a compiler, whether it is in the usual place.
+/// Whether the C compiler finds a header.
 fn has_header(header: &str) -> bool {
-    if !tools::is_installed("gcc") {
-        return Path::new("/usr/include").join(header).is_file();
-    }
     let mut command = tools::command("gcc");
     command.args(["-E", "-x", "c", "-include", header, "/dev/null"]);
     tools::output(&mut command).is_ok_and(|output| output.status.success())

@@ -1,6 +1,7 @@
 //! Running the host's programs.
 
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -17,7 +18,7 @@ pub(super) fn is_installed(program: &str) -> bool {
 }
 
 /// A program to run without input and with messages in English.
-pub(super) fn command(program: &str) -> Command {
+pub(super) fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.env("LC_ALL", "C").stdin(Stdio::null());
     command

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::artifact::apt::{Apt, Stanza};
+use crate::artifact::archive::{self, Index, Relation, Stanza, is_newer};
 use crate::artifact::error::ArtifactError;
 use crate::plan::kernel::KernelChoice;
 
@@ -39,53 +39,28 @@ pub(super) struct Chosen {
     pub packages: Vec<Stanza>,
 }
 
-/// What [`choose`] has to know of a package archive.
-pub(super) trait Archive {
-    /// The version of a package that would be installed.
-    fn candidate(&self, package: &str) -> Result<Option<Stanza>, ArtifactError>;
-    /// All versions of some packages.
-    fn versions(&self, packages: &[&str]) -> Result<Vec<Stanza>, ArtifactError>;
-    /// The names of all packages that begin so.
-    fn names(&self, prefix: &str) -> Result<Vec<String>, ArtifactError>;
-    /// Whether a version is newer than another.
-    fn is_newer(&self, version: &str, than: &str) -> Result<bool, ArtifactError>;
-}
-
-impl Archive for Apt {
-    fn candidate(&self, package: &str) -> Result<Option<Stanza>, ArtifactError> {
-        Apt::candidate(self, package)
-    }
-
-    fn versions(&self, packages: &[&str]) -> Result<Vec<Stanza>, ArtifactError> {
-        Apt::versions(self, packages)
-    }
-
-    fn names(&self, prefix: &str) -> Result<Vec<String>, ArtifactError> {
-        Apt::names(self, prefix)
-    }
-
-    fn is_newer(&self, version: &str, than: &str) -> Result<bool, ArtifactError> {
-        crate::artifact::apt::is_newer(version, than)
-    }
-}
-
 /// The packages of the kernel that is meant; none if the archive has nothing of the name.
 pub(super) fn choose(
-    archive: &dyn Archive,
+    archive: &Index,
     choice: &KernelChoice,
 ) -> Result<Option<Chosen>, ArtifactError> {
     let named = choice.package.as_deref();
     let packages = named.as_ref().map_or(CURRENT, std::slice::from_ref);
     for package in packages {
         let all = match &choice.version {
-            None => archive.candidate(package)?.into_iter().collect(),
-            Some(_) => versions(archive, package)?,
+            None => archive
+                .versions(package)
+                .first()
+                .cloned()
+                .into_iter()
+                .collect(),
+            Some(_) => versions(archive, package),
         };
         if all.is_empty() {
             continue;
         }
         let wanted = choice.version.as_deref().unwrap_or("*");
-        return match newest(archive, &all, wanted)? {
+        return match newest(&all, wanted) {
             Some(start) => follow(archive, start).map(Some),
             None => Err(ArtifactError::NoVersion {
                 package: (*package).to_owned(),
@@ -99,8 +74,8 @@ pub(super) fn choose(
 
 /// All versions of a package and, if it depends on the current kernel of a kind, of all kernels of
 /// that kind, for archives keep some older ones.
-fn versions(archive: &dyn Archive, package: &str) -> Result<Vec<Stanza>, ArtifactError> {
-    let mut names = vec![package.to_owned()];
+fn versions(archive: &Index, package: &str) -> Vec<Stanza> {
+    let mut names = vec![package];
     if let Some(kind) = package
         .strip_prefix(PARTS[0])
         .filter(|rest| kernel_version(rest).is_none())
@@ -115,11 +90,10 @@ fn versions(archive: &dyn Archive, package: &str) -> Result<Vec<Stanza>, Artifac
                 .all(|part| part.starts_with(|c: char| c.is_ascii_digit()))
                 .then_some(())
         };
-        let all = archive.names(PARTS[0])?.into_iter();
-        names.extend(all.filter(|name| is_such(name).is_some()));
+        names.extend(archive.names().filter(|name| is_such(name).is_some()));
     }
-    let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    archive.versions(&names)
+    let all = names.into_iter().flat_map(|name| archive.versions(name));
+    all.cloned().collect()
 }
 
 /// What follows `linux-image-`, if it begins with a version.
@@ -130,22 +104,12 @@ fn kernel_version(rest: &str) -> Option<&str> {
 }
 
 /// The newest of the wanted versions; of packages with the same version the first.
-fn newest<'a>(
-    archive: &dyn Archive,
-    all: &'a [Stanza],
-    wanted: &str,
-) -> Result<Option<&'a Stanza>, ArtifactError> {
-    let mut best: Option<&Stanza> = None;
-    for stanza in all.iter().filter(|s| matches(wanted, &s.version)) {
-        let newer = match best {
-            Some(best) => archive.is_newer(&stanza.version, &best.version)?,
-            None => true,
-        };
-        if newer {
-            best = Some(stanza);
-        }
-    }
-    Ok(best)
+fn newest<'a>(all: &'a [Stanza], wanted: &str) -> Option<&'a Stanza> {
+    let fitting = all.iter().filter(|s| matches(wanted, &s.version));
+    fitting.reduce(|best, next| match is_newer(&next.version, &best.version) {
+        true => next,
+        false => best,
+    })
 }
 
 /// The versions that there are, for a message.
@@ -180,7 +144,7 @@ fn matches(pattern: &str, text: &str) -> bool {
 }
 
 /// A package with the parts of the kernel that it depends on.
-fn follow(archive: &dyn Archive, start: &Stanza) -> Result<Chosen, ArtifactError> {
+fn follow(archive: &Index, start: &Stanza) -> Result<Chosen, ArtifactError> {
     let mut found: BTreeMap<String, Stanza> = BTreeMap::new();
     let mut pending = vec![start.clone()];
     while let Some(stanza) = pending.pop() {
@@ -188,7 +152,7 @@ fn follow(archive: &dyn Archive, start: &Stanza) -> Result<Chosen, ArtifactError
             return Err(lacks(&stanza, "end of its dependencies on kernels"));
         }
         for alternatives in relations(&stanza.depends) {
-            let part = part(archive, &alternatives)?;
+            let part = part(archive, &alternatives);
             if part.is_none() {
                 let names: Vec<&str> = alternatives.iter().map(|r| r.name).collect();
                 return Err(ArtifactError::MissingPart {
@@ -216,62 +180,24 @@ fn follow(archive: &dyn Archive, start: &Stanza) -> Result<Chosen, ArtifactError
     })
 }
 
-/// One name in a dependency, with the version if it is to be exactly that.
-struct Relation<'a> {
-    name: &'a str,
-    version: Option<&'a str>,
-}
-
 /// The dependencies that may be met by parts of a kernel, each with these alternatives.
 fn relations(depends: &str) -> Vec<Vec<Relation<'_>>> {
     let is_part = |relation: &Relation<'_>| {
         let part = PARTS.iter().any(|prefix| relation.name.starts_with(prefix));
         part && !relation.name.ends_with("-dbg")
     };
-    depends
-        .split(',')
-        .map(|entry| {
-            entry
-                .split('|')
-                .filter_map(relation)
-                .filter(is_part)
-                .collect()
-        })
-        .filter(|alternatives: &Vec<Relation<'_>>| !alternatives.is_empty())
-        .collect()
-}
-
-/// Reads `name`, `name:any` or `name (= 1-2)`.
-fn relation(text: &str) -> Option<Relation<'_>> {
-    let text = text.trim();
-    let end = text.find([' ', '(', ':', '[']).unwrap_or(text.len());
-    let name = text.get(..end).filter(|name| !name.is_empty())?;
-    let version = text
-        .split_once('(')
-        .and_then(|(_, rest)| rest.split_once(')'))
-        .and_then(|(inside, _)| inside.trim().strip_prefix('='))
-        .map(str::trim);
-    Some(Relation { name, version })
+    let mut all = archive::relations(depends);
+    all.iter_mut().for_each(|entry| entry.retain(is_part));
+    all.retain(|alternatives| !alternatives.is_empty());
+    all
 }
 
 /// The first of some packages that the archive has, in the version that is wanted.
-fn part(
-    archive: &dyn Archive,
-    alternatives: &[Relation<'_>],
-) -> Result<Option<Stanza>, ArtifactError> {
-    for Relation { name, version } in alternatives {
-        let found = match version {
-            None => archive.candidate(name)?,
-            Some(version) => {
-                let all = archive.versions(&[*name])?;
-                all.into_iter().find(|stanza| stanza.version == *version)
-            }
-        };
-        if found.is_some() {
-            return Ok(found);
-        }
-    }
-    Ok(None)
+fn part(archive: &Index, alternatives: &[Relation<'_>]) -> Option<Stanza> {
+    alternatives.iter().find_map(|relation| {
+        let mut versions = archive.versions(relation.name).iter();
+        versions.find(|s| relation.allows(&s.version)).cloned()
+    })
 }
 
 fn lacks(stanza: &Stanza, wanted: &str) -> ArtifactError {

@@ -10,7 +10,7 @@ const MODULES: &[&str] = &["usr/lib/modules", "lib/modules"];
 
 /// A kernel in a tree of unpacked packages.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Found {
+pub(in crate::artifact) struct Found {
     /// The kernel's image.
     pub kernel: PathBuf,
     /// What the kernel calls itself (`uname -r`), after which the directory of its modules is named.
@@ -22,7 +22,7 @@ pub(super) struct Found {
 ///
 /// # Errors
 /// There is none, or several.
-pub(super) fn kernel(root: &Path, names: &str) -> Result<Found, ArtifactError> {
+pub(in crate::artifact) fn kernel(root: &Path, names: &str) -> Result<Found, ArtifactError> {
     let mut found = Vec::new();
     for (name, path) in children(&root.join("boot")) {
         if let Some(release) = name.strip_prefix("vmlinuz-") {

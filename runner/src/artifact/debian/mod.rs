@@ -1,18 +1,22 @@
-//! Debian's kernels, exactly as Debian distributes them; on Ubuntu, Ubuntu's.
+//! Debian's kernels, exactly as Debian distributes them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 mod choose;
-mod layout;
+pub(super) mod layout;
 #[cfg(test)]
 mod tests;
 
-use super::apt::{self, Apt};
+use super::archive::deb;
 use super::error::ArtifactError;
-use super::{Product, Source, Workshop, tools};
+use super::{Product, Source, Store, Workshop};
 use crate::plan::kernel::KernelChoice;
 use choose::choose;
+
+/// The file beside a kernel's modules that lists its packages, one `NAME VERSION` a line, if they can be
+/// fetched from Debian again.
+pub(super) const PACKAGES: &str = "packages";
 
 /// A kernel of the distribution's: the current one for virtual machines, or another.
 #[derive(Debug)]
@@ -63,33 +67,31 @@ impl Source for Distributed {
     }
 
     fn produce(&self, workshop: &Workshop<'_>) -> Result<Product, ArtifactError> {
-        let packages = workshop.scratch.join("packages");
-        fs::create_dir(&packages).map_err(ArtifactError::io("create", &packages))?;
-        let chosen = apt::download_chosen(
-            &self.wanted(),
-            self.choice.suite.as_deref(),
-            |apt| choose(apt, &self.choice),
-            |chosen| &chosen.packages,
-            workshop.apt,
-            &packages,
-            workshop.progress,
-        )?;
-        let mut files = apt::packages_in(&packages);
-        files.sort();
-        let file = product(&files, workshop)?;
+        let suite = self.choice.suite.as_deref();
+        let (chosen, catalog) = workshop.store.archives.find(suite, |catalog| {
+            choose(&catalog.index, &self.choice)?.ok_or_else(|| catalog.missing(&self.wanted()))
+        })?;
+        let into = workshop.scratch.join("packages");
+        let files = catalog.download(&chosen.packages, &into, workshop.progress)?;
+        let product = product(&files, workshop)?;
+        if let Some(tree) = product.tree.as_ref().filter(|_| catalog.is_debian) {
+            let lines = chosen.packages.iter();
+            let text: String = lines
+                .map(|s| format!("{} {}\n", s.package, s.version))
+                .collect();
+            let file = tree.join(PACKAGES);
+            fs::write(&file, text).map_err(ArtifactError::io("write", &file))?;
+        }
         Ok(Product {
             version: chosen.version,
-            ..file
+            ..product
         })
     }
 
-    fn available(&self, lists: &Path) -> Option<String> {
-        let all = match &self.choice.suite {
-            Some(suite) => vec![Apt::suite_as_it_is(suite, lists)],
-            None => vec![Some(Apt::as_it_is()), Apt::own_as_it_is(lists)],
-        };
-        let known = |apt: Apt| choose(&apt, &self.choice).ok().flatten();
-        all.into_iter().flatten().find_map(known).map(|c| c.version)
+    fn available(&self, store: &Store) -> Option<String> {
+        let suite = self.choice.suite.as_deref();
+        let chosen = (store.archives).peek(suite, |index| choose(index, &self.choice).ok()?)?;
+        Some(chosen.version)
     }
 }
 
@@ -98,7 +100,7 @@ fn product(packages: &[PathBuf], workshop: &Workshop<'_>) -> Result<Product, Art
     let root = workshop.scratch.join("root");
     let step = workshop.progress.spinner("unpacking");
     for package in packages {
-        unpack(package, &root, workshop)?;
+        deb::unpack(package, &root)?;
     }
     drop(step);
     let names: Vec<String> = packages
@@ -116,31 +118,6 @@ fn product(packages: &[PathBuf], workshop: &Workshop<'_>) -> Result<Product, Art
         version: String::new(),
         tree: Some(tree),
     })
-}
-
-/// Unpacks a package's files below `root`.
-pub(super) fn unpack(
-    package: &Path,
-    root: &Path,
-    workshop: &Workshop<'_>,
-) -> Result<(), ArtifactError> {
-    let mut command = tools::command("dpkg-deb");
-    command.arg("-x").arg(package).arg(root);
-    tools::run_logged("unpacking the package", &mut command, workshop)
-}
-
-/// The script that a package executes once it is unpacked; empty if it has none.
-pub(super) fn script_after_unpacking(
-    package: &Path,
-    workshop: &Workshop<'_>,
-) -> Result<String, ArtifactError> {
-    let folder = workshop.scratch.join("control");
-    let mut command = tools::command("dpkg-deb");
-    command.arg("-e").arg(package).arg(&folder);
-    tools::run_logged("reading the package", &mut command, workshop)?;
-    let script = fs::read(folder.join("postinst")).unwrap_or_default();
-    fs::remove_dir_all(&folder).map_err(ArtifactError::io("remove", &folder))?;
-    Ok(String::from_utf8_lossy(&script).into_owned())
 }
 
 /// The one file in `directory` whose name starts with `prefix`.

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
@@ -62,6 +62,12 @@ impl DiskFile {
     #[must_use]
     pub fn hash(&self) -> &str {
         &self.hash
+    }
+
+    /// How many bytes it takes without its holes.
+    pub(crate) fn allocated(&self) -> u64 {
+        let blocks = self.file.metadata().map(|metadata| metadata.blocks());
+        blocks.map_or(self.size, |blocks| blocks.saturating_mul(512))
     }
 
     /// Makes sure that all that was read so far is what the hash stands for.

@@ -8,6 +8,7 @@ use super::error::ArtifactError;
 use super::{Product, Store, Workshop, tools};
 
 mod cargo;
+pub(super) mod init;
 mod recipe;
 pub(super) mod sources;
 
@@ -55,6 +56,14 @@ pub fn build(store: &Store, wanted: &Crate) -> Result<Vec<u8>, ArtifactError> {
 pub fn with_symbols(store: &Store, wanted: &Crate) -> Result<PathBuf, ArtifactError> {
     let built = cargo::Build::new(wanted)?;
     whole(store, &built, &built.recipe()?)
+}
+
+/// The paths of a crate's executable without and with symbols, if the cache has them. Nothing is built.
+pub(super) fn cached(store: &Store, wanted: &Crate) -> Option<(PathBuf, PathBuf)> {
+    let built = cargo::Build::new(wanted).ok()?;
+    let recipe = built.recipe().ok()?;
+    let find = |kind| store.obtained(&format!("{kind}-{}", built.name()), &recipe);
+    Some((find("guest").ok()??, find("symbols").ok()??))
 }
 
 /// A program as cargo makes it.

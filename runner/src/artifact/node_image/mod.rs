@@ -17,7 +17,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use chaosrun_vmm::disk::Content;
@@ -42,6 +41,7 @@ mod config;
 mod content;
 mod modules;
 mod start;
+mod symbols;
 
 #[cfg(test)]
 mod tests;
@@ -51,6 +51,8 @@ use base::Base;
 use content::Contents;
 use modules::{Module, Modules};
 use start::Start;
+
+pub use symbols::Symbols;
 
 /// Where scripts find the command by which they tell what programs tell by the SDK.
 const FOR_SCRIPTS: &str = "usr/bin/chaosrun-guest";
@@ -106,17 +108,6 @@ pub enum DiskContent {
     Sparse(Sparse),
     /// What is in a file, which stays there.
     File(Arc<DiskFile>),
-}
-
-/// What a debugger needs of a program.
-#[derive(Debug, Clone)]
-pub struct Symbols {
-    /// The program as nodes have it.
-    pub program: Arc<[u8]>,
-    /// The same program with symbols.
-    pub path: PathBuf,
-    /// Where the sources are that the symbols call `/src`; none if these say where they are themselves.
-    pub sources: Option<PathBuf>,
 }
 
 impl NodeImage {
@@ -280,7 +271,11 @@ impl<'a> Images<'a> {
             };
             Loaded { kernel, bytes }
         } else {
-            let kernel = self.store.kernel(name)?;
+            let mut kernel = self.store.kernel(name)?;
+            if kernel.hash != wanted.hash() {
+                // A stored plan may mean the kernel that the name stood for before an update.
+                kernel = (self.store.cached_kernel(name, wanted.hash())).unwrap_or(kernel);
+            }
             let same = match wanted {
                 Artifact::Content { blake3, .. } => *blake3 == kernel.hash,
                 Artifact::Recipe { blake3, .. } => {
@@ -376,7 +371,12 @@ impl<'a> Images<'a> {
         let asks = !matches!(whole, Whole::Initrd(_));
         let disk = base.disk.clone();
         let first = match asks {
-            true => first(base, node, kernel)?,
+            true => first(
+                base,
+                node,
+                kernel,
+                &guest::init::for_model(self.store, plan.model)?,
+            )?,
             false => base.tree,
         };
         let others: usize = archives.iter().map(|archive| archive.len()).sum();
@@ -457,37 +457,6 @@ impl<'a> Images<'a> {
             }
         }
         Ok(())
-    }
-
-    /// A guest's program as a node has it, and the path of one with symbols for debuggers, which is built if
-    /// need be. None if the guest is something else than a crate or a binary.
-    ///
-    /// # Errors
-    /// Those of [`node_images`].
-    pub fn symbols(&mut self, name: &str) -> Result<Option<Symbols>, ArtifactError> {
-        let plan = self.plan;
-        let Some(guest) = plan.guests.get(name) else {
-            return Ok(None);
-        };
-        let (path, sources) = match &guest.program {
-            Program::Crate {
-                source,
-                bin,
-                features,
-                sancov,
-            } => {
-                let wanted = self.wanted(source, bin, features, *sancov)?;
-                let path = guest::with_symbols(self.store, &wanted)?;
-                (path, guest::project(&wanted.folder))
-            }
-            Program::Binary { file } => (self.contents.path(file, "a program")?, None),
-            _ => return Ok(None),
-        };
-        Ok(Some(Symbols {
-            program: self.program(guest)?,
-            path,
-            sources,
-        }))
     }
 
     fn wanted(
@@ -601,7 +570,7 @@ fn binary((name, guest): &(&str, &Guest)) -> Option<AddedFile> {
 
 /// What the kernel begins with: our init with its drivers, and the node's file system; or, if that is on a
 /// disk, what lies over it.
-fn first(base: Base, node: &Node, kernel: &Loaded) -> Result<Initrd, ArtifactError> {
+fn first(base: Base, node: &Node, kernel: &Loaded, init: &[u8]) -> Result<Initrd, ArtifactError> {
     let on_disk = base.disk.is_some();
     let (mut first, over) = match on_disk {
         true => (Initrd::new(), Some(base.tree)),
@@ -609,7 +578,7 @@ fn first(base: Base, node: &Node, kernel: &Loaded) -> Result<Initrd, ArtifactErr
     };
     add_modules(&mut first, node, kernel, on_disk)?;
     first.console()?;
-    first.file("init", 0o755, guest::INIT)?;
+    first.file("init", 0o755, init)?;
     if let Some(over) = over {
         first.graft(chaosrun_protocol::node::ADDED, &over)?;
         // For scripts, which know it by another name.

@@ -2,10 +2,10 @@
 //! compiles all that it imports at each start, which takes seconds of a node's time.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::artifact::error::{ArtifactError, tail};
-use crate::artifact::{Workshop, tools};
+use crate::artifact::{Workshop, host_tools, tools};
 
 /// Where modules are, below `usr/lib`, besides those of each version.
 const OF_ALL_VERSIONS: &str = "python3";
@@ -18,17 +18,14 @@ pub(super) fn compile_all(root: &Path, workshop: &Workshop<'_>) -> Result<(), Ar
         return Ok(());
     };
     let step = workshop.progress.spinner("compiling Python's modules");
-    let loader = root.join("usr/lib64/ld-linux-x86-64.so.2");
-    let mut command = tools::command(&loader.to_string_lossy());
+    let mut command = host_tools::command_in(root, &format!("usr/bin/{version}"));
+    let loader = PathBuf::from(command.get_program());
     // Nothing of the user's Python takes part, and sets are in the same order each time.
     command.env_clear().envs([
         ("LC_ALL", "C.UTF-8"),
         ("PYTHONHASHSEED", "0"),
         ("PYTHONHOME", &root.join("usr").to_string_lossy()),
     ]);
-    command.arg("--library-path");
-    command.arg(root.join("usr/lib/x86_64-linux-gnu"));
-    command.arg(root.join("usr/bin").join(&version));
     command.args(["-S", "-m", "compileall", "-qq", "-f"]);
     command.args(["--invalidation-mode", "checked-hash", "-p", "/", "-s"]);
     command.arg(root);

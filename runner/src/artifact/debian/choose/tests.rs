@@ -2,36 +2,15 @@
 
 use super::*;
 
-/// Packages with versions and dependencies, the candidate of each name first.
-struct Fake(Vec<Stanza>);
+fn index(stanzas: Vec<Stanza>) -> Index {
+    let mut index = Index::default();
+    stanzas.into_iter().for_each(|stanza| index.insert(stanza));
+    index
+}
 
-impl Archive for Fake {
-    fn candidate(&self, package: &str) -> Result<Option<Stanza>, ArtifactError> {
-        Ok(self.versions(&[package])?.into_iter().next())
-    }
-
-    fn versions(&self, packages: &[&str]) -> Result<Vec<Stanza>, ArtifactError> {
-        let is_named = |s: &&Stanza| packages.contains(&s.package.as_str());
-        let of_name = self.0.iter().filter(is_named);
-        Ok(of_name.cloned().collect())
-    }
-
-    fn names(&self, prefix: &str) -> Result<Vec<String>, ArtifactError> {
-        let mut names: Vec<String> = self.0.iter().map(|s| s.package.clone()).collect();
-        names.retain(|name| name.starts_with(prefix));
-        names.sort();
-        names.dedup();
-        Ok(names)
-    }
-
-    fn is_newer(&self, version: &str, than: &str) -> Result<bool, ArtifactError> {
-        let numbers = |text: &str| -> Vec<u64> {
-            text.split(|c: char| !c.is_ascii_digit())
-                .filter_map(|n| n.parse().ok())
-                .collect()
-        };
-        Ok(numbers(version) > numbers(than))
-    }
+fn all(index: &Index) -> Vec<Stanza> {
+    let versions = index.names().flat_map(|name| index.versions(name));
+    versions.cloned().collect()
 }
 
 fn stanza(package: &str, version: &str, depends: &str) -> Stanza {
@@ -39,15 +18,12 @@ fn stanza(package: &str, version: &str, depends: &str) -> Stanza {
         package: package.into(),
         version: version.into(),
         depends: depends.into(),
-        provides: String::new(),
-        section: "kernel".into(),
-        priority: "optional".into(),
-        size: 1,
+        ..Stanza::default()
     }
 }
 
 /// Debian 12 with security updates and older kernels.
-fn bookworm() -> Fake {
+fn bookworm() -> Index {
     let image = |abi: &str, version: &str| {
         stanza(
             &format!("linux-image-{abi}-cloud-amd64"),
@@ -55,7 +31,7 @@ fn bookworm() -> Fake {
             "kmod, linux-base (>= 4.3~), initramfs-tools (>= 0.120) | linux-initramfs-tool",
         )
     };
-    Fake(vec![
+    index(vec![
         stanza(
             "linux-image-cloud-amd64",
             "6.1.192-3",
@@ -92,13 +68,13 @@ fn bookworm() -> Fake {
 }
 
 /// What forky and sid have since 7.2.
-fn sid() -> Fake {
+fn sid() -> Index {
     let kind = "7.2.13+deb14-cloud-amd64";
     let version = "7.2.13-1";
     let part =
         |part: &str, depends: &str| stanza(&format!("linux-{part}-{kind}"), version, depends);
     let base = format!("linux-base-{kind} (= {version})");
-    Fake(vec![
+    index(vec![
         stanza(
             "linux-image-cloud-amd64",
             version,
@@ -120,8 +96,8 @@ fn sid() -> Fake {
 }
 
 /// Ubuntu, whose dependencies have no versions.
-fn ubuntu() -> Fake {
-    Fake(vec![
+fn ubuntu() -> Index {
+    index(vec![
         stanza(
             "linux-image-virtual",
             "6.8.0-45.45",
@@ -146,7 +122,7 @@ fn ubuntu() -> Fake {
 }
 
 /// The names of the packages, and the kernel's version.
-fn chosen(archive: &Fake, name: &str) -> Result<(Vec<String>, String), ArtifactError> {
+fn chosen(archive: &Index, name: &str) -> Result<(Vec<String>, String), ArtifactError> {
     let choice = KernelChoice::parse(name).unwrap().unwrap();
     let chosen = choose(archive, &choice)?.ok_or(ArtifactError::NoCacheHome)?;
     let names = chosen.packages.into_iter().map(|s| s.package).collect();
@@ -210,7 +186,7 @@ fn a_package_that_there_is_not_is_none() {
         .unwrap();
     assert_eq!(choose(&bookworm(), &choice).unwrap(), None);
     assert_eq!(
-        choose(&Fake(Vec::new()), &KernelChoice::default()).unwrap(),
+        choose(&Index::default(), &KernelChoice::default()).unwrap(),
         None
     );
 }
@@ -229,10 +205,9 @@ fn newer_debian_has_a_kernel_in_several_packages() {
 
 #[test]
 fn a_part_that_is_missing_is_named() {
-    let mut archive = sid();
-    archive
-        .0
-        .retain(|s| !s.package.starts_with("linux-modules-"));
+    let mut stanzas = all(&sid());
+    stanzas.retain(|s| !s.package.starts_with("linux-modules-"));
+    let archive = index(stanzas);
     let refused = chosen(&archive, "debian").unwrap_err();
     let text = refused.to_string();
     assert!(
@@ -240,12 +215,13 @@ fn a_part_that_is_missing_is_named() {
         "{text}"
     );
     // So is one of another version.
-    let mut archive = sid();
-    for stanza in &mut archive.0 {
+    let mut stanzas = all(&sid());
+    for stanza in &mut stanzas {
         if stanza.package.starts_with("linux-binary-") {
             stanza.version = "7.2.12-1".into();
         }
     }
+    let archive = index(stanzas);
     let refused = chosen(&archive, "debian").unwrap_err().to_string();
     assert!(refused.contains("linux-binary-7.2.13"), "{refused}");
 }
@@ -269,7 +245,7 @@ fn ubuntu_has_modules_apart_and_kernels_with_and_without_signature() {
 
 #[test]
 fn packages_that_need_each_other_do_not_hang() {
-    let archive = Fake(vec![
+    let archive = index(vec![
         stanza(
             "linux-image-cloud-amd64",
             "1-1",
@@ -287,7 +263,7 @@ fn packages_that_need_each_other_do_not_hang() {
 
 #[test]
 fn a_package_that_leads_to_no_kernel_is_refused() {
-    let archive = Fake(vec![stanza("linux-image-cloud-amd64", "1-1", "kmod")]);
+    let archive = index(vec![stanza("linux-image-cloud-amd64", "1-1", "kmod")]);
     let refused = chosen(&archive, "debian").unwrap_err();
     assert!(
         matches!(refused, ArtifactError::BadPackage { .. }),

@@ -1,0 +1,201 @@
+//! apt sources for a suite, made from the host's own: their addresses, components and keys, with the suite
+//! replaced. A suite with a day comes from the snapshot archive instead.
+
+use std::fs;
+use std::path::PathBuf;
+
+use super::Suite;
+
+/// Replaces the snapshot archive. Below it are `debian/20261223T000000Z/` and so on.
+const SNAPSHOTS: &str = "CHAOSRUN_SNAPSHOTS";
+
+/// Plain HTTP, because everything is signed or hashed and containers often lack certificates.
+const DEBIAN_SNAPSHOTS: &str = "http://snapshot.debian.org/archive";
+
+/// A source of the host that is an archive of Debian or of Ubuntu.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Origin {
+    pub is_debian: bool,
+    uri: String,
+    component: String,
+    /// The file that declares the source.
+    file: PathBuf,
+}
+
+impl Origin {
+    /// What [`Origin::parse`] needs from `apt-get indextargets`.
+    pub const FORMAT: &str = "$(ORIGIN)|$(REPO_URI)|$(COMPONENT)|$(SOURCESENTRY)";
+
+    /// Reads `Debian|http://archive/debian/|main|/etc/apt/sources.list.d/debian.sources:1`.
+    pub fn parse(line: &str) -> Option<Self> {
+        let mut fields = line.split('|');
+        let (origin, uri) = (fields.next()?, fields.next()?);
+        let (component, place) = (fields.next()?, fields.next()?);
+        let file = place.rsplit_once(':').map_or(place, |(file, _)| file);
+        ["Debian", "Ubuntu"].contains(&origin).then(|| Self {
+            is_debian: origin == "Debian",
+            uri: uri.trim_end_matches('/').to_owned(),
+            component: component.to_owned(),
+            file: file.into(),
+        })
+    }
+}
+
+fn snapshots(default: &str) -> String {
+    let base = std::env::var(SNAPSHOTS).unwrap_or_else(|_| default.to_owned());
+    base.trim_end_matches('/').to_owned()
+}
+
+/// The URL of an archive, such as `debian-security`, as it was when a day began.
+pub(super) fn snapshot(archive: &str, day: &str) -> String {
+    let base = snapshots(match archive {
+        "ubuntu" => "https://snapshot.ubuntu.com",
+        _ => DEBIAN_SNAPSHOTS,
+    });
+    format!("{base}/{archive}/{}T000000Z", day.replace('-', ""))
+}
+
+/// The URL of Debian's snapshot service, which has its API beside `archive`.
+pub(super) fn snapshot_service() -> String {
+    let base = snapshots(DEBIAN_SNAPSHOTS);
+    base.strip_suffix("/archive").unwrap_or(&base).to_owned()
+}
+
+/// The sources of a suite, in the deb822 format.
+pub(super) fn of_suite(suite: Suite<'_>, origins: &[Origin]) -> String {
+    let suites = suite.distributions().join(" ");
+    let source = |origin: &Origin| {
+        let Origin { uri, component, .. } = origin;
+        let declared = fs::read_to_string(&origin.file).unwrap_or_default();
+        let trust = trust(&declared, uri);
+        let archive = uri.rsplit('/').next().unwrap_or_default();
+        let (uri, valid) = match suite.day {
+            Some(day) => (snapshot(archive, day), "Check-Valid-Until: no\n"),
+            None => (uri.clone(), ""),
+        };
+        format!(
+            "Types: deb\nURIs: {uri}/\nSuites: {suites}\nComponents: {component}\n{valid}{trust}\n"
+        )
+    };
+    origins.iter().map(source).collect()
+}
+
+/// The lines about keys of the source with this address, as a file of sources has them: in the format
+/// of deb822, or in one line.
+fn trust(text: &str, uri: &str) -> String {
+    let is_it = |word: &str| word.trim_end_matches('/') == uri;
+    for stanza in text.split("\n\n") {
+        let fields = fields(stanza);
+        let uris = fields.iter().find(|field| key(field) == "uris");
+        if uris.is_some_and(|field| field.split_whitespace().any(is_it)) {
+            return fields
+                .iter()
+                .filter(|field| ["signed-by", "trusted"].contains(&key(field).as_str()))
+                .map(|field| format!("{field}\n"))
+                .collect();
+        }
+    }
+    let line = text
+        .lines()
+        .find(|line| line.trim_start().starts_with("deb") && line.split_whitespace().any(is_it));
+    let options = line
+        .and_then(|line| line.split_once('[')?.1.split_once(']'))
+        .map_or("", |(options, _)| options);
+    let option = |word: &str| {
+        let (key, value) = word.split_once('=')?;
+        match key {
+            "signed-by" => Some(format!("Signed-By: {}\n", value.replace(',', " "))),
+            "trusted" => Some(format!("Trusted: {value}\n")),
+            _ => None,
+        }
+    };
+    options.split_whitespace().filter_map(option).collect()
+}
+
+/// The fields of a stanza, each with the lines that continue it; comments are left out.
+fn fields(stanza: &str) -> Vec<String> {
+    let mut fields: Vec<String> = Vec::new();
+    for line in stanza.lines().filter(|line| !line.starts_with('#')) {
+        match fields.last_mut() {
+            Some(field) if line.starts_with([' ', '\t']) => {
+                field.push('\n');
+                field.push_str(line);
+            }
+            _ => fields.push(line.to_owned()),
+        }
+    }
+    fields
+}
+
+fn key(field: &str) -> String {
+    let key = field.split_once(':').map_or("", |(key, _)| key);
+    key.to_ascii_lowercase()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn apts_rows_are_read_and_others_archives_left_out() {
+        let row = "Debian|http://archive/debian/|main|/etc/apt/sources.list.d/debian.sources:1";
+        let expected = Origin {
+            is_debian: true,
+            uri: "http://archive/debian".into(),
+            component: "main".into(),
+            file: "/etc/apt/sources.list.d/debian.sources".into(),
+        };
+        assert_eq!(Origin::parse(row), Some(expected));
+        assert_eq!(
+            Origin::parse(&row.replacen("Debian", "Node Source", 1)),
+            None
+        );
+        assert_eq!(Origin::parse("$(ORIGIN)|http://a/|main|/x:1"), None);
+        assert_eq!(Origin::parse(""), None);
+    }
+
+    #[test]
+    fn a_suite_comes_with_its_updates_unless_it_is_a_part_itself() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("a.list");
+        fs::write(&file, "deb [signed-by=/k.gpg] http://a/debian x main\n").unwrap();
+        let origins = [Origin {
+            is_debian: true,
+            uri: "http://a/debian".into(),
+            component: "main".into(),
+            file,
+        }];
+        let sources = |suite, origins| of_suite(Suite::parse(suite), origins);
+        assert_eq!(
+            sources("sid", &origins),
+            "Types: deb\nURIs: http://a/debian/\nSuites: sid sid-updates sid-security\n\
+             Components: main\nSigned-By: /k.gpg\n\n"
+        );
+        assert!(sources("bookworm-backports", &origins).contains("\nSuites: bookworm-backports\n"));
+        assert_eq!(
+            sources("bookworm-updates@2026-12-23", &origins),
+            "Types: deb\nURIs: http://snapshot.debian.org/archive/debian/20261223T000000Z/\n\
+             Suites: bookworm-updates\nComponents: main\nCheck-Valid-Until: no\nSigned-By: /k.gpg\n\n"
+        );
+    }
+
+    #[test]
+    fn keys_are_those_of_the_source_with_the_address() {
+        let text = "# comment\nTypes: deb\nURIs: http://a/x\nSigned-By: /other.gpg\n\n\
+                    Types: deb\n# http://comment\nURIs: http://b/ http://a/debian/\nSigned-By:\n -----BEGIN\n .\n END\nTrusted: no\n";
+        assert_eq!(
+            trust(text, "http://a/debian"),
+            "Signed-By:\n -----BEGIN\n .\n END\nTrusted: no\n"
+        );
+        assert_eq!(trust(text, "http://a/x"), "Signed-By: /other.gpg\n");
+        assert_eq!(trust(text, "http://none"), "");
+        let lines = "deb-src http://z s main\n\
+                     deb [arch=amd64 signed-by=/k.gpg trusted=yes] http://a/debian/ trixie main\n\
+                     deb http://plain trixie main\n";
+        assert_eq!(
+            trust(lines, "http://a/debian"),
+            "Signed-By: /k.gpg\nTrusted: yes\n"
+        );
+        assert_eq!(trust(lines, "http://plain"), "");
+    }
+}
