@@ -95,8 +95,8 @@ impl Args {
         let mut session = begin(&opened, style, &programs)?;
         if let Some(address) = self.gdb {
             let node = self.node.unwrap_or_else(|| session.trouble());
-            let symbols = opened.symbols(&node)?;
-            return serve(&mut session, address, &node, symbols.as_ref()).or_exit(Exit::HostCannot);
+            let symbols = opened.symbols(&node);
+            return serve(&mut session, address, &node, symbols).or_exit(Exit::HostCannot);
         }
         if !self.commands.is_empty() {
             return script(&mut session, self.commands.into_iter(), self.json);
@@ -125,7 +125,12 @@ pub(super) fn begin<'a>(
         ..Means::default()
     };
     say(&format!("chaosrun: running {} once", name(recording)));
-    let world = cluster::world(&recording.plan, &opened.images, &recording.tape, means);
+    let world = cluster::world(
+        &recording.plan,
+        &opened.inputs.images,
+        &recording.tape,
+        means,
+    );
     let mut world = world
         .map_err(|source| DebugError::Cluster { source })
         .or_exit(Exit::HostCannot)?;

@@ -11,6 +11,7 @@ use thiserror::Error;
 use super::findings::Reporter;
 use super::out::Places;
 use super::progress::say;
+use super::resume;
 use super::run::Options;
 use super::searching::{Shown, Stopwatch};
 use super::sweep::{Sweep, Swept, interrupted};
@@ -213,10 +214,14 @@ pub(super) fn run(
         // What was found stays where it is, however soon this ends.
         Some(_) => sweep.places.within("findings"),
         None => (sweep.places.remove(saved::NAME))
+            .and_then(|()| sweep.places.remove(resume::START))
             .and_then(|()| sweep.places.remove(gaps::NAME))
             .and_then(|()| sweep.places.part("findings")),
     };
     let findings = findings.or_exit(Exit::HostCannot)?;
+    if sweep.selected.recorded.is_none() {
+        resume::write_start(sweep);
+    }
     let (searched, ended) = search(sweep, explore, arms, resumed, &findings)?;
     let cut = interrupt::is_set();
     let mut reports = match &searched {

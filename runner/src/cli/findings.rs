@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::artifact::open_store;
-use super::diagnostics::cached_kernels;
+use super::inputs::Bundler;
 use super::out::{Places, write_text};
 use super::progress::say;
+use super::recompile::derived;
 use super::sweep::{Replays, Selected, Sweep};
 use super::{Exit, Failure, OrExit, interrupt};
-use crate::artifact::HostFiles;
 use crate::artifact::node_image::{NodeImage, node_images};
 use crate::explore::minimize::Smallest;
 use crate::explore::search::{Search, Witness};
@@ -18,11 +18,9 @@ use crate::outcome::Verdict;
 use crate::outcome::model::{ErrorCause, Report, ToolError};
 use crate::outcome::text::shell_line;
 use crate::outcome::time::counted;
+use crate::plan::Compiled;
 use crate::plan::model::{Fork, Redraw};
-use crate::plan::{Compiled, compile_all};
 use crate::property::Tally;
-use crate::scenario::load_text;
-use crate::scenario::source::Language;
 
 /// A finding is a scenario that includes the one that was searched.
 #[derive(Debug, thiserror::Error, miette::Diagnostic)]
@@ -49,8 +47,9 @@ pub(super) struct Finding<'a> {
     pub by: String,
     /// In how many timelines it was seen.
     pub timelines: u64,
-    /// A file for its scenario besides the one among the reports.
-    pub keep: Option<&'a Path>,
+    /// A file for its scenario besides the one among the reports, and the project's scenario, which that
+    /// file includes.
+    pub keep: Option<(&'a Path, &'a Path)>,
 }
 
 /// Reports what a search has found. What fails together with another one is told with it.
@@ -185,11 +184,11 @@ impl Finding<'_> {
     ) -> Result<Report, Failure> {
         let drawn = self.drawn();
         let difference = smallest.map_or(&drawn, |smallest| &smallest.difference);
-        if let Some(file) = self.keep {
+        if let Some((file, original)) = self.keep {
             let folder = file.parent().filter(|folder| *folder != Path::new(""));
             let folder = folder.unwrap_or(Path::new("."));
             findings.prepare(folder).or_exit(Exit::HostCannot)?;
-            let text = self.text(folder, difference, smallest);
+            let text = self.text_including(original, folder, difference, smallest);
             write_text(file, &text).or_exit(Exit::HostCannot)?;
             say(&format!("chaosrun: kept as {}", file.display()));
         }
@@ -234,18 +233,22 @@ impl Finding<'_> {
             .write_text("scenario.kdl", &text)
             .or_exit(Exit::HostCannot)?;
         let edited = || Edited(self.sweep.selected.file.clone());
-        let compiled = compiled(places.path(), &text)
+        let compiled = derived(&self.sweep.selected.compiled, places.path(), &text)
             .ok_or_else(edited)
             .or_exit(Exit::InvalidScenario)?;
         let selected = Selected {
             file,
             hash: blake3::hash(text.as_bytes()).to_hex().to_string(),
             compiled,
+            recorded: None,
         };
         let images = self.images(&selected.compiled)?;
+        let own = Bundler::new(&selected, &images);
+        let is_whole = images.len() == self.sweep.images.len();
         let sweep = Sweep {
             selected: &selected,
             images: &images,
+            bundler: if is_whole { self.sweep.bundler } else { &own },
             places,
             seeds: vec![difference.seed],
             elsewhere: Tally::default(),
@@ -267,11 +270,22 @@ impl Finding<'_> {
         if compiled.plan.nodes.len() == self.sweep.images.len() {
             return Ok(self.sweep.images.to_vec());
         }
-        node_images(&open_store()?, &compiled.plan, &compiled.origins).or_exit(Exit::HostCannot)
+        let store = open_store()?.without_commands();
+        node_images(&store, &compiled.plan, &compiled.origins).or_exit(Exit::HostCannot)
     }
 
     pub(super) fn text(
         &self,
+        folder: &Path,
+        difference: &Difference,
+        smallest: Option<&Smallest>,
+    ) -> String {
+        self.text_including(&self.sweep.selected.file, folder, difference, smallest)
+    }
+
+    fn text_including(
+        &self,
+        original: &Path,
         folder: &Path,
         difference: &Difference,
         smallest: Option<&Smallest>,
@@ -281,7 +295,7 @@ impl Finding<'_> {
             "" => String::new(),
             variant => format!("-{variant}"),
         };
-        let name = match self.keep.and_then(Path::file_stem) {
+        let name = match self.keep.and_then(|(file, _)| file.file_stem()) {
             Some(name) => name.to_string_lossy().into_owned(),
             None => format!("{}{variant}-finding-{}", plan.name, self.number),
         };
@@ -301,7 +315,6 @@ impl Finding<'_> {
                 "To keep it as a test, copy it and mend the path of the file that it includes.",
             );
         }
-        let original = &self.sweep.selected.file;
         scenario(&name, &about, plan, original, folder, difference)
     }
 
@@ -346,16 +359,4 @@ pub(super) fn failed(report: &Report) -> impl Iterator<Item = String> {
         .iter()
         .filter(|property| property.verdict == Verdict::Fail);
     failed.map(|property| property.name.clone())
-}
-
-/// The plan of a scenario in a folder; none if it has mistakes.
-pub(super) fn compiled(folder: &Path, text: &str) -> Option<Compiled> {
-    // Reports name places in what it includes by way of this.
-    let name = folder.join("scenario.kdl").display().to_string();
-    let mut loaded = load_text(text, Language::Kdl, &name, Path::new(""));
-    let files = HostFiles {
-        kernels: cached_kernels(),
-        presence_only: false,
-    };
-    compile_all(&mut loaded, &files).pop()
 }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use chaosrun_vmm::affinity::{self, NoProcessor};
 use chaosrun_vmm::engine::{EngineError, EngineKind, EngineOptions};
 use chaosrun_vmm::machine::{Interleaving, Machine, MachineError};
+use chaosrun_vmm::model::MachineModel;
 use miette::Diagnostic;
 use thiserror::Error;
 
@@ -54,8 +55,16 @@ pub(super) struct GuestArgs {
     /// default; `--avx2=false` gives it x86-64-v2. On KVM the host has to have them, too.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     avx2: Option<bool>,
+    /// The machine model; by default the newest. Model 1 gives the state hashes of chaosrun 678e370.
+    #[arg(long, value_name = "N", default_value_t = MachineModel::NEWEST, value_parser = model)]
+    pub(super) model: MachineModel,
     #[command(flatten)]
     stopping: StoppingArgs,
+}
+
+fn model(text: &str) -> Result<MachineModel, String> {
+    let number: u32 = text.parse().map_err(|_| "write a number, such as 1")?;
+    MachineModel::try_from(number).map_err(|error| error.to_string())
 }
 
 impl GuestArgs {
@@ -194,7 +203,8 @@ impl Guest {
     /// A machine that has not executed anything yet.
     pub(super) fn machine(&self, hardware: &Hardware) -> Result<Machine, Failure> {
         let options = self.args.engine_options();
-        let config = hardware.config(options, &self.kernel_bytes, self.initrd.as_deref());
+        let initrd = self.initrd.as_deref();
+        let config = hardware.config_for(self.args.model, options, &self.kernel_bytes, initrd);
         Machine::new(&config).map_err(|source| refused(&self.args.kernel, source))
     }
 }

@@ -9,9 +9,9 @@ use super::edits::tell_edits;
 use super::progress::say;
 use super::reproduce;
 use super::run::Options;
+use super::sweep::Selected;
 use super::{Exit, Failure, OrExit};
-use crate::plan::Plan;
-use crate::recording::named_in;
+use crate::plan::Origins;
 
 /// Reduce a recorded failure to the faults that it needs, and write it as a scenario.
 #[derive(Debug, clap::Args)]
@@ -40,29 +40,17 @@ struct Exists {
     file: PathBuf,
 }
 
-/// The scenario is another one now.
+/// Smaller scenarios are written by including the recorded one.
 #[derive(Debug, Error, Diagnostic)]
-#[error("`{scenario}` in `{file}` is not what was recorded")]
+#[error("`{}` does not have the text of its scenario", recording.display())]
 #[diagnostic(
     code(chaosrun::minimize::other_scenario),
     help(
-        "the scenario, a program or a kernel has changed since; run it again, and minimize what that leaves"
+        "a recording made by `whatif` cannot be minimized; minimize the one that it was made from"
     )
 )]
-struct OtherScenario {
-    scenario: String,
-    file: String,
-}
-
-/// Whether a plan does what another one did. What nodes boot is compared with the recording, because a plan
-/// may know the same kernel by how it is made or by what it is.
-fn is_same(plan: &Plan, recorded: &Plan) -> bool {
-    plan.name == recorded.name
-        && plan.variant == recorded.variant
-        && plan.faults == recorded.faults
-        && plan.networks == recorded.networks
-        && plan.properties == recorded.properties
-        && plan.run == recorded.run
+struct NoScenario {
+    recording: PathBuf,
 }
 
 impl Args {
@@ -85,22 +73,18 @@ impl Args {
             return Ok(Exit::NothingSelected);
         }
         tell_edits(&recording.folder, &recording.texts);
-        let file = named_in(&recording.folder, &recording.file);
-        let Some(selected) = self.options.select(&[file])? else {
-            return Ok(Exit::InvalidScenario);
+        let Some(text) = recording.texts.get(&recording.file) else {
+            let recording = self.recording;
+            return Err(NoScenario { recording }).or_exit(Exit::HostCannot);
         };
-        let same = selected
-            .into_iter()
-            .find(|one| is_same(&one.compiled.plan, &recording.plan));
-        let Some(same) = same else {
-            let (scenario, file) = (recording.plan.name.clone(), recording.file.clone());
-            return Err(OtherScenario { scenario, file }).or_exit(Exit::HostCannot);
+        let hash = blake3::hash(text.as_bytes()).to_hex().to_string();
+        let origins = Origins {
+            files: recording.files.clone(),
+            texts: recording.texts.clone(),
+            ..Origins::default()
         };
-        let folder = match self.recording.is_dir() {
-            true => self.recording.clone(),
-            false => self.recording.with_extension(""),
-        };
-        let folder = folder.join("minimal");
+        let same = Selected::of_recording(&self.recording, &recording, origins, hash)?;
+        let folder = reproduce::beside(&self.recording, "minimal");
         let keep = self.keep.as_deref();
         self.options
             .minimize(same, &recording, &failed, folder, keep)

@@ -48,6 +48,8 @@ pub(super) struct Places {
     folder: PathBuf,
     /// Where the documents are, to which the names of files are relative.
     root: PathBuf,
+    /// The folder of the whole run or search, which has the object store.
+    top: PathBuf,
 }
 
 impl Places {
@@ -86,6 +88,7 @@ impl Places {
         let mut places = Self {
             folder: folder.clone(),
             root: PathBuf::new(),
+            top: PathBuf::new(),
         };
         let mut number = 1;
         while !taken.insert(places.folder.clone()) {
@@ -95,6 +98,7 @@ impl Places {
             places.folder = folder.with_file_name(name);
         }
         places.root.clone_from(&places.folder);
+        places.top.clone_from(&places.folder);
         let is_new = !places.folder.exists();
         places.prepare(&places.folder)?;
         if is_new {
@@ -151,6 +155,7 @@ impl Places {
         Ok(Self {
             folder,
             root: self.root.clone(),
+            top: self.top.clone(),
         })
     }
 
@@ -260,6 +265,11 @@ impl Places {
         }
     }
 
+    /// The folder of the whole run or search.
+    pub fn top(&self) -> &Path {
+        &self.top
+    }
+
     /// Writes a run's recording, and removes the one of an earlier run that is there.
     pub fn write_recording(
         &self,
@@ -355,7 +365,10 @@ impl Written {
     }
 }
 
-fn writing<T>(path: &Path, write: impl FnOnce() -> std::io::Result<T>) -> Result<T, Unwritable> {
+pub(super) fn writing<T>(
+    path: &Path,
+    write: impl FnOnce() -> std::io::Result<T>,
+) -> Result<T, Unwritable> {
     write().map_err(|why| Unwritable {
         path: path.to_owned(),
         why,

@@ -9,12 +9,12 @@ use super::recorded::Recorded;
 use super::{Exit, Failure, OrExit, print};
 use crate::recording::{self, FileError};
 
-/// Put into a recording what its nodes boot, for machines that have neither the programs nor the kernel.
+/// Write a recording as one file that also embeds Debian's kernels and packages, to replay it offline.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     #[command(flatten)]
     recorded: Recorded,
-    /// The file for the packed recording, which all commands take that take the plain one.
+    /// The packed recording, usable wherever a recording is accepted.
     #[arg(short, long, value_name = "FILE")]
     output: PathBuf,
 }
@@ -31,9 +31,11 @@ impl Args {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let mut opened = self.recorded.open()?;
         let path = self.output;
-        let recording = &mut opened.recording;
-        let written = recording.pack(&opened.images);
-        let written = written.and_then(|()| recording::write(&path, recording));
+        let bundle = opened.inputs.pack(&opened.recording);
+        let written = bundle.map_err(FileError::from).and_then(|bundle| {
+            opened.recording.embed(&bundle);
+            recording::write(&path, &opened.recording)
+        });
         written
             .map_err(|source| Unwritable {
                 path: path.clone(),

@@ -1,22 +1,25 @@
 //! What the subcommands that run recordings again have in common.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
+use std::sync::OnceLock;
 use std::sync::atomic::Ordering;
 
 use chaosrun_vmm::world::Boots;
+use tempfile::TempDir;
 
-use super::artifact::open_store;
 use super::boots::BootMode;
 use super::files::is_scenario;
+use super::inputs::Inputs;
 use super::progress::say;
-use super::reproduce::{images, read, run_until};
+use super::reproduce::{read, run_until};
 use super::run::record;
-use super::{Exit, Failure, OrExit, cores, engines, interrupt};
-use crate::artifact::node_image::{Images, NodeImage, Symbols};
+use super::{Failure, cores, engines, interrupt};
+use crate::artifact::node_image::Symbols;
 use crate::explore::ground::Source;
 use crate::outcome::text::shell_line;
-use crate::plan::{Origins, Plan};
+use crate::plan::Plan;
 use crate::recording::Recording;
 use crate::run::campaign::{Board, Leg, Task, TaskError};
 use crate::run::{End, Outcome, Progress};
@@ -25,13 +28,13 @@ use crate::run::{End, Outcome, Progress};
 #[derive(Debug, clap::Args)]
 pub(super) struct Recorded {
     /// A recording, the folder of a run that has one, or a scenario, which is run first with its first seed.
-    recording: PathBuf,
+    pub recording: PathBuf,
     /// How many threads to use; by default one per core. It has no effect on results.
     #[arg(short, long, value_name = "N")]
-    jobs: Option<NonZeroUsize>,
+    pub jobs: Option<NonZeroUsize>,
     /// Whether a boot that was executed before is executed again. It has no effect on results.
     #[arg(long, value_enum, default_value_t, value_name = "HOW")]
-    boot: BootMode,
+    pub boot: BootMode,
 }
 
 /// A recording that can be run.
@@ -39,8 +42,10 @@ pub(super) struct Opened {
     path: PathBuf,
     jobs: Option<NonZeroUsize>,
     pub recording: Recording,
-    pub images: Vec<NodeImage>,
+    pub inputs: Inputs,
     pub boots: Boots,
+    /// The recorded programs as files, by guest, once a debugger has asked for one.
+    programs: OnceLock<Option<(TempDir, BTreeMap<String, Symbols>)>>,
 }
 
 impl Recorded {
@@ -53,7 +58,8 @@ impl Recorded {
         let mut recording = read(&path)?;
         engines::settle(&mut recording.plan)?;
         Ok(Opened {
-            images: images(&recording)?,
+            inputs: Inputs::restore(&path, &recording)?,
+            programs: OnceLock::new(),
             boots: self.boot.boots()?,
             path,
             jobs: self.jobs,
@@ -72,7 +78,7 @@ impl Opened {
     pub fn task<'a>(&'a self, plan: &'a Plan, tape: &'a chaosrun_vmm::tape::Tape) -> Task<'a> {
         Task {
             plan,
-            images: &self.images,
+            images: &self.inputs.images,
             tape,
             engine_options: engines::StoppingArgs::default().options(),
             captures: None,
@@ -92,7 +98,7 @@ impl Opened {
     pub fn source(&self) -> Source<'_> {
         Source {
             plan: &self.recording.plan,
-            images: &self.images,
+            images: &self.inputs.images,
             tape: &self.recording.tape,
             engine_options: engines::StoppingArgs::default().options(),
             boots: &self.boots,
@@ -101,32 +107,48 @@ impl Opened {
     }
 
     /// The program of a node's first guest that has one, for debuggers.
-    pub fn symbols(&self, node: &str) -> Result<Option<Symbols>, Failure> {
+    pub fn symbols(&self, node: &str) -> Option<&Symbols> {
         let mut nodes = self.recording.plan.nodes.iter();
-        let node = nodes.find(|own| own.name == node);
-        for workload in node.iter().flat_map(|node| &node.workloads) {
-            if let Some(symbols) = self.symbols_of(&workload.guest)? {
-                return Ok(Some(symbols));
-            }
-        }
-        Ok(None)
+        let mut workloads = nodes.find(|own| own.name == node)?.workloads.iter();
+        workloads.find_map(|workload| self.symbols_of(&workload.guest))
     }
 
-    /// The program of a guest, if it is one that is built or given.
-    pub fn symbols_of(&self, guest: &str) -> Result<Option<Symbols>, Failure> {
-        let store = open_store()?.without_commands();
-        let origins = Origins {
-            files: self.recording.files.clone(),
-            ..Origins::default()
-        };
-        let mut images = Images::new(&store, &self.recording.plan, &origins);
-        images.symbols(guest).or_exit(Exit::HostCannot)
-    }
-
-    /// The same, with its symbols, for a session.
+    /// The file of a guest's program with its symbols, for a session.
     pub fn program(&self, guest: &str) -> Option<PathBuf> {
-        let symbols = self.symbols_of(guest).ok().flatten();
-        symbols.map(|symbols| symbols.path)
+        self.symbols_of(guest).map(|symbols| symbols.path.clone())
+    }
+
+    /// The recorded program of a guest that is a crate or a binary.
+    fn symbols_of(&self, guest: &str) -> Option<&Symbols> {
+        let write = || {
+            let warn = |error: &std::io::Error| {
+                say(&format!(
+                    "chaosrun: cannot write the programs for the debugger: {error}"
+                ));
+            };
+            self.write_programs().inspect_err(warn).ok()
+        };
+        self.programs.get_or_init(write).as_ref()?.1.get(guest)
+    }
+
+    fn write_programs(&self) -> std::io::Result<(TempDir, BTreeMap<String, Symbols>)> {
+        let folder = tempfile::Builder::new()
+            .prefix("chaosrun-programs-")
+            .tempdir()?;
+        let mut files = BTreeMap::new();
+        for (guest, program) in self.inputs.programs(&self.recording) {
+            // The name comes from the recording, and must not lead out of the folder.
+            let name = guest.replace(|c: char| !c.is_alphanumeric(), "_");
+            let path = folder.path().join(format!("{}-{name}", files.len()));
+            std::fs::write(&path, &program.symbols)?;
+            let symbols = Symbols {
+                program: program.loaded,
+                path,
+                sources: program.sources.filter(|project| project.is_dir()),
+            };
+            files.insert(guest, symbols);
+        }
+        Ok((folder, files))
     }
 
     /// A command about it, to be pasted.

@@ -8,16 +8,13 @@ use std::path::{Path, PathBuf};
 use miette::Diagnostic;
 use thiserror::Error;
 
-use super::artifact::open_store;
 use super::edits::tell_edits;
 use super::progress::Bars;
 use super::recorded::Recorded;
-use super::{Exit, Failure, OrExit, cores, engines, interrupt, print};
-use crate::artifact::node_image::{NodeImage, node_images};
+use super::{Exit, Failure, OrExit, cores, current, interrupt, print};
 use crate::outcome::model::Verdict;
 use crate::outcome::text::{self, short_line};
 use crate::outcome::time::{counted, human_duration};
-use crate::plan::Origins;
 use crate::recording::{self, FileError, Recording, Reproduced};
 use crate::run::campaign::{Board, Task, TaskError, campaign};
 use crate::run::{End, Outcome, Progress};
@@ -30,6 +27,10 @@ pub(super) const NAME: &str = "recording.crr";
 pub(super) struct Args {
     #[command(flatten)]
     recorded: Recorded,
+    /// Run the recorded faults against today's programs and scenario instead, to check a fix. FILE is the
+    /// scenario, if it is no longer where it was. The exit code is that of a run.
+    #[arg(long, value_name = "FILE", num_args = 0..=1, require_equals = true)]
+    current: Option<Option<PathBuf>>,
 }
 
 /// Show what is in a recording.
@@ -76,19 +77,6 @@ enum ReproduceError {
         /// The end of the sentence, if there are more.
         others: String,
     },
-    /// This host has other artifacts.
-    #[error("{what} is not what was recorded")]
-    #[diagnostic(
-        code(chaosrun::recording::other_artifacts),
-        help(
-            "the scenario, a program or a kernel has changed since, or chaosrun, whose init nodes boot; with \
-             what they were then, for instance in a checkout of that commit, the recording can be run again"
-        )
-    )]
-    OtherArtifacts {
-        /// What is different.
-        what: String,
-    },
     /// The run failed.
     #[error("`{scenario}` could not be run")]
     #[diagnostic(code(chaosrun::recording::failed))]
@@ -102,9 +90,7 @@ enum ReproduceError {
     #[error("the run is not the recorded one from {} on", human_duration(*time_ns))]
     #[diagnostic(
         code(chaosrun::recording::diverged),
-        help(
-            "recorded by chaosrun {version}; another version of chaosrun may execute guests differently"
-        )
+        help("it was recorded by chaosrun {version}; this is a bug in chaosrun, please report it")
     )]
     Diverged {
         /// When that was seen.
@@ -112,6 +98,44 @@ enum ReproduceError {
         /// Who recorded it.
         version: String,
     },
+    /// The run is another one, under a machine model that is still changing.
+    #[error("machine model {model} has changed since chaosrun {version} recorded this run")]
+    #[diagnostic(
+        code(chaosrun::recording::other_build),
+        help(
+            "the model is unreleased, so only that build replays the run; `chaosrun reproduce --current` \
+             runs its faults with this one"
+        )
+    )]
+    OtherBuild {
+        /// The model.
+        model: u32,
+        /// Who recorded it.
+        version: String,
+    },
+}
+
+/// The error for a run that differs from its recording from `time_ns` on.
+fn diverged(recording: &Recording, time_ns: u64) -> Failure {
+    let (version, model) = (short_line(&recording.recorder()), recording.plan.model);
+    match recording.model_may_differ() {
+        true => Failure::new(
+            Exit::HostCannot,
+            ReproduceError::OtherBuild { model, version },
+        ),
+        false => Failure::new(
+            Exit::Nondeterminism,
+            ReproduceError::Diverged { time_ns, version },
+        ),
+    }
+}
+
+/// The folder `name` for results about a recording, or about the folder that has one.
+pub(super) fn beside(recording: &Path, name: &str) -> PathBuf {
+    match recording.is_dir() {
+        true => recording.join(name),
+        false => recording.with_extension("").join(name),
+    }
 }
 
 /// Reads a recording, or the one in a folder.
@@ -150,6 +174,9 @@ fn in_folder(folder: &Path) -> Result<PathBuf, ReproduceError> {
 
 impl Args {
     pub(super) fn run(self) -> Result<Exit, Failure> {
+        if let Some(file) = self.current {
+            return current::run(&self.recorded, file);
+        }
         let opened = self.recorded.open()?;
         tell_edits(&opened.recording.folder, &opened.recording.texts);
         let (recording, outcome) = (&opened.recording, opened.again(None)?);
@@ -219,36 +246,6 @@ pub(super) fn run_until(
     })
 }
 
-/// What the nodes of a recording boot on this host, if that is what they booted then.
-pub(super) fn images(recording: &Recording) -> Result<Vec<NodeImage>, Failure> {
-    let unpacked = recording.unpack().map_err(|source| {
-        let path = PathBuf::from(&recording.file);
-        ReproduceError::Unusable { path, source }
-    });
-    let images = match unpacked.or_exit(Exit::Usage)? {
-        Some(images) => images,
-        None => {
-            let store = open_store()?.without_commands();
-            let origins = Origins {
-                files: recording.files.clone(),
-                ..Origins::default()
-            };
-            node_images(&store, &recording.plan, &origins).or_exit(Exit::HostCannot)?
-        }
-    };
-    engines::suit(&recording.plan, &images)?;
-    same_images(recording, &images)?;
-    Ok(images)
-}
-
-/// Makes sure that the nodes boot what was recorded.
-pub(super) fn same_images(recording: &Recording, images: &[NodeImage]) -> Result<(), Failure> {
-    match recording.other_image(images) {
-        None => Ok(()),
-        Some(what) => Err(ReproduceError::OtherArtifacts { what }).or_exit(Exit::HostCannot),
-    }
-}
-
 /// How far a run of a recording is the recorded one, in words, if it is as far as it goes.
 ///
 /// # Errors
@@ -260,18 +257,14 @@ pub(super) fn followed(recording: &Recording, outcome: &Outcome) -> Result<Strin
             let until = human_duration(outcome.end_ns);
             Ok(format!("the recorded run up to {until}, {hashes} equal"))
         }
-        Err(time_ns) => {
-            let version = recording.chaosrun.clone();
-            Err(ReproduceError::Diverged { time_ns, version }).or_exit(Exit::Nondeterminism)
-        }
+        Err(time_ns) => Err(diverged(recording, time_ns)),
     }
 }
 
 /// What a run of a recording came to, compared with what was recorded.
 fn compared(recording: &Recording, outcome: &Outcome) -> Result<Exit, Failure> {
     if let Reproduced::Differs { time_ns } = recording.compare(&outcome.chain) {
-        let version = recording.chaosrun.clone();
-        return Err(ReproduceError::Diverged { time_ns, version }).or_exit(Exit::Nondeterminism);
+        return Err(diverged(recording, time_ns));
     }
     let hashes = counted(recording.chain.len() as u64, "state hash", "state hashes");
     let same = format!("{}: the recorded run, {hashes} equal", name(recording));
@@ -349,7 +342,8 @@ pub(super) fn facts(recording: &Recording, length: &str) {
         ("run", name(recording)),
         ("file", recording.file.clone()),
         ("plan", recording.plan.hash()),
-        ("chaosrun", recording.chaosrun.clone()),
+        ("chaosrun", short_line(&recording.recorder())),
+        ("model", recording.plan.model.to_string()),
         (length, human_duration(recording.end_ns)),
         ("instructions", recording.instructions.to_string()),
         (
@@ -357,6 +351,7 @@ pub(super) fn facts(recording: &Recording, length: &str) {
             format!("{last:032x}, the last of {}", recording.chain.len()),
         ),
         ("overrides", recording.tape.overrides().count().to_string()),
+        ("contents", contents(recording)),
     ];
     for (what, value) in lines {
         print(&format!("{what:<13} {value}\n"));
@@ -367,6 +362,25 @@ pub(super) fn facts(recording: &Recording, length: &str) {
             "{:<13} {}: kernel {kernel}, initial RAM disk {initrd}\n",
             "node", image.node
         ));
+    }
+}
+
+/// What a recording has of what its nodes booted.
+fn contents(recording: &Recording) -> String {
+    let kib = recording.embedded_bytes().div_ceil(1024);
+    let named: Vec<String> = (recording.references().iter())
+        .map(|packages| short_line(&packages.to_string()))
+        .collect();
+    match (kib, named.is_empty()) {
+        _ if recording.lacks_payload() => {
+            "in the `recorded-objects` of its run, not here".to_owned()
+        }
+        (0, _) => "hashes only; it needs the project as it was".to_owned(),
+        (_, true) => format!("{kib} KiB, complete"),
+        (_, false) => format!(
+            "{kib} KiB, and by reference Debian's {}",
+            named.join(" and ")
+        ),
     }
 }
 

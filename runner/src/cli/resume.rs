@@ -1,6 +1,7 @@
 //! `chaosrun resume DIR`: a search goes on where it ended or was ended.
 
-use std::path::PathBuf;
+use std::fs;
+use std::path::{Path, PathBuf};
 
 use miette::Diagnostic;
 use thiserror::Error;
@@ -8,9 +9,15 @@ use thiserror::Error;
 use super::edits::tell_edits;
 use super::progress::say;
 use super::run::Options;
-use super::{Exit, Failure, OrExit, units};
+use super::sweep::{Selected, Sweep};
+use super::{Exit, Failure, OrExit, inputs, recompile, reproduce, run, snapshot, units};
 use crate::explore::saved::{NAME, Saved, SavedError, hash_of};
-use crate::recording::named_in;
+use crate::filter::Subject;
+use crate::recording::{self, Origin, Snapshot, named_in};
+use crate::scenario::vocab::NEWEST_MODEL;
+
+/// The file in a search's folder that has its plan and what its nodes boot: a snapshot at power-on.
+pub(super) const START: &str = "start.snap";
 
 /// Go on with an exploration, as if it had not ended.
 #[derive(Debug, clap::Args)]
@@ -52,8 +59,9 @@ enum ResumeError {
     #[diagnostic(
         code(chaosrun::resume::other_scenario),
         help(
-            "the scenario, a program or a kernel has changed since, so that the same way leads elsewhere; \
-             `chaosrun explore` begins anew"
+            "this search has no `{START}`, so it needs the scenario, the programs and the kernel as they \
+             were. Its findings are untouched, and `chaosrun reproduce --current` checks each against \
+             today's build"
         )
     )]
     Other {
@@ -78,28 +86,114 @@ impl Args {
         explore.stop_after = self.stop_after.unwrap_or(explore.stop_after);
         explore.wall_limit_ns = self.wall_limit.unwrap_or(explore.wall_limit_ns);
         tell_edits(&saved.folder, &saved.texts);
-        let file = named_in(&saved.folder, &saved.file);
-        let Some(selected) = self.options.select(&[file])? else {
-            return Ok(Exit::InvalidScenario);
+        let found = match folder.join(START).exists() {
+            true => recorded(&folder, &saved, &self.options)?,
+            false => rebuilt(&folder, &saved, &self.options)?,
         };
-        if selected.is_empty() {
-            say(
-                "chaosrun: nothing is selected; `resume` needs no filter to find what was explored",
-            );
-            return Ok(Exit::NothingSelected);
-        }
-        let same = selected.into_iter().find(|one| {
-            let plan = &one.compiled.plan;
-            plan.name == saved.scenario
-                && plan.variant == saved.variant
-                && hash_of(plan) == saved.plan
-        });
-        let Some(mut same) = same else {
-            let (scenario, file) = (saved.scenario, saved.file);
-            return Err(ResumeError::Other { scenario, file }).or_exit(Exit::HostCannot);
+        let mut selected = match found {
+            Ok(selected) => selected,
+            Err(exit) => return Ok(exit),
         };
-        same.compiled.plan.explore = Some(saved.explore.clone());
+        selected.compiled.plan.explore = Some(saved.explore.clone());
         self.options.resume(folder, saved)?;
-        self.options.search_all(&[same])
+        self.options.search_all(&[selected])
+    }
+}
+
+fn nothing_selected() -> Exit {
+    say("chaosrun: nothing is selected; `resume` needs no filter to find what was explored");
+    Exit::NothingSelected
+}
+
+fn other(saved: &Saved) -> Failure {
+    let (scenario, file) = (saved.scenario.clone(), saved.file.clone());
+    Failure::new(Exit::HostCannot, ResumeError::Other { scenario, file })
+}
+
+/// The scenario of a search as its folder has it, or the exit code of a refusal that was printed.
+fn recorded(
+    folder: &Path,
+    saved: &Saved,
+    options: &Options,
+) -> Result<Result<Selected, Exit>, Failure> {
+    let path = folder.join(START);
+    let start = snapshot::read(&path)?;
+    let recording = &start.recording;
+    if hash_of(&recording.plan) != saved.plan {
+        return Err(other(saved));
+    }
+    let selector = options.selection.parse().or_exit(Exit::Usage)?;
+    if (selector.select(vec![&recording.plan], |plan| Subject::of_plan(plan))).is_empty() {
+        return Ok(Err(nothing_selected()));
+    }
+    if recording.model_may_differ() {
+        say(&format!(
+            "chaosrun: another build began this search, and machine model {} is unreleased; if it has \
+             changed, earlier findings may not show again",
+            recording.plan.model
+        ));
+    }
+    let mut selected = Selected::of_snapshot(&path, &start)?;
+    recompile::locate(&mut selected, &recording.folder, folder)?;
+    say("chaosrun: continuing with the programs that the search began with");
+    Ok(Ok(selected))
+}
+
+/// The same for a search whose folder does not have it, from the project. Release 678e370 wrote these.
+fn rebuilt(
+    folder: &Path,
+    saved: &Saved,
+    options: &Options,
+) -> Result<Result<Selected, Exit>, Failure> {
+    let Some(all) = options.select(&[named_in(&saved.folder, &saved.file)])? else {
+        return Ok(Err(Exit::InvalidScenario));
+    };
+    if all.is_empty() {
+        return Ok(Err(nothing_selected()));
+    }
+    let is_it = |mut one: Selected| {
+        // The checkpoint has only the plan's hash, which covers the model.
+        let found = (1..=NEWEST_MODEL).any(|model| {
+            one.compiled.plan.model = model;
+            hash_of(&one.compiled.plan) == saved.plan
+        });
+        found.then_some(one)
+    };
+    let selected = all
+        .into_iter()
+        .find_map(is_it)
+        .ok_or_else(|| other(saved))?;
+    // The plan does not cover init. With another one the findings would not show again, and be replaced.
+    let images = run::images(std::slice::from_ref(&selected))?.concat();
+    for entry in fs::read_dir(folder.join("findings"))
+        .into_iter()
+        .flatten()
+        .flatten()
+    {
+        if let Ok(finding) = recording::read(&entry.path().join(reproduce::NAME))
+            && finding.images.len() == images.len()
+        {
+            inputs::check(&entry.path(), &finding, &images)?;
+        }
+    }
+    Ok(Ok(selected))
+}
+
+/// Writes a search's plan and images to its folder, so that it can be resumed without the project.
+pub(super) fn write_start(sweep: &Sweep<'_>) {
+    let compiled = &sweep.selected.compiled;
+    let origin = Origin {
+        file: &sweep.selected.file.display().to_string(),
+        plan: &compiled.plan,
+        origins: &compiled.origins,
+        images: sweep.images,
+        tape: &crate::run::tape(&compiled.plan, sweep.seeds[0]),
+    };
+    let mut start = Snapshot::at_power_on(origin, &sweep.selected.hash);
+    sweep.bundler.embed(&mut start.recording);
+    if let Err(error) = start.write(&sweep.places.path().join(START)) {
+        say(&format!(
+            "chaosrun: cannot write {START}, so `resume` will need the project unchanged: {error}"
+        ));
     }
 }

@@ -11,15 +11,17 @@ use super::artifact::open_store;
 use super::boots::BootMode;
 use super::diagnostics::{Checked, Messages, check_all};
 use super::findings::{Finding, failed};
+use super::inputs::Bundler;
 use super::out::{Places, Unwritable};
 use super::outputs::{Outputs, style};
 use super::placed::Placed;
 use super::progress::say;
-use super::snapshot;
+use super::recorded::Recorded;
 use super::sweep::{Replays, Selected, Sweep, interrupted};
 use super::{
     Exit, Failure, OrExit, cores, dashboard, engines, explore, files, interrupt, print, reproduce,
 };
+use super::{recompile, snapshot};
 use crate::artifact::REPORTS;
 use crate::artifact::node_image::{NodeImage, node_images};
 use crate::explore::saved::Saved;
@@ -29,7 +31,7 @@ use crate::plan::Plan;
 use crate::plan::guest::Program;
 use crate::plan::model::Artifact;
 use crate::property::Tally;
-use crate::recording::{Recording, Snapshot};
+use crate::recording::{Recording, Snapshot, named_in};
 use crate::report::terminal;
 use crate::scenario::diag::Severity;
 
@@ -51,7 +53,7 @@ pub(super) struct Args {
 #[derive(Debug, clap::Args)]
 pub(super) struct Options {
     #[command(flatten)]
-    selection: Selection,
+    pub(super) selection: Selection,
     /// The seed, instead of the scenario's.
     #[arg(long, value_name = "SEED", conflicts_with = "seeds")]
     seed: Option<u64>,
@@ -75,7 +77,7 @@ pub(super) struct Options {
     record: bool,
     /// Whether a boot that was executed before is executed again. It has no effect on results.
     #[arg(long, value_enum, default_value_t, value_name = "HOW")]
-    boot: BootMode,
+    pub(super) boot: BootMode,
     /// Show searches in the browser while they go on, at 127.0.0.1:8080 or another address.
     #[arg(long, value_name = "ADDRESS:PORT", num_args = 0..=1, require_equals = true)]
     dashboard: Option<Option<SocketAddr>>,
@@ -136,13 +138,15 @@ enum Refused {
 impl Args {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         if let Some(path) = &self.from {
-            let (snapshot, selected) = snapshot::open(path)?;
+            let Some((snapshot, selected)) = snapshot::open(path, &self.options)? else {
+                return Ok(Exit::Inconclusive);
+            };
             let seed = Some(snapshot.recording.tape.seed());
             let options = Options {
                 seed,
                 ..self.options
             };
-            return options.run_from(&[selected], Some((path, &snapshot)));
+            return options.run_from(&[selected], Some(&snapshot));
         }
         let Some(selected) = self.options.select(&self.files)? else {
             return Ok(Exit::InvalidScenario);
@@ -194,6 +198,15 @@ impl Options {
     /// The options of a subcommand that runs one scenario.
     pub(super) fn of_one(jobs: Option<NonZeroUsize>, selection: Selection) -> Self {
         Self::of_verify(jobs, None, selection)
+    }
+
+    /// The options of `chaosrun reproduce --current`.
+    pub(super) fn of_current(recorded: &Recorded, seed: u64, out: PathBuf) -> Self {
+        Self {
+            out: Some(out),
+            boot: recorded.boot,
+            ..Self::of_verify(recorded.jobs, Some(seed), Selection::default())
+        }
     }
 
     /// Reads the files and selects plans. None if a scenario is invalid, which has been shown.
@@ -266,11 +279,7 @@ impl Options {
     }
 
     /// Runs what is selected; from a snapshot of it, if there is one.
-    fn run_from(
-        &self,
-        selected: &[Selected],
-        from: Option<(&PathBuf, &Snapshot)>,
-    ) -> Result<Exit, Failure> {
+    fn run_from(&self, selected: &[Selected], from: Option<&Snapshot>) -> Result<Exit, Failure> {
         let several = selected.len() > 1;
         let mut taken = BTreeSet::new();
         let place = |one: &Selected| {
@@ -280,9 +289,6 @@ impl Options {
         // Before anything is built or run for nothing.
         let places: Vec<Places> = selected.iter().map(place).collect::<Result<_, _>>()?;
         let images = images(selected)?;
-        if let Some((path, snapshot)) = from {
-            snapshot::suits(path, snapshot, &images[0])?;
-        }
         // The process ends behind this, and to free boots page by page would take a tenth of a second.
         let boots = std::mem::ManuallyDrop::new(self.boot.boots()?);
         let ready = self.boot.ready()?;
@@ -290,10 +296,11 @@ impl Options {
         let mut unwritten = None;
         for (number, (one, images)) in selected.iter().zip(&images).enumerate() {
             let plan = &one.compiled.plan;
+            let bundler = Bundler::new(one, images);
             let sweep = Sweep {
-                from: from.map(|(_, snapshot)| snapshot),
+                from,
                 ready: ready.as_ref().map(|ready| ready as _),
-                ..self.sweep(one, images, &places[number], &boots)?
+                ..self.sweep(&bundler, &places[number], &boots)?
             };
             // Whoever names seeds wants these, and whoever has a snapshot wants that.
             let whole = self.seeds.is_none() && from.is_none();
@@ -337,14 +344,15 @@ impl Options {
     /// How a scenario is run.
     fn sweep<'a>(
         &self,
-        selected: &'a Selected,
-        images: &'a [NodeImage],
+        bundler: &'a Bundler<'a>,
         places: &'a Places,
         boots: &'a Boots,
     ) -> Result<Sweep<'a>, Failure> {
+        let (selected, images) = (bundler.selected, bundler.images);
         Ok(Sweep {
             selected,
             images,
+            bundler,
             places,
             seeds: self.seeds(&selected.compiled.plan)?,
             elsewhere: Tally::default(),
@@ -365,7 +373,7 @@ impl Options {
     /// `--out` names one that this is not in.
     pub(super) fn minimize(
         &mut self,
-        one: Selected,
+        mut one: Selected,
         recording: &Recording,
         properties: &[&str],
         folder: PathBuf,
@@ -376,36 +384,17 @@ impl Options {
         }
         let seed = recording.tape.seed();
         self.seed = Some(seed);
-        // A folder of reports is emptied, which must not take what is being reduced.
-        let whole = |path: &Path| {
-            path.canonicalize()
-                .or_else(|_| std::path::absolute(path))
-                .ok()
-        };
-        let inner = folder.parent().and_then(whole).or_else(|| whole(&folder));
-        let refused = self.out.take_if(|out| {
-            inner
-                .zip(whole(out))
-                .is_some_and(|(inner, out)| inner.starts_with(out))
-        });
-        if let Some(out) = refused {
-            say(&format!(
-                "chaosrun: {} has the recording, so reports go to {}",
-                out.display(),
-                folder.display()
-            ));
-        }
-        self.out.get_or_insert(folder);
+        let places = self.minimized_places(folder, &recording.plan)?;
+        let original = named_in(&recording.folder, &recording.file);
+        recompile::locate(&mut one, &recording.folder, places.path())?;
         let selected = [one];
         let plan = &selected[0].compiled.plan;
-        let places = Places::new(self.out.as_deref(), plan, false, &mut BTreeSet::new());
-        let places = places.or_exit(Exit::HostCannot)?;
         let (images, boots) = (images(&selected)?, self.boot.boots()?);
-        reproduce::same_images(recording, &images[0])?;
+        let bundler = Bundler::new(&selected[0], &images[0]);
         let ready = self.boot.ready()?;
         let sweep = Sweep {
             ready: ready.as_ref().map(|ready| ready as _),
-            ..self.sweep(&selected[0], &images[0], &places, &boots)?
+            ..self.sweep(&bundler, &places, &boots)?
         };
         let findings = places.part("findings").or_exit(Exit::HostCannot)?;
         let mut reports: Vec<Report> = Vec::new();
@@ -426,7 +415,9 @@ impl Options {
                 redraws: plan.run.redraws.clone(),
                 by: format!("It was first seen in `{}` with seed {seed}.", plan.name),
                 timelines: 1,
-                keep: keep.filter(|_| reports.is_empty()),
+                keep: keep
+                    .filter(|_| reports.is_empty())
+                    .map(|file| (file, &*original)),
             };
             let smallest = finding.reduce(&findings)?;
             reports.push(finding.report(&findings, smallest.as_ref())?);
@@ -434,6 +425,32 @@ impl Options {
         let unwritten = places.write_documents(&reports).err();
         let document = Document::new(env!("CARGO_PKG_VERSION"), reports);
         self.publish(&document, &selected, unwritten)
+    }
+
+    /// The output folder of `minimize`: `--out`, or else `folder` beside the recording.
+    fn minimized_places(&mut self, folder: PathBuf, plan: &Plan) -> Result<Places, Failure> {
+        // A folder of reports is emptied, which must not take what is being reduced.
+        let whole = |path: &Path| {
+            path.canonicalize()
+                .or_else(|_| std::path::absolute(path))
+                .ok()
+        };
+        let inner = folder.parent().and_then(whole).or_else(|| whole(&folder));
+        let refused = self.out.take_if(|out| {
+            inner
+                .zip(whole(out))
+                .is_some_and(|(inner, out)| inner.starts_with(out))
+        });
+        if let Some(out) = refused {
+            say(&format!(
+                "chaosrun: {} has the recording, so reports go to {}",
+                out.display(),
+                folder.display()
+            ));
+        }
+        self.out.get_or_insert(folder);
+        let places = Places::new(self.out.as_deref(), plan, false, &mut BTreeSet::new());
+        places.or_exit(Exit::HostCannot)
     }
 
     /// Prints the summary and writes the files that were asked for. `unwritten` is a file that could not
@@ -503,7 +520,8 @@ pub(super) fn record(
     let boots = options.boot.boots()?;
     // Should this run leave none, that of an earlier one must not be taken for its own.
     let _ = std::fs::remove_file(places.path().join(reproduce::NAME));
-    options.sweep(one, &images[0], &places, &boots)?.run()?;
+    let bundler = Bundler::new(one, &images[0]);
+    options.sweep(&bundler, &places, &boots)?.run()?;
     Ok(places.path().to_owned())
 }
 
@@ -543,6 +561,7 @@ fn plans_of(checked: Checked) -> Vec<Selected> {
             file: file.clone(),
             hash: hash.clone(),
             compiled,
+            recorded: None,
         })
         .collect()
 }
@@ -551,6 +570,9 @@ fn plans_of(checked: Checked) -> Vec<Selected> {
 pub(super) fn images(selected: &[Selected]) -> Result<Vec<Vec<NodeImage>>, Failure> {
     let store = open_store()?;
     let suited = |one: &Selected| {
+        if let Some(recorded) = &one.recorded {
+            return Ok(recorded.images.clone());
+        }
         let images = node_images(&store, &one.compiled.plan, &one.compiled.origins)
             .map_err(|error| Placed::new(error, &one.compiled.origins))
             .or_exit(Exit::HostCannot)?;

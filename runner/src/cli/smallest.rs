@@ -7,10 +7,13 @@ use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
-use super::findings::{Finding, compiled};
+use super::artifact::open_store;
+use super::findings::Finding;
 use super::interrupt;
 use super::progress::{say, show};
+use super::recompile::{derived, is_copy};
 use super::recorded::Quiet;
+use crate::artifact::Store;
 use crate::explore::burst::Burst;
 use crate::explore::ground::{Source, Trouble};
 use crate::explore::minimize::{First, Smallest, minimize};
@@ -18,6 +21,7 @@ use crate::explore::trials::{Trial, Trials};
 use crate::explore::written::{Difference, Step};
 use crate::outcome::time::counted;
 use crate::plan::Plan;
+use crate::plan::kernel::KernelName;
 use crate::plan::model::Engine;
 use crate::property::Judgement;
 use crate::run::Outcome;
@@ -108,6 +112,9 @@ impl Finding<'_> {
 
     /// Does without the nodes that nothing names and the failure does not need.
     pub(super) fn leave_nodes_out(&self, folder: &Path, smallest: &mut Smallest) {
+        if !self.can_build_images() {
+            return;
+        }
         let fails = |difference: &Difference| {
             let (plan, outcome) = self.outcome(folder, difference)?;
             outcome.violates(&plan, &self.property)
@@ -137,9 +144,24 @@ impl Finding<'_> {
         }
     }
 
+    /// Whether images for fewer nodes can be made. A recording has those of the whole cluster only, so that
+    /// takes the project, and kernels that need not be fetched.
+    fn can_build_images(&self) -> bool {
+        let selected = self.sweep.selected;
+        let has_kernels = |store: Store| {
+            let mut kernels = selected.compiled.plan.nodes.iter().map(|node| &node.kernel);
+            kernels.all(|kernel| {
+                let cached = store.cached_kernel(&kernel.artifact(), kernel.image.hash());
+                kernel.name == KernelName::File || cached.is_some()
+            })
+        };
+        selected.recorded.is_none() || !is_copy(selected) && open_store().is_ok_and(has_kernels)
+    }
+
     /// Its plan, and what comes of a run of that from power-on; none if its scenario has mistakes.
     fn outcome(&self, folder: &Path, difference: &Difference) -> Option<(Plan, Outcome)> {
-        let compiled = compiled(folder, &self.text(folder, difference, None))?;
+        let text = self.text(folder, difference, None);
+        let compiled = derived(&self.sweep.selected.compiled, folder, &text)?;
         let (images, mut plan) = (self.images(&compiled).ok()?, compiled.plan);
         plan.run.stop_on_failure = true;
         let tape = crate::run::tape(&plan, difference.seed);
@@ -229,7 +251,8 @@ impl Finding<'_> {
         behind_ns: Option<u64>,
     ) -> Option<Trial> {
         let own = &self.sweep.selected.compiled.plan;
-        let mut plan = compiled(folder, &self.text(folder, difference, None))?.plan;
+        let text = self.text(folder, difference, None);
+        let mut plan = derived(&self.sweep.selected.compiled, folder, &text)?.plan;
         // They boot the same, so that nothing has to be built.
         if plan.nodes != own.nodes || plan.guests != own.guests {
             return None;

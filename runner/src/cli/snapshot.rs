@@ -4,22 +4,26 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
+use chaosrun_vmm::tape::Tape;
 use miette::Diagnostic;
 use thiserror::Error;
 
 use super::boots::BootMode;
 use super::guest::GuestArgs;
-use super::reproduce::{facts, run_one};
+use super::inputs::Bundler;
+use super::progress::say;
+use super::recorded::was_ended;
+use super::reproduce::{facts, followed, run_one};
 use super::run::{Options, images};
 use super::sweep::Selected;
 use super::{Exit, Failure, OrExit, boot, engines, files, print, units};
 use crate::artifact::node_image::NodeImage;
 use crate::filter::Selection;
 use crate::outcome::time::human_duration;
-use crate::plan::Compiled;
+use crate::plan::Plan;
 use crate::recording::{FileError, KeptMachine, Origin, Snapshot};
 use crate::run::campaign::{Leg, Task};
-use crate::run::{End, Halt};
+use crate::run::{End, Halt, Kept, Outcome};
 
 /// Keep a run at a moment in a file, from which `chaosrun run --from` goes on.
 #[derive(Debug, clap::Args)]
@@ -115,21 +119,12 @@ enum SnapshotError {
         help("`chaosrun snapshot take SCENARIO --at 5s -o FILE` makes one")
     )]
     Unusable { path: PathBuf, source: FileError },
-    #[error("`{}` was made by another build of chaosrun", path.display())]
+    #[error("`{}` was taken by another build of chaosrun, and its replay ends too early", path.display())]
     #[diagnostic(
         code(chaosrun::snapshot::other_build),
-        help(
-            "what machines do next is a matter of each version; take the snapshot again, or go on with the \
-             chaosrun that took it"
-        )
+        help("take the snapshot again, or continue it with the chaosrun that took it")
     )]
     OtherBuild { path: PathBuf },
-    #[error("{what} is not what the run in `{}` began with", path.display())]
-    #[diagnostic(
-        code(chaosrun::snapshot::other_artifacts),
-        help("a program or a kernel has changed since; take the snapshot again")
-    )]
-    OtherArtifacts { path: PathBuf, what: String },
 }
 
 impl Args {
@@ -179,25 +174,8 @@ impl TakeArgs {
     fn take(&self, one: &Selected, images: &[NodeImage]) -> Result<Exit, Failure> {
         let plan = &one.compiled.plan;
         let tape = crate::run::tape(plan, self.seed.unwrap_or(plan.run.seed_first));
-        let boots = self.boot.boots()?;
-        let traffic = tempfile::tempdir().map_err(SnapshotError::Traffic);
-        let traffic = traffic.or_exit(Exit::HostCannot)?;
-        let halt = Halt {
-            at_ns: self.at,
-            kept: Mutex::new(None),
-        };
-        let task = Task {
-            plan,
-            images,
-            tape: &tape,
-            engine_options: engines::StoppingArgs::default().options(),
-            captures: Some(traffic.path()),
-            boots: &boots,
-            jumps: None,
-            leg: Leg::To(&halt),
-        };
-        let outcome = run_one(task, self.jobs)?;
-        let Some(kept) = halt.kept.into_inner().unwrap_or_default() else {
+        let (outcome, kept) = run_to(self.at, plan, images, &tape, self.jobs, self.boot)?;
+        let Some(kept) = kept else {
             if let End::Stopped(why) = outcome.end {
                 print(&format!("{}: ended before its time: {why}\n", plan.name));
                 return Ok(Exit::Inconclusive);
@@ -213,8 +191,10 @@ impl TakeArgs {
             tape: &tape,
         };
         let path = &self.output;
-        let written = Snapshot::new(origin, &one.hash, &outcome, &kept)
-            .and_then(|snapshot| snapshot.write(path));
+        let written = Snapshot::new(origin, &one.hash, &outcome, &kept).and_then(|mut snapshot| {
+            Bundler::new(one, images).embed(&mut snapshot.recording);
+            snapshot.write(path)
+        });
         let failed = |source| SnapshotError::Unwritable {
             path: path.clone(),
             source,
@@ -227,7 +207,37 @@ impl TakeArgs {
     }
 }
 
-fn read(path: &Path) -> Result<Snapshot, Failure> {
+/// Runs from power-on, and saves the state at `at_ns` unless the run ends before.
+fn run_to(
+    at_ns: u64,
+    plan: &Plan,
+    images: &[NodeImage],
+    tape: &Tape,
+    jobs: Option<NonZeroUsize>,
+    boot: BootMode,
+) -> Result<(Outcome, Option<Kept>), Failure> {
+    let boots = boot.boots()?;
+    let traffic = tempfile::tempdir().map_err(SnapshotError::Traffic);
+    let traffic = traffic.or_exit(Exit::HostCannot)?;
+    let halt = Halt {
+        at_ns,
+        kept: Mutex::new(None),
+    };
+    let task = Task {
+        plan,
+        images,
+        tape,
+        engine_options: engines::StoppingArgs::default().options(),
+        captures: Some(traffic.path()),
+        boots: &boots,
+        jumps: None,
+        leg: Leg::To(&halt),
+    };
+    let outcome = run_one(task, jobs)?;
+    Ok((outcome, halt.kept.into_inner().unwrap_or_default()))
+}
+
+pub(super) fn read(path: &Path) -> Result<Snapshot, Failure> {
     let unusable = |source| SnapshotError::Unusable {
         path: path.to_owned(),
         source,
@@ -251,7 +261,10 @@ fn info(file: &Path, json: bool) -> Result<Exit, Failure> {
         return Ok(Exit::Passed);
     }
     facts(&snapshot.recording, "at");
-    let usable = build(snapshot.is_of_this_build());
+    let usable = match snapshot.is_of_this_build() {
+        true => "this one",
+        false => "another one; the state is restored by replay",
+    };
     print(&format!("{:<13} {usable}\n", "build"));
     print(&format!(
         "{:<13} {} KiB\n",
@@ -271,7 +284,8 @@ fn info_of_machine(kept: &KeptMachine, json: bool) -> Exit {
     let lines = [
         ("machine", kept.hardware.title()),
         ("at", human_duration(kept.at_ns)),
-        ("build", build(kept.is_of_this_build()).to_owned()),
+        ("model", kept.model.to_string()),
+        ("build", build(kept).to_owned()),
         ("state", format!("{} KiB", kept.size().div_ceil(1024))),
     ];
     for (what, value) in lines {
@@ -280,47 +294,62 @@ fn info_of_machine(kept: &KeptMachine, json: bool) -> Exit {
     Exit::Passed
 }
 
-/// Whether this build of chaosrun can go on, in words.
-fn build(same: bool) -> &'static str {
-    match same {
-        true => "this one",
-        false => "another one, and only that can go on",
+/// Which build saved a machine.
+fn build(kept: &KeptMachine) -> &'static str {
+    match (kept.is_of_this_build(), kept.can_resume()) {
+        (true, _) => "this one",
+        (false, true) => "another one",
+        (false, false) => "another one, and only that can resume it",
     }
 }
 
-/// A snapshot to go on from, with its plan as if it had been selected.
+/// A snapshot whose state this build can load, with its plan as if it had been selected. `None` if the
+/// user interrupted the replay that restores the state of another build's snapshot.
 ///
 /// # Errors
-/// It is none, or this chaosrun can't go on from there.
-pub(super) fn open(path: &Path) -> Result<(Snapshot, Selected), Failure> {
+/// It is no snapshot, what its nodes booted is not available, or the replay differs.
+pub(super) fn open(
+    path: &Path,
+    options: &Options,
+) -> Result<Option<(Snapshot, Selected)>, Failure> {
+    let owned = || path.to_owned();
     if let Ok(true) = KeptMachine::is_one(path) {
-        let path = path.to_owned();
-        return Err(SnapshotError::Machine { path }).or_exit(Exit::Usage);
+        return Err(SnapshotError::Machine { path: owned() }).or_exit(Exit::Usage);
     }
-    let snapshot = read(path)?;
-    if !snapshot.is_of_this_build() {
-        let path = path.to_owned();
-        return Err(SnapshotError::OtherBuild { path }).or_exit(Exit::Usage);
+    let mut snapshot = read(path)?;
+    let selected = Selected::of_snapshot(path, &snapshot)?;
+    if snapshot.is_of_this_build() && !snapshot.kept.is_empty() {
+        return Ok(Some((snapshot, selected)));
     }
-    let selected = Selected {
-        file: PathBuf::from(&snapshot.recording.file),
-        hash: snapshot.scenario_hash.clone(),
-        compiled: Compiled {
-            plan: snapshot.recording.plan.clone(),
-            origins: snapshot.origins.clone(),
-        },
+    let recording = &snapshot.recording;
+    let (at_ns, jobs) = (recording.end_ns, NonZeroUsize::new(options.jobs()));
+    say(&format!(
+        "chaosrun: restoring the snapshot by replaying its first {}",
+        human_duration(at_ns)
+    ));
+    let images = images(std::slice::from_ref(&selected))?.concat();
+    let (outcome, kept) = run_to(
+        at_ns,
+        &recording.plan,
+        &images,
+        &recording.tape,
+        jobs,
+        options.boot,
+    )?;
+    followed(recording, &outcome)?;
+    let Some(kept) = kept else {
+        return match was_ended(&outcome) {
+            true => Ok(None),
+            false => Err(SnapshotError::OtherBuild { path: owned() }).or_exit(Exit::HostCannot),
+        };
     };
-    Ok((snapshot, selected))
-}
-
-/// Makes sure that nodes boot what those of a snapshot booted.
-///
-/// # Errors
-/// They do not.
-pub(super) fn suits(path: &Path, snapshot: &Snapshot, images: &[NodeImage]) -> Result<(), Failure> {
-    let path = path.to_owned();
-    match snapshot.recording.other_image(images) {
-        None => Ok(()),
-        Some(what) => Err(SnapshotError::OtherArtifacts { path, what }).or_exit(Exit::HostCannot),
-    }
+    let unusable = |error: std::io::Error| SnapshotError::Unusable {
+        path: owned(),
+        source: error.into(),
+    };
+    snapshot.kept = kept
+        .to_bytes()
+        .map_err(unusable)
+        .or_exit(Exit::HostCannot)?;
+    Ok(Some((snapshot, selected)))
 }

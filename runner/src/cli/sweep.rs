@@ -1,23 +1,25 @@
 //! One scenario with all of its seeds: runs them, writes what each of them did as soon as it is over, and
 //! reports when what has to happen in one of all runs is settled.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use chaosrun_vmm::engine::EngineOptions;
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::Boots;
 
+use super::inputs::{Bundler, Inputs};
 use super::out::{Places, Unwritable, Written};
 use super::progress::Bars;
-use super::{Exit, Failure, OrExit, interrupt};
+use super::{Exit, Failure, OrExit, interrupt, recompile};
 use crate::artifact::node_image::NodeImage;
 use crate::dashboard::runs::{About, Ended, Runs};
 use crate::outcome::Verdict;
 use crate::outcome::model::{ErrorCause, Report, ToolError, WallClock};
 use crate::outcome::text::shell_line;
 use crate::outcome::time::{counted, human_duration};
-use crate::plan::Compiled;
+use crate::plan::{Compiled, Origins};
 use crate::property::{Judgement, Tally};
 use crate::recording::{Origin, Recording, Snapshot};
 use crate::run::campaign::{Leg, Task, TaskError, campaign};
@@ -33,6 +35,34 @@ pub(super) struct Selected {
     pub hash: String,
     /// The plan, with where things were written.
     pub compiled: Compiled,
+    /// What its nodes boot, if it comes from a recording instead of the project.
+    pub recorded: Option<Arc<Inputs>>,
+}
+
+impl Selected {
+    /// The scenario of the recording at `path`, with what its nodes booted.
+    pub fn of_recording(
+        path: &Path,
+        recording: &Recording,
+        origins: Origins,
+        hash: String,
+    ) -> Result<Self, Failure> {
+        Ok(Self {
+            file: PathBuf::from(&recording.file),
+            hash,
+            compiled: Compiled {
+                plan: recording.plan.clone(),
+                origins,
+            },
+            recorded: Some(Arc::new(Inputs::restore(path, recording)?)),
+        })
+    }
+
+    /// The scenario of the snapshot at `path`.
+    pub fn of_snapshot(path: &Path, snapshot: &Snapshot) -> Result<Self, Failure> {
+        let (origins, hash) = (snapshot.origins.clone(), snapshot.scenario_hash.clone());
+        Self::of_recording(path, &snapshot.recording, origins, hash)
+    }
 }
 
 /// Which runs are run a second time.
@@ -64,6 +94,7 @@ static NEVER: AtomicBool = AtomicBool::new(false);
 pub(super) struct Sweep<'a> {
     pub selected: &'a Selected,
     pub images: &'a [NodeImage],
+    pub bundler: &'a Bundler<'a>,
     pub places: &'a Places,
     pub seeds: Vec<u64>,
     /// What other timelines showed, which are not reported.
@@ -252,7 +283,9 @@ impl Sweep<'_> {
                 images: self.images,
                 tape: &run.tape,
             };
-            Recording::new(origin, outcome)
+            let mut recording = Recording::new(origin, outcome);
+            (self.bundler).attach(&mut recording, self.seeds.len(), self.places.top());
+            recording
         });
         self.places
             .write_recording(&run.folder, recording.as_ref(), written);
@@ -260,6 +293,9 @@ impl Sweep<'_> {
 
     /// What runs the same again, and nothing else of the file.
     fn command(&self, run: &Run) -> String {
+        if recompile::is_copy(self.bundler.selected) {
+            return shell_line(&["chaosrun", "reproduce", &run.folder.to_string_lossy()]);
+        }
         let (file, seed) = (
             self.selected.file.display().to_string(),
             run.tape.seed().to_string(),

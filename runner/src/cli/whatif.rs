@@ -6,6 +6,7 @@ use miette::Diagnostic;
 use thiserror::Error;
 
 use super::diagnostics::{Checked, Messages};
+use super::inputs::Bundler;
 use super::recorded::{Recorded, was_ended};
 use super::replay::moment;
 use super::reproduce::{followed, run_until};
@@ -137,12 +138,12 @@ impl Args {
             None => None,
         };
         let mut base = opened.recording.clone();
-        let images = match edited {
-            None => opened.images.clone(),
+        let images = match &edited {
+            None => opened.inputs.images.clone(),
             Some(edited) => {
-                let images = images(std::slice::from_ref(&edited))?.pop();
-                base.plan = edited.compiled.plan;
-                base.files = edited.compiled.origins.files;
+                let images = images(std::slice::from_ref(edited))?.pop();
+                base.plan = edited.compiled.plan.clone();
+                base.files = edited.compiled.origins.files.clone();
                 images.expect("there are images for each scenario")
             }
         };
@@ -169,7 +170,20 @@ impl Args {
         }
         self.tell(&was, &now);
         if let Some(path) = &self.record {
-            write(path, &images, &changed, &now)?;
+            let mut recording = recorded(&images, &changed, &now);
+            let bundled = match &edited {
+                Some(edited) => {
+                    Bundler::new(edited, &images).embed(&mut recording);
+                    Ok(())
+                }
+                None => (opened.inputs.bundle(&changed)).map(|bundle| recording.embed(&bundle)),
+            };
+            let written = bundled
+                .map_err(Into::into)
+                .and_then(|()| recording::write(path, &recording));
+            let path = path.clone();
+            (written.map_err(|source| WhatIfError::Unwritable { path, source }))
+                .or_exit(Exit::HostCannot)?;
         }
         if let Some(why) = now.unjudged(&changed.plan) {
             print(&format!(
@@ -280,7 +294,12 @@ fn edited(file: &Path, plan: &Plan) -> Result<Option<Selected>, Failure> {
         (&own.name, &own.variant) == (&plan.name, &plan.variant)
     });
     match same {
-        Some(index) => Ok(Some(all.swap_remove(index))),
+        Some(index) => {
+            let mut edited = all.swap_remove(index);
+            // Otherwise the model would be a difference too.
+            edited.compiled.plan.model = plan.model;
+            Ok(Some(edited))
+        }
         None => {
             let (file, name) = (file.to_owned(), plan.name.clone());
             Err(WhatIfError::OtherScenario { file, name }).or_exit(Exit::Usage)
@@ -326,12 +345,7 @@ fn list(faults: &[Happened]) {
     super::progress::say("chaosrun: say what is to be different, as in `--without-fault 1`");
 }
 
-fn write(
-    path: &Path,
-    images: &[NodeImage],
-    changed: &Recording,
-    outcome: &Outcome,
-) -> Result<(), Failure> {
+fn recorded(images: &[NodeImage], changed: &Recording, outcome: &Outcome) -> Recording {
     let origins = Origins {
         files: changed.files.clone(),
         ..Origins::default()
@@ -343,10 +357,5 @@ fn write(
         images,
         tape: &changed.tape,
     };
-    recording::write(path, &Recording::new(origin, outcome))
-        .map_err(|source| WhatIfError::Unwritable {
-            path: path.to_owned(),
-            source,
-        })
-        .or_exit(Exit::HostCannot)
+    Recording::new(origin, outcome)
 }

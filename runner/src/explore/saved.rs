@@ -1,8 +1,7 @@
 //! A search as a file, from which it goes on as if it had not ended.
 //!
 //! The file is JSON that people can read. It has the hash of what it says, so that one that was cut or
-//! changed is told, and is for the same machines and the same plan: others would lead to other moments by
-//! the same way.
+//! changed is noticed. It belongs to one plan, and so to that plan's machine model.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -50,6 +49,7 @@ pub struct Saved {
 struct File {
     format: u32,
     chaosrun: String,
+    /// The build that wrote it.
     machines: String,
     blake3: String,
     state: Box<RawValue>,
@@ -70,7 +70,7 @@ pub enum SavedError {
         /// The version that it has.
         found: u32,
     },
-    /// It was written by another chaosrun.
+    /// No longer returned: a search continues under its own machine model.
     #[error(
         "it was written by another build of chaosrun ({version}), whose machines may do something else"
     )]
@@ -129,10 +129,6 @@ impl Saved {
         if blake3::hash(file.state.get().as_bytes()).to_hex().as_str() != file.blake3 {
             return Err(SavedError::Damaged);
         }
-        if file.machines != crate::run::build() {
-            let version = file.chaosrun;
-            return Err(SavedError::Machines { version });
-        }
         Ok(serde_json::from_str(file.state.get())?)
     }
 }
@@ -180,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_cut_changed_or_is_foreign_is_refused() {
+    fn what_was_cut_or_changed_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join(NAME);
         assert!(matches!(Saved::read(folder.path()), Err(SavedError::Io(_))));
@@ -206,7 +202,7 @@ mod tests {
             changed(&format!("\"format\":{FORMAT}"), "\"format\":1"),
             SavedError::Format { found: 1 }
         ));
-        let machines = changed(chaosrun_vmm::SOURCES, "others");
-        assert!(matches!(machines, SavedError::Machines { .. }));
+        fs::write(&path, good.replace(chaosrun_vmm::SOURCES, "another build")).unwrap();
+        assert!(Saved::read(folder.path()).unwrap() == saved());
     }
 }

@@ -3,24 +3,25 @@
 //! A file is sealed, and needs neither kernel nor initial RAM disk. It has what the machine is made of, in
 //! JSON, and then what it showed so far and the machine itself.
 
-use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::Path;
 
+use chaosrun_vmm::SOURCES;
 use chaosrun_vmm::engine::{EngineKind, EngineOptions};
 use chaosrun_vmm::machine::{
     Interleaving, Machine, MachineConfig, MachineError, SavedMachine, StateHash,
 };
+use chaosrun_vmm::model::MachineModel;
 use chaosrun_vmm::sealed::{Kind, SealError};
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::time::VirtTime;
 use chaosrun_vmm::world::UnpackError;
-use chaosrun_vmm::{CpuModel, SOURCES};
 use serde::{Deserialize, Serialize};
 
-use super::file::{FileError, load, open, replace, seal};
+use super::file::{FileError, has_magic, load, open, replace, seal};
 
-/// The version changes with what a [`KeptMachine`] has.
+/// The state is stored as it is, and there is nothing to replay it from. So a change to its layout needs a
+/// new version and a reader for the old ones.
 const KIND: Kind = Kind {
     magic: *b"CRMACH\r\n",
     version: 2,
@@ -70,7 +71,7 @@ impl Hardware {
         format!("kernel {hash} memory {memory} vcpus {vcpus} seed {seed} {interleaving:?}")
     }
 
-    /// The configuration of the machine, which boots `kernel` and `initrd` if it is new.
+    /// [`Hardware::config_for`] machine model 1.
     #[must_use]
     pub fn config<'a>(
         &self,
@@ -78,21 +79,30 @@ impl Hardware {
         kernel: &'a [u8],
         initrd: Option<&'a [u8]>,
     ) -> MachineConfig<'a> {
-        let mut config = MachineConfig {
+        self.config_for(MachineModel::V1, engine_options, kernel, initrd)
+    }
+
+    /// The configuration of the machine, which boots `kernel` and `initrd` if it is new.
+    #[must_use]
+    pub fn config_for<'a>(
+        &self,
+        model: MachineModel,
+        engine_options: EngineOptions,
+        kernel: &'a [u8],
+        initrd: Option<&'a [u8]>,
+    ) -> MachineConfig<'a> {
+        MachineConfig {
+            model: model.cpu(self.avx2),
             engine: self.engine,
             engine_options,
             memory: self.memory,
             vcpus: self.vcpus,
             initrd,
             cmdline: self.cmdline.clone(),
-            tape: Tape::new(self.seed),
+            tape: Tape::new(self.seed).with_model(model),
             interleaving: self.interleaving,
             ..MachineConfig::new(kernel)
-        };
-        if self.avx2 {
-            config.model = CpuModel::v3();
         }
-        config
     }
 }
 
@@ -142,8 +152,11 @@ impl Course {
 /// A machine at a moment.
 #[derive(Serialize, Deserialize)]
 pub struct KeptMachine {
-    /// Which build of the machines kept it, and can go on.
+    /// The build of chaosrun that saved it.
     build: String,
+    /// Its machine model.
+    #[serde(default)]
+    pub model: MachineModel,
     /// What it is made of.
     pub hardware: Hardware,
     /// When it is, in nanoseconds of virtual time since power-on.
@@ -190,6 +203,7 @@ impl KeptMachine {
         saved.write(&mut out)?;
         Ok(Self {
             build: SOURCES.to_owned(),
+            model: machine.machine_model(),
             hardware,
             at_ns: machine.now().as_nanos(),
             state: out.finish()?,
@@ -201,7 +215,7 @@ impl KeptMachine {
     /// # Errors
     /// It is not what it says, or this host can't run it.
     pub fn resume(&self, engine_options: EngineOptions) -> Result<(Machine, Course), KeptError> {
-        let config = self.hardware.config(engine_options, &[], None);
+        let config = (self.hardware).config_for(self.model, engine_options, &[], None);
         let mut input = zstd::Decoder::new(&self.state[..])?;
         let mut length = [0; 8];
         input.read_exact(&mut length)?;
@@ -215,10 +229,16 @@ impl KeptMachine {
         Ok((Machine::resume(&config, &saved)?, course))
     }
 
-    /// Whether this build of chaosrun kept it. Another one's machines may do something else.
+    /// Whether this build of chaosrun saved it.
     #[must_use]
     pub fn is_of_this_build(&self) -> bool {
         self.build == SOURCES
+    }
+
+    /// Whether this build can resume it: its machine model is released, or this build saved it.
+    #[must_use]
+    pub fn can_resume(&self) -> bool {
+        self.model.is_released() || self.is_of_this_build()
     }
 
     /// How many bytes its state takes in a file.
@@ -240,8 +260,11 @@ impl KeptMachine {
     /// # Errors
     /// It is damaged, or of another version.
     pub fn from_bytes(file: &[u8]) -> Result<Option<Self>, FileError> {
-        match open::<Self>(KIND, file) {
-            Ok((kept, state)) => Ok(Some(Self { state, ..kept })),
+        match open::<Self>(KIND, KIND.version, file) {
+            Ok((kept, state)) => Ok(Some(Self {
+                state: state.to_vec(),
+                ..kept
+            })),
             Err(FileError::Seal(SealError::Magic)) => Ok(None),
             Err(error) => Err(error),
         }
@@ -261,10 +284,7 @@ impl KeptMachine {
     /// # Errors
     /// It can't be read.
     pub fn is_one(path: &Path) -> io::Result<bool> {
-        let mut magic = Vec::new();
-        let mut front = File::open(path)?.take(KIND.magic.len() as u64);
-        front.read_to_end(&mut magic)?;
-        Ok(magic == KIND.magic)
+        has_magic(KIND, path)
     }
 
     /// Reads a file, or `None` if it is one of another kind.

@@ -1,16 +1,19 @@
 //! Recordings: runs that anyone can run again, in another folder, process or machine, and compare.
 //!
-//! A run is a function of plan, seed and tape, so a recording has these, and what came of them: the chain of
-//! state hashes and the verdicts. What the nodes booted is in it by hashes, so that another kernel or program
-//! is told and not taken for a difference of the run.
+//! A run is a function of machine model, plan, seed and tape, so a recording has these, and what came of
+//! them: the chain of state hashes and the verdicts. It also has what the nodes booted, as a `bundle`.
 
+mod bundle;
 mod file;
-mod images;
 mod machine;
+mod objects;
+mod packed_v3;
+mod payload;
 mod snapshot;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use chaosrun_vmm::machine::StateHash;
 use chaosrun_vmm::tape::Tape;
@@ -20,7 +23,11 @@ pub use file::{FileError, read, write};
 pub use machine::{Course, Hardware, KeptError, KeptMachine};
 pub use snapshot::Snapshot;
 
+pub(crate) use bundle::{Bundle, BundleError, Contents};
+pub(crate) use objects::share;
+
 use crate::artifact::node_image::NodeImage;
+use crate::artifact::provenance::{PinnedPackages, Provenance};
 use crate::outcome::model::Verdict;
 use crate::plan::{Origins, Plan};
 use crate::run::Outcome;
@@ -40,9 +47,15 @@ pub(crate) fn named_in(folder: &Path, name: impl AsRef<Path>) -> PathBuf {
 pub struct Recording {
     /// The version of chaosrun that recorded it.
     pub chaosrun: String,
+    /// The commit of that chaosrun, if it is known.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub commit: String,
+    /// The fingerprint of its sources, see [`crate::run::build`].
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    build: String,
     /// The scenario's file, as it was given.
     pub file: String,
-    /// Its text and that of the files that it includes, by their names. They are for people: the plan is run.
+    /// Its text and that of the files that it includes, by their names. The plan is what runs.
     #[serde(default)]
     pub texts: BTreeMap<String, String>,
     /// The plan.
@@ -68,9 +81,12 @@ pub struct Recording {
     pub instructions: u64,
     /// The verdicts by the properties' names.
     pub verdicts: BTreeMap<String, Verdict>,
-    /// What the nodes booted, for machines that have none of it; empty if only its hashes are known.
+    /// The contents of what the nodes booted. Format 3 has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    bundle: Option<bundle::Manifest>,
+    /// The bundle's payload, or the images of a packed recording of format 3. Empty if it is not here.
     #[serde(skip)]
-    packed: Vec<u8>,
+    payload: Arc<[u8]>,
 }
 
 /// See [`Recording::events`].
@@ -158,7 +174,21 @@ impl Recording {
     pub fn new(origin: Origin<'_>, outcome: &Outcome) -> Self {
         let judged = outcome.judgements.iter();
         Self {
+            chain: outcome.chain.iter().map(Link::of).collect(),
+            events: last_events(outcome),
+            end_ns: outcome.end_ns,
+            instructions: outcome.instructions,
+            verdicts: judged.map(|j| (j.name.clone(), j.verdict)).collect(),
+            ..Self::at_power_on(origin)
+        }
+    }
+
+    /// The recording of a run that has not started.
+    fn at_power_on(origin: Origin<'_>) -> Self {
+        Self {
             chaosrun: env!("CARGO_PKG_VERSION").to_owned(),
+            commit: env!("CHAOSRUN_BUILD_COMMIT").to_owned(),
+            build: crate::run::build(),
             file: origin.file.to_owned(),
             texts: origin.origins.texts.clone(),
             plan: origin.plan.clone(),
@@ -166,12 +196,13 @@ impl Recording {
             folder: std::env::current_dir().unwrap_or_default(),
             tape: origin.tape.clone(),
             images: origin.images.iter().map(image).collect(),
-            chain: outcome.chain.iter().map(Link::of).collect(),
-            events: last_events(outcome),
-            end_ns: outcome.end_ns,
-            instructions: outcome.instructions,
-            verdicts: judged.map(|j| (j.name.clone(), j.verdict)).collect(),
-            packed: Vec::new(),
+            chain: Vec::new(),
+            events: Vec::new(),
+            end_ns: 0,
+            instructions: 0,
+            verdicts: BTreeMap::new(),
+            bundle: None,
+            payload: Arc::default(),
         }
     }
 
@@ -182,24 +213,76 @@ impl Recording {
         }
     }
 
-    /// Puts in what the nodes boot, so that it can be run where there is neither a program nor a kernel.
+    /// Embeds everything that the nodes boot, so that it replays without the project and the network.
     ///
     /// # Errors
-    /// That is too large.
+    /// That is too large, or a disk's file has changed.
     pub fn pack(&mut self, images: &[NodeImage]) -> Result<(), FileError> {
-        self.packed = images::pack(images)?;
+        self.embed(&Bundle::build(images, &Provenance::default())?);
         Ok(())
     }
 
-    /// What the nodes boot, if it was put in.
+    /// What the nodes boot, if all of it is embedded.
     ///
     /// # Errors
     /// It is damaged.
     pub fn unpack(&self) -> Result<Option<Vec<NodeImage>>, FileError> {
-        match self.packed.is_empty() {
-            true => Ok(None),
-            false => images::unpack(&self.packed).map(Some),
+        if self.payload.is_empty() || !self.references().is_empty() {
+            return Ok(None);
         }
+        Ok(Some(match self.bundle() {
+            Some(bundle) => bundle.open(None)?.images,
+            None => packed_v3::unpack(&self.payload)?,
+        }))
+    }
+
+    pub(crate) fn embed(&mut self, bundle: &Bundle) {
+        self.bundle = Some(bundle.manifest.clone());
+        self.payload = Arc::clone(&bundle.payload);
+    }
+
+    /// Names a bundle whose payload is in the object store.
+    pub(crate) fn refer_to(&mut self, bundle: &Bundle) {
+        self.bundle = Some(bundle.manifest.clone());
+        self.payload = Arc::default();
+    }
+
+    /// Its bundle, if it has one and the payload is here.
+    pub(crate) fn bundle(&self) -> Option<Bundle> {
+        let manifest = self.bundle.clone().filter(|_| !self.payload.is_empty())?;
+        let payload = Arc::clone(&self.payload);
+        Some(Bundle { manifest, payload })
+    }
+
+    /// Whether it names a payload that was not found in an object store.
+    pub(crate) fn lacks_payload(&self) -> bool {
+        self.bundle.is_some() && self.payload.is_empty()
+    }
+
+    /// The size of what is embedded, in bytes.
+    pub(crate) fn embedded_bytes(&self) -> usize {
+        self.payload.len()
+    }
+
+    /// The Debian packages that it names instead of embedding them.
+    pub(crate) fn references(&self) -> Vec<&PinnedPackages> {
+        self.bundle
+            .iter()
+            .flat_map(bundle::Manifest::references)
+            .collect()
+    }
+
+    /// The version and the commit of the chaosrun that recorded it.
+    pub(crate) fn recorder(&self) -> String {
+        match self.commit.as_str() {
+            "" => self.chaosrun.clone(),
+            commit => format!("{} ({commit})", self.chaosrun),
+        }
+    }
+
+    /// Whether its machine model may have changed since: it is unreleased, and another build recorded it.
+    pub(crate) fn model_may_differ(&self) -> bool {
+        !self.tape.model().is_released() && self.build != crate::run::build()
     }
 
     /// The properties that were violated.
@@ -224,9 +307,7 @@ impl Recording {
             if *kernel != own.kernel {
                 Some(format!("the kernel of {node}"))
             } else if *initrd != own.initrd {
-                Some(format!(
-                    "the initial RAM disk of {node}, which has its programs"
-                ))
+                Some(format!("the initial RAM disk of {node}"))
             } else if *cmdline != own.cmdline {
                 Some(format!("the kernel's command line of {node}"))
             } else {
@@ -267,7 +348,8 @@ impl Recording {
     pub fn follows(&self, chain: &[StateHash]) -> Result<usize, u64> {
         let mut equal = 0;
         for link in chain.iter().map(Link::of) {
-            let recorded = self.chain.iter().find(|own| own.time_ns == link.time_ns);
+            let at = self.chain.partition_point(|own| own.time_ns < link.time_ns);
+            let recorded = self.chain.get(at).filter(|own| own.time_ns == link.time_ns);
             match recorded {
                 Some(recorded) if *recorded == link => equal += 1,
                 Some(_) => return Err(link.time_ns),

@@ -11,6 +11,9 @@ mod bare;
 mod kept;
 mod kernels;
 mod kvm;
+mod mirrors;
+mod released;
+mod signed_archive;
 
 /// A directory for a test, with a cache of its own.
 struct World {
@@ -304,21 +307,6 @@ fn the_cache_is_where_xdg_says_and_starts_empty() {
 }
 
 #[test]
-fn without_apt_the_host_is_told_to_lack_it() {
-    let world = World::new();
-    let output = world
-        .command(&["boot", "debian"])
-        .env("PATH", "/nowhere")
-        .output()
-        .unwrap();
-    assert_exit(
-        &output,
-        69,
-        &["artifact::no_apt", "apt-get", "path of a kernel"],
-    );
-}
-
-#[test]
 fn missing_build_tools_are_named_with_their_packages_in_one_message() {
     let world = World::new();
     let output = world
@@ -331,10 +319,10 @@ fn missing_build_tools_are_named_with_their_packages_in_one_message() {
         69,
         &[
             "missing_tools",
-            "`flex`",
-            "`bc`",
+            "`gcc`",
+            "`ld`",
             "apt-get install",
-            "bison",
+            "binutils",
         ],
     );
 }
@@ -365,8 +353,8 @@ fn ctrl_c_ends_a_run_in_good_order() {
     BufReader::new(child.stdout.take().unwrap())
         .read_line(&mut line)
         .unwrap();
-    let killed = Command::new("kill")
-        .args(["-INT", &child.id().to_string()])
+    let killed = Command::new("sh")
+        .args(["-c", "kill -s INT \"$0\"", &child.id().to_string()])
         .status()
         .unwrap();
     let mut said = String::new();

@@ -108,6 +108,7 @@ fn child_is_equal(kernel: &str, vcpus: u32, run: u32, first: &Outcome) {
         "fresh",
         // As machines of the library have by default.
         "--avx2=false",
+        "--model=1",
     ]);
     command
         .args(["--hash-every", HASH_EVERY_OPTION])

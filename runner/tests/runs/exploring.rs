@@ -608,15 +608,13 @@ fn what_can_not_go_on_is_refused_by_name() {
     let good = fs::read_to_string(&path).unwrap();
     fs::write(&path, good.replace("\"seed\":1", "\"seed\":2")).unwrap();
     says(&["resume", "out"], USAGE, "it is damaged");
-    fs::write(&path, good).unwrap();
+    fs::write(&path, &good).unwrap();
     let scenario = fs::read_to_string(place.path("test.kdl")).unwrap();
     fs::write(place.path("test.kdl"), scenario.replace("64MiB", "65MiB")).unwrap();
-    says(
-        &["resume", "out"],
-        HOST_CANNOT,
-        "chaosrun::resume::other_scenario",
-    );
-    says(&["resume", "out"], HOST_CANNOT, "line 4 was `node \"n1\"");
+    says(&["resume", "out"], PASSED, "line 4 was `node \"n1\"");
+    fs::write(&path, good).unwrap();
+    fs::remove_file(place.path("out/start.snap")).unwrap();
+    says(&["resume", "out"], HOST_CANNOT, "resume::other_scenario");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use crate::program::{HOST_CANNOT, PASSED, PROPERTY_FAILED, Place, cluster, run};
+use crate::program::{PASSED, PROPERTY_FAILED, Place, cluster, run};
 
 const USAGE: Option<i32> = Some(2);
 
@@ -57,7 +57,7 @@ fn a_recording_has_its_scenario_and_tells_where_that_was_edited() {
     assert!(!said(&inside(&["reproduce", "."])).contains("has changed"));
     let edited = panics().replace(r#"duration="1s""#, r#"duration="2s""#);
     fs::write(place.path("test.kdl"), edited).unwrap();
-    for (command, code) in [("reproduce", PASSED), ("minimize", HOST_CANNOT)] {
+    for (command, code) in [("reproduce", PASSED), ("minimize", PROPERTY_FAILED)] {
         let output = inside(&[command, "."]);
         let said = said(&output);
         assert_eq!(output.status.code(), code, "{said}");
@@ -69,29 +69,28 @@ fn a_recording_has_its_scenario_and_tells_where_that_was_edited() {
 }
 
 #[test]
-fn a_packed_recording_runs_where_there_is_neither_kernel_nor_program() {
+fn a_recording_replays_and_has_symbols_without_cache_or_compiler() {
     let (place, ran) = run(&panics(), &[]);
     ran.exits(PROPERTY_FAILED);
-    let packed = chaosrun(&place.path(""), &["pack", "out", "-o", "packed.crr"]);
-    assert_eq!(packed.status.code(), PASSED, "{}", said(&packed));
-    let elsewhere = tempfile::tempdir().unwrap();
-    let run = |name: &str| {
+    let cache = tempfile::tempdir().unwrap();
+    let run = |args: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
-        // Nothing can be built or fetched.
-        command
-            .env("PATH", "")
-            .env("XDG_CACHE_HOME", elsewhere.path());
-        command
-            .arg("reproduce")
-            .arg(place.path(name))
-            .output()
-            .unwrap()
+        // `tiny` is built on the host, so it is embedded too, and nothing has to be fetched.
+        command.env("PATH", "").env("XDG_CACHE_HOME", cache.path());
+        let output = command.current_dir(place.path("")).args(args).output();
+        said(&output.unwrap())
     };
-    let plain = run("out");
-    assert_eq!(plain.status.code(), HOST_CANNOT, "{}", said(&plain));
-    let packed = run("packed.crr");
-    assert_eq!(packed.status.code(), PASSED, "{}", said(&packed));
-    assert!(said(&packed).contains("fails as recorded: no-panic"));
+    let replayed = run(&["reproduce", "out"]);
+    assert!(
+        replayed.contains("fails as recorded: no-panic"),
+        "{replayed}"
+    );
+    let debug = |line: &str| run(&["debug", "out", "--json", "-c", "goto failure", "-c", line]);
+    let threads = debug("threads calm");
+    let answer = threads.lines().nth(1).unwrap_or_default();
+    let answer: serde_json::Value = serde_json::from_str(answer).expect(&threads);
+    let stack = debug(&format!("backtrace calm {}", answer[0]["thread"]));
+    assert!(stack.contains("misbehave/src/"), "{stack}");
 }
 
 #[test]
@@ -152,31 +151,4 @@ fn what_is_no_recording_is_refused_with_the_reason() {
     }
     let missing = chaosrun(&place.path(""), &["reproduce", "none.crr"]);
     assert_eq!(missing.status.code(), USAGE, "{}", said(&missing));
-}
-
-#[test]
-fn another_kernel_than_the_recorded_one_is_told() {
-    let place = Place::new(
-        r#"scenario "test" schema=1 {
-            kernel path="kernel"
-            node "n1" { memory "64MiB"; }
-            ready within="1s"
-            run duration="100ms"
-        }"#,
-    );
-    // It sends a byte to a port that nothing listens at, and halts for ever.
-    let mut code = crate::elf::out(0x80, 1);
-    code.push(0xf4);
-    fs::write(place.path("kernel"), crate::elf::executable(&code)).unwrap();
-    let output = place.command(&["--record"]).output().unwrap();
-    assert!(
-        place.path("out/recording.crr").exists(),
-        "{}",
-        said(&output)
-    );
-    code.push(0xf4);
-    fs::write(place.path("kernel"), crate::elf::executable(&code)).unwrap();
-    let output = chaosrun(&place.path(""), &["reproduce", "out"]);
-    assert_eq!(output.status.code(), HOST_CANNOT, "{}", said(&output));
-    assert!(said(&output).contains("kernel"), "{}", said(&output));
 }

@@ -13,10 +13,12 @@ use crate::recordings::{chaosrun, said};
 
 const USAGE: Option<i32> = Some(2);
 
+const NONDETERMINISM: Option<i32> = Some(6);
+
 /// What files of snapshots have in front.
 const KIND: Kind = Kind {
     magic: *b"CRSNAP\r\n",
-    version: 3,
+    version: 4,
 };
 
 /// Runs a subcommand that has to end so.
@@ -135,22 +137,53 @@ fn what_is_no_snapshot_is_refused_with_the_reason() {
         refused(&good[..length], "it is damaged");
     }
     refused(&[], "it is a file of another kind");
+}
 
-    // One of another build is shown, and does not go on.
-    fs::write(place.path("bad.crs"), of_another_build(&good)).unwrap();
-    let said = ends(&folder, &["snapshot", "info", "bad.crs"], PASSED);
+#[test]
+fn another_build_restores_a_snapshot_by_replay_whatever_became_of_the_project() {
+    let place = bare();
+    let folder = place.path("");
+    ends(&folder, &TAKE, PASSED);
+    let good = fs::read(place.path("a.crs")).unwrap();
+    fs::write(place.path("other.crs"), of_another_build(&good, &[])).unwrap();
+    let said = ends(&folder, &["snapshot", "info", "other.crs"], PASSED);
     assert!(said.contains("another one"), "{said}");
-    let said = ends(&folder, &["run", "--from", "bad.crs"], USAGE);
-    assert!(said.contains("another build of chaosrun"), "{said}");
-
-    // And so is one whose nodes boot something else now.
     write_kernel(&place, &[0x90]);
-    let said = ends(&folder, &["run", "--from", "a.crs"], HOST_CANNOT);
-    assert!(said.contains("`kernel` changed"), "{said}");
+    let hashes = ["a.crs", "other.crs"].map(|name| {
+        let ran = place.ran(&mut from(&folder, name));
+        assert_eq!(ran.stderr.contains("by replaying"), name == "other.crs");
+        ran.report()["run"]["state_hash"].clone()
+    });
+    assert!(
+        hashes[0].is_string() && hashes[0] == hashes[1],
+        "{hashes:?}"
+    );
+
+    // A replay that leads elsewhere is not continued.
+    let more_memory = (":67108864", ":134217728");
+    let other = of_another_build(&good, &[more_memory]);
+    fs::write(place.path("other.crs"), other).unwrap();
+    let said = ends(&folder, &["run", "--from", "other.crs"], NONDETERMINISM);
+    assert!(said.contains("not the recorded one"), "{said}");
+    // Under a model that may have changed since, that is no nondeterminism.
+    let edits = [more_memory, (r#""build":""#, r#""build":"earlier"#)];
+    fs::write(place.path("other.crs"), of_another_build(&good, &edits)).unwrap();
+    let expected = match chaosrun_vmm::model::MachineModel::NEWEST.is_released() {
+        true => NONDETERMINISM,
+        false => HOST_CANNOT,
+    };
+    ends(&folder, &["run", "--from", "other.crs"], expected);
+}
+
+fn from(folder: &Path, snapshot: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    command.current_dir(folder);
+    command.args(["run", "--from", snapshot, "--out", "out"]);
+    command
 }
 
 /// The snapshot as another build of chaosrun would have written it.
-fn of_another_build(file: &[u8]) -> Vec<u8> {
+fn of_another_build(file: &[u8], edits: &[(&str, &str)]) -> Vec<u8> {
     let content = KIND.open(file).unwrap();
     let (length, rest) = content.split_first_chunk().unwrap();
     let (text, kept) = rest.split_at(u64::from_le_bytes(*length) as usize);
@@ -158,6 +191,7 @@ fn of_another_build(file: &[u8]) -> Vec<u8> {
     let front = r#"{"build":""#;
     let rest = text.strip_prefix(front).expect("the build comes first");
     let text = format!("{front}0{}", &rest[1..]).replacen("\"0", "\"another", 1);
+    let text = (edits.iter()).fold(text, |text, (from, to)| text.replace(from, to));
     let text = zstd::encode_all(text.as_bytes(), 1).unwrap();
     let length = (text.len() as u64).to_le_bytes();
     KIND.seal(&[&length, &text[..], kept].concat())

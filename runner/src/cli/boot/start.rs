@@ -6,6 +6,7 @@ use std::path::Path;
 use chaosrun_vmm::SOURCES;
 use chaosrun_vmm::engine::{EngineKind, EngineOptions};
 use chaosrun_vmm::machine::{Machine, MachineError};
+use chaosrun_vmm::model::MachineModel;
 use miette::Diagnostic;
 use thiserror::Error;
 
@@ -37,12 +38,11 @@ enum KeepError {
         help("`chaosrun boot KERNEL --for 5s --keep FILE` makes such a file")
     )]
     Stands { path: String, source: KeptError },
-    #[error("`{path}` was made by another build of chaosrun")]
+    #[error("`{path}` was saved by another development build of chaosrun")]
     #[diagnostic(
         code(chaosrun::boot::other_build),
         help(
-            "what machines do next is a matter of each version; keep the machine again, or go on with the \
-             chaosrun that kept it"
+            "its machine model is unreleased and may have changed; resume it with the build that saved it"
         )
     )]
     OtherBuild { path: String },
@@ -74,9 +74,9 @@ struct Cached {
 
 impl Cached {
     /// The place of a machine whose state is hashed so often.
-    fn of(hardware: &Hardware, limits: &Limits) -> Result<Self, Failure> {
+    fn of(hardware: &Hardware, model: MachineModel, limits: &Limits) -> Result<Self, Failure> {
         let files = Hoard::of_machines(&open_store()?).or_exit(Exit::HostCannot)?;
-        let parts = (SOURCES, hardware, limits.hash_every);
+        let parts = (SOURCES, model, hardware, limits.hash_every);
         let text = serde_json::to_vec(&parts).unwrap_or_default();
         let name = format!("{:.32}", blake3::hash(&text).to_hex());
         Ok(Self { files, name })
@@ -111,11 +111,11 @@ impl Start {
         if let Some(kept) = open(&args.kernel)? {
             return Self::from_file(kept, args, limits);
         }
-        let options = args.engine_options();
+        let (options, model) = (args.engine_options(), args.model);
         let guest = Guest::load(args)?;
         let hardware = guest.hardware();
         let exact = hardware.engine == EngineKind::Exact;
-        let cache = (cached && exact).then(|| Cached::of(&hardware, limits));
+        let cache = (cached && exact).then(|| Cached::of(&hardware, model, limits));
         let cache = cache.transpose()?;
         let known = cache.as_ref().and_then(|cache| cache.find(limits, options));
         let (machine, course) = match known {
@@ -205,7 +205,7 @@ pub(in super::super) fn open(path: &str) -> Result<Option<KeptMachine>, Failure>
     }
     let path = path.to_owned();
     match KeptMachine::read(Path::new(&path)) {
-        Ok(Some(kept)) if !kept.is_of_this_build() => {
+        Ok(Some(kept)) if !kept.can_resume() => {
             Err(KeepError::OtherBuild { path }).or_exit(Exit::Usage)
         }
         Ok(kept) => Ok(kept),

@@ -1,0 +1,243 @@
+//! What the nodes of a recorded run booted: stored with new recordings, and restored from old ones.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::OnceLock;
+
+use miette::Diagnostic;
+use thiserror::Error;
+
+use super::artifact::open_store;
+use super::progress::say;
+use super::sweep::Selected;
+use super::{Exit, Failure, engines};
+use crate::artifact::node_image::{NodeImage, node_images};
+use crate::artifact::provenance::{self, DebugProgram, Provenance};
+use crate::artifact::{ArtifactError, Store};
+use crate::outcome::text::shell_line;
+use crate::plan::Origins;
+use crate::recording::{self, Bundle, BundleError, Contents, Recording};
+
+/// How many bytes the recordings of one scenario may embed together. Beyond it they share one copy.
+const EMBEDDED_MAX: u64 = 64 << 20;
+
+/// The restored inputs of a recorded run.
+pub(super) struct Inputs {
+    pub images: Vec<NodeImage>,
+    /// The programs that the recording has, by guest.
+    programs: BTreeMap<String, DebugProgram>,
+    /// Where they came from, unless the recording is older than bundles.
+    bundle: Option<Bundle>,
+}
+
+/// The bytes that a recorded run booted are not available.
+#[derive(Debug, Error, Diagnostic)]
+#[error("cannot restore what the nodes of `{path}` booted")]
+#[diagnostic(
+    code(chaosrun::recording::other_artifacts),
+    help("{advice}`{current}` runs the recorded faults against today's build instead")
+)]
+struct Unavailable {
+    path: String,
+    advice: &'static str,
+    current: String,
+    source: Missing,
+}
+
+#[derive(Debug, Error)]
+enum Missing {
+    #[error(transparent)]
+    Bundle(#[from] BundleError),
+    #[error("`{0}` has changed since the run")]
+    Changed(String),
+    #[error(
+        "the kernel `{0}` has been updated since the run, and the cache no longer has the old one"
+    )]
+    Kernel(String),
+    #[error(transparent)]
+    Artifact(ArtifactError),
+    #[error("{0} differs from the recorded one: init or a program was built by another toolchain")]
+    Image(String),
+    #[error(transparent)]
+    Packed(#[from] recording::FileError),
+}
+
+impl From<ArtifactError> for Missing {
+    fn from(error: ArtifactError) -> Self {
+        match error {
+            ArtifactError::Changed { path } => Self::Changed(path.display().to_string()),
+            ArtifactError::OtherKernel { name } => Self::Kernel(name),
+            other => Self::Artifact(other),
+        }
+    }
+}
+
+fn origins(recording: &Recording) -> Origins {
+    Origins {
+        files: recording.files.clone(),
+        ..Origins::default()
+    }
+}
+
+/// The error for a recording at `path` whose inputs are missing.
+fn unavailable(path: &Path, recording: &Recording, source: Missing) -> Failure {
+    let path = path.display().to_string();
+    let advice = match source {
+        Missing::Bundle(_) | Missing::Packed(_) => "",
+        _ if recording.lacks_payload() => {
+            "it was separated from the `recorded-objects` folder of its run; `chaosrun pack` makes a \
+             single file of it where that folder is. "
+        }
+        _ => "it does not embed its programs, so it needs the project and the cache as they were. ",
+    };
+    let error = Unavailable {
+        current: shell_line(&["chaosrun", "reproduce", "--current", &path]),
+        path,
+        advice,
+        source,
+    };
+    Failure::new(Exit::HostCannot, error)
+}
+
+impl Inputs {
+    /// Restores the inputs of the recording at `path`: from the file if it has them, or else from the
+    /// project.
+    pub fn restore(path: &Path, recording: &Recording) -> Result<Self, Failure> {
+        let store = open_store()?.without_commands();
+        let inputs = Self::find(&store, recording);
+        let inputs = inputs.map_err(|missing| unavailable(path, recording, missing))?;
+        check(path, recording, &inputs.images)?;
+        engines::suit(&recording.plan, &inputs.images)?;
+        Ok(inputs)
+    }
+
+    fn find(store: &Store, recording: &Recording) -> Result<Self, Missing> {
+        let bundle = recording.bundle();
+        let Contents { images, programs } = match &bundle {
+            Some(bundle) => bundle.open(Some(store))?,
+            None => Contents {
+                images: match recording.unpack()? {
+                    Some(images) => images,
+                    None => node_images(store, &recording.plan, &origins(recording))?,
+                },
+                programs: BTreeMap::new(),
+            },
+        };
+        Ok(Self {
+            images,
+            programs,
+            bundle,
+        })
+    }
+
+    /// The programs of crate and binary guests. For a recording without a bundle they come from the project
+    /// if it is unchanged, or else from the initial RAM disks, without the debug information of crates.
+    pub fn programs(&self, recording: &Recording) -> BTreeMap<String, DebugProgram> {
+        let mut programs = self.programs.clone();
+        if let (None, Ok(store)) = (&self.bundle, open_store()) {
+            programs = provenance::programs(&store, &recording.plan, &origins(recording));
+        }
+        for guest in recording.plan.guests.keys() {
+            if !programs.contains_key(guest)
+                && let Some(loaded) = self.images.iter().find_map(|image| image.program(guest))
+            {
+                let program = DebugProgram {
+                    loaded: loaded.into(),
+                    symbols: loaded.into(),
+                    sources: None,
+                };
+                programs.insert(guest.clone(), program);
+            }
+        }
+        programs
+    }
+
+    /// The same inputs for another recording.
+    pub fn bundle(&self, recording: &Recording) -> Result<Bundle, BundleError> {
+        match &self.bundle {
+            Some(bundle) => Ok(bundle.clone()),
+            None => self.pack(recording),
+        }
+    }
+
+    /// A bundle that embeds Debian's parts too.
+    pub fn pack(&self, recording: &Recording) -> Result<Bundle, BundleError> {
+        let provenance = Provenance {
+            programs: self.programs(recording),
+            ..Provenance::default()
+        };
+        Bundle::build(&self.images, &provenance)
+    }
+}
+
+/// Makes sure that `images` are what the recording at `path` booted.
+pub(super) fn check(
+    path: &Path,
+    recording: &Recording,
+    images: &[NodeImage],
+) -> Result<(), Failure> {
+    match recording.other_image(images) {
+        None => Ok(()),
+        Some(what) => Err(unavailable(path, recording, Missing::Image(what))),
+    }
+}
+
+/// Bundles the images of a scenario when its first recording is written.
+pub(super) struct Bundler<'a> {
+    pub selected: &'a Selected,
+    pub images: &'a [NodeImage],
+    bundle: OnceLock<Option<Bundle>>,
+    /// Whether the payload is in the object store.
+    shared: OnceLock<bool>,
+}
+
+impl<'a> Bundler<'a> {
+    pub fn new(selected: &'a Selected, images: &'a [NodeImage]) -> Self {
+        Self {
+            selected,
+            images,
+            bundle: OnceLock::new(),
+            shared: OnceLock::new(),
+        }
+    }
+
+    /// Embeds the images in a recording.
+    pub fn embed(&self, recording: &mut Recording) {
+        if let Some(bundle) = self.bundle() {
+            recording.embed(bundle);
+        }
+    }
+
+    /// Adds the images to one of up to `copies` recordings below the output folder `root`.
+    pub fn attach(&self, recording: &mut Recording, copies: usize, root: &Path) {
+        let Some(bundle) = self.bundle() else { return };
+        let is_large = bundle.bytes().saturating_mul(copies as u64) > EMBEDDED_MAX;
+        let share = || recording::share(root, bundle).is_ok();
+        match is_large && *self.shared.get_or_init(share) {
+            true => recording.refer_to(bundle),
+            false => recording.embed(bundle),
+        }
+    }
+
+    fn bundle(&self) -> Option<&Bundle> {
+        let build = || {
+            let recorded = self.selected.recorded.as_ref();
+            if let Some(bundle) = recorded.and_then(|inputs| inputs.bundle.clone()) {
+                return Some(bundle);
+            }
+            let compiled = &self.selected.compiled;
+            let known = |store: Store| Provenance::of(&store, &compiled.plan, &compiled.origins);
+            let provenance = open_store().map(known).unwrap_or_default();
+            let warn = |error: &BundleError| {
+                say(&format!(
+                    "chaosrun: recordings of {} will need the project's files as they are now: {error}",
+                    compiled.plan.name
+                ));
+            };
+            Bundle::build(self.images, &provenance)
+                .inspect_err(warn)
+                .ok()
+        };
+        self.bundle.get_or_init(build).as_ref()
+    }
+}

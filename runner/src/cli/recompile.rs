@@ -1,0 +1,156 @@
+//! Scenarios derived from one that has already run, such as findings and the minimiser's trials.
+//!
+//! They are compiled without looking at programs, kernels or other files, and boot what the original
+//! booted. So they keep working after the user has rebuilt or deleted the project.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::path::{Component, Path, PathBuf};
+
+use super::out::writing;
+use super::progress::say;
+use super::sweep::Selected;
+use super::{Exit, Failure, OrExit};
+use crate::plan::artifacts::{Package, Problem};
+use crate::plan::model::{Artifact, DiskSource};
+use crate::plan::{Artifacts, Compiled, NamesOnly, compile_all};
+use crate::recording::named_in;
+use crate::scenario::load_text;
+use crate::scenario::source::{self, Language};
+
+/// The folder, below an output folder, for the scenario's files as they were recorded.
+const COPY: &str = "recorded-scenario";
+
+/// Compiles `text`, a scenario in `folder` that includes the one of `original`. `None` if it is invalid.
+pub(super) fn derived(original: &Compiled, folder: &Path, text: &str) -> Option<Compiled> {
+    // Reports name places in the included files relative to this.
+    let name = folder.join("scenario.kdl").display().to_string();
+    let mut loaded = load_text(text, Language::Kdl, &name, Path::new(""));
+    let mut compiled = compile_all(&mut loaded, &Recorded(original)).pop()?;
+    let plan = &mut compiled.plan;
+    for (name, guest) in &mut plan.guests {
+        guest.clone_from(original.plan.guests.get(name)?);
+    }
+    for node in &mut plan.nodes {
+        let own = original
+            .plan
+            .nodes
+            .iter()
+            .find(|own| own.name == node.name)?;
+        node.engine = own.engine;
+        node.kernel.clone_from(&own.kernel);
+        node.files.clone_from(&own.files);
+        node.disks.clone_from(&own.disks);
+    }
+    compiled.origins.files.clone_from(&original.origins.files);
+    Some(compiled)
+}
+
+/// Stands in for the host's files. Only the sizes of disk images affect the rest of a plan.
+struct Recorded<'a>(&'a Compiled);
+
+impl Artifacts for Recorded<'_> {
+    fn disk(&self, path: &Path) -> Result<Artifact, Problem> {
+        let disks = self.0.plan.nodes.iter().flat_map(|node| &node.disks);
+        let images = disks.filter_map(|disk| match &disk.source {
+            DiskSource::Image { file } | DiskSource::Base { file } => Some(file),
+            DiskSource::Blank | DiskSource::Formatted { .. } => None,
+        });
+        // The scenario may be a copy in another folder, so paths are compared from their end.
+        let likeness = |image: &&Artifact| {
+            let own = self.0.origins.files.get(image.hash());
+            let own = own.into_iter().flat_map(|own| own.components().rev());
+            let pairs = own.zip(path.components().rev());
+            pairs.take_while(|(a, b)| a == b).count()
+        };
+        let image = images.max_by_key(likeness).cloned();
+        image.map_or_else(|| NamesOnly.file(path), Ok)
+    }
+
+    fn kernel(&self, name: &str) -> Result<Artifact, Problem> {
+        NamesOnly.kernel(name)
+    }
+
+    fn file(&self, path: &Path) -> Result<Artifact, Problem> {
+        NamesOnly.file(path)
+    }
+
+    fn tree(&self, path: &Path) -> Result<Artifact, Problem> {
+        NamesOnly.tree(path)
+    }
+
+    fn packages(&self, names: &[String]) -> Result<Artifact, Problem> {
+        NamesOnly.packages(names)
+    }
+
+    fn package(&self, path: &Path) -> Result<Package, Problem> {
+        NamesOnly.package(path)
+    }
+}
+
+/// Points a recorded scenario at files that say what was recorded: the project's if they are unchanged, or
+/// else a copy below `out`. `folder` is where the run was started.
+pub(super) fn locate(selected: &mut Selected, folder: &Path, out: &Path) -> Result<(), Failure> {
+    let texts = &selected.compiled.origins.texts;
+    let is_unchanged = |(name, then): (&String, &String)| {
+        source::read(&named_in(folder, name), name, None).is_ok_and(|now| *now.text == **then)
+    };
+    if texts.iter().all(is_unchanged) {
+        selected.file = named_in(folder, &selected.file);
+        return Ok(());
+    }
+    let root = out.join(COPY);
+    let mut file = PathBuf::new();
+    let copy = || {
+        file = below(&root, &folder.join(&selected.file))?;
+        write_copy(texts, folder, &root)
+    };
+    writing(&root, copy).or_exit(Exit::HostCannot)?;
+    selected.file = file;
+    say("chaosrun: the scenario has changed or is gone, so its recorded text is used");
+    Ok(())
+}
+
+/// Whether a scenario's file is such a copy, whose paths lead to no programs.
+pub(super) fn is_copy(selected: &Selected) -> bool {
+    selected.recorded.is_some() && selected.file.iter().any(|part| part == COPY)
+}
+
+fn write_copy(texts: &BTreeMap<String, String>, folder: &Path, root: &Path) -> io::Result<()> {
+    (texts.iter()).try_for_each(|(name, text)| fs::write(below(root, &folder.join(name))?, text))
+}
+
+/// The place of an absolute path below `root`, which it cannot leave. Every directory on the way is
+/// created, because includes pass through them.
+fn below(root: &Path, path: &Path) -> io::Result<PathBuf> {
+    let mut inside = PathBuf::new();
+    for component in path.components() {
+        fs::create_dir_all(root.join(&inside))?;
+        match component {
+            Component::Normal(name) => inside.push(name),
+            Component::ParentDir => drop(inside.pop()),
+            Component::Prefix(_) | Component::RootDir | Component::CurDir => {}
+        }
+    }
+    Ok(root.join(inside))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recorded_names_cannot_leave_the_copy() {
+        let outer = tempfile::tempdir().unwrap();
+        let root = outer.path().join("copy");
+        let escape = outer.path().join("absolute.kdl").display().to_string();
+        let names = ["a/../s.kdl", "../../../../up.kdl", &escape];
+        let texts = names.map(|name| (name.to_owned(), name.to_owned())).into();
+        write_copy(&texts, Path::new("/project"), &root).unwrap();
+        assert_eq!(fs::read_dir(outer.path()).unwrap().count(), 1);
+        let read = |path: &str| fs::read_to_string(root.join(path)).unwrap();
+        assert_eq!(read("project/a/../s.kdl"), names[0]);
+        assert_eq!(read("up.kdl"), names[1]);
+    }
+}

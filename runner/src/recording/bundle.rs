@@ -1,0 +1,388 @@
+//! Bundles: everything that the nodes of a run boot, in a form that outlives the project and chaosrun.
+//!
+//! A bundle holds finished images instead of their ingredients, so it does not depend on how a later
+//! chaosrun would assemble them. Debian's kernels and packages are only named, by version and hash: their
+//! files are the dictionary against which the images are compressed.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use chaosrun_vmm::disk::Content;
+use serde::{Deserialize, Serialize};
+
+use super::payload::{self, BYTES_MAX, Dictionary};
+use crate::artifact::node_image::{DiskContent, DiskImage, NodeImage};
+use crate::artifact::provenance::{self, DebugProgram, PinnedPackages, Provenance};
+use crate::artifact::sparse::Sparse;
+use crate::artifact::{ArtifactError, Store};
+
+/// Why a bundle cannot be made or opened.
+#[derive(Debug, thiserror::Error, miette::Diagnostic)]
+pub(crate) enum BundleError {
+    #[error("the nodes boot more than {} GiB", BYTES_MAX >> 30)]
+    TooLarge,
+    #[error("its embedded files are damaged: {0}")]
+    Damaged(#[from] std::io::Error),
+    #[error("it needs Debian's {packages}, which cannot be fetched")]
+    Unavailable {
+        packages: String,
+        source: Box<ArtifactError>,
+    },
+    #[error("it needs Debian's {0}, and the files that were fetched have other contents")]
+    Altered(String),
+    #[error(transparent)]
+    Artifact(Box<ArtifactError>),
+}
+
+/// The table of contents of a bundle, which is stored in the recording's JSON. Numbers index `blobs`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Manifest {
+    /// BLAKE3 of the payload, which is also its name in an object store.
+    pub payload: String,
+    pub payload_bytes: u64,
+    /// The sizes of the blobs in the payload.
+    blobs: Vec<u64>,
+    nodes: Vec<Node>,
+    programs: BTreeMap<String, Program>,
+    trees: Vec<Tree>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Node {
+    node: String,
+    kernel: Kernel,
+    initrd: usize,
+    identity: Option<usize>,
+    cmdline: String,
+    disks: Vec<Disk>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum Kernel {
+    Embedded(usize),
+    Debian {
+        blake3: String,
+        packages: PinnedPackages,
+    },
+}
+
+/// A [`DiskImage`] whose content is a blob.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Disk {
+    name: String,
+    size_bytes: u64,
+    content: Option<usize>,
+    /// Whether the blob is a [`Sparse`].
+    sparse: bool,
+    read_only: bool,
+    writeback: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Program {
+    loaded: usize,
+    symbols: usize,
+    sources: Option<PathBuf>,
+}
+
+/// Debian packages whose files are part of the dictionary.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Tree {
+    /// The plan's package list, under which the cache may have them.
+    names: Vec<String>,
+    packages: PinnedPackages,
+    /// BLAKE3 of the files, concatenated.
+    blake3: String,
+}
+
+/// A manifest with its payload.
+#[derive(Debug, Clone)]
+pub(crate) struct Bundle {
+    pub(super) manifest: Manifest,
+    pub(super) payload: Arc<[u8]>,
+}
+
+/// What a bundle holds.
+pub(crate) struct Contents {
+    pub images: Vec<NodeImage>,
+    pub programs: BTreeMap<String, DebugProgram>,
+}
+
+/// Blobs, each once.
+#[derive(Default)]
+pub(super) struct Blobs {
+    all: Vec<Arc<[u8]>>,
+    by_hash: BTreeMap<String, usize>,
+    bytes: u64,
+}
+
+impl From<Vec<Arc<[u8]>>> for Blobs {
+    fn from(all: Vec<Arc<[u8]>>) -> Self {
+        Self {
+            all,
+            ..Self::default()
+        }
+    }
+}
+
+fn hash(bytes: &[u8]) -> String {
+    blake3::hash(bytes).to_hex().to_string()
+}
+
+impl Blobs {
+    fn add(&mut self, bytes: &Arc<[u8]>) -> Result<usize, BundleError> {
+        self.add_as(hash(bytes), bytes.len() as u64, || Arc::clone(bytes))
+    }
+
+    /// Adds a blob of at most `size` bytes, which is only read if it is new and fits.
+    fn add_as(
+        &mut self,
+        key: String,
+        size: u64,
+        read: impl FnOnce() -> Arc<[u8]>,
+    ) -> Result<usize, BundleError> {
+        if let Some(number) = self.by_hash.get(&key) {
+            return Ok(*number);
+        }
+        self.bytes = self.bytes.saturating_add(size);
+        if self.bytes > BYTES_MAX {
+            return Err(BundleError::TooLarge);
+        }
+        self.by_hash.insert(key, self.all.len());
+        self.all.push(read());
+        Ok(self.all.len() - 1)
+    }
+
+    fn add_disk(&mut self, disk: &DiskImage) -> Result<Disk, BundleError> {
+        let (content, sparse) = match &disk.content {
+            DiskContent::Blank => (None, false),
+            DiskContent::Bytes(bytes) => (Some(self.add(bytes)?), false),
+            DiskContent::Sparse(pages) => (Some(self.add(&pages.bytes().into())?), true),
+            DiskContent::File(file) => {
+                let allocated = file.allocated();
+                let sparse = allocated < file.len() / 2 && Sparse::fits(disk.size_bytes);
+                let read = || match sparse {
+                    true => Sparse::of(&**file).bytes().into(),
+                    false => {
+                        let mut bytes = vec![0; file.len() as usize];
+                        file.read(0, &mut bytes);
+                        bytes.into()
+                    }
+                };
+                let size = if sparse { allocated } else { file.len() };
+                let key = format!("{} {sparse}", file.hash());
+                (Some(self.add_as(key, size, read)?), sparse)
+            }
+        };
+        Ok(Disk {
+            name: disk.name.clone(),
+            size_bytes: disk.size_bytes,
+            content,
+            sparse,
+            read_only: disk.read_only,
+            writeback: disk.writeback,
+        })
+    }
+
+    pub fn get(&self, number: usize) -> std::io::Result<Arc<[u8]>> {
+        let blob = self.all.get(number).cloned();
+        blob.ok_or_else(|| std::io::Error::other(format!("blob {number} is missing")))
+    }
+
+    /// A blob with its hash.
+    pub fn hashed(&self, number: usize) -> std::io::Result<(Arc<[u8]>, String)> {
+        self.get(number)
+            .map(|blob| (Arc::clone(&blob), hash(&blob)))
+    }
+
+    pub fn disks(&self, disks: &[Disk]) -> std::io::Result<Vec<DiskImage>> {
+        let image = |disk: &Disk| {
+            Ok(DiskImage {
+                name: disk.name.clone(),
+                size_bytes: disk.size_bytes,
+                content: match disk.content.map(|number| self.get(number)).transpose()? {
+                    None => DiskContent::Blank,
+                    Some(bytes) if disk.sparse => DiskContent::Sparse(Sparse::packed(bytes)),
+                    Some(bytes) => DiskContent::Bytes(bytes),
+                },
+                read_only: disk.read_only,
+                writeback: disk.writeback,
+            })
+        };
+        disks.iter().map(image).collect()
+    }
+}
+
+impl Manifest {
+    /// The Debian packages that the bundle only names.
+    pub fn references(&self) -> Vec<&PinnedPackages> {
+        let kernels = self.nodes.iter().filter_map(|node| match &node.kernel {
+            Kernel::Debian { packages, .. } => Some(packages),
+            Kernel::Embedded(_) => None,
+        });
+        let mut all: Vec<_> = kernels.collect();
+        all.dedup();
+        all.extend(self.trees.iter().map(|tree| &tree.packages));
+        all
+    }
+}
+
+impl Bundle {
+    /// Bundles images. What `provenance` knows to be Debian's is named, and the rest is embedded.
+    pub fn build(images: &[NodeImage], provenance: &Provenance) -> Result<Self, BundleError> {
+        let (mut manifest, mut blobs) = (Manifest::default(), Blobs::default());
+        for image in images {
+            let mut known = |bytes: &Arc<[u8]>, hash: &str| {
+                blobs.add_as(hash.to_owned(), bytes.len() as u64, || Arc::clone(bytes))
+            };
+            let kernel = match provenance.kernels.get(&image.kernel_hash) {
+                Some(packages) => Kernel::Debian {
+                    blake3: image.kernel_hash.clone(),
+                    packages: packages.clone(),
+                },
+                None => Kernel::Embedded(known(&image.kernel, &image.kernel_hash)?),
+            };
+            let initrd = known(&image.initrd, &image.initrd_hash)?;
+            let disks = image.disks.iter().map(|disk| blobs.add_disk(disk));
+            manifest.nodes.push(Node {
+                node: image.node.clone(),
+                kernel,
+                initrd,
+                disks: disks.collect::<Result<_, _>>()?,
+                identity: image
+                    .identity
+                    .as_ref()
+                    .map(|it| blobs.add(it))
+                    .transpose()?,
+                cmdline: image.cmdline.clone(),
+            });
+            // A disk's file reads as zeros once it has failed.
+            (image.verify()).map_err(|error| BundleError::Artifact(error.into()))?;
+        }
+        for (guest, program) in &provenance.programs {
+            let program = Program {
+                loaded: blobs.add(&program.loaded)?,
+                symbols: blobs.add(&program.symbols)?,
+                sources: program.sources.clone(),
+            };
+            manifest.programs.insert(guest.clone(), program);
+        }
+        let mut dictionary = Dictionary::default();
+        for tree in &provenance.trees {
+            manifest.trees.push(Tree {
+                names: tree.names.clone(),
+                packages: tree.pinned.clone(),
+                blake3: dictionary.add_all(&provenance::shipped_files(&tree.path))?,
+            });
+        }
+        let payload = payload::compress(&blobs.all, &dictionary)?;
+        manifest.blobs = blobs.all.iter().map(|blob| blob.len() as u64).collect();
+        (manifest.payload, manifest.payload_bytes) = (hash(&payload), payload.len() as u64);
+        let payload = payload.into();
+        Ok(Self { manifest, payload })
+    }
+
+    /// The size of what is embedded, compressed.
+    pub fn bytes(&self) -> u64 {
+        self.manifest.payload_bytes
+    }
+
+    /// Restores the contents. `store` supplies Debian's parts; without it, there must be none. Whether the
+    /// images are the recorded ones is for the caller to check.
+    pub fn open(&self, store: Option<&Store>) -> Result<Contents, BundleError> {
+        let manifest = &self.manifest;
+        let store = || store.ok_or_else(|| std::io::Error::other("it is not self-contained"));
+        let mut dictionary = Dictionary::default();
+        for (tree, files) in manifest
+            .trees
+            .iter()
+            .zip(payload::file_lists(&self.payload)?)
+        {
+            tree.load(store()?, &files, &mut dictionary)?;
+        }
+        let blobs = Blobs::from(payload::decompress(
+            &self.payload,
+            &manifest.blobs,
+            &dictionary,
+        )?);
+        let mut images: Vec<NodeImage> = Vec::new();
+        for node in &manifest.nodes {
+            let (kernel, kernel_hash) = match &node.kernel {
+                Kernel::Embedded(number) => blobs.hashed(*number)?,
+                Kernel::Debian { blake3, packages } => {
+                    let earlier = images.iter().find(|image| image.kernel_hash == *blake3);
+                    let kernel = match earlier {
+                        Some(image) => Arc::clone(&image.kernel),
+                        None => debian_kernel(store()?, blake3, packages)?,
+                    };
+                    (kernel, blake3.clone())
+                }
+            };
+            let (initrd, initrd_hash) = blobs.hashed(node.initrd)?;
+            images.push(NodeImage {
+                node: node.node.clone(),
+                kernel,
+                kernel_hash,
+                initrd,
+                initrd_hash,
+                identity: node.identity.map(|number| blobs.get(number)).transpose()?,
+                cmdline: node.cmdline.clone(),
+                disks: blobs.disks(&node.disks)?,
+            });
+        }
+        let mut programs = BTreeMap::new();
+        for (guest, program) in &manifest.programs {
+            let program = DebugProgram {
+                loaded: blobs.get(program.loaded)?,
+                symbols: blobs.get(program.symbols)?,
+                sources: program.sources.clone(),
+            };
+            programs.insert(guest.clone(), program);
+        }
+        Ok(Contents { images, programs })
+    }
+}
+
+impl Tree {
+    /// Appends the listed files to the dictionary: from the cache, or else from the packages.
+    fn load(
+        &self,
+        store: &Store,
+        files: &[String],
+        dictionary: &mut Dictionary,
+    ) -> Result<(), BundleError> {
+        let mut take = |tree: PathBuf| {
+            dictionary.add_listed(files, &provenance::shipped_files(&tree), &self.blake3)
+        };
+        if provenance::cached_tree(store, &self.names, &self.packages).is_some_and(&mut take) {
+            return Ok(());
+        }
+        let tree = self.packages.unpack(store);
+        match take(tree.map_err(|error| unavailable(&self.packages, error))?) {
+            true => Ok(()),
+            false => Err(BundleError::Altered(self.packages.to_string())),
+        }
+    }
+}
+
+fn debian_kernel(
+    store: &Store,
+    blake3: &str,
+    packages: &PinnedPackages,
+) -> Result<Arc<[u8]>, BundleError> {
+    let kernel = provenance::fetch_kernel(store, blake3, packages);
+    let kernel = kernel.map_err(|error| unavailable(packages, error))?;
+    match hash(&kernel) == blake3 {
+        true => Ok(kernel.into()),
+        false => Err(BundleError::Altered(packages.to_string())),
+    }
+}
+
+fn unavailable(packages: &PinnedPackages, error: ArtifactError) -> BundleError {
+    BundleError::Unavailable {
+        packages: packages.to_string(),
+        source: error.into(),
+    }
+}
