@@ -7,6 +7,7 @@ mod bad_input;
 mod binary;
 mod checkpoints;
 mod clockless;
+mod cxx;
 mod determinism;
 mod devices;
 mod elf;

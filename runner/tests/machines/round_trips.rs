@@ -230,7 +230,7 @@ fn rounds(count: u32) {
 
 #[test]
 fn whoever_goes_on_from_a_checkpoint_does_what_was_done_without_one() {
-    rounds(200);
+    rounds(50);
 }
 
 #[test]

@@ -5,6 +5,8 @@
 //! One target for all, so that there is one program to link; kernel and guest come from chaosrun's cache.
 
 mod commands;
+#[path = "../machines/cxx.rs"]
+mod cxx;
 mod debugging;
 #[path = "../machines/elf.rs"]
 mod elf;

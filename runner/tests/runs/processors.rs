@@ -123,10 +123,8 @@ fn computes_as(place: &Place, here: &mut Command) {
 #[test]
 fn programs_of_cpp_and_rust_for_x86_64_v3_compute_what_they_compute_here() {
     let rustc = "rustc -O -Ctarget-cpu=x86-64-v3 -Ctarget-feature=+crt-static";
-    let programs = [
-        ("a.cc", CPP, "g++ -O3 -march=x86-64-v3 -static"),
-        ("a.rs", RUST, rustc),
-    ];
+    let cxx = format!("{} -O3 -march=x86-64-v3 -static", crate::cxx::compiler());
+    let programs = [("a.cc", CPP, &*cxx), ("a.rs", RUST, rustc)];
     for (file, source, build) in programs.into_iter().filter(|_| host_is_v3()) {
         let place = Place::new(
             r#"scenario "v3" schema=1 {

@@ -1,4 +1,5 @@
-//! Programs in C and C++ use the header and the static library.
+//! Programs in C use the header and the static library. chaosrun's own tests have one in C++, since they
+//! can fetch a compiler.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -33,22 +34,13 @@ fn run(command: &mut Command) -> String {
 }
 
 /// Compiles the program and gives its path.
-fn compile(directory: &Path, compiler: &str, options: &[&str]) -> PathBuf {
-    let other = directory.join("other.o");
-    let compile = |compiler: &str| {
-        let mut command = Command::new(compiler);
-        command.args(["-Wall", "-Wextra", "-Werror", "-O1", "-I", INCLUDE]);
-        command.args(options).current_dir(SOURCES);
-        command
-    };
-    let language = if compiler == "c++" { "c++" } else { "c" };
-    run(compile(compiler)
-        .args(["-x", language, "-c", "other.c", "-o"])
-        .arg(&other));
+fn compile(directory: &Path, options: &[&str]) -> PathBuf {
     let program = directory.join("program");
-    run(compile("cc")
-        .arg("program.c")
-        .arg(other)
+    run(Command::new("cc")
+        .args(["-Wall", "-Wextra", "-Werror", "-O1", "-I", INCLUDE])
+        .args(options)
+        .current_dir(SOURCES)
+        .args(["program.c", "other.c"])
         .arg(library())
         .args(["-lpthread", "-ldl", "-lm", "-o"])
         .arg(&program));
@@ -77,7 +69,7 @@ fn asserts(lines: &[Value], message: &str, hit: bool) -> Vec<(bool, Value)> {
 #[test]
 fn everything_is_told_from_c() {
     let directory = tempfile::tempdir().unwrap();
-    let program = compile(directory.path(), "cc", &["-std=c11", "-pedantic"]);
+    let program = compile(directory.path(), &["-std=c11", "-pedantic"]);
     let lines = lines_of(&program, &directory.path().join("out.jsonl"));
 
     // The catalogue comes first, before main, and has each site once.
@@ -132,23 +124,19 @@ fn everything_is_told_from_c() {
 
 #[test]
 fn header_is_good_for_other_dialects() {
-    for (compiler, options) in [
-        ("cc", ["-std=gnu99"]),
-        ("cc", ["-std=gnu17"]),
-        ("c++", ["-O2"]),
-    ] {
+    for dialect in ["-std=gnu99", "-std=gnu17"] {
         let directory = tempfile::tempdir().unwrap();
-        let program = compile(directory.path(), compiler, &options);
+        let program = compile(directory.path(), &[dialect]);
         let lines = lines_of(&program, &directory.path().join("out.jsonl"));
         let reached = asserts(&lines, "c: the other file is reached", true);
-        assert_eq!(reached.len(), 1, "{compiler} {options:?}");
+        assert_eq!(reached.len(), 1, "{dialect}");
     }
 }
 
 #[test]
 fn disabled_macros_leave_nothing_behind() {
     let directory = tempfile::tempdir().unwrap();
-    let program = compile(directory.path(), "cc", &["-DCHAOSRUN_DISABLED"]);
+    let program = compile(directory.path(), &["-DCHAOSRUN_DISABLED"]);
     let bytes = std::fs::read(&program).unwrap();
     let contains = |text: &[u8]| bytes.windows(text.len()).any(|window| window == text);
     assert!(contains(b"c-event"), "what is called by name stays");

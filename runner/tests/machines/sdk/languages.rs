@@ -47,6 +47,25 @@ fn compile(sources: &[&str]) -> Vec<u8> {
 }
 
 #[test]
+fn the_header_is_good_for_cpp() {
+    let directory = tempfile::tempdir().unwrap();
+    let script = format!(
+        "{} -Wall -Wextra -Werror -O2 -I\"$0\"/include -x c++ -c \"$0\"/c/tests/other.c && \
+         cc -I\"$0\"/include \"$0\"/c/tests/program.c other.o \"$1\" -lpthread -ldl -lm && \
+         CHAOSRUN_SDK_LOCAL_OUTPUT=out.jsonl ./a.out",
+        crate::cxx::compiler()
+    );
+    run(Command::new("sh")
+        .args(["-c", &script])
+        .args([Path::new(PROJECT).join("sdk"), library()])
+        .current_dir(&directory));
+    let lines = std::fs::read_to_string(directory.path().join("out.jsonl")).unwrap();
+    let hits = lines.lines().filter(|line| line.contains(r#""hit":true"#));
+    let reached = hits.filter(|line| line.contains("c: the other file is reached"));
+    assert_eq!(reached.count(), 1, "{lines}");
+}
+
+#[test]
 fn program_in_c_is_heard() {
     let program = compile(&["sdk/c/tests/program.c", "sdk/c/tests/other.c"]);
     let c = Workload {
