@@ -1,7 +1,7 @@
 {
   description = "Deterministic simulation testing of whole clusters of Linux machines";
 
-  inputs.nixpkgs.url = "github:NixOS/nixpkgs/nixos-26.11";
+  inputs.nixpkgs.url = "github:NixOS/nixpkgs/nixos-26.05";
 
   outputs =
     { self, nixpkgs }:

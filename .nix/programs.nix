@@ -37,10 +37,9 @@ let
         "raft"
         "redis"
       ];
-      env = {
-        CARGO_PROFILE_RELEASE_STRIP = "symbols";
-        RUSTFLAGS = "-C target-feature=+crt-static -L native=${pkgs.glibc.static}/lib";
-      };
+      env.RUSTFLAGS = "-C target-feature=+crt-static -L native=${pkgs.glibc.static}/lib";
+      # nixpkgs turns cargo's own stripping off, and by default removes only debug information.
+      stripAllList = [ "bin" ];
     }
   );
 
@@ -50,13 +49,17 @@ let
       pname = "chaosrun";
       cargoBuildFlags = [ "--package=chaosrun" ];
       env.CHAOSRUN_INIT = "${guests}/bin/chaosrun-init";
-      nativeBuildInputs = [ pkgs.installShellFiles ];
+      nativeBuildInputs = [
+        pkgs.installShellFiles
+        pkgs.makeWrapper
+      ];
       postInstall = ''
         for shell in bash fish zsh; do
           $out/bin/chaosrun completions $shell > chaosrun.$shell
         done
         installShellCompletion chaosrun.{bash,fish,zsh}
         $out/bin/chaosrun man $out/share/man/man1
+        wrapProgram $out/bin/chaosrun --suffix PATH : ${lib.getBin pkgs.e2fsprogs}/bin
       '';
       meta = {
         description = "Deterministic simulation testing of whole clusters of Linux machines";

@@ -63,7 +63,7 @@ let
   file = (pkgs.formats.toml { }).generate "${name}.toml" whole;
 
   # Whatever comes of the run is kept, unless it could not be made.
-  report = pkgs.runCommand "${name}-report" { nativeBuildInputs = [ pkgs.e2fsprogs ]; } ''
+  report = pkgs.runCommand "${name}-report" { } ''
     export XDG_CACHE_HOME=$PWD/cache
     mkdir $out
     code=0

@@ -78,11 +78,17 @@ impl World {
             Some(project) => vec![("chaosrun", project), ("chaosrun/nixpkgs", &nixpkgs)],
             None => vec![("nixpkgs", nixpkgs.as_str())],
         };
-        let mut nix = Command::new("nix");
+        let mut nix = self.command();
+        // The stand-in replaces the locked nixpkgs, which must not end up in the lock file.
         nix.args(command).arg(flake).arg("--no-write-lock-file");
         for (input, flake) in inputs {
             nix.args(["--override-input", input, flake]);
         }
+        nix.output().expect("Nix is installed")
+    }
+
+    fn command(&self) -> Command {
+        let mut nix = Command::new("nix");
         let settings = "experimental-features = nix-command flakes\nsandbox = false\nsubstitute = false\n\
                         build-users-group =\n";
         nix.current_dir(self.folder.path())
@@ -92,9 +98,8 @@ impl World {
             .env("NIX_STATE_DIR", self.path("state"))
             .env("NIX_STORE_DIR", self.path("store"))
             .env("XDG_CACHE_HOME", self.path("cache"))
-            .env("CHAOSRUN_PREBUILT", self.path("prebuilt"))
-            .output()
-            .expect("Nix is installed")
+            .env("CHAOSRUN_PREBUILT", self.path("prebuilt"));
+        nix
     }
 
     /// Builds an output of the project that uses the template; `result` is what came of it.
@@ -178,4 +183,33 @@ fn a_scenario_is_a_check_that_fails_with_its_properties_and_leaves_reports_all_t
     assert_eq!(result("exit-code"), "1\n");
     assert!(result("junit.xml").contains("silence"));
     assert!(result("report.json").contains("silence"));
+}
+
+#[test]
+fn the_lock_file_pins_the_input_that_the_flake_names() {
+    let read = |name: &str| fs::read_to_string(Path::new(PROJECT).join(name)).expect(name);
+    let lock: serde_json::Value = serde_json::from_str(&read("flake.lock")).expect("it is JSON");
+    let field = |path: &str| lock["nodes"]["nixpkgs"].pointer(path)?.as_str();
+    let [kind, owner, repo, branch] =
+        ["type", "owner", "repo", "ref"].map(|key| field(&format!("/original/{key}")).expect(key));
+    let flake = read("flake.nix");
+    assert!(flake.contains(&format!(
+        "inputs.nixpkgs.url = \"{kind}:{owner}/{repo}/{branch}\";"
+    )));
+    assert_eq!(
+        flake.matches(".url").count(),
+        1,
+        "every input must be locked"
+    );
+    assert_eq!(field("/locked/rev").map(str::len), Some(40));
+    assert_eq!(field("/locked/narHash").map(str::len), Some(51));
+}
+
+#[test]
+#[ignore = "needs Nix; run with --ignored"]
+fn nix_accepts_the_lock_file_without_updating_it() {
+    let world = World::new();
+    let mut nix = world.command();
+    nix.args(["flake", "metadata", "--no-update-lock-file", &project()]);
+    said(&nix.output().expect("Nix is installed"), true);
 }

@@ -31,6 +31,11 @@ fn build() -> Vec<u8> {
         .current_dir(&source)
         .env_remove("RUSTFLAGS")
         .env_remove("CARGO_ENCODED_RUSTFLAGS")
+        // A user's own flags for the target must not displace the guest's.
+        .env(
+            "CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUSTFLAGS",
+            "-Cforce-unwind-tables=no",
+        )
         .output()
         .unwrap();
     let said = String::from_utf8_lossy(&output.stderr);

@@ -46,6 +46,7 @@
         "flex"
         "installShellFiles"
         "just"
+        "makeWrapper"
         "nixfmt-tree"
         "perl"
         "rust-analyzer"

@@ -56,6 +56,7 @@ rec {
     keep: set:
     mapAttrs (_: value: if isAttrs value then filterAttrsRecursive keep value else value) (filterAttrs keep set);
   genAttrs = names: f: listToAttrs (map (name: { inherit name; value = f name; }) names);
+  getBin = package: package.bin or package;
   getExe = package: "${package}/bin/${package.meta.mainProgram or package.name}";
   importTOML = path: builtins.fromTOML (builtins.readFile path);
   licenses = genAttrs [ "asl20" "mit" ] (name: name);
