@@ -22,6 +22,10 @@ tidy:
 ci:
     .ci/run
 
+# The long checks, or some of their parts: `just nightly --budget 60 releases`.
+nightly *arguments:
+    .ci/nightly {{ arguments }}
+
 # A package for Debian and an archive for all else, in target/package.
 package:
     .ci/package

@@ -15,13 +15,21 @@ inputs:
 runs:
   using: composite
   steps:
+    # The sources identify the version: a branch name does not, and inside `with:` github.action_ref is
+    # that of the nested action.
+    - id: version
+      shell: bash
+      run: |
+        cd "$GITHUB_ACTION_PATH/../../.."
+        hash=$(find Cargo.* guests/init runner sdk vmm -type f -print0 | sort -z | xargs -0 sha256sum | sha256sum)
+        echo "hash=${hash:0:16}" >> "$GITHUB_OUTPUT"
     - uses: actions/cache@v4
       with:
         path: |
           ~/.cache/chaosrun
           ~/.cargo/bin/chaosrun
-        key: chaosrun-${{ github.action_ref }}-${{ github.run_id }}
-        restore-keys: chaosrun-${{ github.action_ref }}-
+        key: chaosrun-${{ steps.version.outputs.hash }}-${{ github.run_id }}
+        restore-keys: chaosrun-${{ steps.version.outputs.hash }}-
     # All of the repository is there, at the version that the workflow names.
     - shell: bash
       run: command -v chaosrun || cargo install --locked --path "$GITHUB_ACTION_PATH/../../../runner"

@@ -1,0 +1,79 @@
+"""What the parts share: running commands, and building commits of the project."""
+
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from typing import NoReturn
+
+ROOT = Path(__file__).resolve().parents[2]
+WORK = ROOT / "target" / "nightly"
+
+# The released commits, oldest first. docs/COMPATIBILITY.md has what each promises.
+RELEASES = ["a544e72", "678e370"]
+
+# The exit code of a part that cannot run here.
+SKIPPED = 77
+
+
+def skip(why: str) -> NoReturn:
+    print(f"skipped: {why}", flush=True)
+    sys.exit(SKIPPED)
+
+
+def require(condition: bool, what: str) -> None:
+    if not condition:
+        sys.exit(f"failed: {what}")
+
+
+def run(*command: str | Path, cwd: Path = ROOT, env: dict[str, str] | None = None, code: int = 0) -> None:
+    """Runs a command, which has to end with this exit code. `env` is added to the environment."""
+    line = shlex.join(map(str, command))
+    print(f"+ {line}", flush=True)
+    ended = subprocess.run(command, cwd=cwd, env=os.environ | (env or {}), stdin=subprocess.DEVNULL)
+    require(ended.returncode == code, f"`{line}` exited with {ended.returncode} instead of {code}")
+
+
+def output(*command: str | Path, cwd: Path = ROOT) -> str:
+    return subprocess.run(command, cwd=cwd, check=True, stdout=subprocess.PIPE, text=True).stdout
+
+
+def install(program: str, package: str) -> None:
+    """Installs the Debian package of a program that is missing."""
+    if not shutil.which(program):
+        run(ROOT / ".ci" / "install", package)
+
+
+def empty(folder: Path) -> Path:
+    shutil.rmtree(folder, ignore_errors=True)
+    folder.mkdir(parents=True)
+    return folder
+
+
+def sources(commit: str, folder: Path) -> Path:
+    """Unpacks a commit. Its files get the present time, so that cargo does not take old results for them."""
+    archive = subprocess.run(["git", "archive", commit], cwd=ROOT, check=True, stdout=subprocess.PIPE)
+    subprocess.run(["tar", "-xm", "-C", empty(folder)], input=archive.stdout, check=True)
+    return folder
+
+
+def build(folder: Path, name: str) -> Path:
+    """Builds the chaosrun of a source folder. All builds share their dependencies."""
+    target = f"--target-dir={WORK / 'target'}"
+    run("cargo", "build", "--release", "--locked", "--package=chaosrun", target, cwd=folder)
+    (WORK / "bin").mkdir(exist_ok=True)
+    return Path(shutil.copy(WORK / "target" / "release" / "chaosrun", WORK / "bin" / name))
+
+
+def release(commit: str) -> Path:
+    """The chaosrun of a released commit, built once."""
+    program = WORK / "bin" / commit
+    return program if program.exists() else build(sources(commit, WORK / "sources" / commit), commit)
+
+
+def current() -> Path:
+    """The chaosrun of the checkout, built as the tests build it."""
+    run("cargo", "test", "--workspace", "--release", "--no-run", "--test", "tidy")
+    return ROOT / "target" / "release" / "chaosrun"

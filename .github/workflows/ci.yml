@@ -1,0 +1,45 @@
+name: CI
+on:
+  push:
+    branches: [main]
+  pull_request:
+  schedule:
+    - cron: '17 2 * * *'
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  check:
+    # Debian, because some tests compare guests with the host's own packages.
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95-bookworm
+      # .ci/nightly mounts file systems in its fresh root.
+      options: --privileged
+    timeout-minutes: 350
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # .ci/nightly builds the released commits.
+          fetch-depth: 0
+      - uses: actions/cache@v4
+        with:
+          path: |
+            ~/.cache/chaosrun
+            /usr/local/cargo/registry
+          key: ci-${{ hashFiles('Cargo.lock') }}-${{ github.run_id }}
+          restore-keys: ci-
+      - uses: actions/setup-go@v5
+        with:
+          go-version: stable
+          cache: false
+      - name: Install the linters that Debian lacks
+        run: |
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          rustup component add clippy rustfmt
+          go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.7
+      - run: .ci/run
+      - if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+        run: .ci/nightly --budget 270
