@@ -9,6 +9,7 @@
 mod archive;
 mod browser;
 mod dashboard;
+mod mirror;
 mod pages;
 mod publish;
 mod python;

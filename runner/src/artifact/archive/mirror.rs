@@ -80,11 +80,11 @@ impl Mirror {
                 mirror.read(&name, COMPONENTS, Some(&keys), &mut index)?;
             }
         }
-        let absent = failed(
+        let why = failed(
             &mirror.release_url(suite.name),
             "the archive has no such suite",
         );
-        Ok((mirror, index, absent.to_string()))
+        Ok((mirror, index, why.to_string()))
     }
 
     /// Downloads packages into a directory.
@@ -97,7 +97,7 @@ impl Mirror {
         let (mut files, mut done) = (Vec::new(), 0);
         for stanza in packages {
             let progress = |bytes| step.at(done + bytes);
-            let bytes = self.verified(&stanza.location, stanza.size, &stanza.sha256, &progress)?;
+            let bytes = self.package(stanza, &progress)?;
             let file = into.join(deb::file_name(&stanza.package));
             fs::write(&file, bytes).map_err(ArtifactError::io("write", &file))?;
             files.push(file);
@@ -126,7 +126,7 @@ impl Mirror {
             return Ok(None);
         }
         if let Some(stanza) = untrusted.versions(KEYRING_PACKAGE).first() {
-            let bytes = self.verified(&stanza.location, stanza.size, &stanza.sha256, &|_| {})?;
+            let bytes = self.package(stanza, &|_| {})?;
             let files = deb::files(&bytes, "usr/share/keyrings");
             let files = files.map_err(|error| failed(&stanza.location, &error.to_string()))?;
             files.iter().for_each(|file| keys.read(file));
@@ -220,7 +220,12 @@ impl Mirror {
         let bytes = match fs::read(&cached).ok().filter(|bytes| sha256(bytes) == hash) {
             Some(bytes) => bytes,
             None => {
-                let bytes = self.verified(&url, size, hash, &|_| {})?;
+                let bytes = match self.get(&url, size, hash, &|_| {})? {
+                    Some(bytes) => bytes,
+                    // Many mirrors carry only `main`.
+                    None if component != "main" => return Ok(None),
+                    None => return Err(absent(&url)),
+                };
                 // Only a cache: a torn write fails the hash check above.
                 let _ = fs::create_dir_all(&self.lists).and_then(|()| fs::write(&cached, &bytes));
                 bytes
@@ -233,22 +238,33 @@ impl Mirror {
         Ok(Some(String::from_utf8_lossy(&text).into_owned()))
     }
 
-    fn verified(
+    /// A package's file.
+    fn package(&self, stanza: &Stanza, progress: &dyn Fn(u64)) -> Result<Vec<u8>, ArtifactError> {
+        let url = &stanza.location;
+        let bytes = self.get(url, stanza.size, &stanza.sha256, progress)?;
+        bytes.ok_or_else(|| absent(url))
+    }
+
+    /// A file with this hash, or `None` if the server does not have it.
+    fn get(
         &self,
         url: &str,
         size: u64,
         hash: &str,
         progress: &dyn Fn(u64),
-    ) -> Result<Vec<u8>, ArtifactError> {
+    ) -> Result<Option<Vec<u8>>, ArtifactError> {
         match self.http.get(url, size.min(FILE_MAX), progress)? {
-            Some(bytes) if sha256(&bytes) == hash => Ok(bytes),
-            Some(_) => Err(failed(
+            Some(bytes) if sha256(&bytes) != hash => Err(failed(
                 url,
                 "its SHA-256 is not the signed one: the mirror is being updated, or the file was altered",
             )),
-            None => Err(failed(url, "the archive lists it, but does not have it")),
+            found => Ok(found),
         }
     }
+}
+
+fn absent(url: &str) -> ArtifactError {
+    failed(url, "the archive lists it, but does not have it")
 }
 
 fn sha256(bytes: &[u8]) -> String {
