@@ -53,7 +53,7 @@ fn answer(mut stream: TcpStream, folder: &Path) -> Option<()> {
 }
 
 #[test]
-#[ignore = "asks Debian's archive, and needs a host with the sources of bookworm"]
+#[ignore = "asks Debian's archive"]
 fn a_host_without_apt_runs_the_same_as_one_with_apt() {
     let place = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let folder = place.path().join("mirror");
@@ -66,13 +66,21 @@ fn a_host_without_apt_runs_the_same_as_one_with_apt() {
             answer(stream, &folder);
         }
     });
+    // apt has the lists of the host's own suite.
+    let system = fs::read_to_string("/etc/os-release").unwrap();
+    let suite = (system.lines()).find_map(|line| line.strip_prefix("VERSION_CODENAME="));
     let scenario = r#"scenario "hello" schema=1 {
+    suite "SUITE"
     guest "tool" { packages "hello" "mawk"; command "/usr/bin/hello"; }
     node "a" { guest "tool"; memory "128MiB"; }
     ready console="Hello, world!"
     run duration="100ms"
 }"#;
-    fs::write(place.path().join("hello.kdl"), scenario).unwrap();
+    fs::write(
+        place.path().join("hello.kdl"),
+        scenario.replace("SUITE", suite.unwrap()),
+    )
+    .unwrap();
     let run = |name: &str, variables: &[(&str, &str)]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
         command.args(["hello.kdl", "--replay", "none", "--out", name]);

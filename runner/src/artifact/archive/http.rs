@@ -22,6 +22,8 @@ pub(super) struct Http(Agent);
 
 impl Http {
     pub fn new() -> Self {
+        #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
+        use_built_in_resolvers();
         #[allow(
             deprecated,
             reason = "its successor is a large C library, and downloads are signed"
@@ -82,6 +84,21 @@ impl Http {
         }
         Ok(body)
     }
+}
+
+/// Keeps the packaged, static chaosrun from loading the host's name service modules, which are built for
+/// another C library.
+#[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
+fn use_built_in_resolvers() {
+    use std::ffi::{c_char, c_int};
+    unsafe extern "C" {
+        fn __nss_configure_lookup(database: *const c_char, services: *const c_char) -> c_int;
+    }
+    static ONCE: std::sync::Once = std::sync::Once::new();
+    ONCE.call_once(|| {
+        // SAFETY: This is the declaration in <nss.h>, and both strings are terminated and static.
+        unsafe { __nss_configure_lookup(c"hosts".as_ptr(), c"files dns".as_ptr()) };
+    });
 }
 
 fn is_transient(error: &ureq::Error) -> bool {
