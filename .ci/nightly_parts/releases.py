@@ -46,7 +46,6 @@ PACKAGES = """scenario "packages" schema=1 {
     run duration="2s"
 }
 """
-SEARCH = ["--branches", "2", "--stop-after", "0"]
 
 
 @dataclass
@@ -77,38 +76,41 @@ def changed() -> Path:
 
 
 def store(old: Chaosrun) -> None:
-    """Has a release make a project, and one file of each kind in its folder `stored`."""
+    """Has a release make a project, and one file of each kind in the folder `stored` beside it."""
     run(old.program, "new", old.folder)
     (old.folder / "packages.kdl").write_text(PACKAGES)
-    old("demo.kdl", "--out", "stored/run", code=1)
-    old("packages.kdl", "--out", "stored/packages", code=1)
-    old("pack", "stored/run", "-o", "stored/packed.crr")
-    halfway = old.read("stored/run/report.json")["reports"][0]["run"]["virtual_time_ns"] * 3 // 4
-    old("snapshot", "take", "demo.kdl", "--at", f"{halfway}ns", "-o", "stored/run.snap")
-    old("explore", "demo.kdl", "--out", "stored/search", "--rounds", "2", *SEARCH, code=1)
-    old("boot", "debian", "--for", "100ms", "--keep", "stored/machine.snap")
+    old("demo.kdl", "--out", "../stored/run", code=1)
+    old("packages.kdl", "--out", "../stored/packages", code=1)
+    old("pack", "../stored/run", "-o", "../stored/packed.crr")
+    halfway = old.read("../stored/run/report.json")["reports"][0]["run"]["virtual_time_ns"] * 3 // 4
+    old("snapshot", "take", "demo.kdl", "--at", f"{halfway}ns", "-o", "../stored/run.snap")
+    old("explore", "demo.kdl", "--out", "../stored/search", "--branches", "2", "--rounds", "100", code=1)
+    old("boot", "debian", "--for", "100ms", "--keep", "../stored/machine.snap")
 
 
 def use(new: Chaosrun, elsewhere: Path) -> None:
     """Has a later build use those files: in the project, and the packed recording far from it."""
-    shutil.rmtree(new.folder / "moved", ignore_errors=True)
-    shutil.copytree(new.folder / "stored", new.folder / "moved")
-    new("reproduce", "moved/run")
-    new("reproduce", "moved/packages")
-    new("boot", "moved/machine.snap", "--for", "200ms")
-    new("run", "--from", "moved/run.snap", "--out", "moved/continued", code=1)
-    require(new.state_hash("moved/continued") == new.state_hash("stored/run"), "the snapshot ends as the run")
-
-    new("resume", "moved/search", "--rounds", "3", code=1)
-    before, after = (
-        new.read(f"{at}/search/checkpoint.json")["state"]["search"] for at in ["stored", "moved"]
+    shutil.rmtree(new.folder / "../moved", ignore_errors=True)
+    shutil.copytree(new.folder / "../stored", new.folder / "../moved")
+    new("reproduce", "../moved/run")
+    new("reproduce", "../moved/packages")
+    new("boot", "../moved/machine.snap", "--for", "200ms")
+    new("run", "--from", "../moved/run.snap", "--out", "../moved/continued", code=1)
+    require(
+        new.state_hash("../moved/continued") == new.state_hash("../stored/run"),
+        "the snapshot ends as the run",
     )
-    require(len(after["rounds"]) == 3 and after["rounds"][:2] == before["rounds"], "the history is kept")
+
+    # The search stopped at its first finding.
+    before = new.read("../stored/search/checkpoint.json")["state"]["search"]
+    new("resume", "../moved/search", "--rounds", str(len(before["rounds"]) + 1), "--stop-after", "0", code=1)
+    after = new.read("../moved/search/checkpoint.json")["state"]["search"]
+    require(after["rounds"][:-1] == before["rounds"], "the history is kept, and has one more round")
     require(bool(before["found"]) and set(before["found"]) <= set(after["found"]), "the findings are kept")
-    new("reproduce", "moved/search/findings/001")
+    new("reproduce", "../moved/search/findings/001")
 
     elsewhere.mkdir()
-    shutil.copy(new.folder / "stored/packed.crr", elsewhere)
+    shutil.copy(new.folder / "../stored/packed.crr", elsewhere)
     away = new.folder.rename(new.folder.with_name("away"))
     stranger = Chaosrun(new.program, elsewhere, elsewhere / "cache")
     stranger("reproduce", "packed.crr")
@@ -125,7 +127,10 @@ def check() -> None:
             # The release's scenarios are valid, and programs built with its SDK are understood.
             today = Chaosrun(builds["current"], sources(commit, work / commit), work / "cache")
             today("check", "scenarios")
-            today("scenarios/02-hello-sdk.kdl", "--seed", "1")
+            hello = today.folder / "scenarios/02-hello-sdk.kdl"
+            # Building the small kernel would take longer than all the rest.
+            hello.write_text(hello.read_text().replace('"tiny"', '"debian"').replace("64MiB", "128MiB"))
+            today(str(hello), "--seed", "1")
         # The first release stored none of these.
         for commit in RELEASES[1:]:
             project, cache = work / f"{commit}-project" / "demo", work / f"{commit}-cache"
@@ -134,6 +139,6 @@ def check() -> None:
             for name, program in builds.items():
                 new = Chaosrun(program, project, cache)
                 use(new, work / f"{commit}-{name}")
-                new("packages.kdl", "--out", "newest", code=1)
-                hashes.add(new.state_hash("newest"))
+                new("packages.kdl", "--out", "../newest", code=1)
+                hashes.add(new.state_hash("../newest"))
             require(len(hashes) == len(builds), "the changed model differs from the current one")
