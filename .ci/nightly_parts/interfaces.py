@@ -16,6 +16,7 @@ SDK = ["chaosrun-sdk", "chaosrun-protocol"]
 KNOWN = {
     "a544e72": r"report\.schema\.json: .*\.exploration\."
     r"|plan\.schema\.json: .*\.(explore\.coverage|content\.art.fact)"
+    r"|code: chaosrun::(list::unreadable|run::explore_unsupported)"
 }
 
 

@@ -1,6 +1,7 @@
 //! What the nodes of a recorded run booted: stored with new recordings, and restored from old ones.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::path::Path;
 use std::sync::OnceLock;
 
@@ -16,7 +17,7 @@ use crate::artifact::provenance::{self, DebugProgram, Provenance};
 use crate::artifact::{ArtifactError, Store};
 use crate::outcome::text::shell_line;
 use crate::plan::Origins;
-use crate::recording::{self, Bundle, BundleError, Contents, Recording};
+use crate::recording::{self, Bundle, BundleError, Contents, Recording, Snapshot};
 
 /// How many bytes the recordings of one scenario may embed together. Beyond it they share one copy.
 const EMBEDDED_MAX: u64 = 64 << 20;
@@ -31,17 +32,30 @@ pub(super) struct Inputs {
 }
 
 /// The bytes that a recorded run booted are not available.
-#[derive(Debug, Error, Diagnostic)]
+#[derive(Debug, Error)]
 #[error("cannot restore what the nodes of `{path}` booted")]
-#[diagnostic(
-    code(chaosrun::recording::other_artifacts),
-    help("{advice}`{current}` runs the recorded faults against today's build instead")
-)]
 struct Unavailable {
     path: String,
+    is_snapshot: bool,
     advice: &'static str,
-    current: String,
     source: Missing,
+}
+
+impl Diagnostic for Unavailable {
+    fn code(&self) -> Option<Box<dyn Display + '_>> {
+        Some(Box::new(match self.is_snapshot {
+            true => "chaosrun::snapshot::other_artifacts",
+            false => "chaosrun::recording::other_artifacts",
+        }))
+    }
+
+    fn help(&self) -> Option<Box<dyn Display + '_>> {
+        let current = shell_line(&["chaosrun", "reproduce", "--current", &self.path]);
+        Some(Box::new(format!(
+            "{}`{current}` runs the recorded faults against today's build instead",
+            self.advice
+        )))
+    }
 }
 
 #[derive(Debug, Error)]
@@ -81,7 +95,6 @@ fn origins(recording: &Recording) -> Origins {
 
 /// The error for a recording at `path` whose inputs are missing.
 fn unavailable(path: &Path, recording: &Recording, source: Missing) -> Failure {
-    let path = path.display().to_string();
     let advice = match source {
         Missing::Bundle(_) | Missing::Packed(_) => "",
         _ if recording.lacks_payload() => {
@@ -91,8 +104,8 @@ fn unavailable(path: &Path, recording: &Recording, source: Missing) -> Failure {
         _ => "it does not embed its programs, so it needs the project and the cache as they were. ",
     };
     let error = Unavailable {
-        current: shell_line(&["chaosrun", "reproduce", "--current", &path]),
-        path,
+        path: path.display().to_string(),
+        is_snapshot: Snapshot::is_one(path),
         advice,
         source,
     };
