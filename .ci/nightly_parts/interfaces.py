@@ -9,8 +9,8 @@ from typing import Any
 
 from .common import RELEASES, WORK, current, output, release, require, run
 
-# The crates that the first release promised. Its other crates were reorganised before 678e370.
-SDK = ["chaosrun-sdk", "chaosrun-protocol"]
+# The crates that both releases agree on. The others changed between them, so 678e370 is their baseline.
+SDK = ["chaosrun-sdk"]
 
 # Differences from a544e72 that docs/COMPATIBILITY.md explains, as patterns.
 KNOWN = {
