@@ -14,9 +14,27 @@ use std::sync::{Mutex, OnceLock};
 /// The size of a piece in bytes, which is that of a huge page of the host.
 pub(super) const PIECE: usize = 2 << 20;
 
-/// The range that is reserved, in bytes. It costs addresses only; what machines do not take is not backed
-/// by memory.
-const RANGE: usize = 1 << 30;
+/// The largest range that is reserved, in bytes. It costs addresses only; what machines do not take is not
+/// backed by memory.
+const MAX_RANGE: usize = 1 << 30;
+
+/// The size of the range in a process with `address_space` bytes. Under `ulimit -v`, the two mappings must
+/// leave most addresses to guest RAM.
+fn range_within(address_space: u64) -> usize {
+    let share = (address_space / 16).min(MAX_RANGE as u64) as usize;
+    share.next_multiple_of(PIECE)
+}
+
+/// The limit on the address space of this process, in bytes.
+fn address_space() -> u64 {
+    let mut limit = libc::rlimit {
+        rlim_cur: libc::RLIM_INFINITY,
+        rlim_max: libc::RLIM_INFINITY,
+    };
+    // SAFETY: the call writes only to `limit`.
+    unsafe { libc::getrlimit(libc::RLIMIT_AS, &raw mut limit) };
+    limit.rlim_cur
+}
 
 /// How far a relative jump reaches, less than it does so that the program's own size need not be known.
 const REACH: usize = (1 << 31) - (1 << 28);
@@ -102,38 +120,39 @@ impl Pool {
             (file >= 0).then(|| OwnedFd::from_raw_fd(file))?
         };
         let file = File::from(file);
-        file.set_len(RANGE as u64).ok()?;
-        let written = map(
-            &file,
-            std::ptr::null_mut(),
-            libc::PROT_READ | libc::PROT_WRITE,
-            0,
-        )?;
+        let range = range_within(address_space());
+        file.set_len(range as u64).ok()?;
+        let writable = libc::PROT_READ | libc::PROT_WRITE;
+        let written = map(&file, range, std::ptr::null_mut(), writable, 0)?;
         let program = Self::reserve as *const () as usize;
         // Below the program there is usually nothing, above it is the heap.
-        let below = (1..8).map(|n| program.checked_sub(RANGE + n * (1 << 27)));
+        let below = (1..8).map(|n| program.checked_sub(range + n * (1 << 27)));
         let above = (1..8).map(|n| program.checked_add(n * (1 << 27)));
-        below
-            .chain(above)
-            .flatten()
-            .find_map(|wish| Self::reserve_at(wish & !(PIECE - 1), program, &file))
-            .map(|start| Self {
-                start,
-                written,
-                free: Mutex::new((0..RANGE / PIECE).rev().collect()),
-            })
+        let mut wishes = below.chain(above).flatten();
+        let found =
+            wishes.find_map(|wish| Self::reserve_at(wish & !(PIECE - 1), range, program, &file));
+        let Some(start) = found else {
+            // SAFETY: the mapping was just made, and nobody knows of it.
+            unsafe { libc::munmap(written as *mut _, range) };
+            return None;
+        };
+        Some(Self {
+            start,
+            written,
+            free: Mutex::new((0..range / PIECE).rev().collect()),
+        })
     }
 
     /// Where the range is executed, if it can be near the program there.
-    fn reserve_at(wish: usize, program: usize, file: &File) -> Option<usize> {
+    fn reserve_at(wish: usize, range: usize, program: usize, file: &File) -> Option<usize> {
         let can = libc::PROT_READ | libc::PROT_EXEC;
-        let first = map(file, wish as *mut _, can, libc::MAP_FIXED_NOREPLACE)?;
+        let first = map(file, range, wish as *mut _, can, libc::MAP_FIXED_NOREPLACE)?;
         let far = first
             .abs_diff(program)
-            .max((first + RANGE).abs_diff(program));
+            .max((first + range).abs_diff(program));
         if far > REACH || !first.is_multiple_of(PIECE) {
             // SAFETY: the mapping was just made, and nobody knows of it.
-            unsafe { libc::munmap(first as *mut _, RANGE) };
+            unsafe { libc::munmap(first as *mut _, range) };
             return None;
         }
         Some(first)
@@ -141,16 +160,23 @@ impl Pool {
 }
 
 /// Maps all of the range.
-fn map(file: &File, wish: *mut libc::c_void, can: i32, more: i32) -> Option<usize> {
+fn map(file: &File, range: usize, wish: *mut libc::c_void, can: i32, more: i32) -> Option<usize> {
     let flags = libc::MAP_SHARED | libc::MAP_NORESERVE | more;
     // SAFETY: a new mapping at an address where there is none.
-    let start = unsafe { libc::mmap(wish, RANGE, can, flags, file.as_raw_fd(), 0) };
+    let start = unsafe { libc::mmap(wish, range, can, flags, file.as_raw_fd(), 0) };
     (start != libc::MAP_FAILED).then_some(start as usize)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_range_shrinks_with_the_address_space() {
+        assert_eq!(range_within(libc::RLIM_INFINITY), MAX_RANGE);
+        assert_eq!(range_within(1 << 30), 64 << 20);
+        assert_eq!(range_within(1_000_000_000) % PIECE, 0);
+    }
 
     #[test]
     fn code_is_executed_where_nobody_can_write() {
