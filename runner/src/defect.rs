@@ -63,6 +63,38 @@ pub fn install(command: &[OsString], print: fn(&str), exit: fn() -> !) {
     });
     chaosrun_vmm::last_words::listen(append);
     std::panic::set_hook(Box::new(tell));
+    let handler: extern "C" fn(libc::c_int) = on_abort;
+    // SAFETY: the handler calls only functions that are async-signal-safe.
+    unsafe { libc::signal(libc::SIGABRT, handler as libc::sighandler_t) };
+}
+
+/// The exit code for a host that lacks something.
+const HOST_CANNOT: i32 = 69;
+
+/// The standard library aborts when an allocation that it needs fails. That is no defect of chaosrun.
+extern "C" fn on_abort(signal: libc::c_int) {
+    const MESSAGE: &str = "chaosrun: out of memory: the host refused an allocation. Raise `ulimit -v` or \
+                           `ulimit -d`, or use fewer jobs or smaller nodes.\n";
+    // SAFETY: these functions are async-signal-safe, and the message is valid for its length.
+    unsafe {
+        if crate::allocator::has_failed() {
+            libc::write(libc::STDERR_FILENO, MESSAGE.as_ptr().cast(), MESSAGE.len());
+            libc::_exit(HOST_CANNOT);
+        }
+        libc::signal(signal, libc::SIG_DFL);
+        libc::raise(signal);
+    }
+}
+
+/// Whether a panic is how the standard library or tokio reports that the host refused a thread or its stacks.
+fn is_refused_thread(message: &str) -> bool {
+    let starts = [
+        "failed to spawn thread",
+        "failed to allocate an alternative stack",
+        "failed to set up alternative stack guard page",
+        "OS can't spawn worker thread",
+    ];
+    starts.iter().any(|start| message.starts_with(start))
 }
 
 /// Whether there was a panic, caught or not.
@@ -111,6 +143,11 @@ impl Drop for Running {
 fn tell(info: &PanicHookInfo<'_>) {
     HAPPENED.store(true, Ordering::Relaxed);
     let message = info.payload_as_str().unwrap_or("for an unknown reason");
+    if is_refused_thread(message) {
+        let text = "chaosrun: the host is out of memory or threads";
+        let _ = writeln!(std::io::stderr(), "{text}: {message}");
+        std::process::exit(HOST_CANNOT);
+    }
     let place = info.location().map(ToString::to_string).unwrap_or_default();
     let details = format!("message: {message}\nat: {place}\n");
     // What the standard library says when a panic may not go further, which ends the process. What it was is

@@ -3,6 +3,7 @@
 //! What needs no machines is in crates below this one: the language of scenarios and their plans
 //! ([`chaosrun_language`]), and properties, verdicts and reports ([`chaosrun_judge`]).
 
+mod allocator;
 pub mod artifact;
 pub mod cli;
 pub mod dashboard;
@@ -10,14 +11,10 @@ pub mod debug;
 pub mod defect;
 pub mod explore;
 pub mod filter;
+mod kdl_writer;
 pub mod recording;
 pub mod run;
 pub mod starter;
 
 pub use chaosrun_judge::{outcome, property, report};
 pub use chaosrun_language::{plan, scenario};
-
-/// Checkpoints and boots are made of many thousand pages. The C library's allocator asks the kernel for
-/// memory a few of them at a time, and gives it back as soon.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

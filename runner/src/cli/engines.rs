@@ -1,15 +1,17 @@
-//! Which engine executes the nodes of a plan on this host, or why none can.
+//! Whether this host can run the nodes of a plan, and on which engine.
 
 use chaosrun_vmm::affinity::{self, NoProcessor};
 use chaosrun_vmm::engine::{EngineKind, EngineOptions};
 use miette::Diagnostic;
 use thiserror::Error;
 
+use super::progress::say;
 use super::{Exit, Failure, OrExit, doctor};
 use crate::artifact::node_image::NodeImage;
 use crate::plan::Plan;
 use crate::plan::kernel::KernelName;
 use crate::plan::model::{Engine, Node};
+use crate::run::room::{self, Hooks, MemoryRefused};
 
 /// What becomes of a guest that has to be stopped at a point that is not a function of its inputs.
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
@@ -95,11 +97,35 @@ fn bindable(plan: &Plan) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Refuses machines with these sizes of RAM if they cannot fit in memory, and otherwise watches memory from
+/// now on. `runs_linux` is given an index into `ram`.
+///
+/// # Errors
+/// They cannot fit.
+pub(super) fn admit(
+    subject: &str,
+    ram: &[u64],
+    runs_linux: impl Fn(usize) -> bool,
+) -> Result<(), Failure> {
+    room::check_memory(subject, ram, runs_linux).map_err(|error| match error {
+        MemoryRefused::TooLarge { .. } => Failure::new(Exit::HostCannot, error),
+        MemoryRefused::Variable(_) => Failure::new(Exit::Usage, error),
+    })?;
+    room::start_monitor(Hooks {
+        print: say,
+        exit: || {
+            crate::artifact::end_programs();
+            std::process::exit(Exit::HostCannot as i32)
+        },
+    });
+    Ok(())
+}
+
 /// Decides for the nodes of a plan that leave it open, and refuses what this host can't do for sure,
 /// before anything is built for it.
 ///
 /// # Errors
-/// A node asks for KVM or for processors, which this host can't offer.
+/// The nodes ask for KVM, processors or memory that this host can't offer.
 pub(super) fn settle(plan: &mut Plan) -> Result<(), Failure> {
     bindable(plan)?;
     let open = plan.nodes.iter().any(|node| node.engine == Engine::Auto);
@@ -118,7 +144,7 @@ pub(super) fn settle(plan: &mut Plan) -> Result<(), Failure> {
 /// Whether this host runs the kernels that the nodes of a plan boot.
 ///
 /// # Errors
-/// A node asks for KVM, which can't run its kernel here.
+/// A node asks for KVM, which can't run its kernel here, or its kernel needs more memory than there is.
 pub(super) fn suit(plan: &Plan, images: &[NodeImage]) -> Result<(), Failure> {
     check(plan, |index, _| {
         images
@@ -127,8 +153,13 @@ pub(super) fn suit(plan: &Plan, images: &[NodeImage]) -> Result<(), Failure> {
     })
 }
 
-/// Checks the nodes that are to run on KVM.
+/// Checks the memory of all nodes, and the kernels of those that are to run on KVM.
 fn check(plan: &Plan, runs_linux: impl Fn(usize, &Node) -> bool) -> Result<(), Failure> {
+    let ram: Vec<u64> = plan.nodes.iter().map(|node| node.memory_bytes).collect();
+    let subject = format!("scenario {:?}", plan.name);
+    admit(&subject, &ram, |index| {
+        runs_linux(index, &plan.nodes[index])
+    })?;
     for (index, node) in plan.nodes.iter().enumerate() {
         if node.engine != Engine::Kvm {
             continue;

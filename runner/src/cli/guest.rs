@@ -8,11 +8,12 @@ use chaosrun_vmm::affinity::{self, NoProcessor};
 use chaosrun_vmm::engine::{EngineError, EngineKind, EngineOptions};
 use chaosrun_vmm::machine::{Interleaving, Machine, MachineError};
 use chaosrun_vmm::model::MachineModel;
+use chaosrun_vmm::ram::{MemoryError, RAM_MAX};
 use miette::Diagnostic;
 use thiserror::Error;
 
 use super::artifact::{exit_of, open_store};
-use super::engines::{StoppingArgs, is_linux};
+use super::engines::{StoppingArgs, admit, is_linux};
 use super::{Exit, Failure, OrExit, doctor, units};
 use crate::artifact::Kernel;
 use crate::artifact::initrd::{Compression, Initrd, InitrdError};
@@ -170,6 +171,10 @@ impl Guest {
         let kernel = store.kernel(&args.kernel).map_err(failed)?;
         let kernel_bytes = kernel.read().map_err(failed)?;
         let engine = choose(args.engine, &kernel_bytes)?;
+        // An impossible size is a usage error, which making the machine reports.
+        if args.memory <= RAM_MAX {
+            admit("the machine", &[args.memory], |_| is_linux(&kernel_bytes))?;
+        }
         if let Some(cpu) = args.pin {
             affinity::pin_thread(cpu)
                 .map_err(|NoProcessor { cpu, source }| GuestError::Pin { cpu, source })
@@ -212,7 +217,7 @@ impl Guest {
 /// A machine can't be made of what was asked for.
 pub(super) fn refused(kernel: &str, source: MachineError) -> Failure {
     let exit = match source {
-        MachineError::Engine(_) => Exit::HostCannot,
+        MachineError::Engine(_) | MachineError::Memory(MemoryError::Map { .. }) => Exit::HostCannot,
         _ => Exit::Usage,
     };
     let kernel = kernel.to_owned();
@@ -238,11 +243,11 @@ fn choose(choice: EngineChoice, kernel: &[u8]) -> Result<EngineKind, Failure> {
 /// The exit code of an engine's failure.
 pub(super) fn exit_of_engine(error: &EngineError) -> Exit {
     match error {
-        EngineError::Unavailable { .. } | EngineError::Lacks { .. } => Exit::HostCannot,
+        EngineError::Unavailable { .. }
+        | EngineError::Lacks { .. }
+        | EngineError::NotMade { .. } => Exit::HostCannot,
         EngineError::NotDeterministic { .. } => Exit::Nondeterminism,
-        EngineError::Host { .. } | EngineError::Poisoned | EngineError::NotMade { .. } => {
-            Exit::Internal
-        }
+        EngineError::Host { .. } | EngineError::Poisoned => Exit::Internal,
     }
 }
 
@@ -251,19 +256,20 @@ fn read_initrd(path: &Path) -> Result<Vec<u8>, Failure> {
     if path.is_dir() {
         return from_directory(path).or_exit(Exit::Usage);
     }
-    let read = || -> std::io::Result<Vec<u8>> {
+    let read = || -> std::io::Result<Option<Vec<u8>>> {
+        let file = File::open(path)?;
+        if file.metadata()?.len() > INITRD_LIMIT {
+            return Ok(None);
+        }
+        // A pipe or a device has no length.
         let mut content = Vec::new();
-        File::open(path)?
-            .take(INITRD_LIMIT + 1)
-            .read_to_end(&mut content)?;
-        Ok(content)
+        file.take(INITRD_LIMIT + 1).read_to_end(&mut content)?;
+        Ok((content.len() as u64 <= INITRD_LIMIT).then_some(content))
     };
     let path = path.to_owned();
     match read() {
-        Ok(content) if content.len() as u64 > INITRD_LIMIT => {
-            Err(GuestError::InitrdTooLarge { path })
-        }
-        Ok(content) => Ok(content),
+        Ok(Some(content)) => Ok(content),
+        Ok(None) => Err(GuestError::InitrdTooLarge { path }),
         Err(source) => Err(GuestError::Initrd { path, source }),
     }
     .or_exit(Exit::Usage)

@@ -70,7 +70,7 @@ impl Args {
         } else {
             let variable = |name: &str| std::env::var(name).ok();
             let style = style(self.color, terminal_width(), variable);
-            print(&terminal::events(&shown, style));
+            super::stdio::print_colored(&terminal::events(&shown, style));
         }
         let what = followed(&opened.recording, &outcome)?;
         super::progress::say(&format!("chaosrun: {}: {what}", name(&opened.recording)));

@@ -7,8 +7,10 @@ use chaosrun_vmm::engine::EngineError;
 use chaosrun_vmm::machine::{Machine, StateHash, Stop};
 use chaosrun_vmm::time::VirtTime;
 
+use super::progress::say;
 use crate::property::no_panic::KERNEL_PANIC;
 use crate::recording::Course;
+use crate::run::room::shortage;
 
 /// The length of a step in nanoseconds of virtual time. It decides at which moment a run that waits
 /// for a pattern ends, so it is a constant.
@@ -32,7 +34,7 @@ pub(super) enum End {
     Found,
     /// The time is up.
     TimeUp,
-    /// The user pressed Ctrl-C, or the listener does not want more.
+    /// The user pressed Ctrl-C, memory ran out, or the listener does not want more.
     Interrupted,
     /// The machine stopped by itself.
     Stopped(Stop),
@@ -133,6 +135,9 @@ pub(super) fn go_on(
         } else if machine.now() >= limit {
             break End::TimeUp;
         } else if interrupt.load(Ordering::Relaxed) {
+            break End::Interrupted;
+        } else if let Some(why) = shortage() {
+            say(&format!("chaosrun: {why}"));
             break End::Interrupted;
         }
     };

@@ -46,6 +46,8 @@ fn process_that_panics() {
                 panic!("in one of several runs")
             })),
             "border" => cannot_unwind(),
+            "allocation" => drop(std::hint::black_box(vec![1_u8; 1 << 60])),
+            "thread" => panic!("failed to spawn thread: no room"),
             "nothing" => {}
             other => panic!("there is no {other}"),
         }
@@ -150,4 +152,22 @@ fn details_that_cannot_be_written_are_printed() {
         "{told}"
     );
     assert!(told.contains("backtrace:\n"), "{told}");
+}
+
+#[test]
+fn a_refused_allocation_or_thread_is_the_fault_of_the_host() {
+    for kind in ["allocation", "thread"] {
+        let folder = TempDir::new().expect("a folder can be made");
+        let output = process(kind, folder.path());
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(
+            output.status.code(),
+            Some(Exit::HostCannot as i32),
+            "{stderr}"
+        );
+        assert!(
+            stderr.contains("out of memory") && !stderr.contains("internal error"),
+            "{stderr}"
+        );
+    }
 }

@@ -19,7 +19,7 @@ use crate::plan::Plan;
 use crate::property::Tally;
 use crate::run::campaign::{TaskError, guarded};
 use crate::run::cluster::{self, Means};
-use crate::run::room::resident;
+use crate::run::room::{concurrent_runs, resident, shortage};
 use crate::run::sights::Sights;
 use crate::run::{
     End, Moment, Progress, ReadyRuns, RunError, Setup, Start, Walked, Walker, Watch, kept_start,
@@ -102,7 +102,7 @@ pub(crate) struct Asked<'a>(pub Stop<'a>);
 
 impl Watch for Asked<'_> {
     fn look(&mut self, _: Progress) -> Option<String> {
-        (self.0)()
+        (self.0)().or_else(shortage)
     }
 }
 
@@ -279,7 +279,8 @@ fn lead<'a>(
 /// What runs begin with: walkers, and the moment from which they go on.
 pub(crate) type Begun<'a> = (Vec<Walker<'a>>, Moment<'a>);
 
-/// Runs a cluster until all nodes are ready, and makes `jobs` walkers. How the run ended if they never are.
+/// Runs a cluster until all nodes are ready, and makes `jobs` walkers, or as many as fit in memory. How the
+/// run ended if they never are.
 ///
 /// # Errors
 /// If a world can't be made or fails.
@@ -312,8 +313,13 @@ pub(crate) fn begin<'a>(
         }
     };
     let mut walkers = vec![first];
-    for _ in 1..jobs {
-        walkers.push(walker(source.fork(root.checkpoint())?));
+    for _ in 1..concurrent_runs(plan, jobs) {
+        match source.fork(root.checkpoint()) {
+            Ok(world) => walkers.push(walker(world)),
+            // The number of workers has no effect on results.
+            Err(error) if error.is_out_of_memory() => break,
+            Err(error) => return Err(error.into()),
+        }
     }
     Ok(Ok((walkers, root)))
 }

@@ -1,21 +1,28 @@
 //! Many runs on all cores: seeds of scenarios, and replays that prove that they are functions of
 //! their inputs. The results come in the order of the tasks, whatever the number of threads.
 
-use std::sync::Mutex;
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 use chaosrun_vmm::engine::{EngineError, EngineOptions};
+use chaosrun_vmm::machine::MachineError;
+use chaosrun_vmm::ram::MemoryError;
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::{Boots, Checkpoint, Crew, WorldError};
 
 use super::cluster::{self, ClusterError, Means};
 use super::kept::{Halt, go_on, run_to};
 use super::ready::{Makers, ReadyRuns, run_by};
-use super::{Outcome, Progress, RunError, Setup, Watch, run, run_with_jumps};
+use super::room::{concurrent_runs, is_shortage, notify, shortage};
+use super::{End, Outcome, Progress, RunError, Setup, Watch, run, run_with_jumps};
 use crate::artifact::ArtifactError;
 use crate::artifact::node_image::NodeImage;
 use crate::defect::Running;
 use crate::plan::Plan;
+
+/// The most threads of a campaign, whatever `--jobs` says.
+const MAX_THREADS: usize = 1024;
 
 /// One run to do.
 #[derive(Clone, Copy)]
@@ -80,6 +87,31 @@ impl TaskError {
             _ => None,
         }
     }
+
+    /// Whether the host could not map a machine's RAM.
+    pub(crate) fn is_out_of_memory(&self) -> bool {
+        match self {
+            Self::Cluster(ClusterError::World(error))
+            | Self::Run(RunError::World(error) | RunError::Cluster(ClusterError::World(error))) => {
+                is_out_of_memory(error)
+            }
+            _ => false,
+        }
+    }
+}
+
+fn is_out_of_memory(error: &WorldError) -> bool {
+    matches!(
+        error,
+        WorldError::Machine {
+            source: MachineError::Memory(MemoryError::Map { .. }),
+            ..
+        } | WorldError::Engine {
+            // Its boot has worked with the same configuration, so only the host can be the cause.
+            source: EngineError::NotMade { .. },
+            ..
+        }
+    )
 }
 
 /// Whoever watches a campaign. It is called from several threads.
@@ -96,58 +128,96 @@ pub trait Board: Sync {
 /// all are busy until the last run is over. What is kept of a run is what `keep` makes of it as soon as it is
 /// over, so that a long campaign need not hold all that all of its runs said. A run that did not begin has no
 /// result.
+///
+/// Fewer runs execute at once if memory is tight. One that runs out of memory beside others begins again
+/// later, with half as many at once.
 pub fn campaign<T: Send>(
     tasks: &[Task<'_>],
     jobs: usize,
     board: &dyn Board,
     keep: &(dyn Fn(usize, Result<Outcome, TaskError>) -> T + Sync),
 ) -> Vec<Option<T>> {
-    let crew = Crew::default();
-    let next = AtomicUsize::new(0);
-    let stop = AtomicBool::new(false);
     let results: Vec<Mutex<Option<T>>> = tasks.iter().map(|_| Mutex::new(None)).collect();
-    let work = |_shift: Shift<'_>| {
-        while !stop.load(Ordering::Relaxed) {
-            let index = next.fetch_add(1, Ordering::Relaxed);
-            let Some(task) = tasks.get(index) else {
-                break;
-            };
-            board.begin(index);
-            let outcome = guarded(|| one(task, index, &crew, board));
-            if !board.end(index, &outcome) {
-                stop.store(true, Ordering::Relaxed);
-            }
-            let kept = keep(index, outcome);
-            if let Ok(mut slot) = results[index].lock() {
-                *slot = Some(kept);
-            }
+    let stop = AtomicBool::new(false);
+    let finish = |index: usize, outcome: Result<Outcome, TaskError>| {
+        if !board.end(index, &outcome) {
+            stop.store(true, Ordering::Relaxed);
+        }
+        let kept = keep(index, outcome);
+        if let Ok(mut slot) = results[index].lock() {
+            *slot = Some(kept);
         }
     };
     // More threads than nodes have nothing to do.
-    let nodes: usize = tasks.iter().map(|task| task.plan.nodes.len()).sum();
-    let begun = AtomicUsize::new(0);
-    std::thread::scope(|scope| {
-        let own = Shift::begin(&begun, &crew);
-        for number in 1..jobs.min(nodes) {
-            let shift = Shift::begin(&begun, &crew);
-            let (crew, work) = (&crew, &work);
-            let thread = std::thread::Builder::new().name(format!("run-{number}"));
-            let spawned = thread.spawn_scoped(scope, move || {
-                work(shift);
-                crew.serve();
-            });
-            if spawned.is_err() {
-                // What the host does not give is done without.
-                break;
+    let threads = jobs.min(tasks.iter().map(|task| task.plan.nodes.len()).sum());
+    let wanted = threads.min(tasks.len());
+    let mut concurrent = tasks
+        .first()
+        .map_or(1, |task| concurrent_runs(task.plan, wanted));
+    let pending = Mutex::new((0..tasks.len()).collect::<VecDeque<usize>>());
+    let pending = || pending.lock().unwrap_or_else(PoisonError::into_inner);
+    loop {
+        let crowded = AtomicBool::new(false);
+        let next = || {
+            let paused = stop.load(Ordering::Relaxed) || crowded.load(Ordering::Relaxed);
+            (!paused).then(|| pending().pop_front())?
+        };
+        on_threads(threads, concurrent, &|crew| {
+            while let Some(index) = next() {
+                board.begin(index);
+                let outcome = guarded(|| one(&tasks[index], index, crew, board));
+                if concurrent > 1 && ran_out_of_memory(&outcome) {
+                    crowded.store(true, Ordering::Relaxed);
+                    pending().push_front(index);
+                } else {
+                    finish(index, outcome);
+                }
             }
+        });
+        if !crowded.into_inner() || stop.load(Ordering::Relaxed) {
+            break;
         }
-        work(own);
-        crew.serve();
-    });
+        pending().make_contiguous().sort_unstable();
+        concurrent /= 2;
+        notify(&format!(
+            "chaosrun: out of memory; trying again, {concurrent} at a time"
+        ));
+    }
     results
         .into_iter()
         .map(|slot| slot.into_inner().unwrap_or_default())
         .collect()
+}
+
+fn ran_out_of_memory(outcome: &Result<Outcome, TaskError>) -> bool {
+    match outcome {
+        Ok(outcome) => matches!(&outcome.end, End::Stopped(why) if is_shortage(why)),
+        Err(error) => error.is_out_of_memory(),
+    }
+}
+
+/// Calls `work` on `workers` of `threads` threads. Those without work help the others through the crew.
+fn on_threads(threads: usize, workers: usize, work: &(dyn Fn(&Crew) + Sync)) {
+    let crew = Crew::default();
+    let begun = AtomicUsize::new(0);
+    let serve = |shift: Option<Shift<'_>>| {
+        if let Some(_shift) = shift {
+            work(&crew);
+        }
+        crew.serve();
+    };
+    std::thread::scope(|scope| {
+        let own = Shift::begin(&begun, &crew);
+        for number in 1..threads.min(MAX_THREADS) {
+            let shift = (number < workers).then(|| Shift::begin(&begun, &crew));
+            let thread = std::thread::Builder::new().name(format!("run-{number}"));
+            if thread.spawn_scoped(scope, || serve(shift)).is_err() {
+                // What the host does not give is done without.
+                break;
+            }
+        }
+        serve(Some(own));
+    });
 }
 
 /// The time in which a thread has runs of its own. When the last one's is over, however it ends, nobody needs
@@ -195,7 +265,7 @@ fn one(
     impl Watch for Seat<'_> {
         fn look(&mut self, progress: Progress) -> Option<String> {
             self.2.is_at(progress.now_ns);
-            self.1.progress(self.0, progress)
+            self.1.progress(self.0, progress).or_else(shortage)
         }
     }
     let verify = || task.images.iter().try_for_each(NodeImage::verify);
@@ -237,5 +307,10 @@ fn one(
         }
     };
     verify().map_err(TaskError::Disk)?;
-    Ok(outcome?)
+    outcome.map_err(|error| match error {
+        // As when the cluster is first made, this is the host's fault and no internal error.
+        RunError::World(error) if is_out_of_memory(&error) => ClusterError::World(error).into(),
+        RunError::Cluster(error) => error.into(),
+        error => error.into(),
+    })
 }

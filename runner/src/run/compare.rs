@@ -1,5 +1,7 @@
 //! Is a run a function of its inputs? What two runs with the same inputs differ in.
 
+use std::collections::BTreeSet;
+
 use chaosrun_vmm::machine::StateHash;
 
 use super::Outcome;
@@ -28,15 +30,72 @@ pub struct Unequal {
     pub parts: Vec<String>,
 }
 
+/// How many links at the start of a chain keep their components, which take kilobytes for each node.
+const DETAILED_LINKS: usize = 512;
+
+/// Whether link `index` keeps its components: the first ones do, and then 64 in each doubling of the
+/// chain's length. It depends on the index alone, so that any two chains have them in the same places.
+fn keeps_components(index: usize) -> bool {
+    index < DETAILED_LINKS || index.is_multiple_of(1 << (index.ilog2() - 6))
+}
+
+/// Appends a link to a chain. Its hash covers its components, so they are only needed to name the parts
+/// in which runs differ, and most links of a long chain drop them.
+pub(crate) fn push_link(chain: &mut Vec<StateHash>, mut hash: StateHash) {
+    if !keeps_components(chain.len()) {
+        hash.components = Vec::new();
+    }
+    chain.push(hash);
+}
+
+/// Whether two links are equal, whichever of them has kept its components.
+pub(crate) fn same_link(first: &StateHash, second: &StateHash) -> bool {
+    (first.time, first.chain) == (second.time, second.chain)
+}
+
 /// Where two chains part, as far as both go.
 fn part_at(first: &[StateHash], second: &[StateHash]) -> Option<Unequal> {
-    let pairs = first.iter().zip(second).enumerate();
-    let mut unequal = pairs.filter(|(_, (a, b))| a != b);
-    unequal.next().map(|(index, (a, b))| Unequal {
+    let pairs = first.iter().zip(second);
+    let index = pairs.clone().position(|(a, b)| !same_link(a, b))?;
+    let time = first[index].time.min(second[index].time);
+    let mut later = pairs.skip(index).enumerate();
+    let detailed = later.find(|(_, (a, b))| !a.components.is_empty() && !b.components.is_empty());
+    let mut parts = Vec::new();
+    if let Some((distance, (a, b))) = detailed {
+        parts.extend(a.differences(b).into_iter().map(str::to_owned));
+        if let Some(last) = parts.last_mut().filter(|_| distance > 0) {
+            *last += &format!(" (as of {})", human_duration(a.time.as_nanos()));
+        }
+    }
+    if parts.is_empty() && detailed.is_none_or(|(distance, _)| distance > 0) {
+        parts.push("an unknown part".to_owned());
+    }
+    Some(Unequal {
         index,
-        time_ns: a.time.min(b.time).as_nanos(),
-        parts: a.differences(b).into_iter().map(str::to_owned).collect(),
+        time_ns: time.as_nanos(),
+        parts,
     })
+}
+
+/// Reduces the chain of a run that will not be compared to the links that its report quotes: the last one,
+/// and the first one from the time of each verdict. A sweep holds the outcomes of all its runs.
+pub(crate) fn keep_reported_links(outcome: &mut Outcome) {
+    let chain = std::mem::take(&mut outcome.chain);
+    let moments = outcome
+        .judgements
+        .iter()
+        .filter_map(|one| one.moment.as_ref());
+    let times = moments
+        .map(|moment| moment.vtime_ns)
+        .chain([0, outcome.end_ns]);
+    let indices = times.map(|time| chain.partition_point(|link| link.time.as_nanos() < time));
+    let indices: BTreeSet<usize> = indices.chain(chain.len().checked_sub(1)).collect();
+    let links = indices.into_iter().filter_map(|index| chain.get(index));
+    let bare = |link: &StateHash| StateHash {
+        components: Vec::new(),
+        ..*link
+    };
+    outcome.chain = links.map(bare).collect();
 }
 
 /// Compares the chain of a run with the one of the run before.
@@ -247,6 +306,51 @@ mod tests {
         assert_eq!(replay, Replay::Differs(unequal.clone()));
         let found = first.difference(&other);
         assert_eq!(found, Some(Difference::State(unequal)));
+    }
+
+    /// A chain of `length` links whose RAM is another from link `diverges` on.
+    fn long_chain(length: u64, diverges: u64) -> Vec<StateHash> {
+        let mut chain = Vec::new();
+        for index in 0..length {
+            push_link(&mut chain, hash(index, u128::from(index >= diverges)));
+        }
+        chain
+    }
+
+    #[test]
+    fn a_long_chain_keeps_few_components() {
+        let chain = long_chain(1 << 17, 0);
+        let detailed = chain.iter().filter(|link| !link.components.is_empty());
+        assert_eq!(detailed.count(), DETAILED_LINKS + 8 * 64);
+    }
+
+    #[test]
+    fn a_late_difference_has_its_exact_link_and_the_parts_of_the_next_detailed_one() {
+        let parts_at = |diverges| {
+            let Replay::Differs(unequal) =
+                compare(&long_chain(5000, 5000), &long_chain(5000, diverges))
+            else {
+                panic!("the chains differ");
+            };
+            assert_eq!(
+                (unequal.index as u64, unequal.time_ns),
+                (diverges, diverges)
+            );
+            unequal.parts
+        };
+        assert_eq!(parts_at(2048), ["ram"]);
+        assert_eq!(
+            parts_at(2049),
+            [format!("ram (as of {})", human_duration(2080))]
+        );
+        assert_eq!(parts_at(4999), ["an unknown part"]);
+    }
+
+    #[test]
+    fn a_chain_with_all_components_equals_one_without() {
+        let full: Vec<_> = (0..1000).map(|time| hash(time, 1)).collect();
+        let replay = compare(&full, &long_chain(1000, 0));
+        assert_eq!(replay, Replay::Identical { hashes: 1000 });
     }
 
     #[test]

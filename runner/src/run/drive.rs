@@ -7,15 +7,21 @@ use chaosrun_vmm::world::{World, WorldError};
 
 use super::captures::is_cut;
 use super::collect::collect;
+use super::compare::push_link;
 use super::kept::Shown;
 use super::mind::{Mind, Ran};
 use super::outcome::{End, Outcome};
+use super::room::is_shortage;
+use crate::outcome::time::thousands;
 use crate::plan::Plan;
 use crate::plan::model::Fork;
 
 /// How often disks are looked at while a crash waits for unflushed writes, in nanoseconds. It is no whole
 /// millisecond, with which programs would keep in step.
 const LOOK_NS: u64 = 930_000;
+
+/// The most faults in one run. Each of them stays in memory for the report.
+const MAX_FAULTS: u64 = 200_000;
 
 /// What a run needs.
 pub struct Setup<'a> {
@@ -209,6 +215,10 @@ impl<'a> Drive<'a> {
         if let Some(end) = self.mind.over() {
             return Ok(Some(end));
         }
+        if self.mind.fault_count() > MAX_FAULTS {
+            let why = format!("it injected more than {} faults", thousands(MAX_FAULTS));
+            return Ok(Some(End::Stopped(why)));
+        }
         let why = watch.look(self.progress());
         Ok(why.map(End::Stopped))
     }
@@ -314,13 +324,21 @@ impl<'a> Drive<'a> {
         let hash = self.world.state_hash()?;
         debug_assert!(self.chain.last().is_none_or(|last| last.time < hash.time));
         let expected = watch.hash(&hash);
-        self.chain.push(hash);
+        push_link(&mut self.chain, hash);
         Ok(expected)
     }
 
     pub(super) fn finish(self, end: End) -> Result<Outcome, RunError> {
         let plan = self.mind.plan;
         let (mut outcome, mut world) = self.conclude(end)?;
+        // Collecting files runs the guests for longer.
+        if matches!(&outcome.end, End::Stopped(why) if is_shortage(why)) {
+            if plan.guests.values().any(|guest| !guest.collect.is_empty()) {
+                let note = "no files were collected, because memory ran out";
+                outcome.notes.push(note.to_owned());
+            }
+            return Ok(outcome);
+        }
         let (files, notes) = collect(&mut world, plan);
         outcome.files = files;
         outcome.notes.extend(notes);

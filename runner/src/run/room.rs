@@ -1,6 +1,16 @@
-//! How much memory there is for moments of runs.
+//! The host's memory: what runs need of it, how much is left, and when they have to stop.
+//!
+//! Nothing here reaches a guest. It only decides whether a run starts, how many run at once, and whether
+//! one is stopped early.
 
-/// The memory that this process takes, in bytes; nothing where the host does not tell.
+mod estimate;
+mod host;
+mod monitor;
+
+pub(crate) use estimate::{MemoryRefused, check_memory, concurrent_runs};
+pub(crate) use monitor::{Hooks, is_shortage, notify, shortage, start_monitor};
+
+/// The resident memory of this process in bytes, or zero if the host does not report it.
 #[must_use]
 pub fn resident() -> u64 {
     let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
@@ -8,20 +18,18 @@ pub fn resident() -> u64 {
     pages.unwrap_or(0u64).saturating_mul(4096)
 }
 
-/// Half of the memory that the host has to give now, or of what a container may have, in bytes; 4 GiB where
-/// the host does not tell.
+/// The budget for caches of snapshots, in bytes: half of the memory that is left under the tightest limit,
+/// or 4 GiB if the host reports none.
 #[must_use]
 pub fn memory_to_take() -> u64 {
-    let all = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let line = all
-        .lines()
-        .find_map(|line| line.strip_prefix("MemAvailable:"));
-    let kib = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<u64>().ok());
-    let limits = [
-        "/sys/fs/cgroup/memory.max",
-        "/sys/fs/cgroup/memory/memory.limit_in_bytes",
-    ];
-    let limit = |file| std::fs::read_to_string(file).ok()?.trim().parse().ok();
-    let limits = limits.into_iter().filter_map(limit);
-    limits.fold(kib.map_or(8 << 30, |kib| kib * 1024), u64::min) / 2
+    let free = host::limits().iter().map(|limit| limit.free).min();
+    free.unwrap_or(8 << 30) / 2
+}
+
+/// A number of bytes, rounded for a message.
+fn approximately(bytes: u64) -> String {
+    match bytes >> 20 {
+        mib @ ..10_240 => format!("{mib} MiB"),
+        mib => format!("{} GiB", mib >> 10),
+    }
 }

@@ -11,8 +11,8 @@ use chaosrun_vmm::world::{Underway, World, WorldError};
 
 use super::drive::{Drive, RunError, Setup, Unwatched, Watch};
 use super::jumps::Bookmark;
-use super::outcome::Outcome;
-use super::room::{memory_to_take, resident};
+use super::outcome::{End, Outcome};
+use super::room::{memory_to_take, notify, resident, shortage};
 
 /// A moment is saved after so many instructions, which take about a quarter of a second.
 const APART: u64 = 100_000_000;
@@ -127,6 +127,10 @@ impl<'a> Traveller<'a> {
         let end = loop {
             marks.look(&mut drive)?;
             windows.push(drive.now());
+            if let Some(why) = shortage() {
+                notify(&format!("chaosrun: the run was stopped early: {why}"));
+                break End::Stopped(why);
+            }
             if let Some(end) = drive.turn(watch)? {
                 break end;
             }
