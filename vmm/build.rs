@@ -5,15 +5,18 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
-/// What decides what machines do, relative to the package. In a registry the other packages are not beside
-/// it, and this one's version stands for theirs.
-const PARTS: &[&str] = &[
-    "src",
-    "Cargo.toml",
+/// This package's sources.
+const OWN: &[&str] = &["src", "Cargo.toml"];
+
+/// The other sources that decide what machines do, relative to the package. A packaged crate does not have
+/// them, and its version stands for theirs.
+const WORKSPACE: &[&str] = &[
     "x86/src",
     "x86/Cargo.toml",
-    "../chance/src",
+    "chance/src",
+    "chance/Cargo.toml",
     "../sdk/protocol/src",
+    "../sdk/protocol/Cargo.toml",
     "../Cargo.lock",
 ];
 
@@ -22,11 +25,18 @@ fn main() {
     // Checkouts may share a folder for what they build.
     println!("cargo::rerun-if-env-changed=CARGO_MANIFEST_DIR");
     let mut hasher = DefaultHasher::new();
-    for part in PARTS {
+    // `cargo package` adds this file.
+    let is_packaged = package.join("Cargo.toml.orig").exists() && !package.join("x86").exists();
+    let others = if is_packaged { &[] } else { WORKSPACE };
+    for part in OWN.iter().chain(others) {
         let path = package.join(part);
-        if path.exists() {
-            println!("cargo::rerun-if-changed={}", path.display());
-            feed(&path, &mut hasher).expect("the sources can be read");
+        println!("cargo::rerun-if-changed={}", path.display());
+        // Skipping a path would let two different builds share cached boots and snapshots.
+        if let Err(error) = feed(&path, &mut hasher) {
+            println!(
+                "cargo::error=cannot fingerprint {}: {error}",
+                path.display()
+            );
         }
     }
     env::var("CARGO_PKG_VERSION")
