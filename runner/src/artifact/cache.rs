@@ -3,6 +3,7 @@
 //! ```text
 //! <cache>/objects/<blake3>     files by the hash of their content, read-only
 //! <cache>/trees/<blake3>/      what belongs to such a file, for instance its modules
+//! <cache>/trees/<blake3>.blake3  the hash of that tree, see `trees`
 //! <cache>/index/<name>.json    which object a name stands for, and where it came from
 //! <cache>/known/               hashes of the files of disks, by their paths
 //! <cache>/boots/               boots that were executed, see `boots`
@@ -20,6 +21,7 @@ use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
@@ -28,6 +30,9 @@ use super::disk_image::{By, hash_known, know_object};
 use super::error::ArtifactError;
 use super::hoard::now;
 use super::progress::Progress;
+use trees::VerifiedTrees;
+
+mod trees;
 
 /// The largest file that is kept, in bytes.
 pub(super) const SIZE_LIMIT: u64 = 16 << 30;
@@ -58,6 +63,7 @@ pub(super) struct Entry {
 #[derive(Debug, Clone)]
 pub(super) struct Cache {
     root: PathBuf,
+    verified: VerifiedTrees,
 }
 
 /// A lock that is held until it is dropped.
@@ -70,6 +76,8 @@ impl Cache {
     /// The user's cache: `$XDG_CACHE_HOME/chaosrun`, or `~/.cache/chaosrun`. As the XDG base
     /// directory specification says, a path that is not absolute counts as unset.
     pub(super) fn of_user() -> Result<Self, ArtifactError> {
+        // A command opens the user's cache several times.
+        static VERIFIED: LazyLock<VerifiedTrees> = LazyLock::new(VerifiedTrees::default);
         let absolute = |name: &str| {
             std::env::var_os(name)
                 .map(PathBuf::from)
@@ -77,7 +85,10 @@ impl Cache {
         };
         absolute("XDG_CACHE_HOME")
             .or_else(|| absolute("HOME").map(|home| home.join(".cache")))
-            .map(|base| Self::at(&base.join("chaosrun")))
+            .map(|base| Self {
+                verified: VERIFIED.clone(),
+                ..Self::at(&base.join("chaosrun"))
+            })
             .ok_or(ArtifactError::NoCacheHome)
     }
 
@@ -85,6 +96,7 @@ impl Cache {
     pub(super) fn at(root: &Path) -> Self {
         Self {
             root: root.to_owned(),
+            verified: VerifiedTrees::default(),
         }
     }
 
@@ -186,11 +198,7 @@ impl Cache {
         let (hash, bytes) = hash_file(&product.file)?;
         self.directory("objects")?;
         if let Some(tree) = &product.tree {
-            self.directory("trees")?;
-            let target = self.tree(&hash);
-            if !target.is_dir() {
-                fs::rename(tree, &target).map_err(ArtifactError::io("create", &target))?;
-            }
+            self.insert_tree(tree, &self.tree(&hash))?;
         }
         let object = self.object(&hash);
         fs::set_permissions(&product.file, Permissions::from_mode(0o444))
@@ -242,7 +250,7 @@ impl Cache {
             let mut left = others.iter().chain(&stay);
             if left.all(|other| other.hash != entry.hash) {
                 let _ = fs::remove_file(self.object(&entry.hash));
-                let _ = fs::remove_dir_all(self.tree(&entry.hash));
+                trees::remove(&self.tree(&entry.hash));
             }
         }
     }

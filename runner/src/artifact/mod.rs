@@ -265,10 +265,14 @@ impl Store {
         Ok(self.kernel_of(entry))
     }
 
-    /// The kernel with this hash, if the cache still has it. Its name may stand for a newer one by now.
+    /// The kernel with this hash, if the cache has it with intact modules. Its name may stand for a newer
+    /// one by now.
     pub(crate) fn cached_kernel(&self, name: &str, hash: &str) -> Option<Kernel> {
         let hash = blake3::Hash::from_hex(hash).ok()?.to_hex().to_string();
         let (path, modules) = (self.cache.object(&hash), self.cache.tree(&hash));
+        if modules.is_dir() {
+            self.cache.intact_tree(&modules)?;
+        }
         Some(Kernel {
             name: name.to_owned(),
             bytes: fs::metadata(&path).ok()?.len(),
@@ -297,7 +301,8 @@ impl Store {
         self.cache.bound(start, used, most);
     }
 
-    /// The path of the file that the cache has under `name`, if it was made by `recipe`.
+    /// The path of the file that the cache has under `name`, if it was made by `recipe`. Its tree is
+    /// not verified.
     pub(crate) fn obtained(
         &self,
         name: &str,
@@ -324,15 +329,27 @@ impl Store {
         recipe: &str,
         make: &dyn Fn(&Workshop<'_>) -> Result<Product, ArtifactError>,
     ) -> Result<Entry, ArtifactError> {
-        if let Some(entry) = self.current(name, recipe)? {
+        let is_intact = |entry: &Entry| {
+            !entry.tree
+                || self
+                    .cache
+                    .intact_tree(&self.cache.tree(&entry.hash))
+                    .is_some()
+        };
+        if let Some(entry) = self.current(name, recipe)?.filter(is_intact) {
             return Ok(entry);
         }
         let _lock = self.cache.lock(name, self.progress)?;
         // Another process may have made it while this one waited for the lock.
         match self.current(name, recipe)? {
-            Some(entry) => Ok(entry),
-            None => self.make(name, recipe, make),
+            Some(entry) if is_intact(&entry) => return Ok(entry),
+            Some(entry) => self.progress.note(&format!(
+                "{} is damaged; making `{name}` again",
+                self.cache.tree(&entry.hash).display()
+            )),
+            None => {}
         }
+        self.make(name, recipe, make)
     }
 
     /// Makes the named kernel anew: fetches what is current now, or builds again.

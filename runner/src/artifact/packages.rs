@@ -120,8 +120,14 @@ fn left_out(names: &[String]) -> Vec<&'static str> {
 /// The tree of these packages and what they depend on, fetched if the cache does not have it.
 ///
 /// # Errors
-/// A name is malformed, the packages cannot be fetched, or the tree in the cache was changed.
+/// A name is malformed, or the packages cannot be fetched.
 pub fn tree(store: &Store, names: &[String]) -> Result<Packages, ArtifactError> {
+    // A large tree is read only once, into a root file system, so it is verified when it is read.
+    cached(store, names)?.map_or_else(|| obtain(store, names), Ok)
+}
+
+/// The verified tree of these packages, fetched if it is missing or damaged.
+fn obtain(store: &Store, names: &[String]) -> Result<Packages, ArtifactError> {
     for name in names {
         let why = match name.strip_prefix(SUITE_MARK) {
             Some(suite) => suite_problem(suite),
@@ -183,18 +189,18 @@ pub(super) fn wanted(
     }
 }
 
-/// The path of the tree that a plan names, fetched if need be.
+/// The path of the tree that a plan names, fetched if it is missing or damaged.
 ///
 /// # Errors
-/// Those of [`wanted`], or somebody changed its files.
+/// Those of [`wanted`], or it was damaged before the cache stored its hash.
 pub(super) fn verified(
     store: &Store,
     names: &[String],
     wanted: &Artifact,
 ) -> Result<PathBuf, ArtifactError> {
+    obtain(store, names)?;
     let found = self::wanted(store, names, wanted)?;
-    let now = hash_tree(&found.path, Detail::FileSystem, &|_| true).map(|(hash, _)| hash);
-    match now.as_ref() == Ok(&found.hash) {
+    match store.cache.intact_tree(&found.path).as_ref() == Some(&found.hash) {
         true => Ok(found.path),
         false => Err(ArtifactError::Changed { path: found.path }),
     }

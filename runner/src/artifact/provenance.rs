@@ -117,14 +117,15 @@ pub(crate) fn fetch_kernel(
     fs::read(&path).map_err(ArtifactError::io("read", &path))
 }
 
-/// The cached tree of a package list, if it still has exactly these versions.
+/// The cached tree of a package list, if it is intact and has exactly these versions.
 pub(crate) fn cached_tree(
     store: &Store,
     names: &[String],
     pinned: &PinnedPackages,
 ) -> Option<PathBuf> {
     let (cached, now) = packages::pinned(store, names)?;
-    (now == *pinned).then_some(cached.path)
+    let is_intact = || store.cache.intact_tree(&cached.path).as_ref() == Some(&cached.hash);
+    (now == *pinned && is_intact()).then_some(cached.path)
 }
 
 /// The files of a tree that are as Debian ships them, by their path with a merged `/usr`. Links are not

@@ -188,6 +188,60 @@ fn modules_are_kept_beside_the_kernel() {
     assert_eq!(times(&made), 2, "a lost tree was not noticed");
 }
 
+/// Obtains an artifact with a tree as a new process does. Returns the tree, and whether it was made.
+fn obtain_tree(root: &Path) -> (PathBuf, bool) {
+    let (store, made) = (Store::at(root, Vec::new()), std::cell::Cell::new(false));
+    let object = store.obtain("tree", "r", &|workshop| {
+        made.set(true);
+        let (file, tree) = (workshop.scratch.join("file"), workshop.scratch.join("tree"));
+        fs::create_dir(&tree).unwrap();
+        fs::write(&file, "always the same").unwrap();
+        fs::write(tree.join("module"), "good").unwrap();
+        let (version, tree) = (String::new(), Some(tree));
+        Ok(Product {
+            file,
+            version,
+            tree,
+        })
+    });
+    (store.tree_beside(&object.unwrap()), made.get())
+}
+
+#[test]
+fn a_damaged_tree_is_noticed_and_replaced() {
+    let root = tempfile::tempdir().unwrap();
+    let (tree, _) = obtain_tree(root.path());
+    let (module, hash) = (tree.join("module"), tree.with_extension("blake3"));
+    let name = tree.file_name().unwrap().to_str().unwrap();
+    let damages: [&dyn Fn() -> std::io::Result<()>; 4] = [
+        &|| fs::write(&module, "gooe"),
+        &|| fs::remove_file(&module),
+        &|| fs::write(tree.join("extra"), ""),
+        &|| fs::write(&hash, "0"),
+    ];
+    for damage in damages {
+        assert!(!obtain_tree(root.path()).1);
+        damage().unwrap();
+        assert_eq!(
+            Store::at(root.path(), Vec::new()).cached_kernel("tree", name),
+            None
+        );
+        assert!(obtain_tree(root.path()).1);
+        assert_eq!(fs::read(&module).unwrap(), b"good");
+        assert_eq!(fs::read_dir(&tree).unwrap().count(), 1);
+    }
+}
+
+#[test]
+fn a_tree_without_a_stored_hash_is_kept_and_verified_from_then_on() {
+    let root = tempfile::tempdir().unwrap();
+    let (tree, _) = obtain_tree(root.path());
+    fs::remove_file(tree.with_extension("blake3")).unwrap();
+    assert!(!obtain_tree(root.path()).1);
+    fs::write(tree.join("module"), "gooe").unwrap();
+    assert!(obtain_tree(root.path()).1);
+}
+
 #[test]
 fn two_at_once_make_it_once() {
     let root = tempfile::tempdir().unwrap();

@@ -29,7 +29,7 @@ const REMEMBERED: u64 = 8 << 20;
 const MOST: usize = 4096;
 
 /// The version of an entry's format; others count as absent.
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 
 /// What is remembered of a file.
 #[derive(Debug, Serialize, Deserialize)]
@@ -38,6 +38,12 @@ struct Entry {
     format: u32,
     stamp: Stamp,
     blake3: String,
+    /// The hash of `blake3`, in which a flipped bit would otherwise go unnoticed.
+    checksum: String,
+}
+
+fn checksum(hash: &str) -> String {
+    blake3::hash(hash.as_bytes()).to_hex().to_string()
 }
 
 /// How a content is hashed.
@@ -126,7 +132,7 @@ fn place(known: &Path, path: &Path, by: By) -> Option<PathBuf> {
 fn recall(entry: &Path, stamp: &Stamp) -> Option<String> {
     let entry: Entry = serde_json::from_slice(&fs::read(entry).ok()?).ok()?;
     let same = entry.format == FORMAT && entry.stamp == *stamp;
-    (same && blake3::Hash::from_hex(&entry.blake3).is_ok()).then_some(entry.blake3)
+    (same && entry.checksum == checksum(&entry.blake3)).then_some(entry.blake3)
 }
 
 /// Whether it is an object of the cache that the directory `known` belongs to.
@@ -153,6 +159,7 @@ fn remember(known: &Path, path: &Path, stamp: Stamp, hash: &str) -> io::Result<(
         format: FORMAT,
         stamp,
         blake3: hash.to_owned(),
+        checksum: checksum(hash),
     };
     let mut file = tempfile::NamedTempFile::new_in(known)?;
     serde_json::to_writer(&mut file, &entry)?;

@@ -121,10 +121,16 @@ fn a_settled_file_is_hashed_once() {
         .path();
     let other = blake3::hash(b"other").to_hex().to_string();
     let text = fs::read_to_string(&entry).unwrap();
-    fs::write(&entry, text.replace(&first, &other)).unwrap();
+    let checksum = |hash: &str| blake3::hash(hash.as_bytes()).to_hex().to_string();
+    let damaged = text.replace(&first, &other);
+    fs::write(
+        &entry,
+        damaged.replace(&checksum(&first), &checksum(&other)),
+    )
+    .unwrap();
     assert_eq!(hash(folder.path(), &path), other);
-    // A damaged memory is none.
-    fs::write(&entry, text.replace(&first, "zz")).unwrap();
+    // A damaged entry is ignored.
+    fs::write(&entry, damaged).unwrap();
     assert_eq!(hash(folder.path(), &path), first);
     fs::write(&entry, "{").unwrap();
     assert_eq!(hash(folder.path(), &path), first);
