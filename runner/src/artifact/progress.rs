@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
+use crate::outcome::text::{inert, short_line};
+
 /// Where progress goes. It is always stderr, so that stdout stays machine-clean.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Progress {
@@ -40,13 +42,13 @@ impl Progress {
     /// Prints a line about something that the user may want to change.
     pub(super) fn note(self, text: &str) {
         if self != Self::Silent {
-            eprintln!("chaosrun: {text}");
+            eprintln!("chaosrun: {}", inert(text));
         }
     }
 
     fn start(self, what: &str, total: Option<u64>, style: &str) -> Step {
         if self == Self::Lines {
-            eprintln!("chaosrun: {what}");
+            eprintln!("chaosrun: {}", inert(what));
         }
         let target = match self {
             Self::Bars => ProgressDrawTarget::stderr(),
@@ -56,7 +58,7 @@ impl Progress {
         if let Ok(style) = ProgressStyle::with_template(style) {
             bar.set_style(style);
         }
-        bar.set_message(what.to_owned());
+        bar.set_message(short_line(what));
         bar.enable_steady_tick(Duration::from_millis(200));
         Step { bar }
     }

@@ -13,6 +13,7 @@ mod cpio;
 mod error;
 mod layers;
 mod path;
+mod scripts;
 mod tree;
 
 #[cfg(test)]
@@ -22,6 +23,7 @@ pub use compress::Compression;
 pub use error::InitrdError;
 
 use path::CleanPath;
+pub(crate) use scripts::normalize_script;
 pub(crate) use tree::is_linked;
 
 /// When all files were changed last: 2023-01-01T00:00:00Z, in Unix seconds. Nodes begin a year later. Files

@@ -122,7 +122,13 @@ impl Images<'_> {
             });
         }
         let added = if on_disk { added } else { &[] };
-        let file = self.squashed(&with_added(hash, added), &|workshop| {
+        let mut hash = with_added(hash, added);
+        if self.normalizes_scripts() && (matches!(whole, Whole::Tree(_)) || !added.is_empty()) {
+            hash = blake3::hash(format!("{hash} with LF").as_bytes())
+                .to_hex()
+                .to_string();
+        }
+        let file = self.squashed(&hash, &|workshop| {
             let mut tree = self.content(whole, workshop.scratch, Initrd::for_disk())?;
             for Added { at, file, .. } in added {
                 let place = tree.place(at);
@@ -167,6 +173,9 @@ impl Images<'_> {
             FileContent::Made(made) => tree.tree(&self.made(made)?.path)?,
             FileContent::Artifact(_) | FileContent::Text(_) => {}
         }
+        if self.normalizes_scripts() {
+            tree.normalize_scripts();
+        }
         Ok(tree)
     }
 
@@ -188,6 +197,9 @@ impl Images<'_> {
             Whole::Packages(names, artifact) => packages::verified(self.store, names, artifact)?,
         };
         tree.tree(&path)?;
+        if matches!(whole, Whole::Tree(_)) && self.normalizes_scripts() {
+            tree.normalize_scripts();
+        }
         Ok(tree)
     }
 

@@ -20,11 +20,12 @@ use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 
 use chaosrun_vmm::disk::Content;
+use chaosrun_vmm::model::MachineModel;
 
 use super::disk_image::DiskFile;
 use super::error::ArtifactError;
 use super::guest;
-use super::initrd::{Compression, Initrd};
+use super::initrd::{Compression, Initrd, normalize_script};
 use super::sparse::Sparse;
 use super::{Kernel, Store};
 use crate::plan::Origins;
@@ -407,7 +408,10 @@ impl<'a> Images<'a> {
         let start = match &guest.program {
             Program::Crate { .. } | Program::Binary { .. } => {
                 let program = self.program(guest)?;
-                guest::check_program(name, &program, |path| root.contains(path))?;
+                let script = self.normalized("", &program);
+                guest::check_program(name, script.as_deref().unwrap_or(&program), |path| {
+                    root.contains(path)
+                })?;
                 let path = program_path(name);
                 match binary(&(name, guest)) {
                     Some(file) => self.add_file(base, &file)?,
@@ -442,14 +446,16 @@ impl<'a> Images<'a> {
             FileContent::Artifact(artifact) if base.disk.is_some() && base::is_large(artifact) => {}
             FileContent::Artifact(artifact) => {
                 let content = self.contents.file(artifact, "a file")?;
-                root.file(&path, file.mode, content.to_vec())?;
+                let script = self.normalized(&path, &content);
+                root.file(&path, file.mode, script.unwrap_or_else(|| content.to_vec()))?;
             }
             FileContent::Made(made) if !self.made(made)?.path.is_dir() => {
                 let made = self.made(made)?.path;
                 let failed = || ArtifactError::io("read", &made);
                 let executable = fs::metadata(&made).map_err(failed())?.mode() & 0o111;
                 let content = fs::read(&made).map_err(failed())?;
-                root.file(&path, file.mode | executable, content)?;
+                let script = self.normalized(&path, &content);
+                root.file(&path, file.mode | executable, script.unwrap_or(content))?;
             }
             FileContent::Tree(_) | FileContent::Made(_) if base.disk.is_some() => {}
             FileContent::Tree(_) | FileContent::Made(_) => {
@@ -457,6 +463,15 @@ impl<'a> Images<'a> {
             }
         }
         Ok(())
+    }
+
+    fn normalizes_scripts(&self) -> bool {
+        MachineModel::try_from(self.plan.model).is_ok_and(MachineModel::normalizes_scripts)
+    }
+
+    /// The content that a guest gets instead, if this is a script with CRLF line ends or a byte order mark.
+    fn normalized(&self, path: &str, content: &[u8]) -> Option<Vec<u8>> {
+        normalize_script(path.as_bytes(), content).filter(|_| self.normalizes_scripts())
     }
 
     fn wanted(
