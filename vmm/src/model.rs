@@ -19,7 +19,7 @@ pub enum MachineModel {
     /// The behaviour of release 678e370.
     #[default]
     V1,
-    /// Its state hashes cover the model number.
+    /// The model of new runs; docs/COMPATIBILITY.md lists its differences.
     V2,
 }
 
@@ -66,6 +66,21 @@ impl MachineModel {
             Self::V1 => 0,
             Self::V2 => 2,
         }
+    }
+
+    /// Whether virtio-blk advertises `size_max`, which keeps requests within what a disk carries out.
+    pub(crate) const fn limits_block_segments(self) -> bool {
+        !matches!(self, Self::V1)
+    }
+
+    /// Whether guest kernels reseed their random number generator when a run's seed replaces the boot seed.
+    pub const fn reseeds_guest_kernels(self) -> bool {
+        !matches!(self, Self::V1)
+    }
+
+    /// Whether the user's scripts lose CRLF line ends and byte order marks on their way into a guest.
+    pub const fn normalizes_scripts(self) -> bool {
+        !matches!(self, Self::V1)
     }
 
     pub(crate) fn is_implied(&self) -> bool {

@@ -85,6 +85,11 @@ impl Transport {
         }
     }
 
+    /// Whether the device offers all of `features`.
+    pub fn offers(&self, features: u64) -> bool {
+        self.offered & features == features
+    }
+
     /// Whether driver and device agreed on all of `features`.
     pub fn has(&self, features: u64) -> bool {
         self.accepted & features == features

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Deadline, Effect};
 use crate::disk::Disk;
+use crate::model::MachineModel;
 use crate::ram::map::VIRTIO_GSI;
 use crate::tape::Stream;
 use crate::time::VirtTime;
@@ -99,8 +100,13 @@ impl Parts<'_> {
 }
 
 impl VirtioState {
-    /// The devices after reset: console, source of random numbers, disks, network interfaces.
+    /// The devices of machine model 1 after reset; see [`Self::for_model`].
     pub fn new(parts: &Parts<'_>) -> Self {
+        Self::for_model(parts, MachineModel::V1)
+    }
+
+    /// The devices after reset: console, source of random numbers, disks, network interfaces.
+    pub fn for_model(parts: &Parts<'_>, model: MachineModel) -> Self {
         let mut slots = Vec::with_capacity(parts.count());
         let mut add = |transport, device| slots.push(Slot { transport, device });
         if parts.console {
@@ -114,7 +120,7 @@ impl VirtioState {
         }
         for (index, disk) in parts.disks.iter().enumerate() {
             let device = Device::Block(BlockState::new(index, disk));
-            add(block::transport(disk), device);
+            add(block::transport(disk, model), device);
         }
         for (nic, mac) in parts.nics.iter().enumerate() {
             add(net::transport(), Device::Net(NetState::new(nic, *mac)));
@@ -358,7 +364,7 @@ impl Slot {
     /// A byte of the configuration space; there are none behind its end.
     fn config(&self, at: usize) -> u8 {
         let byte = match &self.device {
-            Device::Block(block) => block.config().get(at).copied(),
+            Device::Block(block) => block.config(&self.transport).get(at).copied(),
             Device::Net(net) => net.config().get(at).copied(),
             Device::Console(_) | Device::Entropy => None,
         };

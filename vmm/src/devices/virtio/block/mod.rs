@@ -14,11 +14,13 @@ use super::mmio::Transport;
 use super::queue::{Broken, SIZE_MAX};
 use super::{Environment, ID_BLOCK};
 use crate::devices::Deadline;
-use crate::disk::{Disk, SECTOR};
+use crate::disk::{Disk, OPERATION_MAX, SECTOR};
 use crate::invariant::invariant;
+use crate::model::MachineModel;
 use crate::time::VirtTime;
 use request::{Request, ZERO_SECTORS_MAX};
 
+const FEATURE_SIZE_MAX: u64 = 1 << 1;
 const FEATURE_SEGMENTS_MAX: u64 = 1 << 2;
 const FEATURE_READ_ONLY: u64 = 1 << 5;
 const FEATURE_BLOCK_SIZE: u64 = 1 << 6;
@@ -29,13 +31,20 @@ const FEATURE_WRITE_ZEROES: u64 = 1 << 14;
 
 /// Data segments of a request, which together with header and status fit into half a queue.
 const SEGMENTS_MAX: u32 = 126;
+/// The largest segment, in bytes. Virtio has no limit for a whole request, so the product of this and
+/// [`SEGMENTS_MAX`] has to fit into one disk operation.
+const SEGMENT_BYTES_MAX: u32 = 32 << 10;
+const _: () = assert!(SEGMENTS_MAX as u64 * SEGMENT_BYTES_MAX as u64 <= OPERATION_MAX);
 /// Where the configuration space has the write cache's mode.
 const WRITEBACK: usize = 32;
 const CONFIG_SIZE: usize = 60;
 
 /// The registers of a device in front of `disk`, after reset.
-pub(super) fn transport(disk: &Disk) -> Transport {
+pub(super) fn transport(disk: &Disk, model: MachineModel) -> Transport {
     let mut features = FEATURE_SEGMENTS_MAX | FEATURE_BLOCK_SIZE;
+    if model.limits_block_segments() {
+        features |= FEATURE_SIZE_MAX;
+    }
     if disk.read_only() {
         features |= FEATURE_READ_ONLY;
     } else {
@@ -94,10 +103,13 @@ impl BlockState {
     }
 
     /// The bytes of the configuration space (5.2.4).
-    pub(super) fn config(&self) -> [u8; CONFIG_SIZE] {
+    pub(super) fn config(&self, transport: &Transport) -> [u8; CONFIG_SIZE] {
         let mut config = [0; CONFIG_SIZE];
         let mut put = |at: usize, bytes: &[u8]| config[at..at + bytes.len()].copy_from_slice(bytes);
         put(0, &self.capacity.to_le_bytes());
+        if transport.offers(FEATURE_SIZE_MAX) {
+            put(8, &SEGMENT_BYTES_MAX.to_le_bytes());
+        }
         put(12, &SEGMENTS_MAX.to_le_bytes());
         put(20, &(SECTOR as u32).to_le_bytes());
         put(WRITEBACK, &[self.writeback.into()]);

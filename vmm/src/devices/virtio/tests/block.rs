@@ -318,3 +318,23 @@ fn header_status_and_data_may_lie_in_any_pieces() {
     last[24] = 0;
     assert_eq!(bytes_at(&mut rig, places[3], 25), last);
 }
+
+#[test]
+fn only_model_2_advertises_a_segment_size_and_its_largest_request_fits() {
+    use crate::model::MachineModel;
+    const SIZE_MAX: u64 = 1 << 1;
+    let limits = |model| {
+        let disks = [disk()];
+        let parts = Parts {
+            disks: &disks,
+            ..Parts::default()
+        };
+        let state = VirtioState::for_model(&parts, model);
+        let offered = state.read(0, 0x10, 4) & SIZE_MAX != 0;
+        (offered, state.read(0, 0x108, 4), state.read(0, 0x10c, 4))
+    };
+    assert_eq!(limits(MachineModel::V1), (false, 0, 126));
+    let (offered, size_max, seg_max) = limits(MachineModel::V2);
+    assert!(offered && size_max >= 4096);
+    assert!(size_max * seg_max <= crate::disk::OPERATION_MAX);
+}
