@@ -22,6 +22,21 @@ use crate::recording::{self, Bundle, BundleError, Contents, Recording, Snapshot}
 /// How many bytes the recordings of one scenario may embed together. Beyond it they share one copy.
 const EMBEDDED_MAX: u64 = 64 << 20;
 
+/// Set to 1, this lets recordings without embedded programs build them from the project.
+const ALLOW_BUILD: &str = "CHAOSRUN_ALLOW_BUILD";
+
+/// The cache, for plans that come from a recording, snapshot or search. Such a file may be somebody else's,
+/// so neither `build` commands nor cargo run for it.
+pub(super) fn store_for_stored_plans() -> Result<Store, Failure> {
+    let store = open_store()?;
+    Ok(
+        match std::env::var_os(ALLOW_BUILD).is_some_and(|value| value == "1") {
+            true => store,
+            false => store.without_commands(),
+        },
+    )
+}
+
 /// The restored inputs of a recorded run.
 pub(super) struct Inputs {
     pub images: Vec<NodeImage>,
@@ -97,6 +112,10 @@ fn origins(recording: &Recording) -> Origins {
 fn unavailable(path: &Path, recording: &Recording, source: Missing) -> Failure {
     let advice = match source {
         Missing::Bundle(_) | Missing::Packed(_) => "",
+        Missing::Artifact(ArtifactError::NotRun { .. }) if !recording.lacks_payload() => {
+            "a recording may be somebody else's, so nothing is built for it. If you trust the project, \
+             run its scenario once or set CHAOSRUN_ALLOW_BUILD=1. "
+        }
         _ if recording.lacks_payload() => {
             "it was separated from the `recorded-objects` folder of its run; `chaosrun pack` makes a \
              single file of it where that folder is. "
@@ -116,7 +135,7 @@ impl Inputs {
     /// Restores the inputs of the recording at `path`: from the file if it has them, or else from the
     /// project.
     pub fn restore(path: &Path, recording: &Recording) -> Result<Self, Failure> {
-        let store = open_store()?.without_commands();
+        let store = store_for_stored_plans()?;
         let inputs = Self::find(&store, recording);
         let inputs = inputs.map_err(|missing| unavailable(path, recording, missing))?;
         check(path, recording, &inputs.images)?;
@@ -147,7 +166,7 @@ impl Inputs {
     /// if it is unchanged, or else from the initial RAM disks, without the debug information of crates.
     pub fn programs(&self, recording: &Recording) -> BTreeMap<String, DebugProgram> {
         let mut programs = self.programs.clone();
-        if let (None, Ok(store)) = (&self.bundle, open_store()) {
+        if let (None, Ok(store)) = (&self.bundle, store_for_stored_plans()) {
             programs = provenance::programs(&store, &recording.plan, &origins(recording));
         }
         for guest in recording.plan.guests.keys() {
@@ -240,7 +259,8 @@ impl<'a> Bundler<'a> {
             }
             let compiled = &self.selected.compiled;
             let known = |store: Store| Provenance::of(&store, &compiled.plan, &compiled.origins);
-            let provenance = open_store().map(known).unwrap_or_default();
+            let store = recorded.map_or_else(open_store, |_| store_for_stored_plans());
+            let provenance = store.map(known).unwrap_or_default();
             let warn = |error: &BundleError| {
                 say(&format!(
                     "chaosrun: recordings of {} will need the project's files as they are now: {error}",

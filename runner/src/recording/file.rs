@@ -127,6 +127,7 @@ pub fn read(path: &Path) -> Result<Recording, FileError> {
         Some(shared) => shared.into(),
         None => payload.into(),
     };
+    recording.check_names()?;
     recording.find_files();
     Ok(recording)
 }
@@ -147,8 +148,13 @@ pub(super) fn has_magic(kind: Kind, path: &Path) -> io::Result<bool> {
 
 /// Reads a file that has so many bytes at most.
 pub(super) fn load(path: &Path, most: u64) -> Result<Vec<u8>, FileError> {
+    let file = File::open(path)?;
+    if file.metadata()?.len() > most {
+        return Err(FileError::TooLarge { most });
+    }
+    // A pipe or a device has no size.
     let mut bytes = Vec::new();
-    File::open(path)?.take(most + 1).read_to_end(&mut bytes)?;
+    file.take(most + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > most {
         return Err(FileError::TooLarge { most });
     }

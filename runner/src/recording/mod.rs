@@ -206,6 +206,19 @@ impl Recording {
         }
     }
 
+    /// Refuses names that no scenario can have and that would lead out of the output folder.
+    fn check_names(&self) -> Result<(), FileError> {
+        let nodes = self.plan.nodes.iter().map(|node| &node.name);
+        let mut names = nodes.chain(self.plan.networks.iter().map(|network| &network.name));
+        match names.find(|name| name.contains(['/', '\0']) || name.chars().all(|c| c == '.')) {
+            Some(name) => {
+                let why = format!("{name:?} is not a valid name for a node or network");
+                Err(std::io::Error::new(std::io::ErrorKind::InvalidData, why).into())
+            }
+            None => Ok(()),
+        }
+    }
+
     /// Finds files that are named from where the run was recorded, if that is not here.
     fn find_files(&mut self) {
         for path in self.files.values_mut() {

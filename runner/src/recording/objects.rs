@@ -16,6 +16,9 @@ const DEPTH: usize = 2;
 /// Stores a bundle's payload in the output folder `root`, and removes those that no recording names.
 pub(crate) fn share(root: &Path, bundle: &Bundle) -> io::Result<()> {
     let folder = root.join(FOLDER);
+    if folder.is_symlink() {
+        return Err(io::Error::other("the object store is a symbolic link"));
+    }
     fs::create_dir_all(&folder)?;
     let mut used = BTreeSet::new();
     // What cannot be read may name any of them.

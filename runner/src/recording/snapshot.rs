@@ -109,6 +109,7 @@ impl Snapshot {
             .and_then(|at| rest.split_at_checked(at));
         let (payload, kept) = parts.ok_or(SealError::Damaged)?;
         recording.payload = payload.into();
+        recording.check_names()?;
         recording.find_files();
         snapshot.origins.files.clone_from(&recording.files);
         snapshot.kept = kept.to_vec();

@@ -11,7 +11,7 @@ use super::Crate;
 use super::recipe::{Recipe, clean_environment};
 use super::sources::{self, Sources};
 use crate::artifact::error::ArtifactError;
-use crate::artifact::{Product, Workshop, tools};
+use crate::artifact::{Product, Store, Workshop, tools};
 
 /// How many lines of cargo's messages are shown.
 const SHOWN_LINES: usize = 60;
@@ -25,6 +25,14 @@ pub(super) struct Build<'a> {
     sources: Sources,
     /// The package's folder without links.
     folder: PathBuf,
+    /// Whether cargo and rustc may be started in the package's folder. Its configuration can name any
+    /// program as their wrapper or toolchain, so that is as good as running its build script.
+    is_trusted: bool,
+}
+
+fn not_run(wanted: &Crate) -> ArtifactError {
+    let command = format!("cargo build --bin {}", wanted.bin);
+    ArtifactError::NotRun { command }
 }
 
 impl<'a> Build<'a> {
@@ -32,11 +40,17 @@ impl<'a> Build<'a> {
     ///
     /// # Errors
     /// They cannot be read, or are not those that the plan was made with.
-    pub(super) fn new(wanted: &'a Crate) -> Result<Self, ArtifactError> {
+    pub(super) fn new(store: &Store, wanted: &'a Crate) -> Result<Self, ArtifactError> {
         let bad = |why: String| ArtifactError::BadCrate {
             folder: wanted.folder.clone(),
             why,
         };
+        let is_trusted = store.runs_commands();
+        // Hashing the sources has cargo write a missing lock file.
+        let is_locked = |root: PathBuf| root.join("Cargo.lock").exists();
+        if !is_trusted && super::project(&wanted.folder).is_some_and(|root| !is_locked(root)) {
+            return Err(not_run(wanted));
+        }
         let sources = sources::sources(&wanted.folder, true).map_err(|p| bad(p.to_string()))?;
         if wanted.source.as_ref().is_some_and(|s| *s != sources.blake3) {
             return Err(ArtifactError::Changed {
@@ -49,6 +63,7 @@ impl<'a> Build<'a> {
             wanted,
             sources,
             folder,
+            is_trusted,
         })
     }
 
@@ -100,7 +115,10 @@ impl<'a> Build<'a> {
                 return Err(self.no_cargo(program));
             }
             let mut command = tools::command(program);
-            command.arg(option).current_dir(&self.folder);
+            command.arg(option).current_dir(match self.is_trusted {
+                true => &self.folder,
+                false => Path::new("/"),
+            });
             clean_environment(&mut command);
             let output = tools::output(&mut command)
                 .map_err(ArtifactError::io("run", Path::new(program)))?;
@@ -124,6 +142,9 @@ impl<'a> Build<'a> {
     /// # Errors
     /// cargo fails.
     pub(super) fn run(&self, workshop: &Workshop<'_>) -> Result<Product, ArtifactError> {
+        if !self.is_trusted {
+            return Err(not_run(self.wanted));
+        }
         let target = self.target_directory(workshop);
         fs::create_dir_all(&target).map_err(ArtifactError::io("create", &target))?;
         let more = match self.wanted.sancov {

@@ -39,7 +39,7 @@ pub struct Crate {
 /// # Errors
 /// The sources are not those of the plan, cargo is missing, or it fails; its messages are in the error.
 pub fn build(store: &Store, wanted: &Crate) -> Result<Vec<u8>, ArtifactError> {
-    let built = cargo::Build::new(wanted)?;
+    let built = cargo::Build::new(store, wanted)?;
     let recipe = built.recipe()?;
     let whole = whole(store, &built, &recipe)?;
     // Symbols would be copied by each node at each boot.
@@ -54,13 +54,13 @@ pub fn build(store: &Store, wanted: &Crate) -> Result<Vec<u8>, ArtifactError> {
 /// # Errors
 /// As [`build`].
 pub fn with_symbols(store: &Store, wanted: &Crate) -> Result<PathBuf, ArtifactError> {
-    let built = cargo::Build::new(wanted)?;
+    let built = cargo::Build::new(store, wanted)?;
     whole(store, &built, &built.recipe()?)
 }
 
 /// The paths of a crate's executable without and with symbols, if the cache has them. Nothing is built.
 pub(super) fn cached(store: &Store, wanted: &Crate) -> Option<(PathBuf, PathBuf)> {
-    let built = cargo::Build::new(wanted).ok()?;
+    let built = cargo::Build::new(store, wanted).ok()?;
     let recipe = built.recipe().ok()?;
     let find = |kind| store.obtained(&format!("{kind}-{}", built.name()), &recipe);
     Some((find("guest").ok()??, find("symbols").ok()??))
@@ -95,7 +95,7 @@ fn stripped(whole: &Path, workshop: &Workshop<'_>) -> Result<Product, ArtifactEr
 
 /// The folder of the project that a package belongs to, whose files the compiler calls `/src/...`.
 pub(super) fn project(folder: &Path) -> Option<PathBuf> {
-    sources::sources(folder, true)
+    sources::sources(folder, false)
         .ok()
         .map(|sources| sources.root)
 }

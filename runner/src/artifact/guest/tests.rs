@@ -84,7 +84,7 @@ fn a_program_is_built_again_only_if_something_changed() {
     let cache = tempfile::tempdir().unwrap();
     let project = project(GOOD);
     let (store, app) = (store(cache.path()), app(project.path()));
-    let name = cargo::Build::new(&app).unwrap().name();
+    let name = cargo::Build::new(&store, &app).unwrap().name();
     let log = cache
         .path()
         .join("logs")
