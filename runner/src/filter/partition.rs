@@ -36,6 +36,12 @@ impl Partition {
             Self::Slice { share, shares } => index % shares == share - 1,
         }
     }
+
+    /// Whether a part of a sharded scenario, numbered from 0, belongs to this share.
+    pub(super) const fn has_part(self, part: u64) -> bool {
+        let (Self::Hash { share, shares } | Self::Slice { share, shares }) = self;
+        part % shares == share - 1
+    }
 }
 
 /// A partition that is not valid.

@@ -1,9 +1,12 @@
 //! The flags that select scenarios, shared by every subcommand that takes scenario files.
 
+use std::collections::BTreeMap;
+
 use super::error::FilterError;
 use super::expression::{Filter, Subject};
 use super::partition::Partition;
 use crate::plan::Plan;
+use crate::plan::model::ShardBy;
 
 /// Which of the scenarios are meant.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -34,6 +37,13 @@ impl Selection {
         !self.filtersets.is_empty() || self.partition.is_some()
     }
 
+    /// Whether this job runs `seed` of a scenario whose `shard` block may divide its seeds.
+    pub(crate) fn has_seed(&self, plan: &Plan, seed: u64) -> bool {
+        let is_divided = plan.shard.count > 1 && plan.shard.by == ShardBy::Seed;
+        let share = self.partition.filter(|_| is_divided);
+        share.is_none_or(|share| share.has_part(seed % plan.shard.count))
+    }
+
     /// Parses the filtersets.
     ///
     /// # Errors
@@ -56,6 +66,35 @@ impl Selector {
     ///
     /// A share is cut from what the filtersets select, so that the shares stay of similar size.
     pub fn select<T>(&self, items: Vec<T>, subject: impl Fn(&T) -> Subject) -> Vec<T> {
+        self.select_where(items, subject, |_, _| None)
+    }
+
+    /// As [`Selector::select`], for plans. A plan with a `shard` block is divided among the shares instead
+    /// of going to one of them.
+    pub(crate) fn select_plans<T>(&self, items: Vec<T>, plan: impl Fn(&T) -> &Plan) -> Vec<T> {
+        let mut variants: BTreeMap<String, u64> = BTreeMap::new();
+        let sharded = |item: &T, share: Partition| {
+            let plan = plan(item);
+            (plan.shard.count > 1).then(|| match plan.shard.by {
+                // Each job keeps its own seeds later.
+                ShardBy::Seed => (0..plan.shard.count).any(|part| share.has_part(part)),
+                ShardBy::Variant => {
+                    let seen = variants.entry(plan.name.clone()).or_default();
+                    *seen += 1;
+                    share.has_part((*seen - 1) % plan.shard.count)
+                }
+            })
+        };
+        self.select_where(items, |item| Subject::of_plan(plan(item)), sharded)
+    }
+
+    /// `overrides` decides whether an item is in a share, or leaves that to the share.
+    fn select_where<T>(
+        &self,
+        items: Vec<T>,
+        subject: impl Fn(&T) -> Subject,
+        mut overrides: impl FnMut(&T, Partition) -> Option<bool>,
+    ) -> Vec<T> {
         let mut index = 0;
         let mut chosen = Vec::new();
         for item in items {
@@ -65,9 +104,9 @@ impl Selector {
             if !wanted {
                 continue;
             }
-            let mine = self
-                .partition
-                .is_none_or(|share| share.contains(&subject.scenario, index));
+            let mine = self.partition.is_none_or(|share| {
+                overrides(&item, share).unwrap_or_else(|| share.contains(&subject.scenario, index))
+            });
             index += 1;
             if mine {
                 chosen.push(item);
