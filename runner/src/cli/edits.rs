@@ -12,9 +12,8 @@ use crate::scenario::source;
 /// are on this host: whoever has mended one must not take an old run for one of it.
 pub(super) fn tell_edits(folder: &Path, texts: &BTreeMap<String, String>) {
     for (name, then) in texts {
-        // A recording may name anything, and this reads only what may be a scenario.
-        if let Ok(now) = source::read(&named_in(folder, name), name, None)
-            && let Some((number, line)) = first_other_line(then, &now.text)
+        if let Some(now) = read_again(folder, name)
+            && let Some((number, line)) = first_other_line(then, &now)
         {
             let (name, line) = (short_line(name), short_line(line.trim()));
             say(&format!(
@@ -22,6 +21,14 @@ pub(super) fn tell_edits(folder: &Path, texts: &BTreeMap<String, String>) {
             ));
         }
     }
+}
+
+/// Today's text of a scenario file that a recording names. A recording may name any path, so only files
+/// with a scenario's extension are opened, and the text is only ever compared.
+pub(super) fn read_again(folder: &Path, name: &str) -> Option<String> {
+    let path = named_in(folder, name);
+    let now = source::Language::of_path(&path).map(|_| source::read(&path, name, None));
+    Some(now?.ok()?.text.to_string())
 }
 
 /// The number, from one, and the text of the first line of `then` that is another one `now`.

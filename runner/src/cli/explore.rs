@@ -9,7 +9,7 @@ use miette::Diagnostic;
 use thiserror::Error;
 
 use super::findings::Reporter;
-use super::out::Places;
+use super::out::finding_dirs::FindingDirs;
 use super::progress::say;
 use super::resume;
 use super::run::Options;
@@ -28,7 +28,7 @@ use crate::plan::explore_by_default;
 use crate::plan::model::{Coverage, Engine, Explore, ExploreMode, Plan};
 use crate::run::End;
 use crate::run::campaign::TaskError;
-use crate::run::room::memory_to_take;
+use crate::run::room::{is_shortage, memory_to_take};
 
 /// How often it is written down how far a search came, in nanoseconds of the host's clock.
 const KEEP_NS: u64 = 2_000_000_000;
@@ -208,20 +208,18 @@ pub(super) fn run(
     sweep: &Sweep<'_>,
     explore: &Explore,
     resumed: Option<&Saved>,
+    discard_findings: bool,
 ) -> Result<Swept, Failure> {
     let arms = arms(&sweep.selected.compiled.plan, explore)?;
     let findings = match resumed {
-        // What was found stays where it is, however soon this ends.
-        Some(_) => sweep.places.within("findings"),
-        None => (sweep.places.remove(saved::NAME))
-            .and_then(|()| sweep.places.remove(resume::START))
-            .and_then(|()| sweep.places.remove(gaps::NAME))
-            .and_then(|()| sweep.places.part("findings")),
+        Some(_) => FindingDirs::open(sweep.places, discard_findings),
+        None => FindingDirs::for_new_search(sweep.places, discard_findings),
     };
     let findings = findings.or_exit(Exit::HostCannot)?;
     if sweep.selected.recorded.is_none() {
         resume::write_start(sweep);
     }
+    sweep.places.claim(saved::NAME).or_exit(Exit::HostCannot)?;
     let (searched, ended) = search(sweep, explore, arms, resumed, &findings)?;
     let cut = interrupt::is_set();
     let mut reports = match &searched {
@@ -251,6 +249,9 @@ pub(super) fn run(
             let left = explore.rounds.saturating_sub(search.rounds.len() as u64);
             interrupted(report, &format!("{left} of {} rounds", explore.rounds));
         }
+        if is_shortage(&ended) {
+            out_of_memory(report, &ended);
+        }
     }
     if searched.as_ref().is_none_or(|search| search.branches == 0) {
         reports.iter_mut().for_each(|one| unexplored(one, &ended));
@@ -264,6 +265,17 @@ pub(super) fn run(
     let written = sweep.places.write_documents(&reports);
     let unwritten = unwritten.or(written.err());
     Ok(Swept { reports, unwritten })
+}
+
+/// Keeps a search that ran out of memory from passing.
+fn out_of_memory(report: &mut Report, why: &str) {
+    report.errors.push(ToolError {
+        cause: ErrorCause::Interrupted,
+        code: "chaosrun::explore::out_of_memory".to_owned(),
+        message: format!("the search ended early: {why}"),
+        help: Some("free some memory or use fewer jobs, then run `chaosrun resume`".to_owned()),
+    });
+    *report = report.clone().finish();
 }
 
 /// Keeps the scenario's own run from passing for a search that had no branch.
@@ -320,7 +332,7 @@ fn search(
     explore: &Explore,
     arms: Vec<Arm>,
     resumed: Option<&Saved>,
-    findings: &Places,
+    findings: &FindingDirs<'_>,
 ) -> Result<(Option<Search>, String), Failure> {
     let plan = &sweep.selected.compiled.plan;
     let watch = Stopwatch::new(explore.wall_limit_ns);
@@ -487,13 +499,13 @@ fn rounds(
     saved: &mut Saved,
     ground: &mut Ground<'_>,
     sweep: &Sweep<'_>,
-    findings: &Places,
+    findings: &FindingDirs<'_>,
     stop: Stop<'_>,
 ) -> Result<String, TaskError> {
     let explore = saved.explore.clone();
     let shown = Shown::new(&sweep.selected.compiled.plan, &explore, &search);
     let mut kept = Stopwatch::new(KEEP_NS);
-    let mut reporter = Reporter::new(sweep, findings);
+    let mut reporter = Reporter::continuing(sweep, findings);
     let mut between = |search: &Search| {
         shown.round(search);
         if kept.is_over() {

@@ -1,11 +1,14 @@
 //! What a search has found: made smaller, written as a scenario of its own, run from power-on and reported.
 
 use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use super::artifact::open_store;
-use super::inputs::Bundler;
-use super::out::{Places, write_text};
+use super::inputs::{Bundler, store_for_stored_plans};
+use super::out::finding_dirs::FindingDirs;
+use super::out::{Places, SCENARIO, writing};
 use super::progress::say;
 use super::recompile::derived;
 use super::sweep::{Replays, Selected, Sweep};
@@ -16,8 +19,7 @@ use crate::explore::search::{Search, Witness};
 use crate::explore::written::{Difference, scenario};
 use crate::outcome::Verdict;
 use crate::outcome::model::{ErrorCause, Report, ToolError};
-use crate::outcome::text::shell_line;
-use crate::outcome::time::counted;
+use crate::outcome::text::{shell_line, short_line};
 use crate::plan::Compiled;
 use crate::plan::model::{Fork, Redraw};
 use crate::property::Tally;
@@ -47,6 +49,8 @@ pub(super) struct Finding<'a> {
     pub by: String,
     /// In how many timelines it was seen.
     pub timelines: u64,
+    /// Whether a search found it, so that earlier findings in the folder belong to the same search.
+    pub is_searched: bool,
     /// A file for its scenario besides the one among the reports, and the project's scenario, which that
     /// file includes.
     pub keep: Option<(&'a Path, &'a Path)>,
@@ -55,19 +59,29 @@ pub(super) struct Finding<'a> {
 /// Reports what a search has found. What fails together with another one is told with it.
 pub(super) struct Reporter<'a> {
     sweep: &'a Sweep<'a>,
-    findings: &'a Places,
+    findings: &'a FindingDirs<'a>,
     told: BTreeSet<String>,
     count: usize,
 }
 
 impl<'a> Reporter<'a> {
     /// One whose reports go into `findings`.
-    pub fn new(sweep: &'a Sweep<'a>, findings: &'a Places) -> Self {
+    pub fn new(sweep: &'a Sweep<'a>, findings: &'a FindingDirs<'a>) -> Self {
         Self {
             sweep,
             findings,
             told: BTreeSet::new(),
             count: 0,
+        }
+    }
+
+    /// One for use while the search goes on. It leaves the findings of an earlier invocation as they are.
+    pub fn continuing(sweep: &'a Sweep<'a>, findings: &'a FindingDirs<'a>) -> Self {
+        let earlier = findings.earlier();
+        Self {
+            told: earlier.values().flat_map(|it| it.failed.clone()).collect(),
+            count: earlier.keys().last().copied().unwrap_or(0),
+            ..Self::new(sweep, findings)
         }
     }
 
@@ -92,6 +106,7 @@ impl<'a> Reporter<'a> {
             redraws: by.redraws.clone(),
             by: format!("`chaosrun explore` found it in round {}.", by.round),
             timelines,
+            is_searched: true,
             keep: None,
         }
     }
@@ -104,7 +119,7 @@ impl<'a> Reporter<'a> {
                 self.told.extend(failed(&report));
                 say(&format!(
                     "chaosrun: `{}` fails in round {round}; `{}` looks into it",
-                    finding.property,
+                    short_line(&finding.property),
                     shell_line(&[
                         "chaosrun",
                         "debug",
@@ -155,7 +170,7 @@ impl<'a> Reporter<'a> {
         }
         // Made smaller, fewer may be left than there were while the search went on.
         self.findings
-            .keep_parts(reports.len())
+            .truncate(reports.len())
             .or_exit(Exit::HostCannot)?;
         Ok(reports)
     }
@@ -163,12 +178,11 @@ impl<'a> Reporter<'a> {
 
 impl Finding<'_> {
     /// Makes it smaller, if it can be and nobody interrupts that.
-    pub fn reduce(&self, findings: &Places) -> Result<Option<Smallest>, Failure> {
+    pub fn reduce(&self, findings: &FindingDirs<'_>) -> Result<Option<Smallest>, Failure> {
         if interrupt::is_set() {
             return Ok(None);
         }
-        let folder = self.folder(findings);
-        findings.prepare(&folder).or_exit(Exit::HostCannot)?;
+        let folder = findings.create(self.number).or_exit(Exit::HostCannot)?;
         let mut smallest = self.smallest(&folder, &self.drawn());
         if let Some(smallest) = &mut smallest {
             self.leave_nodes_out(&folder, smallest);
@@ -179,7 +193,7 @@ impl Finding<'_> {
     /// Runs it as a scenario of its own, in a folder of its own, and reports it.
     pub fn report(
         &self,
-        findings: &Places,
+        findings: &FindingDirs<'_>,
         smallest: Option<&Smallest>,
     ) -> Result<Report, Failure> {
         let drawn = self.drawn();
@@ -187,32 +201,50 @@ impl Finding<'_> {
         if let Some((file, original)) = self.keep {
             let folder = file.parent().filter(|folder| *folder != Path::new(""));
             let folder = folder.unwrap_or(Path::new("."));
-            findings.prepare(folder).or_exit(Exit::HostCannot)?;
+            writing(folder, || fs::create_dir_all(folder)).or_exit(Exit::HostCannot)?;
             let text = self.text_including(original, folder, difference, smallest);
-            write_text(file, &text).or_exit(Exit::HostCannot)?;
+            writing(file, || File::create_new(file)?.write_all(text.as_bytes()))
+                .or_exit(Exit::HostCannot)?;
             say(&format!("chaosrun: kept as {}", file.display()));
         }
-        // What was told of it earlier can be read until now.
-        let places = findings.part(&self.name()).or_exit(Exit::HostCannot)?;
-        self.run_in(&places, difference, smallest, false)
+        let folder = findings.create(self.number).or_exit(Exit::HostCannot)?;
+        // If minimising was interrupted this time, an earlier result is at least as good.
+        let earlier = smallest.is_none().then(|| self.earlier(findings)).flatten();
+        let new = || (self.text(&folder, difference, smallest), difference.seed);
+        let (text, seed) = earlier.unwrap_or_else(new);
+        let places = findings
+            .replace(self.number, &text)
+            .or_exit(Exit::HostCannot)?;
+        self.run_in(&places, (&text, seed), smallest, false)
+    }
+
+    /// The scenario and seed with which an earlier invocation showed this finding, if they still mean
+    /// the same.
+    fn earlier(&self, findings: &FindingDirs<'_>) -> Option<(String, u64)> {
+        let earlier = findings.earlier().get(&self.number)?;
+        let original = &self.sweep.selected.compiled;
+        let plan = derived(original, &self.folder(findings), &earlier.text)?.plan;
+        let is_same = earlier.failed.contains(&self.property) && plan.hash() == earlier.plan;
+        (self.is_searched && is_same).then(|| (earlier.text.clone(), earlier.seed))
     }
 
     /// As [`Finding::report`], while something else is under way: as it was found, with a page of its own.
-    fn report_early(&self, findings: &Places) -> Result<Report, Failure> {
-        let places = findings.apart(&self.name()).or_exit(Exit::HostCannot)?;
-        let report = self.run_in(&places, &self.drawn(), None, true)?;
+    fn report_early(&self, findings: &FindingDirs<'_>) -> Result<Report, Failure> {
+        let folder = findings.create(self.number).or_exit(Exit::HostCannot)?;
+        let drawn = self.drawn();
+        let text = self.text(&folder, &drawn, None);
+        let places = findings
+            .replace(self.number, &text)
+            .or_exit(Exit::HostCannot)?;
+        let places = places.standalone();
+        let report = self.run_in(&places, (&text, drawn.seed), None, true)?;
         let written = places.write_documents(std::slice::from_ref(&report));
         written.or_exit(Exit::HostCannot)?;
         Ok(report)
     }
 
-    /// The name of its folder.
-    fn name(&self) -> String {
-        format!("{:03}", self.number)
-    }
-
-    fn folder(&self, findings: &Places) -> PathBuf {
-        findings.path().join(self.name())
+    fn folder(&self, findings: &FindingDirs<'_>) -> PathBuf {
+        findings.path(self.number)
     }
 
     /// What makes the difference where it was found.
@@ -224,16 +256,15 @@ impl Finding<'_> {
     fn run_in(
         &self,
         places: &Places,
-        difference: &Difference,
+        (text, seed): (&str, u64),
         smallest: Option<&Smallest>,
         quiet: bool,
     ) -> Result<Report, Failure> {
-        let text = self.text(places.path(), difference, smallest);
         let file = places
-            .write_text("scenario.kdl", &text)
+            .write_text(SCENARIO, text)
             .or_exit(Exit::HostCannot)?;
         let edited = || Edited(self.sweep.selected.file.clone());
-        let compiled = derived(&self.sweep.selected.compiled, places.path(), &text)
+        let compiled = derived(&self.sweep.selected.compiled, places.path(), text)
             .ok_or_else(edited)
             .or_exit(Exit::InvalidScenario)?;
         let selected = Selected {
@@ -250,7 +281,7 @@ impl Finding<'_> {
             images: &images,
             bundler: if is_whole { self.sweep.bundler } else { &own },
             places,
-            seeds: vec![difference.seed],
+            seeds: vec![seed],
             elsewhere: Tally::default(),
             record: true,
             replays: Replays::None,
@@ -270,7 +301,10 @@ impl Finding<'_> {
         if compiled.plan.nodes.len() == self.sweep.images.len() {
             return Ok(self.sweep.images.to_vec());
         }
-        let store = open_store()?.without_commands();
+        let store = match self.sweep.selected.recorded {
+            Some(_) => store_for_stored_plans()?,
+            None => open_store()?,
+        };
         node_images(&store, &compiled.plan, &compiled.origins).or_exit(Exit::HostCannot)
     }
 
@@ -299,20 +333,13 @@ impl Finding<'_> {
             Some(name) => name.to_string_lossy().into_owned(),
             None => format!("{}{variant}-finding-{}", plan.name, self.number),
         };
-        let mut about = format!("`{}` fails here. {}\n", self.property, self.by);
+        let mut about = format!("`{}` fails here. {}\n", short_line(&self.property), self.by);
         if let Some(smallest) = smallest.filter(|smallest| smallest.faults_before > 0) {
-            let left = smallest.difference.faults.as_ref().map_or(0, Vec::len);
-            let of = counted(smallest.faults_before as u64, "fault", "faults");
-            about.push_str(&match smallest.complete {
-                true => {
-                    format!("It needs {left} of {of}: without any one of them it did not fail.\n")
-                }
-                false => format!("Of {of} {left} are left; it may need fewer.\n"),
-            });
+            about.push_str(&format!("It {}.\n", smallest.claim()));
         }
         if self.keep.is_none() {
             about.push_str(
-                "To keep it as a test, copy it and mend the path of the file that it includes.",
+                "To keep it as a test, copy it and fix the path of the file that it includes.",
             );
         }
         scenario(&name, &about, plan, original, folder, difference)
@@ -327,8 +354,13 @@ impl Finding<'_> {
             if let Some(smallest) = smallest {
                 finding.faults.minimal = smallest.complete;
                 finding.faults.original_count = smallest.faults_before as u64;
+                if !smallest.complete {
+                    report
+                        .notes
+                        .push(format!("`{}` {}", self.property, smallest.claim()));
+                }
             } else if interrupt::is_set() {
-                let note = "chaosrun was interrupted; the finding is as it was found";
+                let note = "chaosrun was interrupted; the finding was not minimised this time";
                 report.notes.push(note.to_owned());
             }
             return;

@@ -5,7 +5,6 @@
 //! [`Command`] and one arm to [`Command::run`].
 
 use std::ffi::{OsStr, OsString};
-use std::io::Write;
 use std::num::NonZeroUsize;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -59,10 +58,12 @@ mod resume;
 mod run;
 mod schema;
 mod searching;
+mod seeds;
 mod session;
 mod shell;
 mod smallest;
 mod snapshot;
+mod stdio;
 mod sweep;
 mod triage;
 mod units;
@@ -73,6 +74,8 @@ mod whatif;
 pub use exit::{Exit, Failure, OrExit};
 
 use crate::defect;
+use crate::scenario::source::Language;
+use stdio::print;
 
 /// The version, with the commit in packages: `CHAOSRUN_COMMIT` is set where they are built.
 static VERSION: LazyLock<String> = LazyLock::new(|| match option_env!("CHAOSRUN_COMMIT") {
@@ -86,6 +89,8 @@ static VERSION: LazyLock<String> = LazyLock::new(|| match option_env!("CHAOSRUN_
 struct Cli {
     #[command(subcommand)]
     command: Command,
+    #[command(flatten)]
+    trust: files::Trust,
 }
 
 /// What chaosrun can be told to do.
@@ -168,13 +173,14 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
         Ok(cli) => cli,
         Err(error) => {
             // Clap prints help and the version to stdout and calls that an error, too.
-            let shown = error.print();
+            let shown = stdio::print_usage(&error);
             return match (error.use_stderr(), shown) {
                 (false, Ok(())) => Exit::Passed.into(),
                 _ => Exit::Usage.into(),
             };
         }
     };
+    cli.trust.apply();
     guarded(|| cli.command.run()).into()
 }
 
@@ -186,7 +192,7 @@ pub(crate) fn guarded(run: impl FnOnce() -> Result<Exit, Failure>) -> Exit {
         Ok(Ok(Exit::Passed)) if defect::happened() => Exit::Internal,
         Ok(Ok(exit)) => exit,
         Ok(Err(failure)) => {
-            progress::say(&format!("{:?}", failure.report));
+            stdio::print_error(&failure.report);
             failure.exit
         }
         Err(_) => Exit::Internal,
@@ -221,14 +227,6 @@ fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
     Cli::from_arg_matches(&matches)
 }
 
-/// Prints to stdout. A reader that went away (as in `chaosrun list | head`) is no error.
-pub(super) fn print(text: &str) {
-    let mut stdout = std::io::stdout().lock();
-    let _ = stdout
-        .write_all(text.as_bytes())
-        .and_then(|()| stdout.flush());
-}
-
 /// How many threads to use: so many, or one per core.
 fn cores(jobs: Option<NonZeroUsize>) -> usize {
     let all = || std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
@@ -245,8 +243,7 @@ fn terminal_width() -> Option<usize> {
 /// name of a scenario file, or of a folder and of no subcommand.
 fn with_implied_run(mut args: Vec<OsString>) -> Vec<OsString> {
     let is_scenario = args.get(1).is_some_and(|first| {
-        let extension = Path::new(first).extension();
-        extension.is_some_and(|extension| extension == "kdl" || extension == "toml")
+        Language::of_path(Path::new(first)).is_some()
             || (files::is_folder(Path::new(first)) && !is_subcommand(first))
     });
     if is_scenario {

@@ -1,21 +1,47 @@
-//! The folder of a run's reports.
+//! The output folder of a run or a search. All writes go through its [`Manifest`].
+
+mod adopt;
+pub(super) mod finding_dirs;
+mod manifest;
+mod run_files;
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::{self, BufWriter};
-use std::path::{Component, Path, PathBuf};
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
 
-use super::reproduce;
+pub(super) use manifest::Manifest;
+pub(super) use run_files::{Written, capture_names};
+
+use super::{gaps, reproduce, resume};
 use crate::artifact::{IGNORES_ALL, REPORTS};
 use crate::dashboard::runs;
-use crate::outcome::model::{Document, Origin, Property, Report};
-use crate::outcome::summary::Attachment;
+use crate::explore::saved;
+use crate::outcome::model::{Document, Report};
 use crate::plan::Plan;
-use crate::recording::{self, Recording};
-use crate::report::events::EventWriter;
-use crate::report::timeline::Timeline;
 use crate::report::write::{Targets, WriteError, write_all};
-use crate::run::Outcome;
+
+/// The reports about all runs of a folder.
+const DOCUMENTS: &[&str] = &[
+    "report.json",
+    "junit.xml",
+    "report.html",
+    "report.txt",
+    runs::NAME,
+];
+/// The files of every run that have fixed names.
+const RUN_FILES: &[&str] = &[
+    "events.jsonl",
+    "trace.json",
+    "assertions.json",
+    reproduce::NAME,
+];
+/// The state of a search.
+const SEARCH_FILES: &[&str] = &[saved::NAME, resume::START, gaps::NAME];
+/// The scenario in a finding's folder.
+pub(super) const SCENARIO: &str = "scenario.kdl";
+/// The longest folder name that is made from a scenario's name, in bytes. File systems allow 255.
+const NAME_MAX: usize = 200;
 
 /// Something could not be written.
 #[derive(Debug, thiserror::Error, miette::Diagnostic)]
@@ -26,7 +52,7 @@ use crate::run::Outcome;
 )]
 pub(super) struct Unwritable {
     path: PathBuf,
-    why: std::io::Error,
+    why: io::Error,
 }
 
 impl From<WriteError> for Unwritable {
@@ -38,14 +64,10 @@ impl From<WriteError> for Unwritable {
     }
 }
 
-/// Writes a file of text.
-pub(super) fn write_text(path: &Path, text: &str) -> Result<(), Unwritable> {
-    writing(path, || fs::write(path, text))
-}
-
-/// Where the reports of a scenario go.
+/// An output folder.
 pub(super) struct Places {
     folder: PathBuf,
+    manifest: Manifest,
     /// Where the documents are, to which the names of files are relative.
     root: PathBuf,
     /// The folder of the whole run or search, which has the object store.
@@ -55,19 +77,10 @@ pub(super) struct Places {
 impl Places {
     /// The folder of a scenario's reports.
     pub fn folder(out: Option<&Path>, plan: &Plan, several: bool) -> PathBuf {
-        let mut name = plan.name.clone();
-        if !plan.variant.is_empty() {
-            name = format!("{name}-{}", plan.variant);
-        }
-        // Names of scenarios and variants may have anything in them.
-        let safe = |c: char| {
-            if c.is_alphanumeric() || "-_.".contains(c) {
-                c
-            } else {
-                '-'
-            }
-        };
-        let name: String = name.chars().map(safe).collect();
+        let name = folder_name(&match plan.variant.as_str() {
+            "" => plan.name.clone(),
+            variant => format!("{}-{variant}", plan.name),
+        });
         match out {
             Some(out) if several => out.join(name),
             Some(out) => out.to_owned(),
@@ -75,109 +88,70 @@ impl Places {
         }
     }
 
-    /// Makes the folder and makes sure that it can be written to, before anything runs for nothing. The
-    /// folders in `taken` are those of other scenarios: of several with the same name, as are those that
-    /// are written in both languages, each has a folder of its own.
-    pub fn new(
-        out: Option<&Path>,
-        plan: &Plan,
-        several: bool,
-        taken: &mut BTreeSet<PathBuf>,
-    ) -> Result<Self, Unwritable> {
-        let folder = Self::folder(out, plan, several);
-        let mut places = Self {
-            folder: folder.clone(),
-            root: PathBuf::new(),
-            top: PathBuf::new(),
+    /// The folders of several scenarios. Those with the same name are numbered.
+    pub fn folders(out: Option<&Path>, plans: &[&Plan]) -> Vec<PathBuf> {
+        let mut taken = BTreeSet::new();
+        let unique = |plan: &&Plan| {
+            let folder = Self::folder(out, plan, plans.len() > 1);
+            let (mut unique, mut number) = (folder.clone(), 1);
+            while !taken.insert(unique.clone()) {
+                number += 1;
+                let mut name = folder.file_name().unwrap_or_default().to_owned();
+                name.push(format!("-{number}"));
+                unique = folder.with_file_name(name);
+            }
+            unique
         };
-        let mut number = 1;
-        while !taken.insert(places.folder.clone()) {
-            number += 1;
-            let mut name = folder.file_name().unwrap_or_default().to_owned();
-            name.push(format!("-{number}"));
-            places.folder = folder.with_file_name(name);
-        }
-        places.root.clone_from(&places.folder);
-        places.top.clone_from(&places.folder);
-        let is_new = !places.folder.exists();
-        places.prepare(&places.folder)?;
+        plans.iter().map(unique).collect()
+    }
+
+    /// Creates and locks an output folder, and removes the reports of an earlier run.
+    ///
+    /// # Errors
+    /// It is not writable, another chaosrun is using it, or the user has files where the reports go.
+    pub fn new(folder: &Path) -> Result<Self, Unwritable> {
+        let is_new = !folder.exists();
+        let busy = || io::Error::new(io::ErrorKind::ResourceBusy, "another chaosrun is using it");
+        let manifest = writing(folder, || Manifest::open_locked(folder)?.ok_or_else(busy))?;
+        let places = Self {
+            folder: folder.to_owned(),
+            manifest,
+            root: folder.to_owned(),
+            top: folder.to_owned(),
+        };
         if is_new {
             // It may be in a project's folder. A folder that was there before may be the project's own.
-            write_text(&places.folder.join(".gitignore"), IGNORES_ALL)?;
+            let path = folder.join(".gitignore");
+            writing(&path, || fs::write(&path, IGNORES_ALL))?;
         }
+        places.ensure_free(DOCUMENTS.iter().chain(RUN_FILES))?;
         // Should this run be killed, an old report must not be taken for its own.
-        for name in [
-            "report.json",
-            "junit.xml",
-            "report.html",
-            "report.txt",
-            runs::NAME,
-        ] {
-            places.remove(name)?;
-        }
-        let probe = places.folder.join(".chaosrun-probe");
-        writing(&probe, || {
-            File::create(&probe).and_then(|_| fs::remove_file(&probe))
-        })?;
+        places.remove(DOCUMENTS)?;
         Ok(places)
     }
 
-    /// Removes a file of an earlier run, if it is there.
-    pub fn remove(&self, name: &str) -> Result<(), Unwritable> {
-        let old = self.folder.join(name);
-        match old.exists() {
-            true => writing(&old, || fs::remove_file(&old)),
-            false => Ok(()),
-        }
-    }
-
-    /// The folder of one seed.
-    pub fn of_seed(&self, seed: u64, several: bool) -> PathBuf {
-        match several {
-            true => self.folder.join(format!("seed-{seed}")),
-            false => self.folder.clone(),
-        }
-    }
-
-    /// A folder in it for a part of the reports, which is empty.
-    pub fn part(&self, name: &str) -> Result<Self, Unwritable> {
+    /// A subfolder for the files of one run.
+    pub fn subfolder(&self, name: &str) -> Result<Self, Unwritable> {
         let folder = self.folder.join(name);
-        if folder.exists() {
-            writing(&folder, || fs::remove_dir_all(&folder))?;
-        }
-        self.within(name)
-    }
-
-    /// The same with what is in it already.
-    pub fn within(&self, name: &str) -> Result<Self, Unwritable> {
-        let folder = self.folder.join(name);
-        self.prepare(&folder)?;
+        let mut between = folder
+            .ancestors()
+            .take(Path::new(name).components().count());
+        let manifest = writing(&folder, || match between.any(Path::is_symlink) {
+            true => Err(manifest::foreign()),
+            false => Manifest::open(&folder),
+        })?;
         Ok(Self {
             folder,
+            manifest,
             root: self.root.clone(),
             top: self.top.clone(),
         })
     }
 
-    /// As [`Places::part`], for reports that can be read without the others.
-    pub fn apart(&self, name: &str) -> Result<Self, Unwritable> {
-        let part = self.part(name)?;
-        Ok(Self {
-            root: part.folder.clone(),
-            ..part
-        })
-    }
-
-    /// Removes numbered parts, of which there may be more than `count` from earlier.
-    pub fn keep_parts(&self, count: usize) -> Result<(), Unwritable> {
-        for number in count + 1.. {
-            let old = self.folder.join(format!("{number:03}"));
-            if !old.exists() {
-                break;
-            }
-            writing(&old, || fs::remove_dir_all(&old))?;
-        }
-        Ok(())
+    /// The same folder, for reports that can be read without the others.
+    pub fn standalone(mut self) -> Self {
+        self.root.clone_from(&self.folder);
+        self
     }
 
     /// The folder.
@@ -185,192 +159,122 @@ impl Places {
         &self.folder
     }
 
-    /// Writes a text beside the reports, and returns where it is.
-    pub fn write_text(&self, name: &str, text: &str) -> Result<PathBuf, Unwritable> {
-        let path = self.folder.join(name);
-        write_text(&path, text)?;
-        Ok(path)
-    }
-
-    /// Makes a folder.
-    pub fn prepare(&self, folder: &Path) -> Result<(), Unwritable> {
-        writing(folder, || fs::create_dir_all(folder))
-    }
-
-    /// Writes what happened in a run: consoles and events. What can't be written does not keep the rest
-    /// from being written.
-    pub fn write_run(&self, folder: &Path, plan: &Plan, outcome: &Outcome) -> Written {
-        let mut written = Written::default();
-        let consoles = folder.join("consoles");
-        written.failures.extend(self.prepare(&consoles).err());
-        for (node, bytes) in plan.nodes.iter().zip(&outcome.consoles) {
-            let path = consoles.join(format!("{}.log", node.name));
-            let done = writing(&path, || fs::write(&path, bytes));
-            let name = format!("console of {}", node.name);
-            written.add(done, self.attachment(&path, name, "text/plain"));
-        }
-        self.write_files(folder, plan, outcome, &mut written);
-        for network in plan.networks.iter().filter(|network| network.pcap) {
-            let path = folder.join(format!("{}.pcapng", network.name));
-            let name = format!("traffic of {}", network.name);
-            written.add(Ok(()), self.attachment(&path, name, "application/x-pcapng"));
-        }
-        let path = folder.join("events.jsonl");
-        let done = writing(&path, || {
-            let mut out = EventWriter::new(BufWriter::new(File::create(&path)?));
-            let events = &mut outcome.events.iter();
-            events.try_for_each(|event| out.write(event))?;
-            out.finish().map(drop)
-        });
-        let events = self.attachment(&path, "events".to_owned(), "application/jsonl");
-        written.add(done, events);
-        let path = folder.join("trace.json");
-        let done = writing(&path, || {
-            let mut timeline = Timeline::of_nodes(plan.nodes.iter().map(|node| node.name.as_str()));
-            outcome.events.iter().for_each(|event| timeline.add(event));
-            for network in plan.networks.iter().filter(|network| network.pcap) {
-                let traffic = File::open(folder.join(format!("{}.pcapng", network.name)))?;
-                timeline.add_traffic(traffic).map_err(io::Error::other)?;
-            }
-            timeline.write_trace(BufWriter::new(File::create(&path)?))
-        });
-        let trace = "trace for ui.perfetto.dev".to_owned();
-        written.add(done, self.attachment(&path, trace, "application/json"));
-        written
-    }
-
-    /// Writes what was in files of the nodes, each below its node's name and by its path there. Those of an
-    /// earlier run would be mistaken for them.
-    fn write_files(&self, folder: &Path, plan: &Plan, outcome: &Outcome, written: &mut Written) {
-        let files = folder.join("files");
-        if files.exists() {
-            let removed = writing(&files, || fs::remove_dir_all(&files));
-            written.failures.extend(removed.err());
-        }
-        for file in &outcome.files {
-            let node = &plan.nodes[file.node].name;
-            // What guests say is not trusted, and must not lead out of the folder.
-            let parts = Path::new(&file.path).components();
-            let parts = parts.filter(|part| matches!(part, Component::Normal(_)));
-            let path = files.join(node).join(parts.collect::<PathBuf>());
-            let done = writing(&path, || {
-                fs::create_dir_all(path.parent().unwrap_or(&files))?;
-                fs::write(&path, &file.bytes)
-            });
-            let name = format!("{} of {node}", file.path);
-            written.add(
-                done,
-                self.attachment(&path, name, "application/octet-stream"),
-            );
-        }
-    }
-
     /// The folder of the whole run or search.
     pub fn top(&self) -> &Path {
         &self.top
     }
 
-    /// Writes a run's recording, and removes the one of an earlier run that is there.
-    pub fn write_recording(
+    /// Refuses at once if the user has a file with one of these names, instead of after the run.
+    pub fn ensure_free(
         &self,
-        folder: &Path,
-        recording: Option<&Recording>,
-        written: &mut Written,
-    ) {
-        let path = folder.join(reproduce::NAME);
-        let done = match recording {
-            Some(recording) => recording::write(&path, recording).map_err(io::Error::other),
-            None if path.exists() => fs::remove_file(&path),
-            None => return,
-        };
-        let done = writing(&path, || done);
-        match recording {
-            Some(_) => {
-                let name = "recording".to_owned();
-                written.add(
-                    done,
-                    self.attachment(&path, name, "application/octet-stream"),
-                );
-            }
-            None => written.failures.extend(done.err()),
+        names: impl IntoIterator<Item = impl AsRef<str>>,
+    ) -> Result<(), Unwritable> {
+        let mut names = names.into_iter();
+        match names.find(|name| self.manifest.is_foreign(name.as_ref())) {
+            Some(name) => writing(
+                &self.folder.join(name.as_ref()),
+                || Err(manifest::foreign()),
+            ),
+            None => Ok(()),
         }
     }
 
-    /// Writes a run's findings and assertions.
-    pub fn write_verdicts(&self, folder: &Path, report: &Report, failures: &mut Vec<Unwritable>) {
-        failures.extend(self.write_findings(folder, report).err());
-        let of_guests = |property: &&Property| property.origin == Origin::Sdk;
-        let assertions: Vec<&Property> = report.properties.iter().filter(of_guests).collect();
-        failures.extend(write_assertions(folder, &assertions).err());
+    /// Records a file that the caller will write, and returns its path.
+    pub fn claim(&self, name: &str) -> Result<PathBuf, Unwritable> {
+        self.write(name, |_| Ok(()))
     }
 
-    /// Each finding in a file of its own. Files of an earlier run would be mistaken for this one's.
-    fn write_findings(&self, folder: &Path, report: &Report) -> Result<(), Unwritable> {
-        let findings = folder.join("findings");
-        if findings.exists() {
-            writing(&findings, || fs::remove_dir_all(&findings))?;
-        }
-        for finding in &report.findings {
-            self.prepare(&findings)?;
-            let path = findings.join(format!("{:03}.json", finding.number));
-            let json = serde_json::to_vec_pretty(finding).unwrap_or_default();
-            writing(&path, || fs::write(&path, json))?;
-        }
-        Ok(())
+    fn write(
+        &self,
+        name: &str,
+        write: impl FnOnce(&Path) -> io::Result<()>,
+    ) -> Result<PathBuf, Unwritable> {
+        let path = self.folder.join(name);
+        writing(&path, || write(&self.manifest.claim(name)?))?;
+        Ok(path)
     }
 
-    /// Writes the assertions of all timelines of a search.
-    pub fn write_assertions(&self, assertions: &[&Property]) -> Result<(), Unwritable> {
-        write_assertions(&self.folder, assertions)
+    /// Writes a text beside the reports, and returns where it is.
+    pub fn write_text(&self, name: &str, text: &str) -> Result<PathBuf, Unwritable> {
+        self.write(name, |path| fs::write(path, text))
+    }
+
+    /// Removes files of an earlier run, if chaosrun wrote them.
+    pub fn remove(&self, names: &[&str]) -> Result<(), Unwritable> {
+        self.remove_where(|name| names.contains(&name))
+    }
+
+    fn remove_where(&self, unwanted: impl Fn(&str) -> bool) -> Result<(), Unwritable> {
+        writing(&self.folder, || self.manifest.remove(unwanted))
     }
 
     /// Writes what is about all seeds.
     pub fn write_documents(&self, reports: &[Report]) -> Result<(), Unwritable> {
         let document = Document::new(env!("CARGO_PKG_VERSION"), reports.to_vec());
-        Ok(write_all(&document, &Targets::in_directory(&self.folder))?)
-    }
-
-    fn attachment(&self, path: &Path, name: String, content_type: &str) -> Attachment {
-        let relative = path.strip_prefix(&self.root).unwrap_or(path);
-        Attachment {
-            name,
-            path: relative.display().to_string(),
-            content_type: content_type.to_owned(),
+        let targets = Targets::in_directory(&self.folder);
+        let paths = [&targets.json, &targets.junit, &targets.html, &targets.text];
+        for name in paths.into_iter().flatten().filter_map(|it| it.file_name()) {
+            self.claim(&name.to_string_lossy())?;
         }
+        Ok(write_all(&document, &targets)?)
     }
 }
 
-/// The verdicts of the guests' assertions alone.
-fn write_assertions(folder: &Path, assertions: &[&Property]) -> Result<(), Unwritable> {
-    let path = folder.join("assertions.json");
-    let json = serde_json::to_vec_pretty(assertions).unwrap_or_default();
-    writing(&path, || fs::write(&path, json))
-}
-
-/// What was written of a run.
-#[derive(Debug, Default)]
-pub(super) struct Written {
-    /// The files.
-    pub attachments: Vec<Attachment>,
-    /// Those that could not be written.
-    pub failures: Vec<Unwritable>,
-}
-
-impl Written {
-    fn add(&mut self, done: Result<(), Unwritable>, attachment: Attachment) {
-        match done {
-            Ok(()) => self.attachments.push(attachment),
-            Err(failure) => self.failures.push(failure),
+/// A scenario's name, which may be any text, as the name of a folder.
+fn folder_name(name: &str) -> String {
+    let only_dots = name.chars().all(|c| c == '.');
+    let safe = |c: char| match c.is_alphanumeric() || "-_.".contains(c) && !only_dots {
+        true => c,
+        false => '-',
+    };
+    let safe: String = name.chars().map(safe).collect();
+    match safe.len() {
+        0 => "-".to_owned(),
+        1..=NAME_MAX => safe,
+        _ => {
+            let start = &safe[..safe.floor_char_boundary(NAME_MAX - 9)];
+            format!("{start}-{:.8}", blake3::hash(name.as_bytes()).to_hex())
         }
     }
 }
 
 pub(super) fn writing<T>(
     path: &Path,
-    write: impl FnOnce() -> std::io::Result<T>,
+    write: impl FnOnce() -> io::Result<T>,
 ) -> Result<T, Unwritable> {
     write().map_err(|why| Unwritable {
         path: path.to_owned(),
         why,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig {
+            rng_seed: proptest::test_runner::RngSeed::Fixed(48),
+            ..ProptestConfig::default()
+        })]
+
+        #[test]
+        fn any_name_becomes_one_path_component(name in "[./]{0,3}|\\PC{0,300}") {
+            let folder = folder_name(&name);
+            let parts: Vec<_> = Path::new(&folder).components().collect();
+            prop_assert!(matches!(parts[..], [std::path::Component::Normal(_)]), "{folder}");
+            prop_assert!(folder.len() <= NAME_MAX);
+        }
+    }
+
+    #[test]
+    fn long_names_stay_distinct() {
+        let long = "a".repeat(300);
+        assert_ne!(
+            folder_name(&format!("{long}1")),
+            folder_name(&format!("{long}2"))
+        );
+    }
 }

@@ -8,7 +8,8 @@ use std::fs;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
-use super::out::writing;
+use super::edits::read_again;
+use super::out::{Manifest, writing};
 use super::progress::say;
 use super::sweep::Selected;
 use super::{Exit, Failure, OrExit};
@@ -16,8 +17,8 @@ use crate::plan::artifacts::{Package, Problem};
 use crate::plan::model::{Artifact, DiskSource};
 use crate::plan::{Artifacts, Compiled, NamesOnly, compile_all};
 use crate::recording::named_in;
-use crate::scenario::load_text;
-use crate::scenario::source::{self, Language};
+use crate::scenario::source::Language;
+use crate::scenario::{load, load_text};
 
 /// The folder, below an output folder, for the scenario's files as they were recorded.
 const COPY: &str = "recorded-scenario";
@@ -93,23 +94,44 @@ impl Artifacts for Recorded<'_> {
 /// else a copy below `out`. `folder` is where the run was started.
 pub(super) fn locate(selected: &mut Selected, folder: &Path, out: &Path) -> Result<(), Failure> {
     let texts = &selected.compiled.origins.texts;
-    let is_unchanged = |(name, then): (&String, &String)| {
-        source::read(&named_in(folder, name), name, None).is_ok_and(|now| *now.text == **then)
-    };
+    let is_unchanged =
+        |(name, then): (&String, &String)| read_again(folder, name).is_some_and(|now| now == *then);
     if texts.iter().all(is_unchanged) {
         selected.file = named_in(folder, &selected.file);
-        return Ok(());
+        return only_recorded(selected);
     }
     let root = out.join(COPY);
-    let mut file = PathBuf::new();
     let copy = || {
-        file = below(&root, &folder.join(&selected.file))?;
+        if root.is_symlink() {
+            return Err(io::Error::other("it is a symbolic link"));
+        }
         write_copy(texts, folder, &root)
     };
     writing(&root, copy).or_exit(Exit::HostCannot)?;
-    selected.file = file;
+    selected.file = root.join(below(&folder.join(&selected.file)).0);
     say("chaosrun: the scenario has changed or is gone, so its recorded text is used");
-    Ok(())
+    only_recorded(selected)
+}
+
+/// A recorded scenario includes a file of the host.
+#[derive(Debug, thiserror::Error, miette::Diagnostic)]
+#[error("the recorded scenario includes `{0}`, which is not as the recording has it")]
+#[diagnostic(
+    code(chaosrun::recording::other_include),
+    help("restore that file, or use `chaosrun reproduce`, which needs no scenario")
+)]
+struct OtherInclude(String);
+
+/// Makes sure that a recorded scenario's includes lead to recorded texts only. Otherwise a forged
+/// recording could have a file of the host copied into the results.
+fn only_recorded(selected: &Selected) -> Result<(), Failure> {
+    let recorded = &selected.compiled.origins.texts;
+    let loaded = load(&selected.file);
+    let mut sources = loaded.sources.all().iter();
+    match sources.find(|source| recorded.values().all(|text| **text != *source.text)) {
+        Some(other) => Err(OtherInclude(other.name.clone())).or_exit(Exit::HostCannot),
+        None => Ok(()),
+    }
 }
 
 /// Whether a scenario's file is such a copy, whose paths lead to no programs.
@@ -118,22 +140,35 @@ pub(super) fn is_copy(selected: &Selected) -> bool {
 }
 
 fn write_copy(texts: &BTreeMap<String, String>, folder: &Path, root: &Path) -> io::Result<()> {
-    (texts.iter()).try_for_each(|(name, text)| fs::write(below(root, &folder.join(name))?, text))
+    let manifest = Manifest::open(root)?;
+    for (name, text) in texts {
+        let (file, detours) = below(&folder.join(name));
+        for detour in detours {
+            // Claiming a name creates its folder, without following links.
+            manifest.claim(&detour.join(".keep").to_string_lossy())?;
+        }
+        if fs::read(root.join(&file)).ok().as_deref() != Some(text.as_bytes()) {
+            fs::write(manifest.claim(&file.to_string_lossy())?, text)?;
+        }
+    }
+    Ok(())
 }
 
-/// The place of an absolute path below `root`, which it cannot leave. Every directory on the way is
-/// created, because includes pass through them.
-fn below(root: &Path, path: &Path) -> io::Result<PathBuf> {
-    let mut inside = PathBuf::new();
+/// An absolute path as a relative one that cannot lead upwards, and the folders that it enters and leaves
+/// again with `..`. Those must exist, because includes pass through them.
+fn below(path: &Path) -> (PathBuf, Vec<PathBuf>) {
+    let (mut inside, mut detours) = (PathBuf::new(), Vec::new());
     for component in path.components() {
-        fs::create_dir_all(root.join(&inside))?;
         match component {
             Component::Normal(name) => inside.push(name),
-            Component::ParentDir => drop(inside.pop()),
+            Component::ParentDir => {
+                detours.push(inside.clone());
+                inside.pop();
+            }
             Component::Prefix(_) | Component::RootDir | Component::CurDir => {}
         }
     }
-    Ok(root.join(inside))
+    (inside, detours)
 }
 
 #[cfg(test)]

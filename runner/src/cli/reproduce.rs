@@ -281,14 +281,17 @@ fn compared(recording: &Recording, outcome: &Outcome) -> Result<Exit, Failure> {
     if !changed.is_empty() {
         print(&format!(
             "{same}, and judged differently: {}\n",
-            changed.join(", ")
+            short_line(&changed.join(", "))
         ));
         return Ok(Exit::Inconclusive);
     }
     let failed: Vec<&str> = recording.failed().collect();
     let verdict = match failed.is_empty() {
         true => "nothing fails, as recorded".to_owned(),
-        false => format!("fails as recorded: {}", failed.join(", ")),
+        false => format!(
+            "fails as recorded: {}",
+            text::line(&failed.join(", "), usize::MAX)
+        ),
     };
     print(&format!("{same}; {verdict}\n"));
     Ok(Exit::Passed)
@@ -296,7 +299,11 @@ fn compared(recording: &Recording, outcome: &Outcome) -> Result<Exit, Failure> {
 
 /// Which run it is.
 pub(super) fn name(recording: &Recording) -> String {
-    format!("{} seed {}", recording.plan.name, recording.tape.seed())
+    format!(
+        "{} seed {}",
+        short_line(&recording.plan.name),
+        recording.tape.seed()
+    )
 }
 
 impl InfoArgs {
@@ -329,7 +336,7 @@ impl InfoArgs {
         facts(&recording, "length");
         print(&format!("{:<13} {}\n", "verdicts", verdicts(&recording)));
         for failed in recording.failed() {
-            print(&format!("{:<13} {failed}\n", "fails"));
+            print(&format!("{:<13} {}\n", "fails", short_line(failed)));
         }
         Ok(Exit::Passed)
     }
@@ -340,7 +347,7 @@ pub(super) fn facts(recording: &Recording, length: &str) {
     let last = recording.chain.last().map_or(0, |link| link.chain);
     let lines = [
         ("run", name(recording)),
-        ("file", recording.file.clone()),
+        ("file", text::line(&recording.file, usize::MAX)),
         ("plan", recording.plan.hash()),
         ("chaosrun", short_line(&recording.recorder())),
         ("model", recording.plan.model.to_string()),
@@ -360,7 +367,8 @@ pub(super) fn facts(recording: &Recording, length: &str) {
         let (kernel, initrd) = (short(&image.kernel), short(&image.initrd));
         print(&format!(
             "{:<13} {}: kernel {kernel}, initial RAM disk {initrd}\n",
-            "node", image.node
+            "node",
+            short_line(&image.node)
         ));
     }
 }

@@ -145,7 +145,10 @@ fn rebuilt(
     saved: &Saved,
     options: &Options,
 ) -> Result<Result<Selected, Exit>, Failure> {
-    let Some(all) = options.select(&[named_in(&saved.folder, &saved.file)])? else {
+    // The checkpoint names the scenario, and both may be somebody else's.
+    let store = inputs::store_for_stored_plans()?;
+    let file = named_in(&saved.folder, &saved.file);
+    let Some(all) = options.select_with(&[file], Some(&store))? else {
         return Ok(Err(Exit::InvalidScenario));
     };
     if all.is_empty() {
@@ -164,7 +167,7 @@ fn rebuilt(
         .find_map(is_it)
         .ok_or_else(|| other(saved))?;
     // The plan does not cover init. With another one the findings would not show again, and be replaced.
-    let images = run::images(std::slice::from_ref(&selected))?.concat();
+    let images = run::images_in(&store, std::slice::from_ref(&selected))?.concat();
     for entry in fs::read_dir(folder.join("findings"))
         .into_iter()
         .flatten()
@@ -191,7 +194,9 @@ pub(super) fn write_start(sweep: &Sweep<'_>) {
     };
     let mut start = Snapshot::at_power_on(origin, &sweep.selected.hash);
     sweep.bundler.embed(&mut start.recording);
-    if let Err(error) = start.write(&sweep.places.path().join(START)) {
+    let path = sweep.places.claim(START).map_err(|error| error.to_string());
+    let written = path.and_then(|path| start.write(&path).map_err(|error| error.to_string()));
+    if let Err(error) = written {
         say(&format!(
             "chaosrun: cannot write {START}, so `resume` will need the project unchanged: {error}"
         ));

@@ -1,6 +1,5 @@
 //! `chaosrun run FILE...`, which `chaosrun FILE...` means, too.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -12,20 +11,22 @@ use super::boots::BootMode;
 use super::diagnostics::{Checked, Messages, check_all};
 use super::findings::{Finding, failed};
 use super::inputs::Bundler;
+use super::out::finding_dirs::FindingDirs;
 use super::out::{Places, Unwritable};
 use super::outputs::{Outputs, style};
 use super::placed::Placed;
 use super::progress::say;
 use super::recorded::Recorded;
+use super::seeds::SeedsArg;
 use super::sweep::{Replays, Selected, Sweep, interrupted};
 use super::{
     Exit, Failure, OrExit, cores, dashboard, engines, explore, files, interrupt, print, reproduce,
 };
-use super::{recompile, snapshot};
-use crate::artifact::REPORTS;
+use super::{recompile, snapshot, stdio};
 use crate::artifact::node_image::{NodeImage, node_images};
+use crate::artifact::{REPORTS, Store};
 use crate::explore::saved::Saved;
-use crate::filter::{Seeds, Selection, Subject};
+use crate::filter::{Seeds, Selection};
 use crate::outcome::model::{Document, ExitStatus, Report};
 use crate::plan::Plan;
 use crate::plan::guest::Program;
@@ -59,13 +60,16 @@ pub(super) struct Options {
     seed: Option<u64>,
     /// Several seeds, both ends included, as in `1..20`.
     #[arg(long, value_name = "A..B")]
-    seeds: Option<Seeds>,
+    seeds: Option<SeedsArg>,
     /// How many threads to use; by default one per core. It has no effect on results.
     #[arg(short, long, value_name = "N")]
     jobs: Option<NonZeroUsize>,
     /// The folder for reports; by default `chaosrun-out/<scenario>`.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
+    /// Delete the findings of an earlier search in that folder; by default they are kept.
+    #[arg(long)]
+    discard_findings: bool,
     /// Begin no more runs after the first one that does not pass.
     #[arg(long)]
     fail_fast: bool,
@@ -172,6 +176,7 @@ impl Options {
             seeds: None,
             jobs,
             out: None,
+            discard_findings: false,
             fail_fast: false,
             replay: Replays::None,
             record: false,
@@ -211,6 +216,15 @@ impl Options {
 
     /// Reads the files and selects plans. None if a scenario is invalid, which has been shown.
     pub(super) fn select(&self, files: &[PathBuf]) -> Result<Option<Vec<Selected>>, Failure> {
+        self.select_with(files, None)
+    }
+
+    /// As [`Options::select`], with another store than the default one for what has to be fetched first.
+    pub(super) fn select_with(
+        &self,
+        files: &[PathBuf],
+        store: Option<&Store>,
+    ) -> Result<Option<Vec<Selected>>, Failure> {
         let selected = self.compile(files, false)?;
         let lacks = |one: &&Selected| lacks_artifacts(&one.compiled.plan);
         let lacking: Vec<&Selected> = selected.iter().flatten().filter(lacks).collect();
@@ -219,7 +233,8 @@ impl Options {
         }
         // Else these plans would differ from all later ones, which know kernels and packages by content.
         for one in lacking {
-            images(std::slice::from_ref(one))?;
+            let one = std::slice::from_ref(one);
+            store.map_or_else(|| images(one), |store| images_in(store, one))?;
         }
         self.compile(files, true)
     }
@@ -239,7 +254,11 @@ impl Options {
         if !valid {
             return Ok(None);
         }
-        let mut selected = selector.select(all, |one| Subject::of_plan(&one.compiled.plan));
+        let mut selected = selector.select_plans(all, |one| &one.compiled.plan);
+        selected.retain(|one| {
+            self.seeds(&one.compiled.plan)
+                .map_or(true, |seeds| !seeds.is_empty())
+        });
         for one in &mut selected {
             engines::settle(&mut one.compiled.plan)?;
         }
@@ -254,7 +273,7 @@ impl Options {
     fn seeds(&self, plan: &Plan) -> Result<Vec<u64>, Failure> {
         let seeds = match (self.seed, self.seeds) {
             (Some(seed), _) => Seeds::one(seed),
-            (None, Some(seeds)) => seeds,
+            (None, Some(given)) => given.seeds,
             (None, None) => Seeds::between(plan.run.seed_first, plan.run.seed_last),
         };
         if seeds.count() > 1_000_000 {
@@ -262,7 +281,10 @@ impl Options {
         }
         match seeds.iter().find(|seed| i64::try_from(*seed).is_err()) {
             Some(seed) => Err(Refused::LargeSeed(seed)).or_exit(Exit::Usage),
-            None => Ok(seeds.iter().collect()),
+            None => {
+                let is_ours = |seed: &u64| self.selection.has_seed(plan, *seed);
+                Ok(seeds.iter().filter(is_ours).collect())
+            }
         }
     }
 
@@ -280,14 +302,17 @@ impl Options {
 
     /// Runs what is selected; from a snapshot of it, if there is one.
     fn run_from(&self, selected: &[Selected], from: Option<&Snapshot>) -> Result<Exit, Failure> {
-        let several = selected.len() > 1;
-        let mut taken = BTreeSet::new();
-        let place = |one: &Selected| {
-            let plan = &one.compiled.plan;
-            Places::new(self.out.as_deref(), plan, several, &mut taken).or_exit(Exit::HostCannot)
-        };
-        // Before anything is built or run for nothing.
-        let places: Vec<Places> = selected.iter().map(place).collect::<Result<_, _>>()?;
+        if let Some(hint) = self.seeds.and_then(SeedsArg::hint) {
+            say(&hint);
+        }
+        let plans: Vec<&Plan> = selected.iter().map(|one| &one.compiled.plan).collect();
+        let folders = Places::folders(self.out.as_deref(), &plans);
+        // Fail before anything is built or run. Each lock is a file descriptor, so only the folder of
+        // the scenario that runs next stays locked.
+        let mut next = None;
+        for folder in folders.iter().rev() {
+            next = Some(Places::new(folder).or_exit(Exit::HostCannot)?);
+        }
         let images = images(selected)?;
         // The process ends behind this, and to free boots page by page would take a tenth of a second.
         let boots = std::mem::ManuallyDrop::new(self.boot.boots()?);
@@ -296,18 +321,22 @@ impl Options {
         let mut unwritten = None;
         for (number, (one, images)) in selected.iter().zip(&images).enumerate() {
             let plan = &one.compiled.plan;
+            let places = next
+                .take()
+                .map_or_else(|| Places::new(&folders[number]), Ok);
+            let places = places.or_exit(Exit::HostCannot)?;
             let bundler = Bundler::new(one, images);
             let sweep = Sweep {
                 from,
                 ready: ready.as_ref().map(|ready| ready as _),
-                ..self.sweep(&bundler, &places[number], &boots)?
+                ..self.sweep(&bundler, &places, &boots)?
             };
             // Whoever names seeds wants these, and whoever has a snapshot wants that.
             let whole = self.seeds.is_none() && from.is_none();
             let explore = plan.explore.as_ref().filter(|_| whole);
             match self.dashboard {
                 Some(address) if explore.is_some() || sweep.seeds.len() > 1 => {
-                    dashboard::beside(places[number].path(), address);
+                    dashboard::beside(places.path(), address);
                 }
                 Some(_) => say(&format!(
                     "chaosrun: {} is one run, of which there is a report when it is over and no dashboard",
@@ -316,7 +345,16 @@ impl Options {
                 None => {}
             }
             let swept = match explore {
-                Some(explore) => explore::run(&sweep, explore, self.resumed.as_deref())?,
+                Some(explore) => explore::run(
+                    &sweep,
+                    explore,
+                    self.resumed.as_deref(),
+                    self.discard_findings,
+                )?,
+                None if self.discard_findings => {
+                    FindingDirs::for_new_search(&places, true).or_exit(Exit::HostCannot)?;
+                    sweep.run()?
+                }
                 None => sweep.run()?,
             };
             let failed = swept.reports.iter().any(|report| report.totals.failed > 0);
@@ -384,7 +422,7 @@ impl Options {
         }
         let seed = recording.tape.seed();
         self.seed = Some(seed);
-        let places = self.minimized_places(folder, &recording.plan)?;
+        let places = self.minimized_places(folder)?;
         let original = named_in(&recording.folder, &recording.file);
         recompile::locate(&mut one, &recording.folder, places.path())?;
         let selected = [one];
@@ -396,7 +434,8 @@ impl Options {
             ready: ready.as_ref().map(|ready| ready as _),
             ..self.sweep(&bundler, &places, &boots)?
         };
-        let findings = places.part("findings").or_exit(Exit::HostCannot)?;
+        let findings =
+            FindingDirs::open(&places, self.discard_findings).or_exit(Exit::HostCannot)?;
         let mut reports: Vec<Report> = Vec::new();
         for property in properties {
             // What fails together with another one has been told with it.
@@ -415,6 +454,7 @@ impl Options {
                 redraws: plan.run.redraws.clone(),
                 by: format!("It was first seen in `{}` with seed {seed}.", plan.name),
                 timelines: 1,
+                is_searched: false,
                 keep: keep
                     .filter(|_| reports.is_empty())
                     .map(|file| (file, &*original)),
@@ -422,14 +462,15 @@ impl Options {
             let smallest = finding.reduce(&findings)?;
             reports.push(finding.report(&findings, smallest.as_ref())?);
         }
+        findings.truncate(reports.len()).or_exit(Exit::HostCannot)?;
         let unwritten = places.write_documents(&reports).err();
         let document = Document::new(env!("CARGO_PKG_VERSION"), reports);
         self.publish(&document, &selected, unwritten)
     }
 
     /// The output folder of `minimize`: `--out`, or else `folder` beside the recording.
-    fn minimized_places(&mut self, folder: PathBuf, plan: &Plan) -> Result<Places, Failure> {
-        // A folder of reports is emptied, which must not take what is being reduced.
+    fn minimized_places(&mut self, folder: PathBuf) -> Result<Places, Failure> {
+        // The results must not displace the finding that is being reduced.
         let whole = |path: &Path| {
             path.canonicalize()
                 .or_else(|_| std::path::absolute(path))
@@ -448,9 +489,7 @@ impl Options {
                 folder.display()
             ));
         }
-        self.out.get_or_insert(folder);
-        let places = Places::new(self.out.as_deref(), plan, false, &mut BTreeSet::new());
-        places.or_exit(Exit::HostCannot)
+        Places::new(self.out.get_or_insert(folder)).or_exit(Exit::HostCannot)
     }
 
     /// Prints the summary and writes the files that were asked for. `unwritten` is a file that could not
@@ -483,9 +522,9 @@ impl Options {
             };
             let path = page.display().to_string();
             let path = unwritten.is_none().then_some(path);
-            print(&terminal::render(document, style, path.as_deref()));
+            stdio::print_colored(&terminal::render(document, style, path.as_deref()));
         }
-        print(&annotations);
+        stdio::print_annotations(&annotations);
         match (exit_of(document), unwritten) {
             (exit, None) => Ok(exit),
             // A failure of the system under test is certain, and stays one.
@@ -515,11 +554,13 @@ pub(super) fn record(
     };
     let plan = &one.compiled.plan;
     options.seed = Some(plan.run.seed_first);
-    let places = Places::new(None, plan, false, &mut BTreeSet::new()).or_exit(Exit::HostCannot)?;
+    let places = Places::new(&Places::folder(None, plan, false)).or_exit(Exit::HostCannot)?;
     let images = images(&selected)?;
     let boots = options.boot.boots()?;
     // Should this run leave none, that of an earlier one must not be taken for its own.
-    let _ = std::fs::remove_file(places.path().join(reproduce::NAME));
+    places
+        .remove(&[reproduce::NAME])
+        .or_exit(Exit::HostCannot)?;
     let bundler = Bundler::new(one, &images[0]);
     options.sweep(&bundler, &places, &boots)?.run()?;
     Ok(places.path().to_owned())
@@ -568,12 +609,19 @@ fn plans_of(checked: Checked) -> Vec<Selected> {
 
 /// Fetches and builds what the plans need, before anything runs.
 pub(super) fn images(selected: &[Selected]) -> Result<Vec<Vec<NodeImage>>, Failure> {
-    let store = open_store()?;
+    images_in(&open_store()?, selected)
+}
+
+/// As [`images`], with a given store.
+pub(super) fn images_in(
+    store: &Store,
+    selected: &[Selected],
+) -> Result<Vec<Vec<NodeImage>>, Failure> {
     let suited = |one: &Selected| {
         if let Some(recorded) = &one.recorded {
             return Ok(recorded.images.clone());
         }
-        let images = node_images(&store, &one.compiled.plan, &one.compiled.origins)
+        let images = node_images(store, &one.compiled.plan, &one.compiled.origins)
             .map_err(|error| Placed::new(error, &one.compiled.origins))
             .or_exit(Exit::HostCannot)?;
         engines::suit(&one.compiled.plan, &images)?;

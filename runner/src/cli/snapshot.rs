@@ -19,11 +19,13 @@ use super::sweep::Selected;
 use super::{Exit, Failure, OrExit, boot, engines, files, print, units};
 use crate::artifact::node_image::NodeImage;
 use crate::filter::Selection;
+use crate::outcome::text::shell_line;
 use crate::outcome::time::human_duration;
 use crate::plan::Plan;
 use crate::recording::{FileError, KeptMachine, Origin, Snapshot};
 use crate::run::campaign::{Leg, Task};
 use crate::run::{End, Halt, Kept, Outcome};
+use crate::scenario::source::Language;
 
 /// Keep a run at a moment in a file, from which `chaosrun run --from` goes on.
 #[derive(Debug, clap::Args)]
@@ -92,7 +94,7 @@ enum SnapshotError {
     #[error("`{}` has a single machine, which was kept by `chaosrun boot`", path.display())]
     #[diagnostic(
         code(chaosrun::snapshot::machine),
-        help("`chaosrun boot {}` goes on from there", path.display())
+        help("`{}` resumes it", shell_line(&["chaosrun", "boot", &path.to_string_lossy()]))
     )]
     Machine { path: PathBuf },
     #[error("there are {count} scenarios in `{}`, and a snapshot is of one", path.display())]
@@ -139,7 +141,7 @@ impl Args {
 impl TakeArgs {
     fn run(self) -> Result<Exit, Failure> {
         let path = self.scenario.clone();
-        let is_scenario = path.extension().is_some_and(|e| e == "kdl" || e == "toml");
+        let is_scenario = Language::of_path(&path).is_some();
         if !is_scenario && !files::is_folder(&path) {
             return self.take_machine();
         }

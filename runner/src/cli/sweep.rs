@@ -10,11 +10,11 @@ use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::Boots;
 
 use super::inputs::{Bundler, Inputs};
-use super::out::{Places, Unwritable, Written};
+use super::out::{Places, Unwritable, Written, capture_names};
 use super::progress::Bars;
-use super::{Exit, Failure, OrExit, interrupt, recompile};
+use super::{Exit, Failure, OrExit, interrupt, recompile, seeds};
 use crate::artifact::node_image::NodeImage;
-use crate::dashboard::runs::{About, Ended, Runs};
+use crate::dashboard::runs::{self, About, Ended, Runs};
 use crate::outcome::Verdict;
 use crate::outcome::model::{ErrorCause, Report, ToolError, WallClock};
 use crate::outcome::text::shell_line;
@@ -22,10 +22,10 @@ use crate::outcome::time::{counted, human_duration};
 use crate::plan::{Compiled, Origins};
 use crate::property::{Judgement, Tally};
 use crate::recording::{Origin, Recording, Snapshot};
-use crate::run::campaign::{Leg, Task, TaskError, campaign};
-use crate::run::compare::{Replay, compare};
+use crate::run::campaign::{Board, Leg, Task, TaskError, campaign};
+use crate::run::compare::{Replay, compare, keep_reported_links};
 use crate::run::report::{Context, failed_to_run, report, trim};
-use crate::run::{End, Outcome, ReadyRuns};
+use crate::run::{End, Outcome, Progress, ReadyRuns};
 
 /// A plan that was selected.
 pub(super) struct Selected {
@@ -142,6 +142,29 @@ struct Run {
 struct Kept {
     outcome: Result<Outcome, TaskError>,
     written: Written,
+    /// What tells it from the runs of other seeds, if there are any.
+    behaviour: Option<blake3::Hash>,
+}
+
+/// Prepares the folder of each run when the run begins, so that seeds that never run leave none.
+struct Preparing<'a> {
+    bars: &'a Bars,
+    prepare: &'a (dyn Fn(usize) + Sync),
+}
+
+impl Board for Preparing<'_> {
+    fn begin(&self, task: usize) {
+        (self.prepare)(task);
+        self.bars.begin(task);
+    }
+
+    fn progress(&self, task: usize, progress: Progress) -> Option<String> {
+        self.bars.progress(task, progress)
+    }
+
+    fn end(&self, task: usize, outcome: &Result<Outcome, TaskError>) -> bool {
+        self.bars.end(task, outcome)
+    }
 }
 
 impl Sweep<'_> {
@@ -192,25 +215,34 @@ impl Sweep<'_> {
         let pressed = interrupt::watch();
         let interrupted = if self.interruptible { pressed } else { &NEVER };
         let bars = Bars::shown(plan, &tasks, self.fail_fast, interrupted, self.quiet);
+        let run_of = |task: usize| plain.get(task).and_then(|run| runs.get((*run)?));
+        // A failure shows again, and is reported, when the run's files are written.
+        let prepare = |task| drop(run_of(task).map(|run| self.claim_captures(run)));
         let keep = |task: usize, outcome| {
-            let run = plain.get(task).and_then(|run| runs.get((*run)?));
+            let run = run_of(task);
             let kept = self.keep(run, outcome);
             if let (Some(told), Some(run)) = (&told, run) {
                 let _ = told.add(&self.ended(run, &kept.outcome));
             }
             kept
         };
-        let mut kept = campaign(&tasks, self.jobs, &bars, &keep);
+        let board = Preparing {
+            bars: &bars,
+            prepare: &prepare,
+        };
+        let mut kept = campaign(&tasks, self.jobs, &board, &keep);
         let walls = bars.finish();
         settle(&runs, &mut kept, self.elsewhere.clone());
-        let mut reports = Vec::new();
+        let (mut reports, mut behaviours) = (Vec::new(), Vec::new());
         for run in &runs {
             if let Some(first) = kept[run.first].take() {
+                behaviours.push(first.behaviour);
                 let second = run.again.map(|again| kept[again].take());
                 let wall = walls.get(run.first).copied().unwrap_or_default();
                 reports.push(self.report(run, first, second, wall));
             }
         }
+        seeds::note_repeats(&mut reports, &behaviours);
         not_run(&mut reports, runs.len());
         Ok(reports)
     }
@@ -227,54 +259,93 @@ impl Sweep<'_> {
             file: self.selected.file.display().to_string(),
             runs: runs as u64,
         };
+        self.places
+            .claim(runs::NAME)
+            .map_err(std::io::Error::other)?;
         Runs::begin(self.places.path(), &about)
+    }
+
+    /// The subfolder of a seed's files, if there are several seeds.
+    fn subfolder(&self, seed: u64) -> Option<String> {
+        (self.seeds.len() > 1).then(|| format!("seed-{seed}"))
+    }
+
+    /// Calls `write` with the folder of a run, which is created if necessary.
+    fn in_folder<T>(&self, run: &Run, write: impl FnOnce(&Places) -> T) -> Result<T, Unwritable> {
+        Ok(match self.subfolder(run.tape.seed()) {
+            Some(name) => write(&self.places.subfolder(&name)?),
+            None => write(self.places),
+        })
+    }
+
+    /// Records the files to which a run writes its networks' traffic.
+    fn claim_captures(&self, run: &Run) -> Result<(), Unwritable> {
+        let mut names = capture_names(&self.selected.compiled.plan);
+        self.in_folder(run, |places| {
+            names.try_for_each(|name| places.claim(&name).map(drop))
+        })?
     }
 
     /// The runs of all seeds, and for each task the run that it is, unless it runs one again.
     fn runs(&self) -> Result<(Vec<Run>, Vec<Option<usize>>), Failure> {
-        let several = self.seeds.len() > 1;
         let (mut runs, mut tasks) = (Vec::new(), Vec::new());
         for (index, &seed) in self.seeds.iter().enumerate() {
-            let folder = self.places.of_seed(seed, several);
-            self.places.prepare(&folder).or_exit(Exit::HostCannot)?;
+            let mut folder = self.places.path().to_owned();
+            folder.extend(self.subfolder(seed));
             let first = tasks.len();
             tasks.push(Some(index));
             let again = self.replays.has(index).then(|| {
                 tasks.push(None);
                 first + 1
             });
-            runs.push(Run {
+            let run = Run {
                 tape: crate::run::tape(&self.selected.compiled.plan, seed),
                 folder,
                 first,
                 again,
-            });
+            };
+            // Once the run has begun, it is too late to protect a file of the user's.
+            if run.folder.symlink_metadata().is_ok() {
+                self.claim_captures(&run).or_exit(Exit::HostCannot)?;
+            }
+            runs.push(run);
         }
         Ok((runs, tasks))
     }
 
     /// Writes what a run did, unless it only runs another one again, and keeps what reports need.
     fn keep(&self, run: Option<&Run>, mut outcome: Result<Outcome, TaskError>) -> Kept {
-        let mut written = Written::default();
+        let (mut written, mut behaviour) = (Written::default(), None);
         if let Ok(outcome) = &mut outcome {
-            let plan = &self.selected.compiled.plan;
             if let Some(run) = run {
-                written = self.places.write_run(&run.folder, plan, outcome);
-                self.record(run, outcome, &mut written);
+                let done = self.in_folder(run, |places| {
+                    written = places.write_run(&self.selected.compiled.plan, outcome);
+                    places.write_recording(self.recording(run, outcome).as_ref(), &mut written);
+                });
+                written.failures.extend(done.err());
+                if self.seeds.len() > 1 {
+                    behaviour = seeds::behaviour(outcome);
+                }
             }
             trim(outcome);
+            if run.is_some_and(|run| run.again.is_none()) {
+                keep_reported_links(outcome);
+            }
         }
-        Kept { outcome, written }
+        Kept {
+            outcome,
+            written,
+            behaviour,
+        }
     }
 
-    /// Leaves a recording of a run that did not pass, or of any if that is asked for, and none of an earlier
-    /// one.
-    fn record(&self, run: &Run, outcome: &Outcome, written: &mut Written) {
+    /// The recording of a run that did not pass, or of any if that is asked for.
+    fn recording(&self, run: &Run, outcome: &Outcome) -> Option<Recording> {
         // Another run may settle what was not reached in this one.
         let fine = |one: &Judgement| one.verdict == Verdict::Pass || one.unreached;
         let failed = outcome.end != End::Complete || !outcome.judgements.iter().all(fine);
         let whole = !matches!(outcome.end, End::Stopped(_));
-        let recording = (whole && (failed || self.record)).then(|| {
+        (whole && (failed || self.record)).then(|| {
             let compiled = &self.selected.compiled;
             let origin = Origin {
                 file: &self.selected.file.display().to_string(),
@@ -286,9 +357,7 @@ impl Sweep<'_> {
             let mut recording = Recording::new(origin, outcome);
             (self.bundler).attach(&mut recording, self.seeds.len(), self.places.top());
             recording
-        });
-        self.places
-            .write_recording(&run.folder, recording.as_ref(), written);
+        })
     }
 
     /// What runs the same again, and nothing else of the file.
@@ -377,6 +446,7 @@ impl Sweep<'_> {
         let Kept {
             outcome,
             mut written,
+            ..
         } = first;
         let mut own = self.judged(run, &outcome, wall, replayed(&outcome, second));
         if let Some(from) = self.from {
@@ -385,8 +455,10 @@ impl Sweep<'_> {
                 format!("the run went on from a snapshot at {at}, and was judged as a whole");
             own.notes.push(note);
         }
-        self.places
-            .write_verdicts(&run.folder, &own, &mut written.failures);
+        let done = self.in_folder(run, |places| {
+            places.write_verdicts(&own, &mut written.failures)
+        });
+        written.failures.extend(done.err());
         own.attachments.append(&mut written.attachments);
         own.errors
             .extend(written.failures.iter().map(|failure| ToolError {

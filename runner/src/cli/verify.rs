@@ -22,6 +22,8 @@ use super::{Exit, Failure, OrExit, interrupt, units, verify_scenario};
 use crate::filter::Selection;
 use crate::plan::artifacts::KERNELS;
 use crate::run::compare::{Boot, Difference};
+use crate::run::compare::{push_link, same_link};
+use crate::scenario::source::Language;
 
 /// Run a scenario, or boot one machine, several times and compare the chains of state hashes.
 #[derive(Debug, clap::Args)]
@@ -30,7 +32,7 @@ pub(super) struct Args {
     guest: GuestArgs,
     /// How often the machine is booted.
     #[arg(short = 'n', long = "runs", value_name = "N", default_value_t = 10,
-          value_parser = clap::value_parser!(u32).range(2..))]
+          value_parser = clap::value_parser!(u32).range(2..=1_000_000))]
     runs: u32,
     /// End each run when the console shows this text.
     #[arg(long, value_name = "TEXT")]
@@ -102,10 +104,8 @@ pub(super) fn suits(command: &mut Command, given: &ArgMatches) -> Result<(), cla
 /// Whether a path is that of a scenario or of a folder of them, and not of a kernel. The name of a kernel
 /// wins over a folder of the same name.
 fn is_scenario(file: &Path) -> bool {
-    let extension = file.extension();
     let kernel = file.to_str().is_some_and(|name| KERNELS.contains(&name));
-    extension.is_some_and(|extension| extension == "kdl" || extension == "toml")
-        || (!kernel && is_folder(file))
+    Language::of_path(file).is_some() || (!kernel && is_folder(file))
 }
 
 /// The runs cannot be compared, or differ.
@@ -152,8 +152,9 @@ impl Listener for Collector<'_> {
 
     fn hash(&mut self, hash: StateHash) -> bool {
         let expected = self.reference.map(|run| run.hashes.get(self.hashes.len()));
-        let equal = expected.is_none_or(|expected| expected == Some(&hash));
-        self.hashes.push(hash);
+        let equal =
+            expected.is_none_or(|expected| expected.is_some_and(|link| same_link(link, &hash)));
+        push_link(&mut self.hashes, hash);
         equal
     }
 }

@@ -96,7 +96,7 @@ pub(super) fn verify(file: &Path, selection: Selection, how: &How) -> Result<Exi
             ..task
         });
         let tasks: Vec<Task<'_>> = tasks.collect();
-        let bars = Bars::new(plan, &tasks, true, interrupt::watch());
+        let bars = Bars::new(plan, &tasks, false, interrupt::watch());
         let outcomes = campaign(&tasks, options.jobs(), &bars, &|_, outcome| outcome);
         drop(bars.finish());
         let same = compared(one, outcomes)?;

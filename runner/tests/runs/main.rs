@@ -4,6 +4,7 @@
 //!
 //! One target for all, so that there is one program to link; kernel and guest come from chaosrun's cache.
 
+mod checkers;
 mod commands;
 #[path = "../machines/cxx.rs"]
 mod cxx;
@@ -11,6 +12,7 @@ mod debugging;
 #[path = "../machines/elf.rs"]
 mod elf;
 mod ends;
+mod evidence;
 mod exploring;
 mod findings;
 mod floods;
@@ -19,8 +21,11 @@ mod host;
 mod images;
 mod independence;
 mod kept_root;
+mod limits;
 mod maelstrom;
+mod node_setup;
 mod operators;
+mod output_dir;
 mod processors;
 mod program;
 mod recordings;
@@ -29,3 +34,6 @@ mod services;
 mod signals;
 mod snapshots;
 mod starter;
+mod test_commands;
+mod text;
+mod trust;

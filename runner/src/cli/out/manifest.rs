@@ -1,0 +1,258 @@
+//! The list of the files that chaosrun wrote in an output folder. No other file is overwritten or deleted.
+//!
+//! Each folder of results has its own manifest, so that it can be moved or copied. A manifest may come
+//! from somebody else, so its entries cannot lead out of the folder, by name or through links.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File, TryLockError};
+use std::io::{self, Read};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::{Component, Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use super::adopt;
+
+/// The manifest's file: one JSON string per line, each a path relative to the folder.
+const NAME: &str = ".chaosrun-manifest";
+
+pub(in crate::cli) struct Manifest {
+    folder: PathBuf,
+    file: File,
+    entries: Mutex<BTreeSet<String>>,
+}
+
+impl Manifest {
+    /// Opens the manifest of a folder, and creates both if necessary.
+    pub fn open(folder: &Path) -> io::Result<Self> {
+        Self::read(folder, open_file(folder)?)
+    }
+
+    /// As [`Manifest::open`], and keeps other processes out until it is dropped. `None` if one is in.
+    pub fn open_locked(folder: &Path) -> io::Result<Option<Self>> {
+        let file = open_file(folder)?;
+        match file.try_lock() {
+            Err(TryLockError::WouldBlock) => Ok(None),
+            // A file system without locks is still usable.
+            Ok(()) | Err(TryLockError::Error(_)) => Self::read(folder, file).map(Some),
+        }
+    }
+
+    fn read(folder: &Path, mut file: File) -> io::Result<Self> {
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes)?;
+        let lines = bytes.split(|byte| *byte == b'\n');
+        let mut entries: BTreeSet<String> = match bytes.is_empty() {
+            true => adopt::files_without_manifest(folder),
+            false => lines.flat_map(serde_json::from_slice).collect(),
+        };
+        // The user may put a file of their own where one was deleted.
+        entries.retain(|name| matches!(inspect(folder, name), Ok(Some(_))));
+        let manifest = Self {
+            folder: folder.to_owned(),
+            file,
+            entries: Mutex::new(entries),
+        };
+        manifest.save(&manifest.entries())?;
+        Ok(manifest)
+    }
+
+    fn entries(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Rewrites the file in place, because it carries the lock. The first line tells an empty manifest
+    /// from a missing one.
+    fn save(&self, entries: &BTreeSet<String>) -> io::Result<()> {
+        let mut text = "# chaosrun overwrites and deletes only these files here.\n".to_owned();
+        text.extend(entries.iter().map(|name| line(name)));
+        self.file.write_all_at(text.as_bytes(), 0)?;
+        self.file.set_len(text.len() as u64)
+    }
+
+    /// Whether chaosrun wrote this file.
+    pub fn owns(&self, name: &str) -> bool {
+        self.entries().contains(name)
+    }
+
+    /// Whether this is a file with content that chaosrun did not write.
+    pub fn is_foreign(&self, name: &str) -> bool {
+        !self.owns(name) && matches!(inspect(&self.folder, name), Ok(Some(1..)))
+    }
+
+    /// Records a file that is about to be written, creates its parents, and returns its path.
+    ///
+    /// # Errors
+    /// Something that chaosrun did not write is in the way, or the name leads out of the folder.
+    pub fn claim(&self, name: &str) -> io::Result<PathBuf> {
+        let size = inspect(&self.folder, name)?;
+        let mut entries = self.entries();
+        if !entries.contains(name) {
+            if matches!(size, Some(1..)) {
+                return Err(foreign());
+            }
+            let end = self.file.metadata()?.len();
+            self.file.write_all_at(line(name).as_bytes(), end)?;
+            entries.insert(name.to_owned());
+        }
+        let path = self.folder.join(name);
+        fs::create_dir_all(path.parent().unwrap_or(&self.folder))?;
+        Ok(path)
+    }
+
+    /// Deletes the files of the manifest that `unwanted` selects, and the folders that this leaves empty.
+    pub fn remove(&self, unwanted: impl Fn(&str) -> bool) -> io::Result<()> {
+        let mut entries = self.entries();
+        let names = entries.iter().filter(|name| unwanted(name));
+        let names: Vec<String> = names.cloned().collect();
+        if names.is_empty() {
+            return Ok(());
+        }
+        for name in names {
+            if let Ok(Some(_)) = inspect(&self.folder, &name) {
+                fs::remove_file(self.folder.join(&name))?;
+                let parents = Path::new(&name).ancestors().skip(1);
+                for parent in parents.filter(|parent| *parent != Path::new("")) {
+                    let _ = fs::remove_dir(self.folder.join(parent));
+                }
+            }
+            entries.remove(&name);
+        }
+        self.save(&entries)
+    }
+
+    /// Deletes all of its files and itself, and the folder unless something else is in it.
+    pub fn remove_all(self) -> io::Result<()> {
+        self.remove(|_| true)?;
+        fs::remove_file(self.folder.join(NAME))?;
+        let _ = fs::remove_dir(&self.folder);
+        Ok(())
+    }
+}
+
+/// Whether a folder has a manifest.
+pub(super) fn is_in(folder: &Path) -> bool {
+    folder.join(NAME).is_file()
+}
+
+/// The error for a path at which something of the user's is.
+pub(super) fn foreign() -> io::Error {
+    let why = "something that chaosrun did not write is in the way";
+    io::Error::new(io::ErrorKind::AlreadyExists, why)
+}
+
+fn line(name: &str) -> String {
+    format!("{}\n", serde_json::Value::from(name))
+}
+
+fn open_file(folder: &Path) -> io::Result<File> {
+    fs::create_dir_all(folder)?;
+    let no_follow = rustix::fs::OFlags::NOFOLLOW.bits().cast_signed();
+    let mut options = File::options();
+    options.read(true).write(true).create(true);
+    let file = options.custom_flags(no_follow).open(folder.join(NAME))?;
+    match file.metadata()?.is_file() {
+        true => Ok(file),
+        false => Err(foreign()),
+    }
+}
+
+/// The size of the regular file `name` below `folder`, or `None` if nothing is there.
+///
+/// # Errors
+/// The name leads out of the folder, or there is a link or the wrong type of file on the way.
+fn inspect(folder: &Path, name: &str) -> io::Result<Option<u64>> {
+    let mut parts = Path::new(name).components().peekable();
+    let is_plain = |part| matches!(part, Component::Normal(_));
+    if name.is_empty() || name == NAME || !parts.clone().all(is_plain) {
+        let why = "the name leads out of the output folder";
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
+    }
+    let mut path = folder.to_owned();
+    while let Some(part) = parts.next() {
+        path.push(part);
+        match (fs::symlink_metadata(&path), parts.peek()) {
+            (Ok(found), None) if found.is_file() => return Ok(Some(found.len())),
+            (Ok(found), Some(_)) if found.is_dir() => {}
+            (Ok(_), _) => return Err(foreign()),
+            (Err(error), _) if error.kind() == io::ErrorKind::NotFound => break,
+            (Err(error), _) => return Err(error),
+        }
+    }
+    Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    fn write(manifest: &Manifest, name: &str) {
+        fs::write(manifest.claim(name).unwrap(), "ours").unwrap();
+    }
+
+    #[test]
+    fn only_listed_files_are_overwritten_or_deleted() {
+        let folder = tempfile::tempdir().unwrap();
+        let manifest = Manifest::open(folder.path()).unwrap();
+        for name in ["files/a/b", "files/odd\n\"name", "logs/x"] {
+            write(&manifest, name);
+        }
+        fs::write(folder.path().join("files/mine"), "mine").unwrap();
+        let manifest = Manifest::open(folder.path()).unwrap();
+        assert!(manifest.claim("files/mine").is_err());
+        write(&manifest, "files/a/b");
+        manifest.remove_all().unwrap();
+        let count = |name| fs::read_dir(folder.path().join(name)).unwrap().count();
+        assert_eq!((count(""), count("files")), (1, 1));
+        assert_eq!(fs::read(folder.path().join("files/mine")).unwrap(), b"mine");
+    }
+
+    #[test]
+    fn a_deleted_file_is_no_longer_ours() {
+        let folder = tempfile::tempdir().unwrap();
+        let manifest = Manifest::open(folder.path()).unwrap();
+        write(&manifest, "recording.crr");
+        manifest.remove(|_| true).unwrap();
+        fs::write(folder.path().join("recording.crr"), "a colleague's").unwrap();
+        assert!(
+            Manifest::open(folder.path())
+                .unwrap()
+                .is_foreign("recording.crr")
+        );
+    }
+
+    #[test]
+    fn a_forged_manifest_cannot_reach_outside() {
+        let outer = tempfile::tempdir().unwrap();
+        let (folder, secret) = (outer.path().join("out"), outer.path().join("secret"));
+        fs::create_dir(&folder).unwrap();
+        fs::write(&secret, "secret").unwrap();
+        symlink(outer.path(), folder.join("up")).unwrap();
+        symlink(&secret, folder.join("link")).unwrap();
+        let names = [
+            "../secret",
+            secret.to_str().unwrap(),
+            "up/secret",
+            "link",
+            "",
+        ];
+        fs::write(folder.join(NAME), names.map(line).concat()).unwrap();
+        let manifest = Manifest::open(&folder).unwrap();
+        for name in names {
+            assert!(manifest.claim(name).is_err(), "{name}");
+        }
+        manifest.remove_all().unwrap();
+        symlink(&secret, folder.join(NAME)).unwrap();
+        assert!(Manifest::open(&folder).is_err());
+        assert_eq!(fs::read(&secret).unwrap(), b"secret");
+    }
+
+    #[test]
+    fn a_locked_folder_cannot_be_locked_again() {
+        let folder = tempfile::tempdir().unwrap();
+        let first = Manifest::open_locked(folder.path()).unwrap();
+        assert!(first.is_some());
+        assert!(Manifest::open_locked(folder.path()).unwrap().is_none());
+    }
+}

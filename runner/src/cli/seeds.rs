@@ -1,0 +1,88 @@
+//! `--seeds`, and seeds that made no difference to a run.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+use super::progress::say;
+use crate::filter::Seeds;
+use crate::outcome::model::Report;
+use crate::run::{End, Outcome};
+
+/// The value of `--seeds`.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct SeedsArg {
+    pub seeds: Seeds,
+    is_range: bool,
+}
+
+impl FromStr for SeedsArg {
+    type Err = <Seeds as FromStr>::Err;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (seeds, is_range) = (text.parse()?, text.contains(".."));
+        Ok(Self { seeds, is_range })
+    }
+}
+
+impl SeedsArg {
+    /// A warning for a single number, which is easily meant as a count.
+    pub fn hint(self) -> Option<String> {
+        let seed = self.seeds.iter().next();
+        let seed = seed.filter(|seed| !self.is_range && *seed > 1)?;
+        Some(format!(
+            "chaosrun: `--seeds {seed}` runs only the seed {seed}; `--seeds 1..{seed}` runs {seed} seeds"
+        ))
+    }
+}
+
+/// A digest of all that was observed of a run, with its timing. `None` if the run was cut short.
+///
+/// State hashes would not do: they differ as soon as a guest's kernel holds other random bytes, even if
+/// no program ever uses them.
+pub(super) fn behaviour(outcome: &Outcome) -> Option<blake3::Hash> {
+    if matches!(outcome.end, End::Stopped(_)) {
+        return None;
+    }
+    let mut hasher = blake3::Hasher::new();
+    let mut buffered = std::io::BufWriter::new(&mut hasher);
+    serde_json::to_writer(&mut buffered, &outcome.events).ok()?;
+    drop(buffered);
+    let files = outcome.files.iter().map(|file| &file.bytes);
+    for bytes in outcome.consoles.iter().chain(files) {
+        hasher.update(blake3::hash(bytes).as_bytes());
+    }
+    hasher.update(&outcome.end_ns.to_le_bytes());
+    if !outcome.events_dropped.is_empty() {
+        // The runs may differ in what was not kept.
+        hasher.update(&outcome.chain.last()?.chain.to_le_bytes());
+    }
+    Some(hasher.finalize())
+}
+
+/// Notes in each report that repeats an earlier one which seed that was, and warns once.
+/// `behaviours` has the result of [`behaviour`] for each report.
+pub(super) fn note_repeats(reports: &mut [Report], behaviours: &[Option<blake3::Hash>]) {
+    let mut first_seeds = BTreeMap::new();
+    let mut repeats = 0;
+    for (report, behaviour) in reports.iter_mut().zip(behaviours) {
+        let Some(behaviour) = behaviour else { continue };
+        let seed = &report.run.seed;
+        let first = first_seeds
+            .entry(*behaviour.as_bytes())
+            .or_insert_with(|| seed.clone());
+        if first != seed {
+            repeats += 1;
+            report.notes.push(format!(
+                "seed {seed} made no difference: the run is identical to that of seed {first}"
+            ));
+        }
+    }
+    if repeats > 0 {
+        say(&format!(
+            "chaosrun: {repeats} of {} seeds made no difference: they had the same events at the same \
+             times as an earlier seed. Seeds matter with random faults, network jitter or programs that \
+             use randomness",
+            reports.len()
+        ));
+    }
+}
