@@ -59,7 +59,7 @@ pub mod __private {
     pub use crate::buggify::Point;
     pub use crate::catalogue::SITES;
     #[cfg(feature = "std")]
-    pub use crate::lines::message;
+    pub use crate::lines::messages;
     pub use crate::numeric::{all, any, compared, details, named};
     pub use crate::site::{AssertSite, Counts};
     pub use crate::transport::{date, date_moved, send};

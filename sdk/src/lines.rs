@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 
 mod read;
 
-pub use read::message;
+pub use read::messages;
 
 /// The version of the format of Antithesis's lines that these follow.
 const FORMAT_VERSION: &str = "1.1.0";

@@ -4,55 +4,87 @@
 //! their rules are those of Antithesis's test composer, so that tests written for it run here.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use chaosrun_protocol::control::{Role, TestCommands};
+use chaosrun_protocol::control::{Role, TestCommands, TestListing};
 use chaosrun_sdk::lifecycle::send_event;
-use chaosrun_sdk::serde_json::json;
+
+/// Files and directories with this prefix are never commands or tests.
+const HELPER: &str = "helper_";
+/// The most programs that are listed besides the commands. The listing has to fit into one message.
+const MAX_UNRECOGNIZED: usize = 100;
 
 /// Tells of the commands of a directory, which run as the workload `like` does. False if there are none.
 pub fn tell(directory: &str, like: &str) -> bool {
-    match tests(Path::new(directory)) {
-        Ok(tests) => {
-            let commands = TestCommands {
-                like: like.to_owned(),
-                tests,
-            };
-            send_event(TestCommands::EVENT, &json!(commands));
-            true
-        }
-        Err(error) => {
-            eprintln!("{directory}: {error}");
-            false
+    let listing = list(Path::new(directory), like);
+    send_event(TestCommands::EVENT, &listing);
+    if let Some(error) = &listing.error {
+        eprintln!("{error}");
+        for path in &listing.unrecognized {
+            eprintln!("{path} does not have the name of a test command");
         }
     }
+    listing.error.is_none()
 }
 
-/// The commands of a directory, or those of the directories in it, if these are tests.
-fn tests(directory: &Path) -> io::Result<BTreeMap<String, Vec<String>>> {
-    let own = steps(directory)?;
-    let mut tests = BTreeMap::from([(String::new(), own)]);
-    for entry in entries(directory)?.iter().filter(|entry| entry.is_dir()) {
+/// The commands of a directory, and those of the tests in its subdirectories.
+fn list(directory: &Path, like: &str) -> TestListing {
+    let mut listing = TestListing::from(TestCommands {
+        like: like.to_owned(),
+        tests: BTreeMap::new(),
+    });
+    let error = match add_test(directory, "", &mut listing) {
+        Err(error) => error.to_string(),
+        Ok(()) if listing.commands.tests.is_empty() => {
+            "there is no test command, such as `parallel_driver_write`".to_owned()
+        }
+        Ok(()) => return listing,
+    };
+    listing.error = Some(format!("{}: {error}", directory.display()));
+    listing
+}
+
+/// Adds the files of a test. The directories in the test without a name are tests, too.
+fn add_test(directory: &Path, test: &str, listing: &mut TestListing) -> io::Result<()> {
+    for entry in entries(directory)? {
         let name = entry.file_name().unwrap_or_default().to_string_lossy();
-        tests.insert(name.into_owned(), steps(entry)?);
+        let path = entry.display().to_string();
+        if name.starts_with(HELPER) {
+            continue;
+        }
+        if entry.is_dir() {
+            if test.is_empty() {
+                add_test(&entry, &name, listing)?;
+            }
+        } else if Role::of(&name).is_some() {
+            if !is_executable(&entry) {
+                listing.not_executable.push(path.clone());
+            }
+            listing
+                .commands
+                .tests
+                .entry(test.to_owned())
+                .or_default()
+                .push(path);
+        } else if listing.unrecognized.len() < MAX_UNRECOGNIZED && is_program(&entry) {
+            listing.unrecognized.push(path);
+        }
     }
-    tests.retain(|_, steps| !steps.is_empty());
-    match tests.is_empty() {
-        true => Err(io::Error::other(
-            "there is no test command, as in `parallel_driver_write`",
-        )),
-        false => Ok(tests),
-    }
+    Ok(())
 }
 
-fn steps(directory: &Path) -> io::Result<Vec<String>> {
-    let role = |path: &PathBuf| Role::of(path.file_name()?.to_str()?);
-    let mut steps = entries(directory)?;
-    steps.retain(|path| role(path).is_some() && path.is_file());
-    let steps = steps.into_iter().map(|path| path.display().to_string());
-    Ok(steps.collect())
+fn is_executable(path: &Path) -> bool {
+    path.metadata()
+        .is_ok_and(|metadata| metadata.permissions().mode() & 0o111 != 0)
+}
+
+fn is_program(path: &Path) -> bool {
+    let mut start = [0; 2];
+    let mut read = || File::open(path)?.read_exact(&mut start);
+    path.is_file() && (is_executable(path) || read().is_ok() && start == *b"#!")
 }
 
 fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
@@ -74,23 +106,36 @@ mod tests {
         let put = |path: &str| {
             let path = folder.join(path);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, "").unwrap();
+            fs::write(
+                &path,
+                if path.ends_with("readme") {
+                    ""
+                } else {
+                    "#!/bin/sh"
+                },
+            )
+            .unwrap();
         };
         put("bank/parallel_driver_move");
         put("bank/helper_lib");
         put("bank/eventually_balance");
+        put("bank/finaly_balance");
+        put("helper_old/first_open");
         put("empty/readme");
         let path = |name: &str| folder.join("bank").join(name).display().to_string();
         let commands = [path("eventually_balance"), path("parallel_driver_move")];
         let found = |directory: &Path, name: &str| {
-            let tests = tests(directory).unwrap();
+            let listing = list(directory, "app");
+            assert_eq!(listing.unrecognized, [path("finaly_balance")]);
+            assert_eq!(listing.not_executable, commands);
+            let tests = listing.commands.tests;
             assert_eq!(tests.len(), 1);
             tests[name].clone()
         };
         assert_eq!(found(&folder.join("bank"), ""), commands);
         assert_eq!(found(&folder, "bank"), commands);
-        assert!(tests(&folder.join("empty")).is_err());
-        assert!(tests(&folder.join("none")).is_err());
+        assert!(list(&folder.join("empty"), "app").error.is_some());
+        assert!(list(&folder.join("none"), "app").error.is_some());
         fs::remove_dir_all(&folder).unwrap();
     }
 }

@@ -4,10 +4,14 @@ use std::io::{self, PipeReader, Read, Write};
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use crate::lines::PIPE_CAPACITY;
 use crate::sys;
 
-/// A longer line is shown in pieces.
-const LINE: usize = 1024;
+/// The most bytes of a line that are held back. A longer line is written in pieces, without a newline
+/// between them, which would hide a pattern.
+const LINE: usize = 64 * 1024;
+/// The most bytes of one read.
+const READ: usize = 4096;
 /// How long a line that does not end is held back, in nanoseconds. Programs write lines in pieces, and a
 /// prompt is what nothing follows.
 const PATIENCE_NS: u64 = 20_000_000;
@@ -52,26 +56,35 @@ impl Output {
 
     /// Shows what has come. False when nobody can write any more.
     pub fn show(&mut self) -> bool {
-        let mut buffer = [0; 4096];
-        match self.pipe.read(&mut buffer) {
-            Ok(0) => {
-                self.interrupted();
+        self.show_reads(1)
+    }
+
+    /// Shows everything that is in the pipe. False when nobody can write any more.
+    pub fn drain(&mut self) -> bool {
+        self.show_reads(PIPE_CAPACITY / READ + 1)
+    }
+
+    fn show_reads(&mut self, reads: usize) -> bool {
+        let mut buffer = [0; READ];
+        for _ in 0..reads {
+            let length = match self.pipe.read(&mut buffer) {
+                Ok(length) => length,
+                Err(error) => {
+                    let kind = error.kind();
+                    return matches!(kind, io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted);
+                }
+            };
+            self.interrupted();
+            if length == 0 {
                 let rest = self.lines.finish();
                 self.write(&rest);
-                false
+                return false;
             }
-            Ok(length) => {
-                self.since_ns = sys::now_ns();
-                self.interrupted();
-                let lines = self.lines.push(&buffer[..length]);
-                self.write(&lines);
-                true
-            }
-            Err(error) => matches!(
-                error.kind(),
-                io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted
-            ),
+            let lines = self.lines.push(&buffer[..length]);
+            self.write(&lines);
+            self.since_ns = sys::now_ns();
         }
+        true
     }
 
     /// When the line that it holds back is to be shown although it has not ended.
@@ -135,11 +148,13 @@ impl Prefixed {
     fn push(&mut self, bytes: &[u8]) -> Vec<u8> {
         let mut shown = Vec::new();
         for &byte in bytes {
-            if byte != b'\n' {
-                self.line.push(byte);
-            }
-            if byte == b'\n' || self.line.len() >= LINE {
+            if byte == b'\n' {
                 self.end_line(&mut shown);
+                continue;
+            }
+            self.line.push(byte);
+            if self.line.len() >= LINE {
+                self.show_line(&mut shown);
             }
         }
         shown
@@ -206,10 +221,10 @@ mod tests {
     }
 
     #[test]
-    fn endless_lines_are_shown_in_pieces() {
+    fn an_endless_line_is_shown_without_breaks() {
         let mut lines = Prefixed::new("db");
         let shown = lines.push(&[b'x'; 10 * LINE]);
-        assert_eq!(shown.iter().filter(|&&byte| byte == b'\n').count(), 10);
+        assert!(shown == [b"db: ", &[b'x'; 10 * LINE][..]].concat());
         assert!(lines.line.is_empty());
     }
 }

@@ -166,18 +166,23 @@ impl Supervisor {
             }
         }
         for workload in &mut self.workloads {
-            workload
-                .outputs()
-                .retain_mut(|output| !is_ready(output.file()) || output.show());
-            // What it said comes before its end.
-            if workload.lines_file().is_some_and(is_ready) {
+            // What it wrote comes before its end.
+            let has_news = workload.file().is_some_and(is_ready);
+            workload.outputs().retain_mut(|output| match has_news {
+                true => output.drain(),
+                false => !is_ready(output.file()) || output.show(),
+            });
+            if has_news || workload.lines_file().is_some_and(is_ready) {
                 workload.take_lines();
             }
             if workload.notify_file().is_some_and(is_ready) {
                 workload.take_notice();
             }
-            if workload.file().is_some_and(is_ready) {
+            if has_news {
                 workload.take_news(sys::now_ns());
+                if workload.file().is_none() {
+                    finish_lines(workload);
+                }
             }
         }
         self.show_held();
@@ -343,5 +348,14 @@ impl Supervisor {
             .into_iter()
             .find_map(Result::err)
             .unwrap_or_else(|| format!("there is no workload {:?}", process.unwrap_or("at all"))))
+    }
+}
+
+/// Passes on the last JSON lines of a workload whose processes have all ended.
+fn finish_lines(workload: &mut Workload) {
+    let killed = workload.was_killed();
+    let messages = workload.lines().map(|lines| lines.finish(killed));
+    for message in messages.unwrap_or_default() {
+        report::send_for(0, message);
     }
 }

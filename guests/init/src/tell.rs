@@ -2,9 +2,11 @@
 
 use std::process::{Command, ExitStatus};
 
+use chaosrun_protocol::input::InputStatus;
 use chaosrun_protocol::{Assertion, Kind, Message, OpKind, Operation, Site};
 use chaosrun_sdk::__private::{send, send_for};
 use chaosrun_sdk::random;
+use chaosrun_sdk::serde_json::value::RawValue;
 use chaosrun_sdk::serde_json::{self, Value as Json, json};
 
 use crate::{compose, maelstrom, sys, systemd};
@@ -39,6 +41,15 @@ pub fn run(words: &[String]) -> i32 {
         Some(code) => code,
         None => {
             eprintln!("{HELP}");
+            if !matches!(words[..], [] | ["help" | "--help" | "-h"]) {
+                // The script meant to report something, and may not look at the exit code.
+                let status = InputStatus::Unreadable {
+                    source: script(),
+                    count: 1,
+                    reason: format!("`{NAME} {:.200}` has invalid arguments", words.join(" ")),
+                };
+                send(status.into());
+            }
             2
         }
     }
@@ -87,7 +98,7 @@ fn message(words: &[&str]) -> Option<Message> {
         },
         ["event", name, details] => Message::Event {
             name: (*name).into(),
-            details: value(details).to_string(),
+            details: value(details),
         },
         ["publish", key, text] => Message::Publish {
             key: (*key).into(),
@@ -112,11 +123,10 @@ fn message(words: &[&str]) -> Option<Message> {
             f: (*f).into(),
             key: Some((*key).into()),
             value: match values {
-                [] => Json::Null,
+                [] => Json::Null.to_string(),
                 [text] => value(text),
                 _ => return None,
-            }
-            .to_string(),
+            },
         }),
         _ => return None,
     })
@@ -162,8 +172,12 @@ fn script() -> String {
     script.unwrap_or("script").to_owned()
 }
 
-fn value(text: &str) -> Json {
-    serde_json::from_str(text).unwrap_or_else(|_| json!(text))
+/// An argument as JSON text, in which numbers keep all their digits.
+fn value(text: &str) -> String {
+    match serde_json::from_str::<&RawValue>(text) {
+        Ok(_) => text.to_owned(),
+        Err(_) => json!(text).to_string(),
+    }
 }
 
 #[cfg(test)]

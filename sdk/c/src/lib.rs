@@ -9,6 +9,7 @@ use chaosrun_protocol::{Message, OpKind, Operation};
 use chaosrun_sdk::__private::{Point, send};
 use chaosrun_sdk::{Connection, lifecycle, publish, random};
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 pub use sites::{CSite, chaosrun_assert, chaosrun_register_sites};
 
@@ -37,6 +38,20 @@ unsafe fn json(pointer: *const c_char) -> Value {
     // SAFETY: the caller vouches for it.
     let text = unsafe { text(pointer) };
     serde_json::from_str(&text).unwrap_or(Value::String(text))
+}
+
+/// Like [`json`], but as text in which numbers keep all their digits.
+///
+/// # Safety
+/// As of [`text`].
+unsafe fn exact_json(pointer: *const c_char) -> String {
+    // SAFETY: the caller vouches for it.
+    let text = unsafe { text(pointer) };
+    match serde_json::from_str::<&RawValue>(&text) {
+        Ok(_) => text,
+        // SAFETY: the caller vouches for it.
+        Err(_) => unsafe { json(pointer) }.to_string(),
+    }
 }
 
 /// Finds out where the program runs.
@@ -149,7 +164,7 @@ pub unsafe extern "C" fn chaosrun_history(
     value: *const c_char,
 ) {
     // SAFETY: the caller vouches for it.
-    let (history, f, value) = unsafe { (text(history), text(f), json(value)) };
+    let (history, f, value) = unsafe { (text(history), text(f), exact_json(value)) };
     // SAFETY: the caller vouches for it.
     let key = (!key.is_null()).then(|| unsafe { text(key) });
     send(Message::History(Operation {
@@ -163,7 +178,7 @@ pub unsafe extern "C" fn chaosrun_history(
         },
         f,
         key,
-        value: value.to_string(),
+        value,
     }));
 }
 

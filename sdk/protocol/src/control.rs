@@ -98,6 +98,10 @@ pub enum Action {
     },
 }
 
+/// A line that is not a [`Command`] and gets no answer: init reseeds the kernel's random number generator.
+/// It fits into one read of the console driver, so it arrives without delay.
+pub const RESEED_LINE: &str = "{\"reseed\":{}}\n";
+
 /// What a test command is for, as the beginning of its name says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
@@ -128,6 +132,11 @@ impl Role {
         ("finally_", Self::Finally),
     ];
 
+    /// The prefixes of all roles, such as `first_`.
+    pub fn prefixes() -> impl Iterator<Item = &'static str> {
+        Self::NAMES.into_iter().map(|(prefix, _)| prefix)
+    }
+
     /// The role of a file of this name; none if it is no test command.
     #[must_use]
     pub fn of(name: &str) -> Option<Self> {
@@ -150,6 +159,35 @@ pub struct TestCommands {
 impl TestCommands {
     /// The name of the event.
     pub const EVENT: &str = "test commands";
+}
+
+/// The details of the event [`TestCommands::EVENT`]: the commands, and what else is in their directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TestListing {
+    /// The commands.
+    #[serde(flatten)]
+    pub commands: TestCommands,
+    /// The paths of the commands that lack the permission to be executed.
+    #[serde(default)]
+    pub not_executable: Vec<String>,
+    /// The paths of programs whose names start with neither a role nor `helper_`.
+    #[serde(default)]
+    pub unrecognized: Vec<String>,
+    /// Why there are no commands.
+    #[serde(default)]
+    pub error: Option<String>,
+}
+
+impl From<TestCommands> for TestListing {
+    fn from(commands: TestCommands) -> Self {
+        Self {
+            commands,
+            not_executable: Vec::new(),
+            unrecognized: Vec::new(),
+            error: None,
+        }
+    }
 }
 
 #[cfg(feature = "std")]

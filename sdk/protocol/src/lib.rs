@@ -3,6 +3,7 @@
 //! - [`port`]: how a program in a guest calls the machine: one I/O instruction and a block of memory.
 //! - [`Message`]: what programs tell: assertions, events, values, histories. In postcard.
 //! - [`control`]: what the host asks of a guest's init. JSON, one line each.
+//! - [`input`]: how init reports input of a program that it could not pass on.
 //! - [`node`]: what the packer of an initial RAM disk tells init. JSON.
 //!
 //! `schemas/sdk-protocol.md` describes the bytes for writers of other clients. Nothing here needs the
@@ -14,6 +15,7 @@ extern crate alloc;
 extern crate std;
 
 pub mod control;
+pub mod input;
 pub mod message;
 pub mod node;
 pub mod port;

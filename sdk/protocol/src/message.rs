@@ -229,6 +229,7 @@ impl Envelope {
     /// [`Envelope::decode`] takes whatever comes out, unless a catalogue has too many sites.
     #[must_use]
     pub fn encode(mut self) -> Vec<u8> {
+        self.message.shorten_compared_texts();
         self.message
             .visit(&mut |text, is_json| {
                 if is_json {
@@ -268,6 +269,24 @@ impl Envelope {
 type Visitor<'a> = dyn FnMut(&mut String, bool) -> Result<(), DecodeError> + 'a;
 
 impl Message {
+    /// Shortens the texts that the host compares with each other, so that different ones stay different.
+    fn shorten_compared_texts(&mut self) {
+        match self {
+            Self::Catalog { sites } => sites
+                .iter_mut()
+                .for_each(|site| abbreviate(&mut site.message)),
+            Self::Assert(assertion) => abbreviate(&mut assertion.site.message),
+            Self::Publish {
+                value: Value::Text(text),
+                ..
+            }
+            | Self::History(Operation {
+                key: Some(text), ..
+            }) => abbreviate(text),
+            _ => {}
+        }
+    }
+
     /// Calls `visitor` for each text, with whether it is JSON.
     fn visit(&mut self, visitor: &mut Visitor<'_>) -> Result<(), DecodeError> {
         match self {
@@ -319,11 +338,33 @@ fn cut(text: &mut String, limit: usize) {
     text.truncate(text.floor_char_boundary(limit));
 }
 
+/// Replaces the end of a text longer than [`MAX_NAME`] by the FNV-1a hash of the whole text.
+fn abbreviate(text: &mut String) {
+    if text.len() > MAX_NAME {
+        let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+        let suffix = alloc::format!("...{:016x}", text.bytes().fold(0xcbf2_9ce4_8422_2325, step));
+        cut(text, MAX_NAME - suffix.len());
+        text.push_str(&suffix);
+    }
+}
+
 /// A JSON text cannot be cut anywhere, so that a long one becomes one that says how long it was.
 fn replace_long_json(text: &mut String) {
     if text.len() > MAX_JSON {
-        *text = alloc::format!("{{\"chaosrun\":\"{} bytes were too long\"}}", text.len());
+        *text = placeholder(text.len());
     }
+}
+
+/// The JSON text that stands for a value of this many bytes, which is too long to be sent.
+#[must_use]
+pub fn placeholder(bytes: usize) -> String {
+    alloc::format!("{{\"chaosrun\":\"{bytes} bytes were too long\"}}")
+}
+
+/// Whether a JSON text is a [`placeholder`].
+#[must_use]
+pub fn is_placeholder(text: &str) -> bool {
+    text.starts_with("{\"chaosrun\":\"") && text.ends_with(" bytes were too long\"}")
 }
 
 impl From<String> for Value {

@@ -145,6 +145,20 @@ fn long_texts_are_cut_by_the_sender_and_refused_by_the_receiver() {
     assert_eq!(Envelope::decode(&[0; 65_537]), Err(DecodeError::TooLong));
 }
 
+#[test]
+fn long_values_that_differ_only_at_their_end_stay_different() {
+    let sent = |end: &str| {
+        let value = Value::Text("é".repeat(MAX_NAME) + end);
+        let message = Message::Publish {
+            key: "state".into(),
+            value,
+        };
+        Envelope::decode(&Envelope { pid: 1, message }.encode()).unwrap()
+    };
+    assert_eq!(sent("a"), sent("a"));
+    assert_ne!(sent("a"), sent("b"));
+}
+
 proptest! {
     #[test]
     fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {

@@ -1,106 +1,171 @@
 //! Messages from JSON lines: what [`write`](super::write) makes, and what Antithesis's SDKs write.
 
+use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
-use alloc::vec;
+use alloc::vec::Vec;
+use alloc::{format, vec};
 
+use chaosrun_protocol::message::is_placeholder;
 use chaosrun_protocol::{Assertion, Kind, Message, OpKind, Operation, Site, Value};
+use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
+use serde_json::value::RawValue;
 
-/// The message that a line is; none if it is none, or one that says nothing to the host.
-#[must_use]
-pub fn message(line: &str) -> Option<Message> {
-    let Ok(Json::Object(object)) = serde_json::from_str(line) else {
-        return None;
-    };
-    // What a line is about is its only key.
-    let (about, what) = object.into_iter().next()?;
-    match about.as_str() {
-        "antithesis_assert" => assertion(&what),
-        "antithesis_setup" => Some(Message::SetupComplete {
-            details: what["details"].to_string(),
-        }),
-        "antithesis_sdk" | "antithesis_guidance" => None,
-        "chaosrun_publish" => Some(Message::Publish {
-            key: text(&what["key"])?,
-            value: value(&what["value"]),
-        }),
-        "chaosrun_history" => history(&what),
-        "chaosrun_fault_point" => Some(Message::FaultPoint {
-            name: text(&what["name"])?,
-            taken: what["taken"].as_bool()?,
-        }),
-        _ => Some(Message::Event {
-            name: about,
-            details: what.to_string(),
-        }),
+/// The keys that have a meaning of their own. Any other key is the name of an event.
+const RESERVED: [&str; 7] = [
+    "antithesis_assert",
+    "antithesis_guidance",
+    "antithesis_sdk",
+    "antithesis_setup",
+    "chaosrun_fault_point",
+    "chaosrun_history",
+    "chaosrun_publish",
+];
+
+/// A JSON object whose members stay text, so that numbers keep all digits and nesting has no limit.
+#[derive(Default)]
+struct Object<'a>(BTreeMap<String, &'a RawValue>);
+
+impl<'a> Object<'a> {
+    fn parse(text: &'a str) -> Result<Self, serde_json::Error> {
+        serde_json::from_str(text).map(Self)
+    }
+
+    /// The JSON text of a member; `null` if it is missing.
+    fn raw(&self, key: &str) -> &'a str {
+        self.0.get(key).map_or("null", |value| value.get())
+    }
+
+    fn get<T: DeserializeOwned>(&self, key: &str) -> Result<T, String> {
+        serde_json::from_str(self.raw(key)).map_err(|_| invalid(key))
     }
 }
 
+fn invalid(key: &str) -> String {
+    format!("`{key}` is missing or invalid")
+}
+
+/// The messages of a line.
+///
+/// # Errors
+/// Why the line cannot be read.
+pub fn messages(line: &str) -> Result<Vec<Message>, String> {
+    let Object(mut members) =
+        Object::parse(line).map_err(|error| format!("invalid JSON ({error})"))?;
+    // Beside a reserved key, others are annotations such as a logger's time stamp.
+    if members.keys().any(|key| RESERVED.contains(&key.as_str())) {
+        members.retain(|key, _| RESERVED.contains(&key.as_str()));
+    }
+    let read = |(key, value): (String, &RawValue)| message(key, value.get()).transpose();
+    members.into_iter().filter_map(read).collect()
+}
+
+/// The message of one member of a line; none if the host has no use for it.
+fn message(key: String, value: &str) -> Result<Option<Message>, String> {
+    let object = || Object::parse(value).map_err(|_| invalid(&key));
+    Ok(Some(match key.as_str() {
+        "antithesis_assert" => assertion(&object()?)?,
+        "antithesis_setup" => Message::SetupComplete {
+            details: object().unwrap_or_default().raw("details").into(),
+        },
+        "antithesis_sdk" | "antithesis_guidance" => return Ok(None),
+        "chaosrun_publish" => publication(&object()?)?,
+        "chaosrun_history" => history(&object()?)?,
+        "chaosrun_fault_point" => Message::FaultPoint {
+            name: object()?.get("name")?,
+            taken: object()?.get("taken")?,
+        },
+        _ => Message::Event {
+            name: key,
+            details: value.into(),
+        },
+    }))
+}
+
 /// An assertion that was reached, or the catalogue's entry of one.
-fn assertion(what: &Json) -> Option<Message> {
-    let place = &what["location"];
-    let number = |json: &Json| json.as_u64().and_then(|n| u32::try_from(n).ok());
-    let must_hit = what["must_hit"].as_bool()?;
-    let kind = match (what["assert_type"].as_str()?, must_hit) {
+fn assertion(what: &Object<'_>) -> Result<Message, String> {
+    let place = Object::parse(what.raw("location")).unwrap_or_default();
+    let kind = match (
+        what.get::<String>("assert_type")?.as_str(),
+        what.get("must_hit")?,
+    ) {
         ("always", true) => Kind::Always,
         ("always", false) => Kind::AlwaysOrUnreachable,
         ("sometimes", _) => Kind::Sometimes,
         ("reachability", true) => Kind::Reachable,
         ("reachability", false) => Kind::Unreachable,
-        _ => return None,
+        _ => return Err(invalid("assert_type")),
     };
     let site = Site {
         kind,
-        message: text(&what["message"])?,
-        file: text(&place["file"]).unwrap_or_default(),
-        module: text(&place["class"]).unwrap_or_default(),
-        line: number(&place["begin_line"]).unwrap_or(0),
-        column: number(&place["begin_column"]).unwrap_or(0),
+        message: what.get("message")?,
+        file: place.get("file").unwrap_or_default(),
+        module: place.get("class").unwrap_or_default(),
+        line: place.get("begin_line").unwrap_or(0),
+        column: place.get("begin_column").unwrap_or(0),
     };
-    if !what["hit"].as_bool()? {
-        return Some(Message::Catalog { sites: vec![site] });
+    if !what.get::<bool>("hit")? {
+        return Ok(Message::Catalog { sites: vec![site] });
     }
     let condition = match kind {
         Kind::Reachable => true,
         Kind::Unreachable => false,
-        _ => what["condition"].as_bool()?,
+        _ => what.get("condition")?,
     };
-    Some(Message::Assert(Assertion {
+    Ok(Message::Assert(Assertion {
         site,
         condition,
-        details: what["details"].to_string(),
+        details: what.raw("details").into(),
     }))
 }
 
-fn history(what: &Json) -> Option<Message> {
-    Some(Message::History(Operation {
-        history: text(&what["history"])?,
-        process: what["process"].as_u64()?,
-        op: match what["op"].as_str()? {
+fn history(what: &Object<'_>) -> Result<Message, String> {
+    Ok(Message::History(Operation {
+        history: what.get("history")?,
+        process: what.get("process")?,
+        op: match what.get::<String>("op")?.as_str() {
             "invoke" => OpKind::Invoke,
             "ok" => OpKind::Ok,
             "fail" => OpKind::Fail,
             "info" => OpKind::Info,
-            _ => return None,
+            _ => return Err(invalid("op")),
         },
-        f: text(&what["f"])?,
-        key: text(&what["key"]),
-        value: what["value"].to_string(),
+        f: what.get("f")?,
+        key: match what.raw("key") {
+            "null" => None,
+            _ => Some(compared_text(what, "key")?),
+        },
+        value: what.raw("value").into(),
     }))
 }
 
-/// A value that is followed. What is neither a whole number nor a text is followed as its JSON.
-fn value(json: &Json) -> Value {
-    match (json.as_u64(), json.as_i64(), json.as_str()) {
-        (Some(number), ..) => Value::Uint(number),
-        (_, Some(number), _) => Value::Int(number),
-        (.., Some(text)) => Value::Text(text.into()),
-        _ => Value::Text(json.to_string()),
-    }
+fn publication(what: &Object<'_>) -> Result<Message, String> {
+    let value = match (what.get("value"), what.get("value")) {
+        (Ok(number), _) => Value::Uint(number),
+        (_, Ok(number)) => Value::Int(number),
+        _ => Value::Text(compared_text(what, "value")?),
+    };
+    let key = what.get("key")?;
+    Ok(Message::Publish { key, value })
 }
 
-fn text(json: &Json) -> Option<String> {
-    json.as_str().map(Into::into)
+/// A member that the host compares with others: a string's content, or else canonical JSON.
+fn compared_text(what: &Object<'_>, key: &str) -> Result<String, String> {
+    let raw = what.raw(key);
+    if is_placeholder(raw) {
+        return Err(format!("`{key}` is too long"));
+    }
+    // Parsing would round an integer of more than 64 bits.
+    if raw
+        .bytes()
+        .all(|byte| byte.is_ascii_digit() || byte == b'-')
+    {
+        return Ok(raw.into());
+    }
+    Ok(match what.get(key)? {
+        Json::String(text) => text,
+        other => other.to_string(),
+    })
 }
 
 #[cfg(test)]
@@ -168,7 +233,7 @@ mod tests {
         ];
         for sent in asserts.into_iter().chain(others) {
             let line = super::super::line(&sent).to_string();
-            assert_eq!(message(&line), Some(sent), "{line}");
+            assert_eq!(messages(&line), Ok(vec![sent]), "{line}");
         }
     }
 
@@ -176,22 +241,34 @@ mod tests {
     fn what_was_not_reached_is_an_entry_of_the_catalogue() {
         let site = site(Kind::Sometimes);
         let line = super::super::assertion(&site, false, false, Json::Null).to_string();
-        assert_eq!(message(&line), Some(Message::Catalog { sites: vec![site] }));
+        let entry = Message::Catalog { sites: vec![site] };
+        assert_eq!(messages(&line), Ok(vec![entry]));
     }
 
     #[test]
-    fn other_lines_say_nothing() {
+    fn a_line_of_another_form_is_an_error() {
         for line in [
-            "",
             "x",
             "[]",
-            "{}",
-            "1",
             r#"{"antithesis_assert": 3}"#,
-            r#"{"antithesis_sdk": {"sdk_version": "1"}}"#,
             r#"{"chaosrun_history": {"history": "kv", "process": -1}}"#,
         ] {
-            assert_eq!(message(line), None, "{line}");
+            assert!(messages(line).is_err(), "{line}");
         }
+        for line in ["{}", r#"{"antithesis_sdk": {"sdk_version": "1"}}"#] {
+            assert_eq!(messages(line), Ok(Vec::new()), "{line}");
+        }
+    }
+
+    #[test]
+    fn an_operation_keeps_a_numeric_key_and_all_digits_beside_other_members() {
+        let line = r#"{"at":1,"chaosrun_history":{"history":"kv","process":1,"op":"ok","f":"read",
+            "key":7,"value":18446744073709551617}}"#;
+        let read = messages(line).unwrap();
+        let [Message::History(operation)] = &read[..] else {
+            panic!("{read:?}");
+        };
+        assert_eq!(operation.key.as_deref(), Some("7"));
+        assert_eq!(operation.value, "18446744073709551617");
     }
 }

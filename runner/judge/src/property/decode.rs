@@ -3,6 +3,7 @@
 //! Guests are not trusted: bytes that are no message, or JSON that is none, become an observation
 //! that says so. The protocol bounds every text; JSON here is bounded in depth by its parser.
 
+use chaosrun_protocol::message::{MAX_JSON, is_placeholder};
 use chaosrun_protocol::{
     Assertion, Envelope, InitReport as Report, Kind, Message, OpKind, Operation, Site,
     Value as Sent,
@@ -66,7 +67,7 @@ fn of_message(message: Message) -> Vec<ObservationKind> {
                 Sent::Text(text) => Published::Text(text),
             },
         },
-        Message::History(operation) => of_operation(operation),
+        Message::History(operation) => return of_operation(operation),
         Message::FaultPoint { name, taken } => ObservationKind::FaultPoint { name, taken },
         Message::Init(report) => ObservationKind::Init(of_report(report)),
     };
@@ -118,24 +119,46 @@ fn of_assertion(assertion: Assertion) -> ObservationKind {
     })
 }
 
-/// A step of an operation whose value is no JSON cannot be judged.
-fn of_operation(operation: Operation) -> ObservationKind {
-    match exact(&operation.value) {
-        Ok(value) => ObservationKind::History(HistoryStep {
-            history: operation.history,
-            process: operation.process,
-            step: match operation.op {
-                OpKind::Invoke => Step::Invoke,
-                OpKind::Ok => Step::Ok,
-                OpKind::Fail => Step::Fail,
-                OpKind::Info => Step::Info,
-            },
-            f: operation.f,
-            key: operation.key,
+/// A step of an operation, followed by a bad message if its value is lost. Without its result, an
+/// operation counts as one whose outcome is unknown.
+fn of_operation(operation: Operation) -> Vec<ObservationKind> {
+    let mut step = match operation.op {
+        OpKind::Invoke => Step::Invoke,
+        OpKind::Ok => Step::Ok,
+        OpKind::Fail => Step::Fail,
+        OpKind::Info => Step::Info,
+    };
+    let (value, problem) = match exact(&operation.value) {
+        Ok(value) if is_placeholder(&operation.value) => (
             value,
-        }),
-        Err(why) => bad(&why),
+            Some(format!("its value is longer than {} KiB", MAX_JSON >> 10)),
+        ),
+        // The Rust SDK sends this in place of a value that serde cannot write as JSON.
+        Ok(Json::String(text)) if text.starts_with("not JSON: ") => {
+            (Json::Null, Some(format!("its value is {text}")))
+        }
+        Ok(value) => (value, None),
+        Err(why) => (Json::Null, Some(why)),
+    };
+    let problem = problem.filter(|_| matches!(step, Step::Invoke | Step::Ok));
+    let problem = problem.map(|why| {
+        bad(&format!(
+            "`{}` in `{}`: {why}",
+            operation.f, operation.history
+        ))
+    });
+    if problem.is_some() && step == Step::Ok {
+        step = Step::Info;
     }
+    let step = ObservationKind::History(HistoryStep {
+        history: operation.history,
+        process: operation.process,
+        step,
+        f: operation.f,
+        key: operation.key,
+        value,
+    });
+    std::iter::once(step).chain(problem).collect()
 }
 
 fn of_report(report: Report) -> InitReport {
@@ -223,6 +246,23 @@ mod tests {
         let deep = "[".repeat(30_000);
         let kinds = sent(Message::SetupComplete { details: deep });
         assert!(matches!(&kinds[1], ObservationKind::BadMessage { .. }));
+    }
+
+    #[test]
+    fn a_result_that_is_too_long_makes_the_outcome_unknown_and_is_reported() {
+        let kinds = sent(Message::History(Operation {
+            history: "set".into(),
+            process: 0,
+            op: OpKind::Ok,
+            f: "read".into(),
+            key: None,
+            value: format!("[{}1]", "1,".repeat(MAX_JSON)),
+        }));
+        assert!(matches!(&kinds[0], ObservationKind::History(step) if step.step == Step::Info));
+        assert_eq!(
+            kinds[1],
+            bad("`read` in `set`: its value is longer than 32 KiB")
+        );
     }
 
     proptest! {

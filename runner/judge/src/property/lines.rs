@@ -13,6 +13,8 @@ use super::checker::Line;
 pub const MAX_LINE_BYTES: usize = 16 * 1024;
 /// How much of a piece is repeated in the next one, so that a pattern across the cut is seen.
 pub const OVERLAP_BYTES: usize = 1024;
+/// The longest line whose pieces [`Lines::joining`] puts together, in bytes.
+pub const MAX_JOINED_BYTES: usize = 1 << 20;
 /// Nanoseconds of virtual time after which an unfinished line rests.
 pub const REST_NS: u64 = 100_000_000;
 
@@ -20,11 +22,14 @@ pub const REST_NS: u64 = 100_000_000;
 #[derive(Debug, Clone, Default)]
 pub struct Lines {
     nodes: BTreeMap<String, Partial>,
+    joins: bool,
 }
 
 #[derive(Debug, Clone, Default)]
 struct Partial {
     bytes: Vec<u8>,
+    /// What came before `bytes` in a long line, if pieces are joined.
+    earlier: Option<Vec<u8>>,
     /// The number of the line, from 0.
     number: u64,
     seq: u64,
@@ -45,6 +50,16 @@ enum How {
 }
 
 impl Lines {
+    /// Lines that also hand out a long line as a whole, as one that rests, just before its last piece. A
+    /// pattern then matches across any number of pieces.
+    #[must_use]
+    pub fn joining() -> Self {
+        Self {
+            nodes: BTreeMap::new(),
+            joins: true,
+        }
+    }
+
     /// Adds bytes of a node's console, and hands out the lines that they end, and then what there
     /// is of the next line.
     pub fn push(
@@ -58,7 +73,14 @@ impl Lines {
             return;
         }
         if !self.nodes.contains_key(node) {
-            self.nodes.insert(node.to_owned(), Partial::default());
+            let earlier = self.joins.then(Vec::new);
+            self.nodes.insert(
+                node.to_owned(),
+                Partial {
+                    earlier,
+                    ..Partial::default()
+                },
+            );
         }
         let Some(partial) = self.nodes.get_mut(node) else {
             return;
@@ -138,7 +160,10 @@ impl Partial {
                     bytes = &bytes[take..];
                     if self.bytes.len() == MAX_LINE_BYTES && !bytes.first().is_some_and(is_end) {
                         self.hand_out(node, How::Ended, sink);
-                        self.bytes.drain(..MAX_LINE_BYTES - OVERLAP_BYTES);
+                        let passed = self.bytes.drain(..MAX_LINE_BYTES - OVERLAP_BYTES);
+                        if let Some(earlier) = &mut self.earlier {
+                            earlier.extend(passed.take(MAX_JOINED_BYTES - earlier.len()));
+                        }
                         self.continued = true;
                     }
                 }
@@ -147,6 +172,17 @@ impl Partial {
     }
 
     fn end_line(&mut self, node: &str, sink: &mut impl FnMut(&Line<'_>)) {
+        let mut whole = self
+            .earlier
+            .as_mut()
+            .map(std::mem::take)
+            .unwrap_or_default();
+        if (1..MAX_JOINED_BYTES).contains(&whole.len()) {
+            whole.extend_from_slice(&self.bytes);
+            let last = std::mem::replace(&mut self.bytes, whole);
+            self.hand_out(node, How::Resting, sink);
+            self.bytes = last;
+        }
         self.hand_out(node, How::Ended, sink);
         self.bytes.clear();
         self.number += 1;
@@ -233,6 +269,19 @@ mod tests {
         }
         assert_eq!(found, 1);
         assert!(longest <= MAX_LINE_BYTES);
+    }
+
+    #[test]
+    fn joined_pieces_are_the_whole_line() {
+        let long = format!("start{}end", "x".repeat(3 * MAX_LINE_BYTES));
+        let mut lines = Lines::joining();
+        let mut whole = 0;
+        for chunk in format!("{long}\n{long}\r\n").as_bytes().chunks(1000) {
+            lines.push("n1", (0, 0), chunk, |line| {
+                whole += usize::from(line.text == long)
+            });
+        }
+        assert_eq!(whole, 2);
     }
 
     #[test]
