@@ -2,14 +2,14 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{self, Request, State};
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{Html, IntoResponse, Response};
@@ -23,6 +23,12 @@ use crate::report::html::live;
 
 /// How often it is looked for news.
 const LOOK: Duration = Duration::from_millis(250);
+
+/// The content security policy of files: a browser runs nothing in them and loads nothing for them.
+const INERT_POLICY: &str = "sandbox; default-src 'none'";
+/// That of chaosrun's reports. Each also has its own, which allows only its script.
+const REPORT_POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; \
+                             base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 /// Why there is no server.
 #[derive(Debug, thiserror::Error)]
@@ -111,6 +117,7 @@ impl Server {
             .route(&at("/"), get(page))
             .route(&at("/events"), get(events))
             .route(&at("/files/{*path}"), get(file))
+            .layer(middleware::map_response(restrict))
             .with_state(shared);
         if local {
             app = app.layer(middleware::from_fn(from_here));
@@ -137,21 +144,43 @@ fn secret() -> io::Result<String> {
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// Refuses who was sent here under another name: a page of somebody else's can have a browser ask for that.
+/// Refuses requests for other hosts: a web page can point its own name at this address (DNS rebinding).
 async fn from_here(request: Request, next: Next) -> Response {
     let host = request.headers().get(header::HOST);
-    let host = host.and_then(|host| host.to_str().ok()).unwrap_or_default();
-    let name = host.rsplit_once(':').map_or(host, |(name, port)| {
-        match port.bytes().all(|byte| byte.is_ascii_digit()) {
-            true => name,
-            false => host,
-        }
-    });
-    match name {
-        "localhost" | "[::1]" => next.run(request).await,
-        name if name.starts_with("127.") => next.run(request).await,
+    match host.and_then(|host| host.to_str().ok()) {
+        Some(host) if is_loopback(host) => next.run(request).await,
         _ => StatusCode::MISDIRECTED_REQUEST.into_response(),
     }
+}
+
+/// Whether a `Host` header is `localhost` or a loopback address, with or without a port.
+fn is_loopback(host: &str) -> bool {
+    let name = match host.rsplit_once(':') {
+        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
+        _ => host,
+    };
+    let ipv6 = name
+        .strip_prefix('[')
+        .and_then(|name| name.strip_suffix(']'));
+    name.eq_ignore_ascii_case("localhost")
+        || name
+            .parse()
+            .is_ok_and(|address: Ipv4Addr| address.is_loopback())
+        || ipv6.is_some_and(|ipv6| ipv6.parse() == Ok(Ipv6Addr::LOCALHOST))
+}
+
+/// Keeps browsers from guessing content types, and other sites from embedding a response.
+async fn restrict(mut response: Response) -> Response {
+    for (name, value) in [
+        ("x-content-type-options", "nosniff"),
+        ("cross-origin-resource-policy", "same-origin"),
+        ("referrer-policy", "no-referrer"),
+    ] {
+        response
+            .headers_mut()
+            .insert(name, HeaderValue::from_static(value));
+    }
+    response
 }
 
 async fn page() -> Html<String> {
@@ -171,30 +200,57 @@ async fn file(
     extract::Path(path): extract::Path<String>,
 ) -> Response {
     let found = tokio::task::spawn_blocking(move || {
-        let path = within(&shared.folder, &path)?;
-        Some((kind(&path), std::fs::read(&path).ok()?))
+        let folder = shared.folder.canonicalize().ok()?;
+        let path = within(&folder, &path)?;
+        let bytes = std::fs::read(folder.join(&path)).ok()?;
+        Some((file_headers(&path), bytes))
     });
     match found.await {
-        Ok(Some((kind, bytes))) => ([(header::CONTENT_TYPE, kind)], bytes).into_response(),
+        Ok(Some(file)) => file.into_response(),
         _ => StatusCode::NOT_FOUND.into_response(),
     }
 }
 
-/// A file in a folder, wherever links and dots lead. None if that is elsewhere.
+/// Where `path` leads after links and dots, relative to the canonical `folder`. `None` unless that is a
+/// regular file inside it.
 fn within(folder: &Path, path: &str) -> Option<PathBuf> {
-    let folder = folder.canonicalize().ok()?;
     let path = folder.join(path).canonicalize().ok()?;
-    (path.starts_with(&folder) && path.is_file()).then_some(path)
+    let relative = path.strip_prefix(folder).ok()?;
+    path.is_file().then(|| relative.to_owned())
 }
 
-fn kind(path: &Path) -> &'static str {
-    match path.extension().and_then(|extension| extension.to_str()) {
-        Some("html") => "text/html; charset=utf-8",
+/// How a file is served. Only chaosrun's own reports are pages; what guests wrote is a download.
+fn file_headers(path: &Path) -> [(header::HeaderName, &'static str); 3] {
+    const BYTES: &str = "application/octet-stream";
+    // Collected files are below `files` in the folder of their run, under names that the guest chose.
+    let is_collected = path.iter().any(|part| part == "files");
+    let kind = match path.extension().and_then(|extension| extension.to_str()) {
+        _ if is_collected => BYTES,
+        _ if path.ends_with("report.html") => "text/html; charset=utf-8",
         Some("json" | "jsonl") => "application/json",
-        Some("txt" | "log" | "kdl") => "text/plain; charset=utf-8",
-        Some("xml") => "application/xml",
-        _ => "application/octet-stream",
-    }
+        Some("txt" | "log" | "kdl" | "xml") => "text/plain; charset=utf-8",
+        _ => BYTES,
+    };
+    let is_report = kind.starts_with("text/html");
+    [
+        (header::CONTENT_TYPE, kind),
+        (
+            header::CONTENT_SECURITY_POLICY,
+            if is_report {
+                REPORT_POLICY
+            } else {
+                INERT_POLICY
+            },
+        ),
+        (
+            header::CONTENT_DISPOSITION,
+            if kind == BYTES {
+                "attachment"
+            } else {
+                "inline"
+            },
+        ),
+    ]
 }
 
 #[cfg(test)]
@@ -204,6 +260,15 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
     use super::*;
+
+    /// Files that a browser would run if they were served by their extension.
+    const ACTIVE: [&str; 5] = [
+        "seed-1/files/n1/report.html",
+        "seed-1/files/n1/page.html",
+        "seed-1/files/n1/image.svg",
+        "seed-1/files/n1/page.xml",
+        "other.html",
+    ];
 
     /// Asks for a path, and returns what comes until the connection ends or is quiet.
     fn ask(address: &str, path: &str, host: &str) -> String {
@@ -228,6 +293,13 @@ mod tests {
         std::fs::create_dir(folder.path().join("out")).unwrap();
         std::fs::write(folder.path().join("out/report.txt"), "all is well").unwrap();
         std::fs::write(folder.path().join("secret.txt"), "nobody's business").unwrap();
+        let out = folder.path().join("out");
+        std::fs::create_dir_all(out.join("seed-1/files/n1")).unwrap();
+        for name in ACTIVE.iter().chain(&["seed-1/report.html"]) {
+            std::fs::write(out.join(name), "<script></script>").unwrap();
+        }
+        std::os::unix::fs::symlink("../secret.txt", out.join("link.txt")).unwrap();
+        std::os::unix::fs::symlink(ACTIVE[0], out.join("report.html")).unwrap();
         let server = Server::new(
             Folder::new(&folder.path().join("out")),
             address.parse().unwrap(),
@@ -260,14 +332,65 @@ mod tests {
             for path in [
                 "/files/../secret.txt",
                 "/files/%2e%2e/secret.txt",
+                "/files/link.txt",
+                "/files/..%2fsecret.txt",
+                "/files/seed-1",
                 "/files/none",
                 "/x",
             ] {
                 let answer = ask(address, path, address);
                 assert!(answer.starts_with("HTTP/1.1 404"), "{path}: {answer}");
             }
-            let elsewhere = ask(address, "/", "evil.example");
+            let elsewhere = ask(address, "/", "127.0.0.1.other.example");
             assert!(elsewhere.starts_with("HTTP/1.1 421"), "{elsewhere}");
+        });
+    }
+
+    #[test]
+    fn only_loopback_names_and_addresses_are_accepted() {
+        for host in [
+            "localhost",
+            "LocalHost:80",
+            "127.0.0.1",
+            "127.8.9.10:8080",
+            "[::1]",
+            "[::1]:1",
+        ] {
+            assert!(is_loopback(host), "{host}");
+        }
+        for host in [
+            "",
+            "127.0.0.1.other.example:8080",
+            "127.other.example",
+            "127.0.0.1@other.example",
+            "127.0.0.1:80.other.example",
+            "localhost.other.example",
+            "[::1].other.example",
+            "[::2]:80",
+            "192.0.2.1",
+        ] {
+            assert!(!is_loopback(host), "{host}");
+        }
+    }
+
+    #[test]
+    fn files_from_guests_are_downloads_and_only_reports_are_pages() {
+        served("127.0.0.1:0", |address, _| {
+            // `report.html` is a link to a collected file.
+            for name in ACTIVE.iter().chain(&["report.html"]) {
+                let answer = ask(address, &format!("/files/{name}"), address);
+                for header in [
+                    "content-type: application/octet-stream",
+                    "content-disposition: attachment",
+                    "content-security-policy: sandbox;",
+                    "x-content-type-options: nosniff",
+                ] {
+                    assert!(answer.contains(header), "{name}: {answer}");
+                }
+            }
+            let report = ask(address, "/files/seed-1/report.html", address);
+            assert!(report.contains("content-type: text/html"), "{report}");
+            assert!(report.contains("content-disposition: inline"), "{report}");
         });
     }
 
