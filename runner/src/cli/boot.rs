@@ -3,7 +3,7 @@
 pub(super) mod start;
 
 use std::fs::File;
-use std::io::{BufWriter, Write};
+use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -19,8 +19,9 @@ use thiserror::Error;
 
 use super::boots::BootMode;
 use super::guest::{GuestArgs, exit_of_engine};
-use super::progress::now;
+use super::progress::{now, say};
 use super::session::{self, End, Limits, Listener, Summary};
+use super::stdio::Console;
 use super::{Exit, Failure, OrExit, interrupt, units};
 use crate::outcome::time::seconds_nanos;
 use crate::recording::KeptMachine;
@@ -162,18 +163,12 @@ pub(super) enum BootError {
 /// Prints the console and keeps the last hash.
 struct Terminal {
     chain: Option<u128>,
-    open: bool,
+    console: Console,
 }
 
 impl Listener for Terminal {
     fn console(&mut self, bytes: &[u8]) {
-        let mut stdout = std::io::stdout().lock();
-        // A reader that went away does not end the machine, but it need not be written to any more.
-        self.open = self.open
-            && stdout
-                .write_all(bytes)
-                .and_then(|()| stdout.flush())
-                .is_ok();
+        self.console.write(bytes);
     }
 
     fn hash(&mut self, hash: StateHash) -> bool {
@@ -209,10 +204,11 @@ impl Args {
         }
         let mut terminal = Terminal {
             chain: None,
-            open: true,
+            console: Console::new(),
         };
         let before = start.machine.retired();
         let (result, wall) = timed(&mut start, &limits, &mut terminal);
+        terminal.console.flush();
         let kept = match &result {
             Ok(summary) if self.has_to_last && !matches!(summary.end, End::TimeUp) => {
                 let why = described(&summary.end);
@@ -236,10 +232,10 @@ impl Args {
             Failure::new(exit_of_engine(&source), BootError::Engine { source })
         })?;
         for caveat in machine.caveats() {
-            eprintln!("chaosrun: not deterministic by design: {caveat}");
+            say(&format!("chaosrun: not deterministic by design: {caveat}"));
         }
         let line = last_line(machine, &summary, before, terminal.chain, wall);
-        eprintln!("{line}");
+        say(&line);
         kept?;
         if let (Err(source), Some(path)) = (log, self.dlog) {
             return Err(Failure::new(

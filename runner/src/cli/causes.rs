@@ -13,6 +13,7 @@ use super::{Exit, Failure, OrExit, interrupt, print};
 use crate::debug::causes::{Question, curve, render};
 use crate::debug::faults::Happened;
 use crate::explore::ground::Trouble;
+use crate::outcome::text::short_line;
 use crate::outcome::time::{counted, seconds_micros, seconds_millis};
 use crate::property::Judgement;
 use crate::run::Outcome;
@@ -108,8 +109,9 @@ impl Args {
             .cloned()
             .collect();
         print(&format!(
-            "`{property}` fails at {} s. How often it fails up to {} s, if all is decided anew from a \
+            "`{}` fails at {} s. How often it fails up to {} s, if all is decided anew from a \
              moment on:\n\n",
+            short_line(&property),
             seconds_micros(at_ns),
             seconds_millis(curve.until_ns)
         ));
@@ -184,7 +186,7 @@ fn pairs(opened: &Opened, property: &str, faults: &[(u64, &Happened)]) {
         .map(|pair| pair.iter().map(|(_, fault)| *fault).collect())
         .collect();
     let results = without(opened, property, &both);
-    print("\nNone of them is needed by itself. Without two at a time:\n\n");
+    print("\nIt still fails without any one of these. Without two at a time:\n\n");
     let mut one_is = false;
     for ([(a, _), (b, _)], fails) in pairs.iter().zip(results) {
         if fails != Some(true) {

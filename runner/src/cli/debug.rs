@@ -14,6 +14,7 @@ use super::outputs::style;
 use super::progress::say;
 use super::recorded::{Opened, Recorded};
 use super::reproduce::{followed, name};
+use super::stdio::print_colored;
 use super::{Exit, Failure, OrExit, engines, interrupt, print, terminal_width};
 use crate::artifact::node_image::Symbols;
 use crate::debug::session::{Answer, Programs, Refusal, Session};
@@ -195,7 +196,7 @@ fn gdb(target: &str, symbols: Option<&Symbols>) -> String {
 fn show(answer: &Answer, json: bool) {
     match json {
         true => print(&format!("{}\n", answer.data)),
-        false => print(&answer.text),
+        false => print_colored(&answer.text),
     }
 }
 

@@ -8,13 +8,14 @@ use clap::ValueEnum;
 
 use super::color::ColorChoice;
 use super::files::Found;
+use super::stdio::{print_annotations, write_unfiltered};
 use crate::artifact::HostFiles;
 use crate::artifact::{Progress, Store};
+use crate::outcome::text::{inert, inert_colored};
 use crate::plan::{Compiled, compile};
 use crate::scenario::codes;
 use crate::scenario::diag::{Diag, Rendering, Severity, render};
 use crate::scenario::source::{Sources, Span};
-use crate::scenario::{load, load_found};
 
 /// How messages are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -49,6 +50,8 @@ pub(super) struct Checked {
     pub diags: Vec<Diag>,
     /// Whether this is a fragment that other files include, and no scenario.
     pub fragment: bool,
+    /// What it does on the host, as lines to print.
+    pub host_access: String,
     /// The files that it includes.
     included: Vec<PathBuf>,
 }
@@ -62,6 +65,7 @@ impl Checked {
             plans: Vec::new(),
             diags,
             fragment: false,
+            host_access: String::new(),
             included: Vec::new(),
         }
     }
@@ -101,10 +105,7 @@ fn identity(path: &Path) -> PathBuf {
 
 /// Reads a scenario and plans it.
 fn check(file: &Found, presence_only: bool) -> Checked {
-    let mut loaded = match file.in_folder {
-        true => load_found(&file.path),
-        false => load(&file.path),
-    };
+    let mut loaded = super::files::load(file);
     let files = HostFiles {
         kernels: if presence_only {
             Default::default()
@@ -124,6 +125,7 @@ fn check(file: &Found, presence_only: bool) -> Checked {
         plans
     };
     Checked {
+        host_access: super::files::host_access_list(&loaded),
         path: file.path.clone(),
         included: loaded.included().map(identity).collect(),
         fragment: loaded.fragment,
@@ -148,37 +150,29 @@ pub(super) fn cached_kernels() -> std::collections::BTreeMap<String, (String, u6
 impl Messages {
     /// Shows diagnostics of one file.
     pub fn show(&self, checked: &Checked) -> std::io::Result<()> {
-        let (sources, diags) = (&checked.sources, checked.diags.as_slice());
+        let rendered = |rendering| render(&checked.sources, &checked.diags, rendering);
         match self.format() {
-            MessageFormat::Json => {
-                write(std::io::stdout(), &render(sources, diags, Rendering::Json))
-            }
-            MessageFormat::Github => write(
-                std::io::stdout(),
-                &render(sources, diags, Rendering::Github),
-            ),
-            MessageFormat::Narrated => write(
-                std::io::stderr(),
-                &render(sources, diags, Rendering::Narrated),
-            ),
+            MessageFormat::Json => write(std::io::stdout(), &rendered(Rendering::Json))?,
+            MessageFormat::Github => print_annotations(&rendered(Rendering::Github)),
+            MessageFormat::Narrated => write(std::io::stderr(), &rendered(Rendering::Narrated))?,
             MessageFormat::Human => {
-                let rendering = Rendering::Graphical {
-                    color: self.color(),
-                    width: 100,
+                let drawn = |color| rendered(Rendering::Graphical { color, width: 100 });
+                let plain = drawn(false);
+                // A scenario's own escape sequences could not be told from the colours.
+                let text = match self.color() && !plain.contains('\u{1b}') {
+                    true => inert_colored(&drawn(true)),
+                    false => inert(&plain),
                 };
-                write(std::io::stderr(), &render(sources, diags, rendering))?;
+                write_unfiltered(std::io::stderr(), text.as_bytes())?;
                 // In GitHub's CI the mistakes become annotations, too.
                 if std::env::var_os("GITHUB_ACTIONS").is_some_and(|v| v == "true")
                     && self.message_format.is_none()
                 {
-                    write(
-                        std::io::stdout(),
-                        &render(sources, diags, Rendering::Github),
-                    )?;
+                    print_annotations(&rendered(Rendering::Github));
                 }
-                Ok(())
             }
         }
+        Ok(())
     }
 
     /// Whether messages are for a program.
@@ -197,10 +191,7 @@ impl Messages {
     }
 }
 
-/// Writes a text whole. A reader that went away, as `head` does, is no error.
-pub(super) fn write(mut to: impl Write, text: &str) -> std::io::Result<()> {
-    match to.write_all(text.as_bytes()).and_then(|()| to.flush()) {
-        Err(e) if e.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
-        other => other,
-    }
+/// Writes text or JSON, escaped as by [`super::print`], for callers that report a failed write.
+pub(super) fn write(to: impl Write, text: &str) -> std::io::Result<()> {
+    write_unfiltered(to, inert(text).as_bytes())
 }

@@ -9,6 +9,7 @@ use miette::Diagnostic;
 use thiserror::Error;
 
 use super::{Exit, Failure, OrExit};
+use crate::outcome::text::inert;
 
 /// Read and compare determinism logs.
 #[derive(Debug, clap::Args)]
@@ -99,7 +100,7 @@ fn dump(path: &Path) -> Result<Exit, Failure> {
     for record in open(path)? {
         let record = record.map_err(unreadable(path))?;
         // A reader that went away needs no more lines.
-        if writeln!(out, "{record}").is_err() {
+        if writeln!(out, "{}", inert(&record.to_string())).is_err() {
             break;
         }
     }

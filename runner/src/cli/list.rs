@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 
-use super::diagnostics::{Checked, check_all};
+use super::diagnostics::{Checked, check_all, write};
 use super::{Exit, Failure, OrExit, files, print};
 use crate::filter::{Selection, Subject};
 use crate::outcome::text;
@@ -68,11 +68,15 @@ impl Args {
             if checked.fragment {
                 fragments.push(checked.path.display().to_string());
             }
-            let plans = checked.plans.iter();
-            all.extend(plans.map(|compiled| listed(&checked.path, &compiled.plan)));
+            let plans = checked.plans.into_iter();
+            all.extend(plans.map(|compiled| (checked.path.clone(), compiled.plan)));
         }
         let total = all.len();
-        let chosen = selector.select(all, subject);
+        let chosen = selector.select_plans(all, |(_, plan)| plan);
+        let chosen: Vec<Listed> = chosen
+            .iter()
+            .map(|(file, plan)| listed(file, plan))
+            .collect();
         print(&self.rendered(&chosen, total, &fragments));
         Ok(match chosen.is_empty() {
             _ if invalid => Exit::InvalidScenario,
@@ -127,7 +131,10 @@ fn complain(checked: &Checked) -> bool {
         color: false,
         width: 100,
     };
-    eprint!("{}", render(&checked.sources, &checked.diags, rendering));
+    let _ = write(
+        std::io::stderr(),
+        &render(&checked.sources, &checked.diags, rendering),
+    );
     checked.count(crate::scenario::diag::Severity::Error) > 0
 }
 
@@ -141,16 +148,6 @@ fn listed(file: &Path, plan: &crate::plan::Plan) -> Listed {
         nodes: subject.nodes,
         faults: subject.faults,
         properties: subject.properties,
-    }
-}
-
-fn subject(listed: &Listed) -> Subject {
-    Subject {
-        scenario: listed.name.clone(),
-        tags: listed.tags.clone(),
-        properties: listed.properties.clone(),
-        faults: listed.faults.clone(),
-        nodes: listed.nodes.clone(),
     }
 }
 

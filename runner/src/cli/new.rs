@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use super::{Exit, Failure, OrExit, print};
+use crate::outcome::text::shell_line;
 use crate::starter;
 
 /// Make a project to begin with: a scenario, a program to test, and a mistake to find.
@@ -23,7 +24,7 @@ next:
   cd {}
   chaosrun .        # find out when; README.md goes on from there
 ",
-            folder.display()
+            shell_line(&[folder.to_string_lossy()])
         ));
         Ok(Exit::Passed)
     }

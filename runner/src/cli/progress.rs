@@ -8,6 +8,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::outcome::model::{Verdict, WallClock};
+use crate::outcome::text::{inert, short_line};
 use crate::outcome::time::{counted, seconds_millis};
 use crate::plan::Plan;
 use crate::property::Judgement;
@@ -65,9 +66,13 @@ fn unix_ms() -> u64 {
 /// The bars that are on the terminal now.
 static SCREEN: Mutex<Option<MultiProgress>> = Mutex::new(None);
 
-/// Prints a line to stderr, above the bars if there are any. One that nobody takes, as when a pager ended,
-/// is no reason to end a run.
+/// Prints a message to stderr, with everything escaped that a terminal or a CI runner would act on.
 pub(super) fn say(line: &str) {
+    write_above_bars(&inert(line));
+}
+
+/// Writes a line to stderr as it is, above the bars if there are any. A closed stderr does not end a run.
+pub(super) fn write_above_bars(line: &str) {
     let print = || {
         let _ = writeln!(std::io::stderr(), "{line}");
     };
@@ -124,6 +129,7 @@ impl Bars {
             "" => plan.name.clone(),
             variant => format!("{}[{variant}]", plan.name),
         };
+        let name = short_line(&name);
         let all = MultiProgress::with_draw_target(target);
         if !quiet {
             show(terminal.then(|| all.clone()));

@@ -8,6 +8,7 @@ use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 use super::progress::{now, say, show};
 use crate::explore::search::Search;
+use crate::outcome::text::short_line;
 use crate::outcome::time::counted;
 use crate::plan::Plan;
 use crate::plan::model::Explore;
@@ -50,6 +51,7 @@ impl Shown {
             "" => plan.name.clone(),
             variant => format!("{}[{variant}]", plan.name),
         };
+        let name = short_line(&name);
         let bar = std::io::stderr().is_terminal().then(|| {
             let screen = MultiProgress::new();
             let bar = screen.add(ProgressBar::new(explore.rounds));

@@ -125,7 +125,14 @@ impl<'a> Session<'a> {
             return Ok(Some(Answer::default()));
         }
         match Line::try_parse_from(words) {
-            Ok(line) => self.obey(&line.command),
+            Ok(line) => Ok(self.obey(&line.command)?.map(|mut answer| {
+                // It can have names from guests in it, and gdb prints it as it is.
+                answer.text = match self.style.color {
+                    true => text::inert_colored(&answer.text),
+                    false => text::inert(&answer.text),
+                };
+                answer
+            })),
             // Help is an error to clap, which is what was asked for.
             Err(error) if !error.use_stderr() => {
                 Ok(Some(Answer::new(error.to_string(), error.to_string())))

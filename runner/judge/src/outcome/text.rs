@@ -4,6 +4,12 @@
 //! can hold escape sequences, invalid UTF-8, characters that XML forbids, or a gigabyte on one line.
 //! The functions here bound the length and make each unusual character visible instead of active.
 
+mod inert;
+#[cfg(test)]
+pub(crate) mod strategy;
+
+pub use inert::{inert, inert_colored};
+
 /// The longest single line that a report shows, in characters.
 pub const MAX_LINE_CHARS: usize = 400;
 /// The longest block of text that a report holds, in bytes.
@@ -102,10 +108,10 @@ fn push_visible(safe: &mut String, character: char) -> usize {
 /// Says whether a character acts on a terminal or a reader instead of being seen: controls,
 /// line and paragraph separators, direction overrides, zero-width marks, and the two noncharacters
 /// that XML 1.0 §2.2 forbids.
-fn is_hidden(character: char) -> bool {
+pub fn is_hidden(character: char) -> bool {
     character.is_control()
         || matches!(character,
-            '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
+            '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}'
             | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
 }
 
@@ -176,27 +182,28 @@ pub fn shell_line<S: AsRef<str>>(arguments: &[S]) -> String {
     quoted.join(" ")
 }
 
-/// Quotes one word for a POSIX shell; a plain word stays as it is. Control characters are written
-/// in the `$'…'` form, so that a hostile name can't break the line.
+/// Quotes one word for a POSIX shell; a plain word stays as it is.
+///
+/// Hidden characters and the markers of CI systems are written in the `$'…'` form, so that no report has
+/// to escape anything in a command, which would change its arguments.
 fn shell_word(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@%+".contains(c);
     if !word.is_empty() && word.chars().all(plain) {
         return word.to_owned();
     }
-    if !word.chars().any(is_hidden) {
+    let has_marker = word.contains("[[") || (word.contains("##") && word.contains('['));
+    if !has_marker && !word.chars().any(is_hidden) {
         return format!("'{}'", word.replace('\'', r"'\''"));
     }
     let mut quoted = String::from("$'");
     for character in word.chars() {
-        match character {
-            '\'' | '\\' => quoted.extend(['\\', character]),
-            _ if is_hidden(character) => {
-                let mut utf8 = [0; 4];
-                for byte in character.encode_utf8(&mut utf8).bytes() {
-                    quoted.push_str(&format!("\\{byte:03o}"));
-                }
+        // Never `\'`: in a shell without `$'…'`, such as dash, that would end the quotation.
+        if matches!(character, '\'' | '\\' | '[') || is_hidden(character) {
+            for byte in character.encode_utf8(&mut [0; 4]).bytes() {
+                quoted.push_str(&format!("\\{byte:03o}"));
             }
-            _ => quoted.push(character),
+        } else {
+            quoted.push(character);
         }
     }
     quoted.push('\'');
@@ -256,12 +263,42 @@ mod tests {
         assert_eq!(line, r"chaosrun 'a b.kdl' 'it'\''s' '' --seed=7 $'x\012y'");
     }
 
+    /// The arguments that `shell` passes to a command for each of the quoted `words`.
+    fn arguments_in(shell: &str, words: &[String]) -> Vec<String> {
+        let script = format!("printf '%s\\0' {}", shell_line(words));
+        let mut command = std::process::Command::new(shell);
+        let output = command.args(["-c", &script]).output().unwrap();
+        assert!(output.status.success(), "{script}");
+        let printed = String::from_utf8_lossy(&output.stdout);
+        printed.split_terminator('\0').map(str::to_owned).collect()
+    }
+
     proptest! {
+        #![proptest_config(strategy::seeded(256))]
+
         #[test]
-        fn a_safe_line_never_holds_a_control_character(text in any::<String>(), max in 0usize..200) {
+        fn a_safe_line_never_holds_a_control_character(text in strategy::text(), max in 0usize..200) {
             let safe = line(&text, max);
             prop_assert!(!safe.chars().any(is_hidden));
             prop_assert!(safe.chars().count() <= max + 12);
+        }
+    }
+
+    proptest! {
+        #![proptest_config(strategy::seeded(8))]
+
+        #[test]
+        fn printed_commands_pass_any_text_as_one_argument(
+            words in prop::collection::vec(strategy::text(), 1..40),
+        ) {
+            // An argument cannot contain NUL.
+            let words: Vec<String> = words.iter().map(|word| word.replace('\0', "")).collect();
+            prop_assert_eq!(&arguments_in("bash", &words), &words);
+            // A shell without `$'…'` gets other bytes, but still one argument for each word.
+            prop_assert_eq!(arguments_in("sh", &words).len(), words.len());
+            let command = format!("chaosrun {}", shell_line(&words));
+            prop_assert_eq!(&inert(&line(&command, usize::MAX)), &command);
+            prop_assert!(!command.contains("[["));
         }
     }
 }

@@ -142,6 +142,9 @@ fn judged(property: &Property, report: &Report, suite: &str) -> Test {
         "evaluated": property.counts.evaluated(),
         "virtualTimeNs": property.moment.as_ref().map(|moment| moment.vtime_ns),
     });
+    if !property.checked.is_empty() {
+        test.extra["checked"] = text::short_line(&property.checked).into();
+    }
     if let Some(finding) = finding {
         let evidence = finding
             .evidence

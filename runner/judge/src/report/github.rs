@@ -120,8 +120,12 @@ fn row(property: &Property) -> String {
         .declared_at
         .as_ref()
         .map(|place| code(&place.to_string()));
+    let checked = match property.checked.as_str() {
+        "" => String::new(),
+        checked => format!(" (checked {})", escape(checked)),
+    };
     format!(
-        "| {} | {} | {} | {} |\n",
+        "| {} | {} | {}{checked} | {} |\n",
         mark(property.verdict),
         escape(&property.name),
         escape(&property.reason),
@@ -138,7 +142,7 @@ fn finding_section(finding: &Finding) -> String {
     let mut out = format!(
         "#### {}\n\n{} (at {} s{})\n\n{}",
         escape(&finding.property),
-        escape(&finding.summary),
+        paragraph(&finding.summary),
         time::seconds_millis(finding.moment.vtime_ns),
         node.unwrap_or_default(),
         fenced("sh", &text::line(&finding.replay_command, 4_000)),
@@ -157,11 +161,7 @@ fn finding_section(finding: &Finding) -> String {
         })
         .collect();
     if !faults.is_empty() {
-        let title = if finding.faults.minimal {
-            "Minimal fault schedule"
-        } else {
-            "Fault schedule"
-        };
+        let title = super::schedule::heading(&finding.faults);
         out.push_str(&format!(
             "{title}:\n\n{}",
             fenced("text", faults.trim_end())
@@ -204,7 +204,8 @@ pub(super) fn code(content: &str) -> String {
     )
 }
 
-/// Escapes a line for Markdown: everything that could begin markup, HTML, a table cell or a mention.
+/// Escapes a line for Markdown: everything that could begin markup, HTML, a table cell, a link or a
+/// mention.
 pub(super) fn escape(content: &str) -> String {
     let mut safe = String::new();
     for character in text::short_line(content).chars() {
@@ -213,12 +214,23 @@ pub(super) fn escape(content: &str) -> String {
             '>' => safe.push_str("&gt;"),
             '&' => safe.push_str("&amp;"),
             '@' => safe.push_str("&#64;"),
-            '\\' | '`' | '*' | '_' | '[' | ']' | '|' | '~' | '#' | '!' => {
+            '\\' | '`' | '*' | '_' | '[' | ']' | '|' | '~' | '#' | '!' | '$' => {
                 safe.push('\\');
                 safe.push(character);
             }
             _ => safe.push(character),
         }
+    }
+    // GitHub makes links of bare addresses (GFM §6.9).
+    safe.replace("://", "\\://").replace("www.", "www\\.")
+}
+
+/// Escapes text that starts a line, where it could also begin a list, a rule or a code block.
+fn paragraph(content: &str) -> String {
+    let mut safe = escape(content).trim_start().to_owned();
+    let digits = safe.len() - safe.trim_start_matches(|c: char| c.is_ascii_digit()).len();
+    if safe[digits..].starts_with(if digits == 0 { ['-', '+'] } else { ['.', ')'] }) {
+        safe.insert(digits, '\\');
     }
     safe
 }
@@ -310,11 +322,9 @@ fn command(kind: &str, place: Option<(&String, Option<u32>)>, title: &str, body:
         "title={}",
         escape_property(&text::short_line(title))
     ));
-    format!(
-        "::{kind} {}::{}",
-        properties.join(","),
-        escape_data(&text::block(body))
-    )
+    // The runner copies the message into the log, line by line.
+    let message = escape_data(&text::inert(&text::block(body)));
+    format!("::{kind} {}::{message}", text::inert(&properties.join(",")))
 }
 
 /// Escapes the message of a workflow command, which is one line.

@@ -200,10 +200,7 @@ fn failure(property: &Property, finding: Option<&Finding>, report: &Report) -> T
     let message = finding.map_or(&property.reason, |finding| &finding.summary);
     status.set_message(attribute(&format!("{}: {message}", property.name)));
     status.set_type(finding.map_or(property.kind.name(), |finding| finding.kind.word()));
-    status.set_description(text::clip(
-        &failure_text(property, finding, report),
-        MAX_ELEMENT_BYTES,
-    ));
+    status.set_description(element(&failure_text(property, finding, report)));
     status
 }
 
@@ -214,10 +211,7 @@ fn inconclusive(property: &Property, report: &Report, undecided: Undecided) -> T
     };
     status.set_message(attribute(&format!("inconclusive: {}", property.reason)));
     status.set_type("inconclusive");
-    status.set_description(text::clip(
-        &failure_text(property, None, report),
-        MAX_ELEMENT_BYTES,
-    ));
+    status.set_description(element(&failure_text(property, None, report)));
     status
 }
 
@@ -230,6 +224,7 @@ fn failure_text(property: &Property, finding: Option<&Finding>, report: &Report)
         text::short_line(&property.name),
         text::short_line(summary)
     ));
+    lines.extend(checked_line(property));
     if let Some(place) = &property.declared_at {
         lines.push(format!("declared at: {}", attribute(&place.to_string())));
     }
@@ -270,13 +265,9 @@ fn failure_text(property: &Property, finding: Option<&Finding>, report: &Report)
 }
 
 fn schedule_lines(faults: &FaultSchedule) -> Vec<String> {
-    let title = if faults.minimal {
-        "minimal fault schedule"
-    } else {
-        "fault schedule, not minimised"
-    };
+    let (title, note) = super::schedule::describe(faults);
     if faults.steps.is_empty() {
-        return vec![format!("\n{title}: no fault is needed")];
+        return vec![format!("\n{title}: {note}")];
     }
     let steps = faults.steps.iter().take(text::MAX_BLOCK_LINES).map(|step| {
         format!(
@@ -285,7 +276,7 @@ fn schedule_lines(faults: &FaultSchedule) -> Vec<String> {
             text::short_line(&step.fault)
         )
     });
-    std::iter::once(format!("\n{title}:"))
+    std::iter::once(format!("\n{title} ({note}):"))
         .chain(steps)
         .collect()
 }
@@ -319,16 +310,24 @@ fn case_output(property: &Property, finding: Option<&Finding>, report: &Report) 
     if let Some(moment) = &property.moment {
         lines.push(format!("[[PROPERTY|virtual_time_ns={}]]", moment.vtime_ns));
     }
+    lines.splice(..0, checked_line(property));
     if property.verdict == Verdict::Pass && !property.reason.is_empty() {
-        lines.insert(0, text::short_line(&property.reason));
+        lines.insert(0, without_markers(&text::short_line(&property.reason)));
     }
     if property.verdict == Verdict::Fail {
         let recording = finding.and_then(|finding| finding.recording.as_ref());
-        lines.extend(recording.map(|path| format!("[[ATTACHMENT|{}]]", text::line(path, 1_000))));
-        let attached = report.attachments.iter();
-        lines.extend(attached.map(|a| format!("[[ATTACHMENT|{}]]", text::line(&a.path, 1_000))));
+        let attached = report.attachments.iter().map(|file| &file.path);
+        // A path that would have to be escaped would name another file, or end its marker early.
+        let fits = |path: &&String| text::line(path, 1_000) == **path && !path.contains("]]");
+        let paths = recording.into_iter().chain(attached).filter(fits);
+        let paths = paths.filter(|path| without_markers(path) == **path);
+        lines.extend(paths.map(|path| format!("[[ATTACHMENT|{path}]]")));
     }
     lines.join("\n")
+}
+
+fn checked_line(property: &Property) -> Option<String> {
+    (!property.checked.is_empty()).then(|| format!("checked: {}", attribute(&property.checked)))
 }
 
 fn error_case(error: &ToolError, report: &Report) -> TestCase {
@@ -346,7 +345,7 @@ fn error_case(error: &ToolError, report: &Report) -> TestCase {
         "run again: {}",
         text::line(&report.run.command, 2_000)
     ));
-    status.set_description(lines.join("\n"));
+    status.set_description(element(&lines.join("\n")));
     TestCase::new("chaosrun can run the scenario", status)
 }
 
@@ -359,10 +358,21 @@ fn skipped_case(skipped: &SkippedProperty) -> TestCase {
 
 /// Makes the text of an attribute: one safe line, never empty, because readers drop unnamed cases.
 fn attribute(text: &str) -> String {
-    let safe = text::line(text, 1_000);
+    let safe = without_markers(&text::line(text, 1_000));
     if safe.is_empty() {
         "(unnamed)".to_owned()
     } else {
         safe
     }
+}
+
+/// Makes the text of an element from lines that are safe already.
+fn element(lines: &str) -> String {
+    text::clip(&without_markers(lines), MAX_ELEMENT_BYTES)
+}
+
+/// Escapes the markers that make Jenkins and GitLab attach a file of the CI machine, or set a property.
+fn without_markers(text: &str) -> String {
+    text.replace("[[ATTACHMENT|", r"[\u005bATTACHMENT|")
+        .replace("[[PROPERTY|", r"[\u005bPROPERTY|")
 }

@@ -12,6 +12,7 @@ pub mod html;
 pub mod json;
 pub mod junit;
 pub mod plain;
+mod schedule;
 pub mod terminal;
 pub mod timeline;
 pub mod triage;

@@ -19,13 +19,13 @@ pub fn render(document: &Document) -> String {
         color: false,
         width: Some(WIDTH),
     };
-    let mut out = terminal::render(document, style, None);
+    let mut out = terminal::render_listing(document, style, None, usize::MAX);
     for (report, name) in document.reports.iter().zip(document.unique_names()) {
         if let Some(exploration) = &report.exploration {
             search(&mut out, &text::line(&name, 80), exploration);
         }
     }
-    out
+    text::inert(&out)
 }
 
 fn search(out: &mut String, name: &str, exploration: &Exploration) {

@@ -22,10 +22,20 @@ const INDENT: &str = "        ";
 
 /// Renders a document. The last line says where the files are if `report_path` is given.
 pub fn render(document: &Document, style: Style, report_path: Option<&str>) -> String {
+    render_listing(document, style, report_path, MAX_LISTED)
+}
+
+/// Like [`render`], with a line for up to `max_held` properties that hold in each report.
+pub(super) fn render_listing(
+    document: &Document,
+    style: Style,
+    report_path: Option<&str>,
+    max_held: usize,
+) -> String {
     let mut out = String::new();
     let names = document.unique_names();
     for (report, name) in document.reports.iter().zip(&names) {
-        summary(&mut out, report, name, style);
+        summary(&mut out, report, name, style, max_held);
     }
     let mut shown = 0;
     for (report, name) in document.reports.iter().zip(&names) {
@@ -49,16 +59,15 @@ pub fn render(document: &Document, style: Style, report_path: Option<&str>) -> S
         ));
     }
     closing(&mut out, document, style, report_path);
-    out
+    // Each field is escaped already, but only whole lines show where a CI command would start.
+    text::inert_colored(&out)
 }
 
 /// Events, one a line: when, on which node, and what.
 pub fn events(events: &[&Event], style: Style) -> String {
     let column = failure::node_column(events);
-    let lines = events.iter();
-    lines
-        .map(|event| failure::event_line(event, column, style))
-        .collect()
+    let line = |event: &&Event| text::inert_colored(&failure::event_line(event, column, style));
+    events.iter().map(line).collect()
 }
 
 /// The word and the colour of a verdict; an error of the tool is told apart from a doubt.
@@ -71,7 +80,7 @@ fn badge(verdict: Verdict, errors: u64, style: Style) -> String {
     }
 }
 
-fn summary(out: &mut String, report: &Report, name: &str, style: Style) {
+fn summary(out: &mut String, report: &Report, name: &str, style: Style, max_held: usize) {
     let name = text::line(name, 80);
     let file = style.dim(&text::line(&report.run.scenario_file, 120));
     let seed = style.dim(&format!("seed {}", text::line(&report.run.seed, 24)));
@@ -97,7 +106,7 @@ fn summary(out: &mut String, report: &Report, name: &str, style: Style) {
     let width = name_width(report);
     listed(out, report, Verdict::Fail, width, style);
     listed(out, report, Verdict::Inconclusive, width, style);
-    held(out, report, style);
+    held(out, report, style, max_held);
     skipped(out, report, style);
     for note in report.notes.iter().take(MAX_LISTED) {
         let mark = style.paint(Paint::Note, "note");
@@ -145,6 +154,11 @@ fn listed(out: &mut String, report: &Report, verdict: Verdict, width: usize, sty
         let reason = style.fit(&text::short_line(&reason(property, report)), used);
         let marked = style.paint(paint, &format!("{mark} {name}"));
         out.push_str(&format!("{INDENT}{marked}{padding}  {reason}\n"));
+        if !property.checked.is_empty() {
+            let checked = format!("checked {}", text::short_line(&property.checked));
+            let checked = style.dim(&style.fit(&checked, used));
+            out.push_str(&format!("{:used$}{checked}\n", ""));
+        }
     }
     let more = of_verdict().count().saturating_sub(MAX_LISTED);
     if more > 0 {
@@ -163,23 +177,44 @@ fn reason(property: &Property, report: &Report) -> String {
     }
 }
 
-/// One line for all properties that hold: their number is what counts, the names fill the line.
-fn held(out: &mut String, report: &Report, style: Style) {
-    let holding = report
-        .properties
-        .iter()
-        .filter(|property| property.verdict == Verdict::Pass);
-    let names: Vec<String> = holding
-        .map(|property| text::line(&property.name, 60))
-        .collect();
-    if names.is_empty() {
+/// The number of properties that hold, and a line for each that says how much it checked.
+fn held(out: &mut String, report: &Report, style: Style, max_listed: usize) {
+    let holding = (report.properties.iter()).filter(|property| property.verdict == Verdict::Pass);
+    let (measured, others): (Vec<&Property>, Vec<&Property>) =
+        holding.partition(|property| !property.checked.is_empty());
+    let count = measured.len() + others.len();
+    if count == 0 {
         return;
     }
-    let count = time::counted(names.len() as u64, "property holds", "properties hold");
-    let used = INDENT.len() + 4 + count.chars().count();
-    let list = style.fit(&text::short_line(&names.join(", ")), used);
-    let mark = style.paint(Paint::Good, &format!("✓ {count}"));
-    out.push_str(&format!("{INDENT}{mark}  {}\n", style.dim(&list)));
+    let name = |property: &&Property| text::line(&property.name, 60);
+    let count = time::counted(count as u64, "property holds", "properties hold");
+    out.push_str(&format!(
+        "{INDENT}{}",
+        style.paint(Paint::Good, &format!("✓ {count}"))
+    ));
+    if !others.is_empty() {
+        let names: Vec<String> = others.iter().map(name).collect();
+        let used = INDENT.len() + 4 + count.chars().count();
+        let list = style.fit(&text::short_line(&names.join(", ")), used);
+        out.push_str(&format!("  {}", style.dim(&list)));
+    }
+    out.push('\n');
+    let listed = &measured[..measured.len().min(max_listed)];
+    let width = listed.iter().map(|one| name(one).chars().count()).max();
+    let width = width.unwrap_or(0).min(32);
+    for property in listed {
+        let line = format!(
+            "{:<width$}  {}",
+            name(property),
+            text::short_line(&property.checked)
+        );
+        let line = style.dim(&style.fit(&line, INDENT.len() + 2));
+        out.push_str(&format!("{INDENT}  {line}\n"));
+    }
+    if listed.len() < measured.len() {
+        let more = format!("and {} more in report.txt", measured.len() - listed.len());
+        out.push_str(&format!("{INDENT}  {}\n", style.dim(&more)));
+    }
 }
 
 /// One line for each reason why properties were not judged.

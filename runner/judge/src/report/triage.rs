@@ -116,11 +116,10 @@ impl<'a> Triage<'a> {
 
     fn faults(&self) -> String {
         let faults = &self.finding.faults;
-        let title = match (faults.steps.as_slice(), faults.minimal) {
-            ([], _) => return "No fault was injected before it.\n\n".to_owned(),
-            (_, true) => "All of these faults are needed",
-            (_, false) => "Faults before it, of which not all need be needed",
-        };
+        if faults.steps.is_empty() {
+            return "No fault was injected before it.\n\n".to_owned();
+        }
+        let title = super::schedule::heading(faults);
         let steps = faults.steps.iter().map(|step| {
             let fault = text::short_line(&step.fault);
             format!("{:>14} s  {fault}\n", time::seconds_micros(step.at_ns))

@@ -24,6 +24,7 @@ function propertiesOf(run, look) {
       { title: 'Result', value: (row) => RANKS[row.verdict], cell: (row) => badge(row.verdict) },
       { title: 'Property', kind: 'name', value: (row) => row.name },
       { title: 'Why', kind: 'why', value: (row) => row.reason },
+      { title: 'Checked', kind: 'why', value: (row) => row.checked || '' },
       { title: 'When', kind: 'number', value: at, cell: (row) => momentButton(row.moment, look) },
       { title: 'Looked at', kind: 'number less', value: (row) => looks(row), cell: (row) => looksTold(row) },
       { title: 'Kind', kind: 'less', value: (row) => row.kind },
@@ -141,8 +142,10 @@ function storyOf(finding, look) {
 function scheduleOf(faults) {
   const { steps, minimal, original_count } = faults;
   if (!steps.length) return null;
-  const enough = `${count(steps.length)} of ${counted(original_count, 'fault')} are enough, and none can be left out`;
-  const title = minimal ? `Faults that it needs: ${enough}` : `Faults until then: ${count(steps.length)}`;
+  const share = `${count(steps.length)} of ${counted(original_count, 'fault')}`;
+  const title = minimal
+    ? `Minimal fault schedule: ${share}; removing any one made this run stop failing`
+    : `Fault schedule: ${share}; fewer may be enough`;
   const lines = steps.map((step) => `${moment(step.at_ns).padStart(10)}  ${step.fault}`);
   return h('details', { open: minimal }, h('summary', {}, title), h('pre', { tabIndex: 0 }, lines.join('\n')));
 }

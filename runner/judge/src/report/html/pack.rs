@@ -35,7 +35,7 @@ fn safe_text(long: &str) -> String {
 
 /// JSON for a data block. No tag can begin in it, since `<` is only ever in strings.
 pub(super) fn json_block(value: &Value) -> String {
-    value.to_string().replace('<', "\\u003c")
+    text::inert(&value.to_string()).replace('<', "\\u003c")
 }
 
 /// JSON, compressed by zlib and in base64.
@@ -56,6 +56,8 @@ pub(super) fn escaped(plain: &str) -> String {
             '>' => escaped.push_str("&gt;"),
             '"' => escaped.push_str("&quot;"),
             '\'' => escaped.push_str("&#39;"),
+            // `triage` prints the page, possibly into a CI log, where `##[` starts a command.
+            '#' => escaped.push_str("&#35;"),
             _ => escaped.push(character),
         }
     }

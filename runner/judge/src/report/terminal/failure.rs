@@ -5,6 +5,7 @@ use crate::outcome::event::{Event, EventKind};
 use crate::outcome::finding::{FaultSchedule, Finding};
 use crate::outcome::model::{FileLocation, Report};
 use crate::outcome::{text, time};
+use crate::report::schedule::describe;
 
 /// The most nearest events that are shown.
 const MAX_EVENTS: usize = 16;
@@ -182,20 +183,8 @@ pub(super) fn event_line(event: &Event, column: usize, style: Style) -> String {
 }
 
 fn schedule(out: &mut String, faults: &FaultSchedule, style: Style) {
-    let count = faults.steps.len() as u64;
-    let (title, note) = match (faults.minimal, count) {
-        (_, 0) => ("no fault is needed", String::new()),
-        (true, _) if faults.original_count > count => (
-            "minimal fault schedule",
-            format!("  {count} of {} faults are enough", faults.original_count),
-        ),
-        (true, _) => (
-            "minimal fault schedule",
-            "  all of them are needed".to_owned(),
-        ),
-        (false, _) => ("fault schedule", "  not minimised".to_owned()),
-    };
-    heading(out, title, &note, style);
+    let (title, note) = describe(faults);
+    heading(out, title, &format!("  {note}"), style);
     for step in faults.steps.iter().take(MAX_STEPS) {
         let when = format!("{:>14} s", time::seconds_micros(step.at_ns));
         let fault = style.paint(Paint::Fault, &style.fit(&text::short_line(&step.fault), 18));

@@ -3,7 +3,7 @@
 use crate::outcome::model::{Document, FileLocation};
 use crate::outcome::sample;
 use crate::report::terminal::Style;
-use crate::report::{ctrf, events, github, json, junit, terminal};
+use crate::report::{ctrf, events, github, json, junit, plain, terminal};
 
 /// The snapshots lie beside the crate's other tests.
 macro_rules! looks_as_it_did {
@@ -64,6 +64,32 @@ fn terminal_shows_a_failure_in_colours() {
 fn terminal_of_a_pass_is_short() {
     let text = terminal::render(&sample::of(sample::passing()), Style::PLAIN, None);
     looks_as_it_did!(text);
+}
+
+#[test]
+fn every_report_says_how_much_each_property_checked() {
+    let mut report = sample::failing();
+    for (number, property) in report.properties.iter_mut().enumerate() {
+        property.checked = format!("{number} operations on 8 keys");
+    }
+    let document = sample::of(report.clone());
+    let shown = terminal::render(&document, Style::PLAIN, None);
+    for output in [
+        &shown,
+        &plain::render(&document),
+        &junit::to_string(&document, junit::Options::default()).unwrap(),
+        &github::summary(&document),
+        &ctrf_text(&document),
+    ] {
+        for property in &report.properties {
+            assert!(
+                output.contains(&property.checked),
+                "{}: {output}",
+                property.name
+            );
+        }
+    }
+    looks_as_it_did!(shown.split("\n\n").next().unwrap());
 }
 
 #[test]

@@ -1,0 +1,42 @@
+//! What every report says about the faults before a failure.
+
+use crate::outcome::finding::FaultSchedule;
+use crate::outcome::time::counted;
+
+/// A title for the schedule, and a note that claims no more than the minimizer's runs have shown.
+pub(super) fn describe(faults: &FaultSchedule) -> (&'static str, String) {
+    let count = faults.steps.len() as u64;
+    let share = format!(
+        "{count} of {}",
+        counted(faults.original_count, "fault", "faults")
+    );
+    let was_reduced = faults.original_count > count;
+    match (count, faults.minimal) {
+        (0, _) if was_reduced => (
+            "fault schedule",
+            "it also fails without any fault".to_owned(),
+        ),
+        (0, _) => (
+            "fault schedule",
+            "no fault was injected before the failure".to_owned(),
+        ),
+        (_, true) => (
+            "minimal fault schedule",
+            format!("{share}; removing any one made this run stop failing"),
+        ),
+        (_, false) if was_reduced => (
+            "reduced fault schedule",
+            format!("{share}; fewer may be enough"),
+        ),
+        (_, false) => (
+            "fault schedule",
+            "not reduced; fewer may be enough".to_owned(),
+        ),
+    }
+}
+
+/// The same as one phrase that starts with a capital letter.
+pub(super) fn heading(faults: &FaultSchedule) -> String {
+    let (title, note) = describe(faults);
+    format!("{}{} ({note})", title[..1].to_uppercase(), &title[1..])
+}

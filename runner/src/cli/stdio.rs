@@ -1,0 +1,114 @@
+//! Everything that the command line writes to stdout and stderr.
+//!
+//! Messages contain text from guests, scenarios, recordings and file names, so all output passes through
+//! [`inert`]. That keeps the value of JSON.
+
+use std::io::{self, IsTerminal, Write};
+
+use miette::{GraphicalReportHandler, GraphicalTheme, Report};
+
+use super::progress::{say, write_above_bars};
+use crate::outcome::text::{self, inert, inert_colored};
+
+/// Prints text or JSON to stdout.
+pub(super) fn print(text: &str) {
+    let _ = write_unfiltered(io::stdout(), inert(text).as_bytes());
+}
+
+/// Prints what a renderer has coloured. The renderer must have escaped the text that it was given.
+pub(super) fn print_colored(text: &str) {
+    let _ = write_unfiltered(io::stdout(), inert_colored(text).as_bytes());
+}
+
+/// Prints chaosrun's own GitHub workflow commands, one per line.
+pub(super) fn print_annotations(commands: &str) {
+    for line in commands.lines() {
+        let (prefix, rest) = line.split_at(if line.starts_with("::") { 2 } else { 0 });
+        let line = format!("{prefix}{}\n", inert(rest));
+        let _ = write_unfiltered(io::stdout(), line.as_bytes());
+    }
+}
+
+/// Writes output whose exact bytes are promised, such as a canonical plan, to stdout. It is only filtered
+/// [where it could act](stdout_is_interpreted).
+pub(super) fn write_exact(bytes: &[u8]) -> io::Result<()> {
+    if stdout_is_interpreted() {
+        let text = inert(&String::from_utf8_lossy(bytes));
+        return write_unfiltered(io::stdout(), text.as_bytes());
+    }
+    write_unfiltered(io::stdout(), bytes)
+}
+
+/// Whether stdout is a terminal or may be the log of a GitHub job.
+fn stdout_is_interpreted() -> bool {
+    io::stdout().is_terminal() || std::env::var_os("GITHUB_ACTIONS").is_some_and(|v| v == "true")
+}
+
+/// Copies a guest's console to stdout: byte for byte, or escaped line by line
+/// [where it could act](stdout_is_interpreted).
+pub(super) struct Console {
+    /// The unfinished line; `None` if nothing is escaped.
+    pending: Option<Vec<u8>>,
+}
+
+impl Console {
+    /// Longer lines are broken, in bytes.
+    const MAX_LINE: usize = 64 * 1024;
+
+    pub fn new() -> Self {
+        Self {
+            pending: stdout_is_interpreted().then(Vec::new),
+        }
+    }
+
+    pub fn write(&mut self, bytes: &[u8]) {
+        for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
+            let Some(line) = &mut self.pending else {
+                let _ = write_unfiltered(io::stdout(), piece);
+                continue;
+            };
+            line.extend_from_slice(piece);
+            if line.ends_with(b"\n") || line.len() >= Self::MAX_LINE {
+                self.flush();
+            }
+        }
+    }
+
+    /// Prints the unfinished line, and ends it so that what follows cannot complete a command.
+    pub fn flush(&mut self) {
+        if let Some(line) = self.pending.as_mut().filter(|line| !line.is_empty()) {
+            print(&(text::line(&String::from_utf8_lossy(line), usize::MAX) + "\n"));
+            line.clear();
+        }
+    }
+}
+
+/// Prints an error to stderr, in colours unless its own text contains an escape sequence.
+pub(super) fn print_error(report: &Report) {
+    let mut plain = String::new();
+    let handler = GraphicalReportHandler::new_themed(GraphicalTheme::none()).with_links(false);
+    let _ = handler.render_report(&mut plain, report.as_ref());
+    if plain.contains('\u{1b}') {
+        say(&plain);
+    } else {
+        write_above_bars(&inert_colored(&format!("{report:?}")));
+    }
+}
+
+/// Prints clap's help, or a usage error, which repeats the offending argument.
+pub(super) fn print_usage(error: &clap::Error) -> io::Result<()> {
+    let colored = error.render().ansi().to_string();
+    if error.use_stderr() && inert_colored(&colored) != colored {
+        say(error.render().to_string().trim_end());
+        return Ok(());
+    }
+    error.print()
+}
+
+/// Writes and flushes. A reader that went away, as in `chaosrun list | head`, is not an error.
+pub(super) fn write_unfiltered(mut to: impl Write, bytes: &[u8]) -> io::Result<()> {
+    match to.write_all(bytes).and_then(|()| to.flush()) {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        other => other,
+    }
+}
