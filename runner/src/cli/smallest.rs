@@ -1,6 +1,7 @@
 //! The fewest faults that show a finding. Each try is a scenario of its own, which is run from where all
 //! nodes are ready.
 
+use std::convert::Infallible;
 use std::io::IsTerminal;
 use std::path::Path;
 use std::time::Duration;
@@ -17,8 +18,9 @@ use crate::artifact::Store;
 use crate::explore::burst::Burst;
 use crate::explore::ground::{Source, Trouble};
 use crate::explore::minimize::{First, Smallest, minimize};
-use crate::explore::trials::{Trial, Trials};
+use crate::explore::trials::{Trial, Trials, is_inconclusive};
 use crate::explore::written::{Difference, Step};
+use crate::outcome::text::short_line;
 use crate::outcome::time::counted;
 use crate::plan::Plan;
 use crate::plan::kernel::KernelName;
@@ -81,32 +83,29 @@ impl Finding<'_> {
             None
         })?;
         let changed = |one: &Difference| one.decisions.len() + one.redraws.len();
-        let (left, of) = match &smallest.difference.faults {
-            Some(left) => (
-                left.len(),
-                counted(smallest.faults_before as u64, "fault", "faults"),
-            ),
-            None => (
-                changed(&smallest.difference),
-                counted(
+        let claim = match &smallest.difference.faults {
+            Some(_) => smallest.claim(),
+            None => {
+                let all = counted(
                     changed(drawn) as u64,
                     "changed decision",
                     "changed decisions",
-                ),
-            ),
+                );
+                smallest.claim_about(changed(&smallest.difference), &all)
+            }
         };
-        let most = if smallest.complete { "" } else { "at most " };
+        let property = short_line(&self.property);
         say(&format!(
-            "chaosrun: {} needs {most}{left} of {of} ({})",
-            self.property, smallest.tried,
+            "chaosrun: `{property}` {claim} ({})",
+            smallest.tried
         ));
         Some(smallest)
     }
 
     fn say_left(&self, why: &str) {
         say(&format!(
-            "chaosrun: the faults of {} are left as they were drawn: {why}",
-            self.property
+            "chaosrun: the faults of `{}` were not minimized: {why}",
+            short_line(&self.property)
         ));
     }
 
@@ -117,7 +116,8 @@ impl Finding<'_> {
         }
         let fails = |difference: &Difference| {
             let (plan, outcome) = self.outcome(folder, difference)?;
-            outcome.violates(&plan, &self.property)
+            let is_decided = !is_inconclusive(&outcome.judgements, &self.property);
+            (outcome.violates(&plan, &self.property)).filter(|_| is_decided)
         };
         for node in self.sweep.images.iter().rev().take(NODES) {
             let mut fewer = smallest.difference.clone();
@@ -134,13 +134,24 @@ impl Finding<'_> {
                 && fails(&undisturbed) == Some(false)
             {
                 say(&format!(
-                    "chaosrun: {} does not need {}",
-                    self.property, node.node
+                    "chaosrun: `{}` does not need {}: it also fails without that node",
+                    short_line(&self.property),
+                    node.node
                 ));
-                // This cluster was tried without all faults, and not without each of several.
-                smallest.complete &= fewer.faults.iter().flatten().count() <= 1;
                 smallest.difference = fewer;
             }
+        }
+        if smallest.complete && !smallest.difference.left_out.is_empty() {
+            // The removals so far were tried on the whole cluster.
+            let Ok(()) = smallest.confirm::<Infallible>(|candidates| {
+                let mut in_doubt = false;
+                let found = candidates.iter().position(|candidate| {
+                    let result = (!interrupt::is_set()).then(|| fails(candidate)).flatten();
+                    in_doubt |= result.is_none();
+                    result == Some(true)
+                });
+                Ok((found.map_or(First::None, First::Shows), in_doubt))
+            });
         }
     }
 
@@ -206,10 +217,10 @@ impl Finding<'_> {
             return Ok(None);
         };
         let reducing = Reducing::new(&self.property);
-        let (mut spent, mut tried, mut most, mut in_doubt) = (0, 0, 0, false);
-        let mut shows = |some: &[Difference], behind_ns, budgets: u64| -> Result<First, Trouble> {
+        let (mut spent, mut tried, mut most) = (0, 0, 0);
+        let mut shows = |some: &[Difference], behind_ns, budgets: u64| -> Result<_, Trouble> {
             if spent > budgets * most {
-                return Ok(First::Unknown);
+                return Ok((First::Unknown, false));
             }
             reducing.try_with(some[0].faults.as_ref().map_or(0, Vec::len), tried);
             let trials_of = some.iter().map(|one| self.trial(folder, one, behind_ns));
@@ -220,25 +231,28 @@ impl Finding<'_> {
             }
             spent += first.instructions;
             tried += some.len();
-            in_doubt |= first.in_doubt;
-            Ok(first.found.map_or(First::None, First::Shows))
+            Ok((
+                first.found.map_or(First::None, First::Shows),
+                first.in_doubt,
+            ))
         };
         let mut smallest = minimize(from, behind_ns.is_some(), &mut |some| {
-            shows(some, behind_ns, 1)
+            Ok::<_, Trouble>(shows(some, behind_ns, 1)?.0)
         })?;
         if let (Some(smallest), Some(burst)) = (&mut smallest, burst) {
             let behind_ns = Some((at_ns - burst.last_ns()) * 3 / 2 + LONGER_NS / 10);
             // It has as much again as what was tried so far.
             burst.reduce(&self.drawn(), smallest, &mut |some| {
-                shows(some, behind_ns, 2)
+                Ok::<_, Trouble>(shows(some, behind_ns, 2)?.0)
             })?;
         }
-        drop(reducing);
         if let Some(smallest) = &mut smallest {
-            smallest.complete &= !in_doubt;
+            // These runs are not cut short, and have a budget of their own.
+            smallest.confirm(|some| shows(some, None, 3))?;
         }
+        drop(reducing);
         if smallest.is_none() && !interrupt::is_set() {
-            self.say_left("they do not show it by themselves");
+            self.say_left("one run with only these faults, at fixed times, did not fail");
         }
         Ok(smallest)
     }
@@ -276,6 +290,7 @@ struct Reducing(Option<ProgressBar>);
 
 impl Reducing {
     fn new(property: &str) -> Self {
+        let title = format!("minimizing the faults of `{}`", short_line(property));
         let bar = std::io::stderr().is_terminal().then(|| {
             let screen = MultiProgress::new();
             let bar = screen.add(ProgressBar::new_spinner());
@@ -283,14 +298,12 @@ impl Reducing {
             if let Ok(style) = ProgressStyle::with_template("{spinner} {prefix}, {msg}") {
                 bar.set_style(style);
             }
-            bar.set_prefix(format!("looking for the faults that {property} needs"));
+            bar.set_prefix(title.clone());
             bar.enable_steady_tick(Duration::from_millis(100));
             bar
         });
         if bar.is_none() {
-            say(&format!(
-                "chaosrun: looking for the faults that {property} needs"
-            ));
+            say(&format!("chaosrun: {title}"));
         }
         Self(bar)
     }

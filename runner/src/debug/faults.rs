@@ -1,18 +1,19 @@
 //! The faults of a recorded run: which there were, a run without one of them, and one with another.
 
-use std::fmt::Write;
 use std::path::Path;
 
 use chaosrun_vmm::tape::Tape;
 
 use crate::explore::written::Step;
+use crate::kdl_writer::Node;
 use crate::outcome::event::EventKind;
 use crate::plan::fault::Faults;
 use crate::plan::{NamesOnly, Plan, compile};
 use crate::run::Outcome;
 use crate::run::director::happens;
+use crate::scenario::diag::Diags;
 use crate::scenario::units::{duration, size};
-use crate::scenario::{Loaded, load_text, source::Language};
+use crate::scenario::{Loaded, kdl, load_text, source::Language};
 
 /// What a fault that is put in is called in messages.
 pub const NAME: &str = "the fault";
@@ -68,6 +69,14 @@ impl Happened {
 /// # Errors
 /// What is wrong with it, as with any scenario.
 pub fn put_in(plan: &mut Plan, at_ns: u64, fault: &str) -> Result<(), Box<Loaded>> {
+    // Unbalanced braces would reach out of the fault's block, so its syntax is checked by itself first.
+    let mut syntax = Diags::default();
+    kdl::parse(fault, 0, &mut syntax);
+    if syntax.has_errors() {
+        let mut loaded = load_text(fault, Language::Kdl, NAME, Path::new(""));
+        loaded.diags = syntax;
+        return Err(Box::new(loaded));
+    }
     let text = stage(plan, at_ns, fault);
     let mut loaded = load_text(&text, Language::Kdl, NAME, Path::new(""));
     let compiled = loaded
@@ -106,47 +115,40 @@ fn is_taken(faults: &Faults, name: &str) -> bool {
 fn stage(plan: &Plan, at_ns: u64, fault: &str) -> String {
     let run_ns = plan.run.duration_ns;
     let quiet = duration(run_ns.saturating_sub(plan.faults.quiet_from_ns));
-    let (at, run) = (duration(at_ns), duration(run_ns));
-    // What the user wrote is on a line of its own, which messages show.
-    let mut text = format!(
-        "scenario \"what if\" schema=1 {{ faults {{ quiet {quiet:?}; at {at:?} {{\n{fault}\n}} }}\n\
-         run duration={run:?}\n"
-    );
-    for network in &plan.networks {
-        let _ = writeln!(text, "network {:?}", network.name);
-    }
-    for guest in plan.guests.keys() {
-        let _ = writeln!(text, "guest {guest:?} binary=\"program\"");
-    }
-    for node in &plan.nodes {
-        let _ = writeln!(
-            text,
-            "node {:?} {{ memory {:?}",
-            node.name,
-            size(node.memory_bytes)
-        );
-        let guests = node
-            .workloads
-            .iter()
-            .map(|workload| ("guest", &workload.guest));
-        let networks = node.nics.iter().map(|nic| ("network", &nic.network));
-        let tags = node.tags.iter().map(|tag| ("tag", tag));
-        let roles = node.roles.iter().map(|role| ("role", role));
-        for (key, value) in guests.chain(networks).chain(tags).chain(roles) {
-            let _ = writeln!(text, "{key} {value:?}");
-        }
-        for disk in &node.disks {
-            let _ = writeln!(
-                text,
-                "disk {:?} size={:?}",
-                disk.name,
-                size(disk.size_bytes)
-            );
-        }
-        text.push_str("}\n");
-    }
-    text.push_str("}\n");
-    text
+    let faults = Node::new("faults")
+        .child(
+            Node::new("at")
+                .arg(duration(at_ns))
+                .verbatim_children(fault),
+        )
+        .child(Node::new("quiet").arg(quiet));
+    let named = |key: &str, name: &String| Node::new(key).arg(name.as_str());
+    let guest = |name| named("guest", name).prop("binary", "program");
+    let nodes = plan.nodes.iter().map(|node| {
+        let disks = node.disks.iter();
+        named("node", &node.name)
+            .child(Node::new("memory").arg(size(node.memory_bytes)))
+            .children(node.workloads.iter().map(|one| named("guest", &one.guest)))
+            .children(node.nics.iter().map(|nic| named("network", &nic.network)))
+            .children(node.tags.iter().map(|tag| named("tag", tag)))
+            .children(node.roles.iter().map(|role| named("role", role)))
+            .children(
+                disks.map(|disk| named("disk", &disk.name).prop("size", size(disk.size_bytes))),
+            )
+    });
+    Node::new("scenario")
+        .arg("what if")
+        .prop("schema", 1)
+        .child(faults)
+        .child(Node::new("run").prop("duration", duration(run_ns)))
+        .children(
+            plan.networks
+                .iter()
+                .map(|network| named("network", &network.name)),
+        )
+        .children(plan.guests.keys().map(guest))
+        .children(nodes)
+        .into_file("")
 }
 
 #[cfg(test)]
@@ -213,6 +215,7 @@ mod tests {
             (0, "explode"),
             (0, ""),
             (0, "}"),
+            (0, "kill \"n1\" }; at \"2s\" { kill \"n2\""),
             (9_000_000_000, "kill \"n1\""),
         ] {
             let mut changed = plan();

@@ -12,6 +12,7 @@ use chaosrun_vmm::tape::Tape;
 use super::minimize::{AT_ONCE, First, Shows, Smallest};
 use super::tries::Try;
 use super::written::{Cue, Difference, Step};
+use crate::kdl_writer::entry_text;
 use crate::outcome::event::{Event, EventKind};
 use crate::plan::model::Fork;
 use crate::run::OWN_EVENTS;
@@ -51,7 +52,7 @@ impl Told {
     fn of(event: &Event, ready_ns: u64) -> Option<Self> {
         let what = match &event.kind {
             EventKind::Guest { name, .. } if OWN_EVENTS.contains(&name.as_str()) => return None,
-            EventKind::Guest { name, .. } if is_plain(name) => format!("{name:?}"),
+            EventKind::Guest { name, .. } if is_plain(name) => entry_text(None, name),
             EventKind::Console { line } if is_plain(line) => {
                 // Its numbers are others in another run.
                 let parts = line.split(|letter: char| letter.is_ascii_digit());
@@ -59,7 +60,7 @@ impl Told {
                     .filter(|part| !part.is_empty())
                     .map(regex::escape)
                     .collect();
-                format!("console={:?}", format!("/{}/", parts.join(r"\d+")))
+                entry_text(Some("console"), &format!("/{}/", parts.join(r"\d+")))
             }
             _ => return None,
         };
@@ -146,7 +147,10 @@ impl Burst {
         for some in ways.chunks(AT_ONCE) {
             match shows(some)? {
                 First::None => smallest.tried.add(Try::Burst, some.len()),
-                First::Unknown => break,
+                First::Unknown => {
+                    smallest.tried.out_of_budget = true;
+                    break;
+                }
                 First::Shows(found) => {
                     smallest.tried.add(Try::Burst, found + 1);
                     (smallest.difference, smallest.complete) = (some[found].clone(), false);
@@ -322,9 +326,9 @@ mod tests {
         let text = format!(
             r#"scenario "s" schema=1 {{
                 guest "g" binary="g"; node "a" "b" "c" {{ guest "g" }}
-                faults {{ {} {{ kill "a" }} }}
+                faults {{ {} }}
             }}"#,
-            step.trigger()
+            step.to_kdl()
         );
         let mut loaded = load_text(&text, Language::Kdl, "s.kdl", "".as_ref());
         let plan = compile_all(&mut loaded, &NamesOnly).remove(0).plan;

@@ -14,6 +14,7 @@ use chaosrun_vmm::tape::{Stream, Tape};
 use super::simpler::simpler;
 use super::tries::{Tries, Try};
 use super::written::{Difference, Step};
+use crate::outcome::time::counted;
 use crate::plan::model::Fork;
 
 /// Few faults are some of so many that came last.
@@ -23,6 +24,8 @@ const LAST: usize = 10;
 const FEW: [(usize, usize); 3] = [(0, 4), (1, 32), (6, 64)];
 /// In how many ways it is tried to do without some of the faults, and without forks.
 const WITHOUT: usize = 16;
+/// How many other seeds continue a run from the time of a removed fault.
+const RESEEDS: u64 = 8;
 /// So many are tried at once.
 pub(super) const AT_ONCE: usize = 16;
 /// Moments and durations are rounded down to these, in nanoseconds, as long as that does no harm.
@@ -54,6 +57,64 @@ impl Smallest {
     pub fn kinds(&self) -> BTreeSet<String> {
         let steps = self.difference.faults.iter().flatten();
         steps.map(|step| step.fault.name.clone()).collect()
+    }
+
+    /// What the runs have shown, as the rest of a sentence about the failure: `needs 2 of 14 faults…`.
+    pub(crate) fn claim(&self) -> String {
+        let left = self.difference.faults.as_ref().map_or(0, Vec::len);
+        self.claim_about(left, &counted(self.faults_before as u64, "fault", "faults"))
+    }
+
+    /// The same for `left` of `all`, which are faults or changed decisions.
+    pub(crate) fn claim_about(&self, left: usize, all: &str) -> String {
+        let doubt = match &self.tried {
+            _ if left == 0 => return format!("needs 0 of {all}: it also fails without any"),
+            tried if self.complete => {
+                let rest = match tried.out_of_budget {
+                    true => "the budget ended the search for other timings",
+                    false => "other timings may need fewer",
+                };
+                return format!(
+                    "needs {left} of {all} in this run: removing any one made it stop failing; {rest}"
+                );
+            }
+            tried if tried.inconclusive => "a run with one of them removed was inconclusive",
+            _ => "the budget ran out before removing each of them was tried",
+        };
+        format!("needs at most {left} of {all}: {doubt}")
+    }
+
+    /// Runs the final result without each of its faults in turn, or without each changed decision if the
+    /// faults are drawn, and drops those that the failure survives. This decides `complete`: the earlier
+    /// passes tried removals on schedules that were changed afterwards.
+    ///
+    /// `shows` also says whether one of the candidates gave no verdict.
+    pub(crate) fn confirm<E>(
+        &mut self,
+        mut shows: impl FnMut(&[Difference]) -> Result<(First, bool), E>,
+    ) -> Result<(), E> {
+        self.complete = false;
+        'smaller: loop {
+            self.tried.inconclusive = false;
+            for candidates in without_each(&self.difference).chunks(AT_ONCE) {
+                let (first, in_doubt) = shows(candidates)?;
+                match first {
+                    First::Shows(found) => {
+                        self.tried.add(Try::Confirm, found + 1);
+                        self.difference = candidates[found].clone();
+                        continue 'smaller;
+                    }
+                    First::None => self.tried.add(Try::Confirm, candidates.len()),
+                    First::Unknown => {
+                        self.tried.out_of_budget = true;
+                        return Ok(());
+                    }
+                }
+                self.tried.inconclusive |= in_doubt;
+            }
+            self.complete = !self.tried.inconclusive;
+            return Ok(());
+        }
     }
 }
 
@@ -90,7 +151,6 @@ pub fn minimize<E>(
         may_move,
         draws: Tape::new(0).stream("minimize"),
         tried: Tries::default(),
-        enough: false,
     };
     if search
         .first(Try::All, std::slice::from_ref(&from))?
@@ -100,7 +160,7 @@ pub fn minimize<E>(
     }
     let few = search.few(&from)?;
     let mut best = search.fewer(few.unwrap_or(from))?;
-    let complete = !search.enough;
+    let complete = !search.tried.out_of_budget;
     best = search.without_forks(best)?;
     while let Some(plainer) = search.first(Try::Milder, &simpler(&best))? {
         best = plainer;
@@ -121,7 +181,6 @@ struct Attempts<'a, E> {
     behind_ns: u64,
     draws: Stream,
     tried: Tries,
-    enough: bool,
 }
 
 impl<E> Attempts<'_, E> {
@@ -135,7 +194,7 @@ impl<E> Attempts<'_, E> {
                 }
                 First::None => self.tried.add(what, some.len()),
                 First::Unknown => {
-                    self.enough = true;
+                    self.tried.out_of_budget = true;
                     break;
                 }
             }
@@ -225,7 +284,7 @@ impl<E> Attempts<'_, E> {
             }
             parts = parts.min(steps.len());
             let size = steps.len().div_ceil(parts);
-            let without = (0..parts).map(|part| {
+            let without = (0..steps.len().div_ceil(size)).map(|part| {
                 let left = steps.iter().enumerate();
                 let left = left.filter(|(index, _)| index / size != part);
                 left.map(|(_, step)| step.clone()).collect()
@@ -237,12 +296,15 @@ impl<E> Attempts<'_, E> {
                     some.push(self.vary(&best, part.clone(), true));
                 }
             }
+            if steps.len() <= LAST && size == 1 {
+                some.extend((1..=RESEEDS).flat_map(|seed| reseeded_without_each(&best, seed)));
+            }
             match self.first(Try::Fewer, &some)? {
                 Some(smaller) => {
                     best = smaller;
                     parts = parts.saturating_sub(1).max(2);
                 }
-                None if parts == steps.len() => return Ok(best),
+                None if size == 1 => return Ok(best),
                 None => parts *= 2,
             }
         }
@@ -275,6 +337,47 @@ impl<E> Attempts<'_, E> {
         }
         Ok(best)
     }
+}
+
+/// The difference without each of its faults, or without each changed decision if the faults are drawn.
+fn without_each(of: &Difference) -> Vec<Difference> {
+    let without = |index: usize| {
+        let mut fewer = of.clone();
+        match (&mut fewer.faults, index.checked_sub(of.decisions.len())) {
+            (Some(steps), _) => drop(steps.remove(index)),
+            (None, None) => drop(fewer.decisions.remove(index)),
+            (None, Some(index)) => drop(fewer.redraws.remove(index)),
+        }
+        fewer
+    };
+    let decisions = of.decisions.len() + of.redraws.len();
+    (0..of.faults.as_ref().map_or(decisions, Vec::len))
+        .map(without)
+        .collect()
+}
+
+/// Like [`without_each`], but `seed` takes over when the removed fault would have begun.
+///
+/// A fault that comes after the damage can still decide by chance whether a client notices it. These runs
+/// repeat everything up to that fault exactly, and give the rest another chance.
+fn reseeded_without_each(of: &Difference, seed: u64) -> Vec<Difference> {
+    let reseed = |(mut fewer, removed): (Difference, &Step)| {
+        fewer.forks.retain(|fork| fork.at_ns < removed.at_ns);
+        fewer.forks.push(Fork {
+            at_ns: removed.at_ns,
+            faults: Some(seed),
+            inputs: Some(seed),
+            schedule: Some(seed),
+            ..Fork::default()
+        });
+        fewer
+    };
+    let removed = of.faults.iter().flatten();
+    without_each(of)
+        .into_iter()
+        .zip(removed)
+        .map(reseed)
+        .collect()
 }
 
 /// When the last of some faults begins.
@@ -468,6 +571,55 @@ mod tests {
         let found = smallest_by(9, false, shows).expect("it shows with all");
         assert_eq!(nodes(&found.difference), ["n2"]);
         assert_eq!(found.difference.duration_ns, was_ns);
+    }
+
+    #[test]
+    fn a_crash_after_the_damage_is_dropped_even_if_it_helped_to_notice_it() {
+        let (all, was) = (steps(3), difference(Vec::new()).forks);
+        let shows = |one: &Difference| {
+            let faults = one.faults.as_deref().unwrap_or_default();
+            let (early, late): (Vec<_>, Vec<_>) =
+                (one.forks.iter().cloned()).partition(|fork| fork.at_ns < all[2].at_ns);
+            let is_damaged = faults.starts_with(&all[..2]) && early == was;
+            is_damaged && (faults == all || late.iter().any(|fork| fork.inputs == Some(5)))
+        };
+        for may_move in [false, true] {
+            let found = smallest_by(3, may_move, shows).unwrap();
+            assert_eq!(nodes(&found.difference), ["n0", "n1"]);
+        }
+    }
+
+    #[test]
+    fn the_claim_is_only_what_the_final_runs_have_shown() {
+        let claim = |shows: &dyn Fn(&[Difference]) -> (First, bool)| {
+            let mut smallest = Smallest {
+                difference: difference(steps(3)),
+                faults_before: 5,
+                tried: Tries::default(),
+                complete: true,
+            };
+            let Ok(()) = smallest.confirm::<Infallible>(|some| Ok(shows(some)));
+            (smallest.complete, smallest.claim())
+        };
+        let only_n1 = |some: &[Difference]| {
+            let found = some.iter().position(|one| nodes(one).contains(&"n1"));
+            (found.map_or(First::None, First::Shows), false)
+        };
+        for ((complete, claim), expected) in [
+            (claim(&only_n1), "needs 1 of 5 faults in this run"),
+            (claim(&|_| (First::Shows(0), true)), "needs 0 of 5 faults"),
+            (
+                claim(&|_| (First::Unknown, false)),
+                "needs at most 3 of 5 faults: the budget",
+            ),
+            (
+                claim(&|_| (First::None, true)),
+                "needs at most 3 of 5 faults: a run with",
+            ),
+        ] {
+            assert!(claim.starts_with(expected), "{claim}");
+            assert_eq!(complete, !expected.contains("at most"), "{claim}");
+        }
     }
 
     #[test]

@@ -9,7 +9,9 @@ use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::World;
 
 use super::ground::{Source, Stop, Trouble, each};
+use crate::outcome::Verdict;
 use crate::plan::Plan;
+use crate::property::Judgement;
 use crate::run::{End, Progress, Setup, Start, Walker, Watch};
 
 /// A plan to try.
@@ -29,8 +31,8 @@ pub struct Tried {
     pub found: Option<usize>,
     /// The instructions of the trials up to that one, or of all.
     pub instructions: u64,
-    /// Whether one in front of it was [not judged in full](crate::run::Walked::unjudged), and so may have
-    /// violated the property unseen.
+    /// Whether an earlier one could not be run, was [not judged in full](crate::run::Walked::unjudged) or
+    /// left the property inconclusive.
     pub in_doubt: bool,
 }
 
@@ -98,7 +100,10 @@ impl Trials {
             // What comes behind the first one makes no difference.
             let late = || found.load(Ordering::Relaxed) < *number;
             let Some(trial) = trials[*number].as_ref().filter(|_| !late()) else {
-                return Ok(Ran::default());
+                return Ok(Ran {
+                    in_doubt: true,
+                    ..Ran::default()
+                });
             };
             let watch = &mut Asked {
                 stop,
@@ -141,6 +146,7 @@ impl Trial {
         let walked = walker.walk_as_planned(&from, tape, until_ns, watch)?;
         *slot = Some(walker.into_world());
         let violates = walked.violates(property);
+        let is_undecided = is_inconclusive(&walked.verdicts, property);
         if let Some(End::Stopped(why)) = walked.end
             && !(watch.unless)()
         {
@@ -148,10 +154,16 @@ impl Trial {
         }
         Ok(Ran {
             violates: violates == Some(true),
-            in_doubt: violates.is_none(),
+            in_doubt: violates.is_none() || is_undecided,
             instructions: walked.instructions,
         })
     }
+}
+
+/// Whether `property` was checked and could not be decided.
+pub(crate) fn is_inconclusive(results: &[Judgement], property: &str) -> bool {
+    (results.iter())
+        .any(|result| result.name == property && result.verdict == Verdict::Inconclusive)
 }
 
 /// Asks whoever watches, and whether what is run still makes a difference.

@@ -1,14 +1,15 @@
 //! What a search has found, as a scenario that shows it: the one that was explored, with what makes the
 //! difference.
 
-use std::fmt::Write;
 use std::path::{Component, Path, PathBuf};
 
+use kdl::KdlEntry;
+
+use crate::kdl_writer::{self, Node};
 use crate::outcome::event::{EventKind, Fault};
 use crate::plan::Plan;
 use crate::plan::model::{Decision, Fork, Redraw, Run};
 use crate::run::Outcome;
-use crate::run::director::kdl;
 use crate::scenario::scalar::duration_range;
 use crate::scenario::units::duration;
 
@@ -48,18 +49,19 @@ impl Step {
         }
     }
 
-    /// When it happens, in the language.
-    pub(super) fn trigger(&self) -> String {
-        match &self.cue {
-            None => format!("at {:?}", duration(self.at_ns)),
-            Some(Cue {
-                what,
-                node,
-                delay_ns,
-            }) => {
-                format!("after {what} on={node:?} delay={:?}", duration(*delay_ns))
+    /// The fault inside its trigger, as a `faults` block has it.
+    pub(super) fn to_kdl(&self) -> Node {
+        let trigger = match &self.cue {
+            None => Node::new("at").arg(duration(self.at_ns)),
+            Some(cue) => {
+                let signal = KdlEntry::parse(&cue.what);
+                Node::new("after")
+                    .entry(signal.unwrap_or_else(|_| KdlEntry::new(cue.what.as_str())))
+                    .prop("on", cue.node.as_str())
+                    .prop("delay", duration(cue.delay_ns))
             }
-        }
+        };
+        trigger.child(kdl_writer::fault(&self.fault)).inline()
     }
 
     /// The faults of a run, in order.
@@ -151,52 +153,38 @@ pub fn scenario(
     folder: &Path,
     difference: &Difference,
 ) -> String {
-    let mut text = String::new();
-    for line in about.lines() {
-        let _ = writeln!(text, "// {line}");
-    }
-    let _ = writeln!(text, "scenario {name:?} schema=1 {{");
-    let _ = write!(
-        text,
-        "    include {:?}",
-        relative(original, folder).display().to_string()
-    );
-    if !plan.variant.is_empty() {
-        let _ = write!(text, " variant={:?}", plan.variant);
-    }
-    let faults = &difference.faults;
-    let without = match faults {
+    let without = match difference.faults {
         Some(_) => "explore,faults,run",
         None => "explore,run",
     };
-    let _ = writeln!(text, " without={without:?}");
-    let _ = writeln!(text, "    model {}", plan.model);
-    for node in &difference.left_out {
-        let _ = writeln!(text, "    leave-out {node:?}");
-    }
-    text.push('\n');
-    if let Some(steps) = faults {
-        let quiet = plan
-            .run
-            .duration_ns
-            .saturating_sub(plan.faults.quiet_from_ns);
-        let _ = writeln!(text, "    faults {{");
-        for step in steps {
-            let _ = writeln!(
-                text,
-                "        {} {{ {} }}",
-                step.trigger(),
-                kdl(&step.fault)
-            );
-        }
-        let _ = writeln!(text, "        quiet {:?}\n    }}\n", duration(quiet));
-    }
-    run(&mut text, &plan.run, difference);
-    text.push_str("}\n");
-    text
+    let include = Node::new("include")
+        .arg(relative(original, folder).to_string_lossy())
+        .prop(
+            "variant",
+            Some(plan.variant.as_str()).filter(|name| !name.is_empty()),
+        )
+        .prop("without", without);
+    let left_out =
+        (difference.left_out.iter()).map(|node| Node::new("leave-out").arg(node.as_str()));
+    let quiet_ns = (plan.run.duration_ns).saturating_sub(plan.faults.quiet_from_ns);
+    let faults = difference.faults.as_ref().map(|steps| {
+        Node::new("faults")
+            .children(steps.iter().map(Step::to_kdl))
+            .child(Node::new("quiet").arg(duration(quiet_ns)))
+            .after_blank_line()
+    });
+    Node::new("scenario")
+        .arg(name)
+        .prop("schema", 1)
+        .child(include)
+        .child(Node::new("model").arg(plan.model))
+        .children(left_out)
+        .children(faults)
+        .child(run(&plan.run, difference).after_blank_line())
+        .into_file(about)
 }
 
-fn run(text: &mut String, run: &Run, difference: &Difference) {
+fn run(run: &Run, difference: &Difference) -> Node {
     let Difference {
         faults: _,
         left_out: _,
@@ -206,67 +194,39 @@ fn run(text: &mut String, run: &Run, difference: &Difference) {
         redraws,
         duration_ns,
     } = difference;
-    let _ = write!(
-        text,
-        "    run duration={:?} seed={seed} hash-every={:?}",
-        duration(*duration_ns),
-        duration(run.hash_every_ns)
-    );
-    if !run.stop_on_failure {
-        text.push_str(" stop-on-failure=#false");
-    }
-    if run.wall_limit_ns > WALL_LIMIT_NS {
-        let _ = write!(text, " wall-limit={:?}", duration(run.wall_limit_ns));
-    }
-    if forks.is_empty() && decisions.is_empty() && redraws.is_empty() {
-        text.push('\n');
-        return;
-    }
-    text.push_str(" {\n");
-    for fork in forks {
-        let _ = write!(text, "        fork {:?}", duration(fork.at_ns));
-        let seeds = [
-            ("faults", fork.faults),
-            ("inputs", fork.inputs),
-            ("schedule", fork.schedule),
-            ("steps", fork.steps.map(u64::from)),
-        ];
-        for (topic, seed) in seeds {
-            if let Some(seed) = seed {
-                let _ = write!(text, " {topic}={seed}");
-            }
-        }
-        for (manner, is_on) in [("storms", fork.storms), ("ambushes", fork.ambushes)] {
-            if let Some(is_on) = is_on {
-                let _ = write!(text, " {manner}=#{is_on}");
-            }
-        }
-        text.push('\n');
-    }
-    for Decision {
-        stream,
-        number,
-        value,
-    } in decisions
-    {
-        let _ = writeln!(
-            text,
-            "        decide {stream:?} number={number} value={value}"
-        );
-    }
-    for Redraw {
-        stream,
-        number,
-        count,
-        seed,
-    } in redraws
-    {
-        let _ = writeln!(
-            text,
-            "        redraw {stream:?} number={number} count={count} seed={seed}"
-        );
-    }
-    text.push_str("    }\n");
+    let fork = |fork: &Fork| {
+        Node::new("fork")
+            .arg(duration(fork.at_ns))
+            .prop("faults", fork.faults)
+            .prop("inputs", fork.inputs)
+            .prop("schedule", fork.schedule)
+            .prop("steps", fork.steps)
+            .prop("storms", fork.storms)
+            .prop("ambushes", fork.ambushes)
+    };
+    let decide = |decision: &Decision| {
+        Node::new("decide")
+            .arg(decision.stream.as_str())
+            .prop("number", decision.number)
+            .prop("value", decision.value)
+    };
+    let redraw = |redraw: &Redraw| {
+        Node::new("redraw")
+            .arg(redraw.stream.as_str())
+            .prop("number", redraw.number)
+            .prop("count", redraw.count)
+            .prop("seed", redraw.seed)
+    };
+    let wall_limit = (run.wall_limit_ns > WALL_LIMIT_NS).then(|| duration(run.wall_limit_ns));
+    Node::new("run")
+        .prop("duration", duration(*duration_ns))
+        .prop("seed", *seed)
+        .prop("hash-every", duration(run.hash_every_ns))
+        .prop("stop-on-failure", (!run.stop_on_failure).then_some(false))
+        .prop("wall-limit", wall_limit)
+        .children(forks.iter().map(fork))
+        .children(decisions.iter().map(decide))
+        .children(redraws.iter().map(redraw))
 }
 
 /// The way from a folder to a file; the file's own path if there is none.
@@ -309,8 +269,7 @@ mod tests {
             }],
             ..Difference::default()
         };
-        let mut text = String::new();
-        super::run(&mut text, &run, &difference);
+        let text = super::run(&run, &difference).to_string();
         assert!(
             text.contains(r#"decide "n1/sdk/" number=3 value=7"#),
             "{text}"
@@ -330,7 +289,7 @@ mod tests {
         let few = rounded(10_000_000);
         assert_eq!(few.at_ns, 16_230_000_000);
         assert_eq!(
-            kdl(&few.fault),
+            kdl_writer::fault(&few.fault).to_string(),
             r#"disk-slow target="n1" by="10ms..40ms" chance="37%" jitter="30ms" for="1410ms""#
         );
         // A time of zero would be another fault.

@@ -97,7 +97,7 @@ fn sigterm_is_as_good_and_seeds_that_did_not_run_are_told() {
 fn a_finding_outlives_a_signal_while_it_is_reduced() {
     let place = forgetful("400ms", r#"run duration="1s"; explore mode="random""#);
     let is_cut_short = || {
-        let ran = while_it_runs(&place, &[], "looking for the faults", |child| {
+        let ran = while_it_runs(&place, &[], "minimizing the faults", |child| {
             signal(child, "TERM")
         });
         ran.exits(PROPERTY_FAILED).judges("monotonic", "fail");

@@ -1,0 +1,137 @@
+//! Text from guests and scenarios stays text in every output, and reports claim only what was checked.
+
+use std::fs;
+
+use crate::exploring::{chaosrun, forgetful};
+use crate::program::{INVALID_SCENARIO, PASSED, PROPERTY_FAILED, Place, Ran};
+
+/// The body of a JSON string that would end a KDL comment, retitle a terminal and command a CI runner.
+const MESSAGE: &str = r"lost\rguest x build=y\u2028\u001b]2;t\u0007\u009b2J\u202e\n::warning::a ##[group]b [[ATTACHMENT|/c]]";
+
+/// A scenario with an active name and description, whose guest violates an assertion with [`MESSAGE`].
+fn noisy() -> Place {
+    let assertion = format!(
+        r#"{{"antithesis_assert":{{"hit":true,"must_hit":true,"assert_type":"always","condition":false,
+        "display_type":"Always","id":"1","message":"{MESSAGE}","details":null,
+        "location":{{"class":"","function":"","file":"f","begin_line":1,"begin_column":1}}}}}}"#
+    )
+    .replace('\n', "");
+    Place::new(&format!(
+        r####"scenario "n\u{{1b}}[2J\n::warning::a ##[group]b" schema=1 {{
+    description "d\u{{1b}}]2;t\u{{7}}\r::warning::a"
+    kernel "tiny"
+    guest "g" {{
+        packages "busybox-static"
+        command "busybox" "sh" "-c" #"sleep 1; echo "$0" | tee $ANTITHESIS_SDK_LOCAL_OUTPUT; sleep 9"# \
+            ###"{assertion}"###
+    }}
+    node "n1" {{ guest "g"; memory "64MiB"; }}
+    ready after="500ms"
+    run duration="2s"
+}}"####
+    ))
+}
+
+/// Makes sure that nothing in `output` acts, other than chaosrun's own error annotations.
+#[track_caller]
+fn assert_inert(output: &str) {
+    for line in output.split('\n') {
+        let is_active = |c: char| (c.is_control() && c != '\t') || "\u{2028}\u{202e}".contains(c);
+        let is_command = line.trim_start().starts_with("::") && !line.starts_with("::error file=");
+        assert!(
+            !line.contains(is_active) && !is_command && !line.contains("##["),
+            "{line:?}"
+        );
+    }
+}
+
+/// Runs a subcommand as on GitHub, and checks both of its streams.
+#[track_caller]
+fn run_inert(place: &Place, args: &[&str]) -> Ran {
+    let mut command = chaosrun(place, args);
+    command.env("GITHUB_ACTIONS", "true").env("NO_COLOR", "1");
+    let ran = place.ran(command.env_remove("GITHUB_STEP_SUMMARY"));
+    assert_inert(&ran.stdout);
+    assert_inert(&ran.stderr);
+    ran
+}
+
+#[test]
+fn a_guests_message_is_text_in_a_finding_and_in_every_subcommand() {
+    let place = noisy();
+    let explore = [
+        "explore",
+        "test.kdl",
+        "-j1",
+        "--rounds",
+        "1",
+        "--branches",
+        "1",
+        "--out",
+        "out",
+    ];
+    let ran = run_inert(&place, &explore);
+    ran.exits(PROPERTY_FAILED).says("\n::error file=");
+    let text = |name: &str| String::from_utf8(ran.file(name)).unwrap();
+    assert_inert(&text("report.txt"));
+    assert!(!text("junit.xml").contains("[[ATTACHMENT|/c"));
+    let scenario = text("findings/001/scenario.kdl");
+    let mut code = scenario
+        .split(['\n', '\r', '\u{2028}'])
+        .filter(|line| !line.starts_with("//"));
+    assert!(
+        scenario.contains("build=y") && !code.any(|line| line.contains("build=")),
+        "{scenario}"
+    );
+
+    let finding = "out/findings/001";
+    for args in [
+        &["check", "out/findings/001/scenario.kdl"][..],
+        &["plan", "test.kdl"],
+        &["list", "test.kdl"],
+        &["info", finding],
+        &["info", finding, "--events"],
+        &["info", finding, "--scenario"],
+        &["reproduce", finding, "-j1"],
+        &["replay", finding, "-j1"],
+        &["triage", finding, "-j1"],
+    ] {
+        run_inert(&place, args).exits(PASSED);
+    }
+    let json = run_inert(&place, &["info", finding, "--json"]).stdout;
+    let recording: serde_json::Value = serde_json::from_str(&json).unwrap();
+    let name = recording["plan"]["name"].as_str().unwrap();
+    assert!(
+        name.starts_with("n\u{1b}[2J\n::warning::a ##[group]b"),
+        "{name:?}"
+    );
+}
+
+#[test]
+fn file_names_and_source_lines_are_text_in_errors() {
+    let place = Place::new("");
+    let name = "a\u{1b}[8m\n::warning::b ##[group].kdl";
+    let source = "scenario \"s\" schema=1 {\n::warning::c \"\u{1b}]2;t\u{7} ##[group]\"\n}\n";
+    fs::write(place.path(name), source).unwrap();
+    for format in ["human", "narrated", "json", "github"] {
+        run_inert(&place, &["check", name, "--message-format", format]).exits(INVALID_SCENARIO);
+    }
+    for subcommand in ["list", "fmt", "info", "new", "doctor"] {
+        assert_ne!(
+            run_inert(&place, &[subcommand, name]).code,
+            PASSED,
+            "{subcommand}"
+        );
+    }
+}
+
+#[test]
+fn a_minimized_finding_says_which_runs_were_tried() {
+    let place = forgetful("400ms", r#"run duration="1s""#);
+    place.run(&[]).exits(PROPERTY_FAILED).says("checked ");
+    let ran = place.ran(&mut chaosrun(&place, &["minimize", "out", "-j1"]));
+    ran.says("without one of those left")
+        .says("removing any one made this run stop failing");
+    let scenario = fs::read_to_string(place.path("out/minimal/findings/001/scenario.kdl")).unwrap();
+    assert!(scenario.contains("// It needs 1 of "), "{scenario}");
+}
