@@ -7,9 +7,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use chaosrun_protocol::InitReport;
-use chaosrun_protocol::control::{Command, MAX_LINE};
+use chaosrun_protocol::control::{Command, MAX_LINE, RESEED_LINE};
 
-use crate::{report, sys};
+use crate::{identity, report, sys};
 
 const DEVICE: &str = "/dev/hvc0";
 /// How long the driver may take to make the device.
@@ -81,6 +81,9 @@ impl Control {
                 Ok(_) | Err(_) => self.file = None,
             }
         }
+        if std::mem::take(&mut self.lines.reseed) {
+            identity::reseed();
+        }
         commands
             .into_iter()
             .filter_map(|line| match line {
@@ -120,6 +123,8 @@ fn open_device() -> std::io::Result<File> {
 struct Lines {
     line: Vec<u8>,
     too_long: bool,
+    /// Whether [`RESEED_LINE`] has arrived.
+    reseed: bool,
 }
 
 impl Lines {
@@ -138,6 +143,10 @@ impl Lines {
         }
         let line = String::from_utf8_lossy(&line);
         if line.trim().is_empty() {
+            return None;
+        }
+        if line.trim() == RESEED_LINE.trim() {
+            self.reseed = true;
             return None;
         }
         Some(Command::from_line(&line).map_err(|error| format!("not a command: {error}")))
@@ -162,6 +171,13 @@ mod tests {
         let expected = [Action::MemoryRelease { of: 7 }, Action::ClockFollow {}];
         let actions: Vec<_> = commands.into_iter().map(|c| c.unwrap().action).collect();
         assert_eq!(actions, expected);
+    }
+
+    #[test]
+    fn the_reseed_line_is_noted_and_not_answered() {
+        let mut lines = Lines::default();
+        assert!(push_all(&mut lines, RESEED_LINE.as_bytes()).is_empty());
+        assert!(lines.reseed);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::process::Command;
 use chaosrun_protocol::node::{Mount, Workload};
 
 use crate::workload::ENVIRONMENT;
-use crate::{report, sys};
+use crate::{mounts, report, sys};
 
 const DIRECTORY: &str = "/dev/disk/by-id";
 
@@ -37,6 +37,12 @@ pub fn name_all() {
 pub fn mount_all(mounts: &[Mount], owner: Option<(u32, u32)>) -> bool {
     let mut good = true;
     for mount in mounts {
+        if mounts::has_entries(&mount.path) {
+            let Mount { disk, path, .. } = mount;
+            eprintln!(
+                "init: warning: the disk {disk} hides the files that the guest has in {path}"
+            );
+        }
         let what = format_args!("mount the disk {} at {}", mount.disk, mount.path);
         good &= report::attempt(what, self::mount(mount, owner)).is_some();
     }

@@ -33,8 +33,8 @@ pub fn ask() -> NodeConfig {
     })
 }
 
-/// Makes the kernel's random numbers this life's own. They were those of what it booted, which are the same
-/// in each life.
+/// Seeds the kernel's random number generator from the tape: after the boot, which all nodes and restarts
+/// share, and again when the run's seed replaces the one that got the cluster ready.
 pub fn reseed() {
     if chaosrun_sdk::init() != Connection::Machine {
         return;

@@ -21,6 +21,7 @@ mod gather;
 mod identity;
 mod kcov;
 mod keeper;
+mod launch;
 mod lines;
 mod maelstrom;
 mod memory;
@@ -43,7 +44,7 @@ mod workload;
 use std::path::Path;
 
 fn main() {
-    let mut words = std::env::args();
+    let mut words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
     if words.next().is_some_and(|name| name.ends_with(tell::NAME)) {
         std::process::exit(tell::run(&words.collect::<Vec<_>>()));
     }

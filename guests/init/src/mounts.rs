@@ -1,9 +1,18 @@
 //! The file systems that programs expect.
 
 use std::fs;
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::Path;
 
 use crate::sys;
+
+/// In memory, unless that would hide the guest's files or bypass a disk at `/`.
+pub const TMP: &str = "/tmp";
+/// Always in memory, and starts with what the guest has there.
+pub const RUN: &str = "/run";
+/// Where the initial RAM disk's `/run` is while a tmpfs is mounted in its place.
+const ORIGINAL_RUN: &str = "/.chaosrun/run";
 
 struct Mount {
     kind: &'static str,
@@ -17,8 +26,8 @@ const MOUNTS: [Mount; 7] = [
     mount("devtmpfs", "/dev", "mode=755", true),
     mount("proc", "/proc", "", true),
     mount("sysfs", "/sys", "", true),
-    mount("tmpfs", "/run", "mode=755", true),
-    mount("tmpfs", "/tmp", "mode=1777", true),
+    mount("tmpfs", RUN, "mode=755", true),
+    mount("tmpfs", TMP, "mode=1777", true),
     mount("devpts", "/dev/pts", "mode=620,ptmxmode=666", false),
     mount("tmpfs", "/dev/shm", "mode=1777", false),
 ];
@@ -54,7 +63,11 @@ pub fn outermost() -> impl Iterator<Item = &'static str> {
 
 /// Mounts them, and takes the console for what this process and its children say.
 pub fn mount_all() {
-    for mount in &MOUNTS {
+    let set_aside =
+        || fs::create_dir_all(ORIGINAL_RUN).and_then(|()| fs::rename(RUN, ORIGINAL_RUN));
+    let has_run = has_entries(RUN) && set_aside().is_ok();
+    let has_tmp = has_entries(TMP);
+    for mount in MOUNTS.iter().filter(|mount| !(has_tmp && mount.at == TMP)) {
         let _ = fs::create_dir_all(mount.at);
         // A kernel may have mounted it already.
         let result = sys::mount(mount.kind, mount.at, mount.data);
@@ -67,11 +80,59 @@ pub fn mount_all() {
     }
     for (target, link) in LINKS {
         if !Path::new(link).exists() {
-            let _ = std::os::unix::fs::symlink(target, link);
+            let _ = symlink(target, link);
         }
     }
     if let Err(error) = sys::take_console() {
         eprintln!("init: can't open the console: {error}");
     }
+    if has_run && let Err(error) = copy_missing(Path::new(ORIGINAL_RUN), Path::new(RUN)) {
+        eprintln!("init: can't copy the guest's files in {RUN}: {error}");
+    }
+    if has_tmp && let Err(error) = share_tmp() {
+        eprintln!("init: can't make {TMP} writable: {error}");
+    }
     let _ = sys::allow_open_files(65_536, 524_288);
+}
+
+/// Whether a path is a directory that is not empty, and not a symbolic link to one.
+pub fn has_entries(path: impl AsRef<Path>) -> bool {
+    let path = path.as_ref();
+    !path.is_symlink() && fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_some())
+}
+
+/// Lets every user write to a `/tmp` that is part of the root file system.
+pub fn share_tmp() -> io::Result<()> {
+    const MODE: u32 = 0o1777;
+    fs::create_dir_all(TMP)?;
+    if fs::metadata(TMP)?.mode() & 0o7777 == MODE {
+        return Ok(());
+    }
+    fs::set_permissions(TMP, fs::Permissions::from_mode(MODE))
+}
+
+/// Copies the files, directories and links that `to` lacks, with their owners and modes.
+pub fn copy_missing(from: &Path, to: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (source, target, metadata) =
+            (entry.path(), to.join(entry.file_name()), entry.metadata()?);
+        if target.symlink_metadata().is_ok() {
+            continue;
+        } else if metadata.is_dir() {
+            fs::create_dir(&target)?;
+            copy_missing(&source, &target)?;
+        } else if metadata.is_symlink() {
+            symlink(fs::read_link(&source)?, &target)?;
+        } else if metadata.is_file() {
+            fs::copy(&source, &target)?;
+        } else {
+            continue;
+        }
+        lchown(&target, Some(metadata.uid()), Some(metadata.gid()))?;
+        if !metadata.is_symlink() {
+            fs::set_permissions(&target, metadata.permissions())?;
+        }
+    }
+    Ok(())
 }

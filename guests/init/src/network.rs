@@ -1,11 +1,14 @@
 //! Network interfaces and names of hosts.
 
+use std::ffi::CString;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::net::Ipv4Addr;
+use std::os::fd::AsRawFd;
 use std::path::Path;
 
 use chaosrun_protocol::node::{Host, Nic, NodeConfig};
+use socket2::{Domain, Socket, Type};
 
 use crate::{report, sys};
 
@@ -18,19 +21,59 @@ pub fn bring_up(config: &NodeConfig) {
         "bring up the loopback interface",
         sys::configure_interface("lo", Ipv4Addr::LOCALHOST, mask(8), None),
     );
-    for nic in &config.nics {
-        report::attempt(
+    for (index, nic) in config.nics.iter().enumerate() {
+        let name = report::attempt(
             format_args!("bring up the interface {}", nic.mac),
             bring_up_nic(nic),
         );
+        if let Some(name) = name.filter(|_| index == 0) {
+            let added = add_default_route(&name, gateway(nic, &config.hosts));
+            report::attempt("add the default route", added);
+        }
     }
     report::attempt("write /etc/hosts", name_hosts(&config.hosts));
 }
 
-fn bring_up_nic(nic: &Nic) -> io::Result<()> {
+/// Configures an interface and returns its name.
+fn bring_up_nic(nic: &Nic) -> io::Result<String> {
     let name = sys::wait_for(PATIENCE_MS, || interface_with(&nic.mac))
         .ok_or_else(|| io::Error::other("there is no interface with this address"))?;
-    sys::configure_interface(&name, nic.address, mask(nic.prefix_len), nic.mtu)
+    sys::configure_interface(&name, nic.address, mask(nic.prefix_len), nic.mtu)?;
+    Ok(name)
+}
+
+/// The highest address of the subnet that no node has, if there is one.
+///
+/// Nothing answers there. Without a gateway, the node would ask its neighbours for addresses of other
+/// networks, and one that is also on such a network would answer. Multicast and broadcast bypass it.
+fn gateway(nic: &Nic, hosts: &[Host]) -> Option<Ipv4Addr> {
+    let mask = mask(nic.prefix_len).to_bits();
+    let network = nic.address.to_bits() & mask;
+    let mut addresses = (network.checked_add(1)?..network | !mask).map(Ipv4Addr::from_bits);
+    addresses.rfind(|free| *free != nic.address && hosts.iter().all(|host| host.address != *free))
+}
+
+/// Without this route, multicast and broadcast fail unless a program names an interface.
+fn add_default_route(interface: &str, gateway: Option<Ipv4Addr>) -> io::Result<()> {
+    let (socket, name) = (
+        Socket::new(Domain::IPV4, Type::DGRAM, None)?,
+        CString::new(interface)?,
+    );
+    // SAFETY: all zeros are a valid route.
+    let mut route: libc::rtentry = unsafe { std::mem::zeroed() };
+    route.rt_dst = sys::socket_address(Ipv4Addr::UNSPECIFIED);
+    route.rt_genmask = route.rt_dst;
+    route.rt_dev = name.as_ptr().cast_mut();
+    route.rt_flags = libc::RTF_UP;
+    if let Some(gateway) = gateway {
+        route.rt_gateway = sys::socket_address(gateway);
+        route.rt_flags |= libc::RTF_GATEWAY;
+    }
+    // SAFETY: the request reads the route and the name, which outlive the call.
+    match unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCADDRT as _, &raw const route) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
 }
 
 /// The interface with this hardware address.
@@ -98,6 +141,25 @@ mod tests {
         assert_eq!(mask(32), Ipv4Addr::new(255, 255, 255, 255));
         assert_eq!(mask(0), Ipv4Addr::new(0, 0, 0, 0));
         assert_eq!(mask(200), Ipv4Addr::new(255, 255, 255, 255));
+    }
+
+    #[test]
+    fn the_gateway_is_an_unused_address_of_the_subnet() {
+        let address = |last| Ipv4Addr::new(10, 0, 0, last);
+        let hosts = [2, 254].map(|last| Host {
+            name: String::new(),
+            address: address(last),
+        });
+        let of = |prefix_len| {
+            let nic = Nic {
+                mac: String::new(),
+                address: address(1),
+                prefix_len,
+                mtu: None,
+            };
+            gateway(&nic, &hosts)
+        };
+        assert_eq!([24, 30, 32].map(of), [Some(address(253)), None, None]);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Whether a program is ready to be tested that does not say so itself.
 
 use std::fs;
+use std::io;
 use std::process::{Command, Stdio};
 
 use chaosrun_protocol::node::Ready;
@@ -19,6 +20,9 @@ pub struct Probe {
     next_ns: u64,
     /// The command that runs.
     asks: Option<libc::pid_t>,
+    /// The command and its error, from the first time that it could not be started until that is reported.
+    first_error: Option<(String, io::Error)>,
+    has_failed: bool,
 }
 
 impl Probe {
@@ -28,6 +32,8 @@ impl Probe {
             how,
             next_ns: 0,
             asks: None,
+            first_error: None,
+            has_failed: false,
         })
     }
 
@@ -58,8 +64,19 @@ impl Probe {
             .stdout(Stdio::null())
             .stderr(Stdio::null());
         // What can't be started now may be there later.
-        self.asks = command.spawn().ok().map(|child| child.id() as libc::pid_t);
+        match command.spawn() {
+            Ok(child) => self.asks = Some(child.id() as libc::pid_t),
+            Err(_) if self.has_failed => {}
+            Err(error) => {
+                (self.has_failed, self.first_error) = (true, Some((program.clone(), error)))
+            }
+        }
         false
+    }
+
+    /// The command and why it could not be started. Only the first failure is returned, and only once.
+    pub fn take_first_error(&mut self) -> Option<(String, io::Error)> {
+        self.first_error.take()
     }
 
     /// A child of init ended. True if it was the command, and the program is ready.

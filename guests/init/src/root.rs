@@ -8,7 +8,7 @@ use std::path::Path;
 
 use chaosrun_protocol::node::{ADDED, Mount};
 
-use crate::{disks, mounts, sys};
+use crate::{disks, mounts, report, sys};
 
 const DISK: &str = "/.chaosrun/disk";
 /// What a node writes is on a file system that is mounted here. Once the root file system is entered, only
@@ -45,12 +45,21 @@ pub fn enter(disk: &str, kept: Option<&Mount>) -> io::Result<()> {
     }
     let layers = format!("lowerdir={ADDED}:{DISK},upperdir={upper},workdir={work}");
     sys::mount("overlay", ALL, &layers)?;
-    for path in mounts::outermost().chain(kept.map(|_| WRITTEN)) {
+    let run = format!("{ALL}{}", mounts::RUN);
+    if mounts::has_entries(&run) {
+        let copied = mounts::copy_missing(Path::new(&run), Path::new(mounts::RUN));
+        report::attempt("copy the guest's files in /run", copied);
+    }
+    let tmp_is_on_root = kept.is_some() || mounts::has_entries(format!("{ALL}{}", mounts::TMP));
+    let moved = mounts::outermost().filter(|path| !(tmp_is_on_root && *path == mounts::TMP));
+    for path in moved.chain(kept.map(|_| WRITTEN)) {
         let target = format!("{ALL}{path}");
         if !Path::new(&target).is_dir() {
             fs::create_dir_all(&target)?;
         }
         sys::move_mount(path, &target)?;
     }
-    sys::change_root(ALL)
+    sys::change_root(ALL)?;
+    report::attempt("make /tmp writable", mounts::share_tmp());
+    Ok(())
 }

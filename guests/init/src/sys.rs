@@ -276,7 +276,7 @@ fn named(name: &str) -> io::Result<libc::ifreq> {
 }
 
 /// An IPv4 address in the shape in which all addresses fit: the port, and then the address.
-fn socket_address(address: Ipv4Addr) -> libc::sockaddr {
+pub fn socket_address(address: Ipv4Addr) -> libc::sockaddr {
     let mut data = [0; 14];
     for (to, from) in data[2..6].iter_mut().zip(address.octets()) {
         *to = from as libc::c_char;

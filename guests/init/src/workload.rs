@@ -16,6 +16,7 @@ use chaosrun_protocol::{InitReport, Message};
 use crate::family::{self, PASSES, Progress, Stopped};
 use crate::kcov;
 use crate::keeper::{Keeper, News};
+use crate::launch::Launcher;
 use crate::lines::{Lines, VARIABLES};
 use crate::notify::{self, Notify};
 use crate::output::Output;
@@ -199,6 +200,16 @@ impl Workload {
         self.lines.as_ref().map(Lines::file)
     }
 
+    /// Its pipe for lines of JSON.
+    pub fn lines(&mut self) -> Option<&mut Lines> {
+        self.lines.as_mut()
+    }
+
+    /// Whether a command of the host ended its last process.
+    pub fn was_killed(&self) -> bool {
+        self.asked != Asked::No
+    }
+
     /// Passes on what it says in that way.
     pub fn take_lines(&mut self) {
         let pid = match self.state {
@@ -235,6 +246,13 @@ impl Workload {
         let is_due = |probe: &mut Probe| probe.due().is_some_and(|at| at <= now_ns);
         if let Some(mut probe) = self.probe.take_if(is_due) {
             let ready = probe.look(now_ns, |program| self.command(program));
+            if let Some((program, error)) = probe.take_first_error() {
+                let reason = Launcher::of(&self.config).explain(&program, &error);
+                eprintln!(
+                    "init: can't start the `ready` command of {} ({program}): {reason}",
+                    self.name()
+                );
+            }
             self.probe = Some(probe);
             self.is_ready(ready);
         }
@@ -293,11 +311,9 @@ impl Workload {
                 });
             }
             Err(error) => {
-                eprintln!(
-                    "init: can't start {process} ({}): {error}",
-                    self.config.program
-                );
-                let reason = error.to_string();
+                let program = &self.config.program;
+                let reason = Launcher::of(&self.config).explain(program, &error);
+                eprintln!("init: can't start {process} ({program}): {reason}");
                 report::send(InitReport::ProcessNotStarted { process, reason });
                 self.end(End::Code(127), 0, now_ns);
             }
@@ -313,6 +329,10 @@ impl Workload {
             self.lines = report::attempt("make a pipe for lines of JSON", Lines::open(&name));
         }
         self.make_directory()?;
+        let launcher = Launcher::of(&self.config);
+        if let Some(warning) = launcher.check(&self.config.program, &self.config.args)? {
+            eprintln!("init: warning: {warning}");
+        }
         // What an earlier life told must not count.
         self.notify = None;
         if self.config.ready == Some(Ready::Notify) {
