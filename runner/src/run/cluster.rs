@@ -20,6 +20,8 @@ use crate::artifact::node_image::{DiskContent, DiskImage, NodeImage};
 use crate::plan::Plan;
 use crate::plan::model::{self, CpuLevel, Engine, Interleave, Network, Node, Topology};
 
+const SECOND_NS: i64 = 1_000_000_000;
+
 /// Why a cluster can't be made.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
@@ -195,7 +197,8 @@ fn node_config(
         },
         model: model.cpu(node.cpu == CpuLevel::V3),
         rate: node.instructions_per_us,
-        skew_ns: node.clock.skew_ns,
+        epoch: node.clock.date_ns / SECOND_NS,
+        skew_ns: (node.clock.skew_ns).saturating_add(node.clock.date_ns % SECOND_NS),
         drift_ppb: node.clock.drift_ppb,
         initrd: Some(Arc::clone(&image.initrd)),
         cmdline: image.cmdline.clone(),
