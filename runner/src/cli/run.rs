@@ -1,5 +1,7 @@
 //! `chaosrun run FILE...`, which `chaosrun FILE...` means, too.
 
+mod minimize;
+
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -9,7 +11,6 @@ use chaosrun_vmm::world::Boots;
 use super::artifact::open_store;
 use super::boots::BootMode;
 use super::diagnostics::{Checked, Messages, check_all};
-use super::findings::{Finding, failed};
 use super::inputs::Bundler;
 use super::out::finding_dirs::FindingDirs;
 use super::out::{Places, Unwritable};
@@ -22,7 +23,7 @@ use super::sweep::{Replays, Selected, Sweep, interrupted};
 use super::{
     Exit, Failure, OrExit, cores, dashboard, engines, explore, files, interrupt, print, reproduce,
 };
-use super::{recompile, snapshot, stdio};
+use super::{snapshot, stdio};
 use crate::artifact::node_image::{NodeImage, node_images};
 use crate::artifact::{REPORTS, Store};
 use crate::explore::saved::Saved;
@@ -32,7 +33,7 @@ use crate::plan::Plan;
 use crate::plan::guest::Program;
 use crate::plan::model::Artifact;
 use crate::property::Tally;
-use crate::recording::{Recording, Snapshot, named_in};
+use crate::recording::Snapshot;
 use crate::report::terminal;
 use crate::scenario::diag::Severity;
 
@@ -306,6 +307,9 @@ impl Options {
             say(&hint);
         }
         let plans: Vec<&Plan> = selected.iter().map(|one| &one.compiled.plan).collect();
+        plans
+            .iter()
+            .try_for_each(|plan| self.seeds(plan).map(drop))?;
         let folders = Places::folders(self.out.as_deref(), &plans);
         // Fail before anything is built or run. Each lock is a file descriptor, so only the folder of
         // the scenario that runs next stays locked.
@@ -405,91 +409,6 @@ impl Options {
             quiet: false,
             interruptible: true,
         })
-    }
-
-    /// Makes the violations of `properties` in a recorded run smaller, with their reports in `folder` unless
-    /// `--out` names one that this is not in.
-    pub(super) fn minimize(
-        &mut self,
-        mut one: Selected,
-        recording: &Recording,
-        properties: &[&str],
-        folder: PathBuf,
-        keep: Option<&Path>,
-    ) -> Result<Exit, Failure> {
-        if self.seed.is_some() || self.seeds.is_some() {
-            return Err(Refused::Recorded).or_exit(Exit::Usage);
-        }
-        let seed = recording.tape.seed();
-        self.seed = Some(seed);
-        let places = self.minimized_places(folder)?;
-        let original = named_in(&recording.folder, &recording.file);
-        recompile::locate(&mut one, &recording.folder, places.path())?;
-        let selected = [one];
-        let plan = &selected[0].compiled.plan;
-        let (images, boots) = (images(&selected)?, self.boot.boots()?);
-        let bundler = Bundler::new(&selected[0], &images[0]);
-        let ready = self.boot.ready()?;
-        let sweep = Sweep {
-            ready: ready.as_ref().map(|ready| ready as _),
-            ..self.sweep(&bundler, &places, &boots)?
-        };
-        let findings =
-            FindingDirs::open(&places, self.discard_findings).or_exit(Exit::HostCannot)?;
-        let mut reports: Vec<Report> = Vec::new();
-        for property in properties {
-            // What fails together with another one has been told with it.
-            if reports
-                .iter()
-                .flat_map(failed)
-                .any(|name| name == *property)
-            {
-                continue;
-            }
-            let finding = Finding {
-                sweep: &sweep,
-                number: reports.len() + 1,
-                property: (*property).to_owned(),
-                forks: plan.run.forks.clone(),
-                redraws: plan.run.redraws.clone(),
-                by: format!("It was first seen in `{}` with seed {seed}.", plan.name),
-                timelines: 1,
-                is_searched: false,
-                keep: keep
-                    .filter(|_| reports.is_empty())
-                    .map(|file| (file, &*original)),
-            };
-            let smallest = finding.reduce(&findings)?;
-            reports.push(finding.report(&findings, smallest.as_ref())?);
-        }
-        findings.truncate(reports.len()).or_exit(Exit::HostCannot)?;
-        let unwritten = places.write_documents(&reports).err();
-        let document = Document::new(env!("CARGO_PKG_VERSION"), reports);
-        self.publish(&document, &selected, unwritten)
-    }
-
-    /// The output folder of `minimize`: `--out`, or else `folder` beside the recording.
-    fn minimized_places(&mut self, folder: PathBuf) -> Result<Places, Failure> {
-        // The results must not displace the finding that is being reduced.
-        let whole = |path: &Path| {
-            path.canonicalize()
-                .or_else(|_| std::path::absolute(path))
-                .ok()
-        };
-        let inner = folder.parent().and_then(whole).or_else(|| whole(&folder));
-        let refused = self.out.take_if(|out| {
-            inner
-                .zip(whole(out))
-                .is_some_and(|(inner, out)| inner.starts_with(out))
-        });
-        if let Some(out) = refused {
-            say(&format!(
-                "chaosrun: {} has the recording, so reports go to {}",
-                out.display(),
-                folder.display()
-            ));
-        }
-        Places::new(self.out.get_or_insert(folder)).or_exit(Exit::HostCannot)
     }
 
     /// Prints the summary and writes the files that were asked for. `unwritten` is a file that could not

@@ -23,7 +23,7 @@ use crate::plan::{Compiled, Origins};
 use crate::property::{Judgement, Tally};
 use crate::recording::{Origin, Recording, Snapshot};
 use crate::run::campaign::{Board, Leg, Task, TaskError, campaign};
-use crate::run::compare::{Replay, compare, keep_reported_links};
+use crate::run::compare::{Replay, ReplayPairs, keep_reported_links};
 use crate::run::report::{Context, failed_to_run, report, trim};
 use crate::run::{End, Outcome, Progress, ReadyRuns};
 
@@ -218,8 +218,15 @@ impl Sweep<'_> {
         let run_of = |task: usize| plain.get(task).and_then(|run| runs.get((*run)?));
         // A failure shows again, and is reported, when the run's files are written.
         let prepare = |task| drop(run_of(task).map(|run| self.claim_captures(run)));
-        let keep = |task: usize, outcome| {
+        let pairs = ReplayPairs::default();
+        let keep = |task: usize, outcome: Result<Outcome, TaskError>| {
             let run = run_of(task);
+            if let Ok(outcome) = &outcome
+                && run.is_none_or(|run| run.again.is_some())
+            {
+                // A replay is the task after its run.
+                pairs.add(task - usize::from(run.is_none()), &outcome.chain);
+            }
             let kept = self.keep(run, outcome);
             if let (Some(told), Some(run)) = (&told, run) {
                 let _ = told.add(&self.ended(run, &kept.outcome));
@@ -239,7 +246,8 @@ impl Sweep<'_> {
                 behaviours.push(first.behaviour);
                 let second = run.again.map(|again| kept[again].take());
                 let wall = walls.get(run.first).copied().unwrap_or_default();
-                reports.push(self.report(run, first, second, wall));
+                let replay = replayed(&first.outcome, second, pairs.take(run.first));
+                reports.push(self.report(run, first, replay, wall));
             }
         }
         seeds::note_repeats(&mut reports, &behaviours);
@@ -328,9 +336,7 @@ impl Sweep<'_> {
                 }
             }
             trim(outcome);
-            if run.is_some_and(|run| run.again.is_none()) {
-                keep_reported_links(outcome);
-            }
+            keep_reported_links(outcome);
         }
         Kept {
             outcome,
@@ -440,7 +446,7 @@ impl Sweep<'_> {
         &self,
         run: &Run,
         first: Kept,
-        second: Option<Option<Kept>>,
+        replay: Result<Replay, String>,
         wall: WallClock,
     ) -> Report {
         let Kept {
@@ -448,7 +454,7 @@ impl Sweep<'_> {
             mut written,
             ..
         } = first;
-        let mut own = self.judged(run, &outcome, wall, replayed(&outcome, second));
+        let mut own = self.judged(run, &outcome, wall, replay);
         if let Some(from) = self.from {
             let at = human_duration(from.recording.end_ns);
             let note =
@@ -501,6 +507,7 @@ pub(super) fn interrupted(report: &mut Report, what: &str) {
 fn replayed(
     first: &Result<Outcome, TaskError>,
     second: Option<Option<Kept>>,
+    compared: Option<Replay>,
 ) -> Result<Replay, String> {
     let stopped = |outcome: &Outcome| matches!(outcome.end, End::Stopped(_));
     let Some(second) = second else {
@@ -510,9 +517,8 @@ fn replayed(
         (Ok(first), Some(Ok(second))) if stopped(first) || stopped(&second) => {
             Err("a run was ended before its time".to_owned())
         }
-        (Ok(first), Some(Ok(second))) => Ok(compare(&first.chain, &second.chain)),
         (_, Some(Err(error))) => Err(format!("the second run failed: {error}")),
-        _ => Err("there was no second run".to_owned()),
+        _ => compared.ok_or_else(|| "there was no second run".to_owned()),
     }
 }
 
