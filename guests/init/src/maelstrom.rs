@@ -1,32 +1,33 @@
-//! `chaosrun-guest maelstrom`: nodes that speak Maelstrom's protocol, and clients for them.
+//! `chaosrun-guest maelstrom`: runs nodes that speak Maelstrom's protocol, and clients for them.
 //!
-//! Such a node is any program that reads messages as lines of JSON and writes others. Here each is on a
-//! machine of its own, and messages are datagrams, which the scenario's network delays, loses and cuts off.
+//! A node is any program that reads and writes messages as lines of JSON. Each runs on its own machine
+//! behind a relay, which carries its messages over the scenario's network.
 //!
 //! The protocol: <https://github.com/jepsen-io/maelstrom/blob/main/doc/protocol.md>
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, BufRead, BufReader, Write};
-use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
 
-use chaosrun_sdk::lifecycle::setup_complete;
-use chaosrun_sdk::serde_json::{self, Value as Json, json};
+use crate::sys;
 
 mod clients;
+mod relay;
+mod services;
+mod transport;
+mod workloads;
 
-pub use clients::run as run_clients;
+use relay::{Action, Relay};
+use transport::{Endpoint, NODE_PORT, Received};
+pub use workloads::run as run_clients;
 
-/// Where nodes and services listen.
-const PORT: u16 = 7000;
-/// The longest message, which is that of a datagram.
-const LONGEST: usize = 65_000;
-/// Who asks a node to begin.
-const STARTER: &str = "c0";
+/// How often a machine that has not answered yet is greeted again.
+const GREETING_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Runs the node of this machine, one of `nodes`, whose names are parted by commas. Returns its exit code.
+/// Runs this machine's node, one of the comma-separated `nodes`, and returns its exit code.
 pub fn run(nodes: &str, command: &[&str]) -> i32 {
     match node(nodes, command) {
         Ok(code) => code,
@@ -37,80 +38,64 @@ pub fn run(nodes: &str, command: &[&str]) -> i32 {
     }
 }
 
+/// What wakes the relay.
+enum Input {
+    Network(Received),
+    Line(Vec<u8>),
+    Closed,
+}
+
 fn node(nodes: &str, command: &[&str]) -> io::Result<i32> {
     let (program, args) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
-    let own = fs::read_to_string("/proc/sys/kernel/hostname")?;
-    let socket = Arc::new(UdpSocket::bind(("0.0.0.0", PORT))?);
+    let name = fs::read_to_string("/proc/sys/kernel/hostname")?;
+    let (sender, inputs) = mpsc::channel();
+    let mut endpoint = Endpoint::bind(NODE_PORT, sender.clone(), Input::Network)?;
     let mut child = Command::new(program)
         .args(args)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()?;
-    let (stdin, stdout) = (child.stdin.take(), child.stdout.take());
-    let (mut stdin, stdout) = (
-        stdin.ok_or(io::ErrorKind::Other)?,
-        stdout.ok_or(io::ErrorKind::Other)?,
-    );
-    let nodes: Vec<&str> = nodes.split(',').collect();
-    let init = json!({
-        "src": STARTER, "dest": own.trim(),
-        "body": { "type": "init", "msg_id": 1, "node_id": own.trim(), "node_ids": nodes },
+    let mut stdin = child.stdin.take().ok_or(io::ErrorKind::Other)?;
+    let stdout = child.stdout.take().ok_or(io::ErrorKind::Other)?;
+    // The pipes have their own threads, so that a busy node never blocks the relay.
+    let (to_node, lines) = mpsc::channel::<String>();
+    thread::spawn(move || {
+        let mut lines = lines.iter();
+        lines.try_for_each(|line| stdin.write_all((line + "\n").as_bytes()))
     });
-    writeln!(stdin, "{init}")?;
-    let clients = Arc::new(Mutex::new(BTreeMap::new()));
-    let (to, known) = (Arc::clone(&socket), Arc::clone(&clients));
-    std::thread::spawn(move || {
-        let mut buffer = vec![0; LONGEST];
-        while let Ok((length, from)) = to.recv_from(&mut buffer) {
-            let Ok(message) = serde_json::from_slice::<Json>(&buffer[..length]) else {
-                continue;
-            };
-            if let Some(client) = message["src"].as_str().filter(|name| name.starts_with('c')) {
-                let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
-                known.insert(client.to_owned(), from);
-            }
-            if writeln!(stdin, "{message}").is_err() {
-                break;
+    thread::spawn(move || {
+        let lines = BufReader::new(stdout).split(b'\n').map_while(Result::ok);
+        let mut inputs = lines.map(Input::Line).chain([Input::Closed]);
+        inputs.try_for_each(|input| sender.send(input).ok())
+    });
+    let nodes = nodes.split(',').map(str::to_owned).collect();
+    let mut relay = Relay::new(name.trim(), nodes, transport::hosts()?);
+    let mut greeted_ns = sys::now_ns();
+    loop {
+        let since_greeting = Duration::from_nanos(sys::now_ns().saturating_sub(greeted_ns));
+        if relay.is_waiting() && since_greeting >= GREETING_INTERVAL {
+            greeted_ns = sys::now_ns();
+            relay.greet();
+        }
+        for action in relay.take_actions() {
+            match action {
+                // A node that has closed its input receives nothing more.
+                Action::Deliver(line) => drop(to_node.send(line)),
+                Action::Send(address, text) => endpoint.send(address, text),
+                Action::Initialized => chaosrun_sdk::lifecycle::setup_complete(&()),
+                Action::Warn(text) => eprintln!("chaosrun-guest: {text}"),
             }
         }
-    });
-    for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-        let Ok(message) = serde_json::from_str::<Json>(&line) else {
-            eprintln!("chaosrun-guest: this is no message: {line}");
-            continue;
+        let input = match relay.is_waiting() {
+            true => inputs.recv_timeout(GREETING_INTERVAL),
+            false => inputs.recv().map_err(RecvTimeoutError::from),
         };
-        let dest = message["dest"].as_str().unwrap_or_default();
-        if dest == STARTER {
-            setup_complete(&json!(null));
-            continue;
-        }
-        let clients = clients.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(address) = address(dest, &clients) {
-            // What can't be sent is lost, as with any network.
-            let _ = socket.send_to(line.as_bytes(), address);
+        match input {
+            Ok(Input::Network(received)) => relay.on_network(received),
+            Ok(Input::Line(line)) => relay.on_output(&String::from_utf8_lossy(&line)),
+            Ok(Input::Closed) | Err(RecvTimeoutError::Disconnected) => break,
+            Err(RecvTimeoutError::Timeout) => {}
         }
     }
-    let status = child.wait()?;
-    Ok(status.code().unwrap_or(1))
-}
-
-/// Where somebody is: a client where it was last heard of, a node by its name, and services such as `lin-kv`
-/// beside the clients.
-fn address(name: &str, clients: &BTreeMap<String, SocketAddr>) -> Option<SocketAddr> {
-    let client = clients.get(name).copied();
-    let node = || Some(SocketAddr::new(host(name)?, PORT));
-    let service = || Some(SocketAddr::new(clients.values().next()?.ip(), PORT));
-    client.or_else(node).or_else(service)
-}
-
-/// The address of a machine of the cluster. A static program has no other way to ask for it.
-fn host(name: &str) -> Option<IpAddr> {
-    let hosts = fs::read_to_string("/etc/hosts").ok()?;
-    hosts.lines().find_map(|line| {
-        let mut words = line.split_whitespace();
-        let address = words.next()?;
-        words
-            .any(|word| word == name)
-            .then(|| address.parse().ok())?
-    })
+    Ok(child.wait()?.code().unwrap_or(1))
 }
