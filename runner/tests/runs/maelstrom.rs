@@ -1,40 +1,46 @@
-//! Nodes that speak Maelstrom's protocol, right ones and wrong ones.
+//! Nodes that speak Maelstrom's protocol, correct ones and broken ones.
 
-use crate::program::{PASSED, Place, Ran};
+use crate::program::{PASSED, PROPERTY_FAILED, Place, Ran};
 
-/// A node that echoes, makes identifiers, and tells others what it was told, unless `WRONG` says otherwise.
-const NODE: &str = r#"
+const REPLICATED: &str = "acknowledged updates reach every node";
+
+/// What the nodes below have in common.
+const PRELUDE: &str = r#"
 function value(key, rest) {
     rest = substr($0, index($0, "\"" key "\":") + length(key) + 3)
-    match(rest, /^("[^"]*"|[0-9]+)/)
+    match(rest, /^("[^"]*"|-?[0-9]+)/)
     return substr(rest, 1, RLENGTH)
 }
 function say(to, body) {
-    printf "{\"src\":%s,\"dest\":%s,\"body\":{%s}}\n", me, to, body
+    print "{\"src\":" me ",\"dest\":" to ",\"body\":{" body "}}"
     fflush()
 }
 function answer(more) {
     say(value("src"), "\"type\":\"" type "_ok\",\"in_reply_to\":" value("msg_id") more)
 }
-{ me = value("dest"); type = value("type"); gsub(/"/, "", type) }
-type == "init" || type == "topology" { answer("") }
+{ me = value("dest"); type = value("type"); gsub(/"/, "", type); other = "\"" others "\"" }
+"#;
+
+/// A node that echoes, makes identifiers, and passes each update on once, unless `wrong` is set.
+const NODE: &str = r#"
+type == "init" { answer("") }
+type == "topology" { neighbor = other; answer("") }
 type == "echo" { answer(",\"echo\":" (wrong ? "\"what?\"" : value("echo"))) }
 type == "generate" { answer(",\"id\":" (wrong ? "" : ++made) length(me) "000" substr(me, 3, 1)) }
-type == "read" { answer(",\"messages\":[" told "]") }
-type == "broadcast" || type == "pass" {
-    message = value("message")
-    if (!(message in known)) {
-        known[message]
-        told = told (told == "" ? "" : ",") message
-        count = split(others, names, ",")
-        for (i = 1; i <= count && !wrong; i++) say("\"" names[i] "\"", "\"type\":\"pass\",\"message\":" message)
-    }
-    if (type == "broadcast") answer("")
+type == "read" { answer(",\"messages\":[" told "],\"value\":" (workload == "g-set" ? "[" told "]" : sum + 0)) }
+type == "broadcast" || type == "add" || type == "pass" {
+    field = type == "pass" || type == "broadcast" ? "message" : workload == "g-set" ? "element" : "delta"
+    update = value(field)
+    told = told (told == "" ? "" : ",") update
+    sum += update
+    if (type == "pass") next
+    if (!wrong) say(type == "add" ? other : neighbor, "\"type\":\"pass\",\"message\":" update)
+    answer("")
 }
 "#;
 
-/// A second of a workload with two such nodes.
-fn run(workload: &str, wrong: bool) -> Ran {
+/// Runs a workload on two nodes. `rest` has the scenario's faults and duration.
+fn run(node: &str, workload: &str, wrong: bool, rest: &str) -> Ran {
     let wrong = if wrong { "1" } else { "" };
     let place = Place::new(&format!(
         r###"scenario "test" schema=1 {{
@@ -42,8 +48,8 @@ fn run(workload: &str, wrong: bool) -> Ran {
     guest "node" {{
         packages "busybox"
         command "chaosrun-guest" "maelstrom" "{{peers '{{node}}'}}" "awk" "-v" "wrong={wrong}" \
-            "-v" "others={{others '{{node}}'}}" "-f" "/node"
-        file "/node" content=##"""{NODE}"""##
+            "-v" "others={{others '{{node}}'}}" "-v" "workload={workload}" "-f" "/node"
+        file "/node" content=##"""{PRELUDE}{node}"""##
     }}
     guest "clients" {{
         packages "busybox"
@@ -53,7 +59,7 @@ fn run(workload: &str, wrong: bool) -> Ran {
     node "n" replicas=2 {{ guest "node"; memory "64MiB"; network "lan"; }}
     node "c" {{ guest "clients"; memory "64MiB"; network "lan"; }}
     properties {{ assertions; }}
-    run duration="1s"
+    {rest}
 }}"###
     ));
     place.run(&["--seed", "1", "--replay", "none"])
@@ -61,18 +67,49 @@ fn run(workload: &str, wrong: bool) -> Ran {
 
 #[test]
 fn right_nodes_pass_and_wrong_ones_do_not() {
-    for (workload, asserted) in [
+    for (workload, property) in [
         ("echo", "an echo is what was sent"),
         ("unique-ids", "an id is a new one"),
-        ("broadcast", "all nodes have all that was taken"),
-        // This node does not know the words of that one.
-        ("g-set", "all nodes have all that was taken"),
+        ("broadcast", REPLICATED),
+        ("g-set", REPLICATED),
+        ("pn-counter", REPLICATED),
     ] {
-        if workload != "g-set" {
-            run(workload, false).exits(PASSED).judges(asserted, "pass");
-        }
-        let wrong = run(workload, true);
+        let run = |wrong| run(NODE, workload, wrong, r#"run duration="1s""#);
+        run(false).exits(PASSED).judges(property, "pass");
+        let wrong = run(true);
         assert_ne!(wrong.code, PASSED, "{workload}: {wrong:?}");
-        wrong.says(asserted);
+        wrong.says(property);
     }
+}
+
+#[test]
+fn a_broadcast_that_a_partition_loses_fails() {
+    let rest = r#"faults {
+        at "300ms" { partition for="300ms" { side "n1"; side "n2"; }; }
+        quiet "10s"
+    }
+    run duration="11s""#;
+    let ran = run(NODE, "broadcast", false, rest);
+    ran.exits(PROPERTY_FAILED).judges(REPLICATED, "fail");
+}
+
+/// A node that answers `init` only after it has a timestamp, has stored a megabyte in `lin-kv`, and has
+/// received a megabyte from the other node.
+const DEMANDING: &str = r#"
+type == "init" {
+    large = "x"
+    for (i = 0; i < 20; i++) large = large large
+    say("\"lin-tso\"", "\"type\":\"ts\",\"msg_id\":1")
+    say("\"lin-kv\"", "\"type\":\"write\",\"msg_id\":2,\"key\":" me ",\"value\":\"" large "\"")
+    say(other, "\"type\":\"state\",\"all\":\"" large "\"")
+}
+type == "ts_ok" || type == "write_ok" || (type == "state" && length($0) > 1048576) {
+    if (++received == 3) say("\"c0\"", "\"type\":\"init_ok\",\"in_reply_to\":1")
+}
+type == "echo" { answer(",\"echo\":" value("echo")) }
+"#;
+
+#[test]
+fn services_and_large_messages_work_during_init() {
+    run(DEMANDING, "echo", false, r#"run duration="200ms""#).exits(PASSED);
 }

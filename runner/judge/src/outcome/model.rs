@@ -386,6 +386,9 @@ pub struct Property {
     pub evidence: Vec<Evidence>,
     /// How often it was looked at.
     pub counts: Counts,
+    /// How much evidence was checked, as in `1,204 operations on 8 keys`. Empty if that is not known.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub checked: String,
 }
 
 impl Property {
@@ -407,6 +410,7 @@ impl Property {
             moment: None,
             evidence: Vec::new(),
             counts: Counts::default(),
+            checked: String::new(),
         }
     }
 }
@@ -589,7 +593,8 @@ impl Evidence {
     }
 }
 
-/// How often a property was looked at.
+/// How often a property was looked at. SDKs report only some evaluations of an assertion, so for
+/// assertions these are lower bounds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Counts {

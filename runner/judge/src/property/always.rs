@@ -4,12 +4,12 @@
 //! An assertion that is never reached was never shown to hold. It has to be reached in one of all
 //! runs, as an `always` of the SDK has to, unless the guest's source says that it need not be.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use super::checker::{Checker, End, Line};
 use super::judgement::Judgement;
 use super::observation::{AssertionKind, Observation};
-use super::subject::{Sight, Watched};
+use super::subject::{Sight, Watched, at_least};
 use crate::outcome::time::counted;
 use crate::outcome::{FindingKind, PropertyKind};
 
@@ -23,10 +23,9 @@ pub struct Always {
     held: u64,
     violated: u64,
     first_violation: Option<Sight>,
-    /// Nodes whose line goes on, and has shown the pattern in an earlier piece.
-    shown: BTreeSet<String>,
-    /// A piece of a long line that did not show the pattern; it is judged when the line ends.
-    pending: Option<(String, Sight)>,
+    /// By node, the long line that may have more pieces: its number, and a piece of it unless one has shown
+    /// the pattern.
+    long_lines: BTreeMap<String, (u64, Option<Sight>)>,
 }
 
 impl Always {
@@ -39,8 +38,7 @@ impl Always {
             held: 0,
             violated: 0,
             first_violation: None,
-            shown: BTreeSet::new(),
-            pending: None,
+            long_lines: BTreeMap::new(),
         }
     }
 
@@ -50,6 +48,14 @@ impl Always {
         } else {
             self.violated += 1;
             self.first_violation.get_or_insert_with(sight);
+        }
+    }
+
+    /// Counts a complete line, given as the evidence against it if it lacks the pattern.
+    fn count_line(&mut self, lacking: Option<Sight>) {
+        self.held += u64::from(lacking.is_none());
+        if let Some(sight) = lacking {
+            self.count(false, || sight);
         }
     }
 
@@ -96,22 +102,31 @@ impl Checker for Always {
         let Watched::Console { matcher, nodes } = &self.watched else {
             return;
         };
-        if !line.ended || !nodes.contains(line.node) {
+        if !nodes.contains(line.node) {
             return;
         }
-        // A long line comes in pieces, and one that shows the pattern is enough. A piece of full
-        // length is followed by another one of the same line.
-        let goes_on = line.text.len() >= super::lines::MAX_LINE_BYTES - 4;
-        let shown = matcher.is_in(line) || (line.continued && self.shown.contains(line.node));
-        if goes_on && shown {
-            self.shown.insert(line.node.to_owned());
-        } else if goes_on {
-            self.shown.remove(line.node);
-            self.pending = Some((line.node.to_owned(), Sight::of_line(line)));
+        if !line.ended {
+            // A long line also comes as a whole, just before its last piece.
+            if line.continued && line.rests && matcher.is_in(line) {
+                self.long_lines
+                    .insert(line.node.to_owned(), (line.number, None));
+            }
+            return;
+        }
+        let mut shown = matcher.is_in(line);
+        // A long line comes in pieces, and one that shows the pattern is enough.
+        match self.long_lines.remove(line.node) {
+            Some((number, lacking)) if number == line.number => shown |= lacking.is_none(),
+            Some((_, lacking)) => self.count_line(lacking),
+            None => {}
+        }
+        let lacking = (!shown).then(|| Sight::of_line(line));
+        let may_continue = line.continued || line.text.len() >= super::lines::MAX_LINE_BYTES - 4;
+        if may_continue {
+            self.long_lines
+                .insert(line.node.to_owned(), (line.number, lacking));
         } else {
-            self.shown.remove(line.node);
-            self.pending = None;
-            self.count(shown, || Sight::of_line(line));
+            self.count_line(lacking);
         }
     }
 
@@ -120,27 +135,22 @@ impl Checker for Always {
     }
 
     fn finish(&mut self, end: &End) -> Vec<Judgement> {
-        if let Some((_, sight)) = self.pending.take() {
-            self.count(false, || sight);
+        for (_, lacking) in std::mem::take(&mut self.long_lines).into_values() {
+            self.count_line(lacking);
         }
-        let what = match &self.watched {
-            Watched::Assertion(_) => ("evaluation", "evaluations"),
-            Watched::Console { .. } => ("line", "lines"),
-        };
-        let all = counted(self.held + self.violated, what.0, what.1);
         let mut judgement = match &self.first_violation {
             Some(sight) => {
                 let reason = match &self.watched {
                     Watched::Assertion(_) => {
                         format!(
-                            "false in {} of {all}, first on {}",
-                            self.violated,
+                            "false {}, first on {}",
+                            at_least(self.violated),
                             sight.seen.place()
                         )
                     }
                     Watched::Console { matcher, .. } => format!(
-                        "{} of {all} did not show {matcher}, first on {}",
-                        self.violated,
+                        "{} did not show {matcher}, first on {}",
+                        counted(self.violated, "line", "lines"),
                         sight.seen.place()
                     ),
                 };
@@ -148,9 +158,10 @@ impl Checker for Always {
                 sight.show(failed)
             }
             None if self.held == 0 => self.unseen(end),
-            None => Judgement::pass(&self.name, KIND, format!("held in all of {all}")),
+            None => Judgement::pass(&self.name, KIND, "it always held"),
         }
-        .counted(self.held, self.violated);
+        .counted(self.held, self.violated)
+        .checked(self.watched.amount(self.held + self.violated));
         if let Watched::Assertion(assertion) = &self.watched {
             judgement.guest_location = assertion.location();
         }

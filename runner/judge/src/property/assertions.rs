@@ -20,8 +20,8 @@ use super::judgement::{Judgement, file_location};
 use super::observation::{
     AssertionHit, AssertionKind, AssertionSite, Observation, ObservationKind,
 };
-use super::subject::Sight;
-use crate::outcome::time::{counted, human_duration};
+use super::subject::{Sight, at_least, reported};
+use crate::outcome::time::human_duration;
 use crate::outcome::{FindingKind, Origin, PropertyKind, Verdict};
 
 /// How many different assertions are judged. Guests could make up any number of them.
@@ -78,13 +78,16 @@ impl Assertions {
         }
     }
 
-    fn state(&mut self, site: &AssertionSite) -> Option<&mut State> {
+    /// The state of a selected assertion. The first `violated` one is admitted even beyond the limit, so
+    /// that the limit never hides a failure.
+    fn state(&mut self, site: &AssertionSite, violated: bool) -> Option<&mut State> {
         let selected = self.only.is_empty() || self.only.contains(&site.message);
         if !selected || self.except.contains(&site.message) {
             return None;
         }
         let key = (site.message.clone(), site.kind);
-        if self.known.len() >= MAX_ASSERTIONS && !self.known.contains_key(&key) {
+        let limit = MAX_ASSERTIONS + usize::from(violated);
+        if self.known.len() >= limit && !self.known.contains_key(&key) {
             self.too_many = true;
             return None;
         }
@@ -99,14 +102,15 @@ impl Assertions {
     }
 
     fn evaluate(&mut self, seen: &Observation<'_>, hit: &AssertionHit) {
-        let Some(state) = self.state(&hit.site) else {
-            return;
-        };
         // Reaching the unreachable violates it, whatever the condition says.
         let condition = match hit.site.kind {
             AssertionKind::Unreachable => false,
             AssertionKind::Reachable => true,
             _ => hit.condition,
+        };
+        let violated = !condition && hit.site.kind != AssertionKind::Sometimes;
+        let Some(state) = self.state(&hit.site, violated) else {
+            return;
         };
         let sight = || Sight::of_hit(seen, hit);
         if condition {
@@ -115,7 +119,7 @@ impl Assertions {
         } else {
             state.not += 1;
             state.first_not.get_or_insert_with(sight);
-            self.failed |= hit.site.kind != AssertionKind::Sometimes;
+            self.failed |= violated;
         }
     }
 
@@ -173,7 +177,7 @@ impl Checker for Assertions {
     fn observe(&mut self, seen: &Observation<'_>) {
         match &seen.kind {
             ObservationKind::Catalog(site) => {
-                self.state(site);
+                self.state(site, false);
             }
             ObservationKind::Assert(hit) => self.evaluate(seen, hit),
             _ => {}
@@ -189,7 +193,10 @@ impl Checker for Assertions {
         let mut out = Vec::new();
         for ((message, kind), state) in &self.known {
             let name = self.property_name(message, *kind, &mut used);
-            let mut judgement = state.judge(&name, end).counted(state.held, state.not);
+            let mut judgement = state
+                .judge(&name, end)
+                .counted(state.held, state.not)
+                .checked(reported(state.held + state.not));
             judgement.origin = Origin::Sdk;
             judgement.message = Some(message.clone());
             judgement.guest_location = state.site.location.as_ref().map(file_location);
@@ -206,7 +213,6 @@ impl Checker for Assertions {
 impl State {
     fn judge(&self, name: &str, end: &End) -> Judgement {
         let kind = property_kind(self.site.kind);
-        let all = counted(self.held + self.not, "evaluation", "evaluations");
         match (self.site.kind, &self.first_held, &self.first_not) {
             (AssertionKind::Sometimes | AssertionKind::Reachable, Some(sight), _) => {
                 let time = human_duration(sight.seen.time_ns);
@@ -214,25 +220,24 @@ impl State {
                 sight.show(Judgement::pass(name, kind, reason))
             }
             (AssertionKind::Sometimes, None, Some(_)) => {
-                never_held(name, kind, end, &format!("false in all of {all}"))
+                never_held(name, kind, end, "it was reached, but never true")
             }
             (_, _, Some(sight)) => {
-                let reason = match self.site.kind {
-                    AssertionKind::Unreachable => {
-                        format!("reached on {}, {} in all", sight.seen.place(), self.not)
-                    }
-                    _ => format!(
-                        "false in {} of {all}, first on {}",
-                        self.not,
-                        sight.seen.place()
-                    ),
+                let what = match self.site.kind {
+                    AssertionKind::Unreachable => "reached",
+                    _ => "false",
                 };
+                let reason = format!(
+                    "{what} {}, first on {}",
+                    at_least(self.not),
+                    sight.seen.place()
+                );
                 sight.show(Judgement::fail(name, kind, FindingKind::Invariant, reason))
             }
             (AssertionKind::Unreachable, _, None) => {
                 Judgement::pass(name, kind, "it was never reached")
             }
-            (_, Some(_), None) => Judgement::pass(name, kind, format!("held in all of {all}")),
+            (_, Some(_), None) => Judgement::pass(name, kind, "it always held"),
             (AssertionKind::AlwaysOrUnreachable, None, None) => {
                 Judgement::pass(name, kind, "it was never reached, which is allowed")
             }

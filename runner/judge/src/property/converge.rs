@@ -9,6 +9,7 @@ use super::checker::{Checker, End};
 use super::exit::loses_memory;
 use super::judgement::{Judgement, Seen};
 use super::observation::{Observation, ObservationKind, Published};
+use super::subject::publications;
 use super::window::Window;
 use crate::outcome::{FindingKind, PropertyKind};
 use chaosrun_language::plan::property::Since;
@@ -21,6 +22,8 @@ pub struct Converge {
     name: String,
     value: String,
     nodes: BTreeSet<String>,
+    /// The nodes that have published the value.
+    publishers: BTreeSet<String>,
     window: Window,
     values: BTreeMap<String, Published>,
     agreed: Option<(Seen, Published)>,
@@ -44,6 +47,7 @@ impl Converge {
             name: name.to_owned(),
             value: value.to_owned(),
             nodes,
+            publishers: BTreeSet::new(),
             window: Window::new(after, within_ns),
             values: BTreeMap::new(),
             agreed: None,
@@ -89,6 +93,7 @@ impl Checker for Converge {
         match &seen.kind {
             ObservationKind::Publish { key, value } if *key == self.value => {
                 self.published += 1;
+                self.publishers.insert(node.to_owned());
                 self.values.insert(node.to_owned(), value.clone());
                 self.look(seen);
             }
@@ -138,6 +143,7 @@ impl Checker for Converge {
             }
         };
         let agreed = u64::from(self.agreed.is_some());
-        vec![judgement.counted(agreed, 1 - agreed)]
+        let checked = publications(self.published, self.publishers.len());
+        vec![judgement.counted(agreed, 1 - agreed).checked(checked)]
     }
 }

@@ -29,6 +29,8 @@ pub struct Eventually {
     before: Option<Sight>,
     held: u64,
     not: u64,
+    /// Lines without the pattern.
+    other_lines: u64,
     missed: bool,
 }
 
@@ -44,6 +46,7 @@ impl Eventually {
             before: None,
             held: 0,
             not: 0,
+            other_lines: 0,
             missed: false,
         }
     }
@@ -140,12 +143,13 @@ impl Checker for Eventually {
     }
 
     fn line(&mut self, line: &Line<'_>) {
-        let Watched::Console { matcher, nodes } = &self.watched else {
-            return;
-        };
-        if nodes.contains(line.node) && matcher.is_in(line) {
-            self.held += u64::from(line.ended);
-            self.hold(line.node, Sight::of_line(line));
+        match self.watched.is_in(line) {
+            Some(true) => {
+                self.held += u64::from(line.ended);
+                self.hold(line.node, Sight::of_line(line));
+            }
+            Some(false) => self.other_lines += u64::from(line.ended),
+            None => {}
         }
     }
 
@@ -174,7 +178,8 @@ impl Checker for Eventually {
             },
             (Some(missing), None) => self.late(&missing),
         }
-        .counted(self.held, self.not);
+        .counted(self.held, self.not)
+        .checked(self.watched.amount(self.held + self.not + self.other_lines));
         if let Watched::Assertion(assertion) = &self.watched {
             judgement.guest_location = assertion.location();
         }

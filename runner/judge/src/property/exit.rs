@@ -121,12 +121,7 @@ impl Exit {
             return inconclusive(format!("not seen to start: {unseen}{why}"));
         }
         if !self.required {
-            let ends = counted(
-                self.right,
-                "program ended as it may",
-                "programs ended as they may",
-            );
-            return Judgement::pass(&self.name, KIND, ends);
+            return Judgement::pass(&self.name, KIND, "no program ended with another code");
         }
         if !running.is_empty() {
             return match end.cut_short() {
@@ -140,12 +135,12 @@ impl Exit {
                 .at(end.time_ns),
             };
         }
-        let disturbed = [self.those(Fate::EndedByFault), self.those(Fate::NodeDown)].join("");
+        let disturbed = [self.those(Fate::EndedByFault), self.those(Fate::NodeDown)].join(", ");
+        let disturbed = disturbed.trim_matches([',', ' ']);
         if !disturbed.is_empty() {
             return inconclusive(format!("ended by a fault and not by itself: {disturbed}"));
         }
-        let ends = counted(self.right, "program ended", "programs ended");
-        Judgement::pass(&self.name, KIND, format!("{ends} as required"))
+        Judgement::pass(&self.name, KIND, "every program ended as required")
     }
 }
 
@@ -181,7 +176,13 @@ impl Checker for Exit {
             }
             None => self.without_wrong(end),
         };
-        vec![judgement.counted(self.right, self.wrong)]
+        let exits = counted(self.right + self.wrong, "exit", "exits");
+        let programs = counted(self.fates.len() as u64, "program", "programs");
+        vec![
+            judgement
+                .counted(self.right, self.wrong)
+                .checked(format!("{exits} of {programs}")),
+        ]
     }
 }
 

@@ -7,7 +7,7 @@ use super::json::Json;
 use super::observation::{HistoryStep, Observation, ObservationKind, Step};
 use crate::outcome::HistoryOperation;
 use crate::outcome::text::cut;
-use crate::outcome::time::seconds_micros;
+use crate::outcome::time::{counted, seconds_micros, thousands};
 
 /// How many operations of one history are kept.
 pub const MAX_OPERATIONS: usize = 1_000_000;
@@ -158,6 +158,8 @@ impl Recorder {
             self.bytes += step.value.weight() + step.key.as_ref().map_or(0, String::len);
             if self.operations.len() >= MAX_OPERATIONS || self.bytes > MAX_BYTES {
                 self.too_many = true;
+                // What is still open could return the effect of an operation that is not kept.
+                self.open.clear();
                 return None;
             }
             // A client that begins anew without having ended was started again.
@@ -221,8 +223,40 @@ impl Recorder {
                 "{} ends of operations have no beginning",
                 self.strays
             ))
+        } else if self.count(Outcome::Ok) == 0 {
+            Some(format!("no operation of `{}` completed", self.history))
         } else {
             None
         }
+    }
+
+    fn count(&self, outcome: Outcome) -> u64 {
+        let operations = self.operations.iter();
+        operations
+            .filter(|operation| operation.outcome == outcome)
+            .count() as u64
+    }
+
+    /// Describes how much there is to check, as in `1,204 operations on 8 keys, plus 3 failed`. `noun` is
+    /// the singular for an operation.
+    pub(super) fn amount(&self, noun: &str, keys: usize) -> String {
+        let completed = counted(self.count(Outcome::Ok), noun, &format!("{noun}s"));
+        let mut text = format!("{completed} on {}", counted(keys as u64, "key", "keys"));
+        let mut joint = ", plus";
+        for (outcome, word) in [(Outcome::Fail, "failed"), (Outcome::Unknown, "indefinite")] {
+            let count = self.count(outcome);
+            if count > 0 {
+                text += &format!("{joint} {} {word}", thousands(count));
+                joint = " and";
+            }
+        }
+        text
+    }
+
+    /// The operations that completed.
+    pub(super) fn completed(&self) -> impl Iterator<Item = &Operation> {
+        self.operations
+            .iter()
+            .filter(|operation| operation.outcome == Outcome::Ok)
     }
 }

@@ -20,6 +20,7 @@ use super::observation::{Observation, ObservationKind};
 use super::pattern::Matcher;
 use super::progress::Progress;
 use super::reachable::Reachable;
+use super::replication::{self, Replication};
 use super::sometimes::Sometimes;
 use super::subject::{Assertion, Watched};
 use super::unique::Unique;
@@ -43,9 +44,12 @@ impl Judge {
         let checker = |property| checker(plan, property);
         let mut checkers: Vec<_> = plan.properties.iter().map(checker).collect();
         checkers.extend(unasked(plan));
+        if !is_excepted(plan, replication::NAME) {
+            checkers.push(Box::new(Replication::default()));
+        }
         Self {
             checkers,
-            lines: Lines::default(),
+            lines: Lines::joining(),
             now_ns: 0,
             failed: false,
         }
@@ -118,7 +122,7 @@ impl Judge {
     /// Keeps [`Judge::finish`] from taking unfinished lines for whole ones, where the run only pauses: half a
     /// line may match what the whole one will not, or the other way round.
     pub fn forget_unfinished_lines(&mut self) {
-        self.lines = Lines::default();
+        self.lines = Lines::joining();
     }
 
     /// Decides: the judgements in the order of the plan's properties, with each SDK assertion's at
@@ -173,6 +177,13 @@ fn watched(plan: &Plan, subject: &Subject) -> Result<Watched, String> {
     }
 }
 
+/// Whether `assertions except=` names a property.
+fn is_excepted(plan: &Plan, name: &str) -> bool {
+    plan.properties.iter().any(|property| {
+        matches!(&property.check, Check::Assertions { except, .. } if except.iter().any(|one| one == name))
+    })
+}
+
 /// Who looks at assertions if the plan does not say which count.
 fn unasked(plan: &Plan) -> Option<Box<dyn Checker>> {
     let checks = || plan.properties.iter().map(|property| &property.check);
@@ -194,7 +205,20 @@ fn unasked(plan: &Plan) -> Option<Box<dyn Checker>> {
             subject: Subject::Assertion { message },
             ..
         } => Some(message.clone()),
-        _ => None,
+        Check::Always { .. }
+        | Check::Never { .. }
+        | Check::Sometimes { .. }
+        | Check::Eventually { .. }
+        | Check::Assertions { .. }
+        | Check::Exit { .. }
+        | Check::NoPanic { .. }
+        | Check::NoHang { .. }
+        | Check::Progress { .. }
+        | Check::Converge { .. }
+        | Check::Unique { .. }
+        | Check::Monotonic { .. }
+        | Check::Linearizable { .. }
+        | Check::AppendList { .. } => None,
     };
     let decided: Vec<String> = checks().filter_map(message).collect();
     let names = plan.properties.iter().map(|property| property.name.clone());
@@ -203,18 +227,49 @@ fn unasked(plan: &Plan) -> Option<Box<dyn Checker>> {
 
 fn checker(plan: &Plan, property: &Property) -> Box<dyn Checker> {
     let name = property.name.as_str();
-    match &property.check {
-        Check::Always { subject }
-        | Check::Never { subject }
-        | Check::Sometimes { subject }
-        | Check::Eventually { subject, .. } => match watched(plan, subject) {
-            Ok(watched) => of_subject(name, &property.check, watched),
+    let on_nodes = |set| nodes(plan, set);
+    let of_subject =
+        |subject, new: &dyn Fn(Watched) -> Box<dyn Checker>| match watched(plan, subject) {
+            Ok(watched) => new(watched),
             Err(reason) => Box::new(Undecidable::new(name, kind_of(&property.check), reason)),
-        },
-        Check::Progress { .. }
-        | Check::Converge { .. }
-        | Check::Unique { .. }
-        | Check::Monotonic { .. } => of_value(plan, name, &property.check),
+        };
+    match &property.check {
+        Check::Always { subject } => of_subject(subject, &|it| Box::new(Always::new(name, it))),
+        Check::Never { subject } => of_subject(subject, &|it| Box::new(Never::new(name, it))),
+        Check::Sometimes { subject } => {
+            of_subject(subject, &|it| Box::new(Sometimes::new(name, it)))
+        }
+        Check::Eventually {
+            subject,
+            within_ns,
+            after,
+        } => of_subject(subject, &|it| {
+            Box::new(Eventually::new(name, it, *within_ns, *after))
+        }),
+        Check::Progress {
+            value,
+            on,
+            within_ns,
+            after,
+        } => Box::new(Progress::new(name, value, on_nodes(on), *within_ns, *after)),
+        Check::Converge {
+            value,
+            on,
+            within_ns,
+            after,
+        } => Box::new(Converge::new(name, value, on_nodes(on), *within_ns, *after)),
+        Check::Unique { value, on, per } => {
+            Box::new(Unique::new(name, value, on_nodes(on), per.as_deref()))
+        }
+        Check::Monotonic {
+            value,
+            on,
+            strict,
+            across_restarts,
+        } => {
+            let on = on_nodes(on);
+            Box::new(Monotonic::new(name, value, on, *strict, *across_restarts))
+        }
         Check::Assertions { only, except } => {
             let names = plan.properties.iter().map(|other| other.name.clone());
             Box::new(Assertions::new(name, only, except, names.collect()))
@@ -229,73 +284,15 @@ fn checker(plan: &Plan, property: &Property) -> Box<dyn Checker> {
             let programs = programs(plan, on, process.as_deref());
             Box::new(Exit::new(name, programs, codes, *required))
         }
-        Check::NoPanic { on } => Box::new(NoPanic::new(name, nodes(plan, on))),
+        Check::NoPanic { on } => Box::new(NoPanic::new(name, on_nodes(on))),
         Check::NoHang { on, within_ns } => {
             let ready_ns = plan.ready.within_ns;
-            Box::new(NoHang::new(name, nodes(plan, on), *within_ns, ready_ns))
+            Box::new(NoHang::new(name, on_nodes(on), *within_ns, ready_ns))
         }
         Check::Linearizable { history, model } => {
             Box::new(Linearizable::new(name, history, *model))
         }
         Check::AppendList { history, level } => Box::new(AppendList::new(name, history, *level)),
-    }
-}
-
-/// Checkers of assertions and consoles.
-fn of_subject(name: &str, check: &Check, watched: Watched) -> Box<dyn Checker> {
-    match check {
-        Check::Always { .. } => Box::new(Always::new(name, watched)),
-        Check::Never { .. } => Box::new(Never::new(name, watched)),
-        Check::Eventually {
-            within_ns, after, ..
-        } => Box::new(Eventually::new(name, watched, *within_ns, *after)),
-        _ => Box::new(Sometimes::new(name, watched)),
-    }
-}
-
-/// Checkers of published values.
-fn of_value(plan: &Plan, name: &str, check: &Check) -> Box<dyn Checker> {
-    match check {
-        Check::Progress {
-            value,
-            on,
-            within_ns,
-            after,
-        } => Box::new(Progress::new(
-            name,
-            value,
-            nodes(plan, on),
-            *within_ns,
-            *after,
-        )),
-        Check::Converge {
-            value,
-            on,
-            within_ns,
-            after,
-        } => Box::new(Converge::new(
-            name,
-            value,
-            nodes(plan, on),
-            *within_ns,
-            *after,
-        )),
-        Check::Unique { value, on, per } => {
-            Box::new(Unique::new(name, value, nodes(plan, on), per.as_deref()))
-        }
-        Check::Monotonic {
-            value,
-            on,
-            strict,
-            across_restarts,
-        } => {
-            let on = nodes(plan, on);
-            Box::new(Monotonic::new(name, value, on, *strict, *across_restarts))
-        }
-        _ => {
-            let reason = "it is not about a published value".to_owned();
-            Box::new(Undecidable::new(name, kind_of(check), reason))
-        }
     }
 }
 

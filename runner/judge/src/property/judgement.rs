@@ -39,6 +39,8 @@ pub struct Judgement {
     pub seqs: Vec<u64>,
     /// How often it was looked at.
     pub counts: Counts,
+    /// How much evidence was checked, as in `1,204 operations on 8 keys`.
+    pub checked: String,
     /// What kind of failure it is, if it failed.
     pub failure: Option<FindingKind>,
     /// Whether it asks for something that has to happen in one of all runs, and did not in this one.
@@ -96,6 +98,7 @@ impl Judgement {
             evidence: Vec::new(),
             seqs: Vec::new(),
             counts: Counts::default(),
+            checked: String::new(),
             failure: None,
             unreached: false,
         }
@@ -159,6 +162,13 @@ impl Judgement {
         self
     }
 
+    /// Says how much evidence was checked.
+    #[must_use]
+    pub fn checked(mut self, amount: impl Into<String>) -> Self {
+        self.checked = amount.into();
+        self
+    }
+
     /// The report's entry for it.
     #[must_use]
     pub fn to_property(&self, declared_at: Option<FileLocation>) -> Property {
@@ -170,6 +180,7 @@ impl Judgement {
         property.moment.clone_from(&self.moment);
         property.evidence.clone_from(&self.evidence);
         property.counts = self.counts;
+        property.checked.clone_from(&self.checked);
         property
     }
 

@@ -29,6 +29,7 @@ pub mod observation;
 pub mod pattern;
 pub mod progress;
 pub mod reachable;
+mod replication;
 pub mod sample;
 pub mod sometimes;
 pub mod subject;

@@ -8,6 +8,7 @@ use super::checker::{Checker, End};
 use super::exit::loses_memory;
 use super::judgement::{Judgement, Seen};
 use super::observation::{InitReport, Observation, ObservationKind, Published};
+use super::subject::publications;
 use crate::outcome::time::{counted, human_duration};
 use crate::outcome::{FindingKind, PropertyKind};
 
@@ -19,6 +20,8 @@ pub struct Monotonic {
     name: String,
     value: String,
     nodes: BTreeSet<String>,
+    /// The nodes that have published the value.
+    publishers: BTreeSet<String>,
     strict: bool,
     across_restarts: bool,
     /// The last value of each node, and which process published it.
@@ -44,6 +47,7 @@ impl Monotonic {
             name: name.to_owned(),
             value: value.to_owned(),
             nodes,
+            publishers: BTreeSet::new(),
             strict,
             across_restarts,
             last: BTreeMap::new(),
@@ -55,6 +59,7 @@ impl Monotonic {
     }
 
     fn publish(&mut self, seen: &Observation<'_>, node: &str, value: &Published) {
+        self.publishers.insert(node.to_owned());
         let Published::Number(number) = *value else {
             self.texts += 1;
             return;
@@ -132,11 +137,13 @@ impl Checker for Monotonic {
                     .map_or(String::new(), |why| format!("; {why}"));
                 inconclusive(format!("no selected node published `{}`{why}", self.value))
             }
-            None => {
-                let all = counted(self.held, "publication", "publications");
-                Judgement::pass(&self.name, KIND, format!("never went down in {all}"))
-            }
+            None => Judgement::pass(&self.name, KIND, "it never went down"),
         };
-        vec![judgement.counted(self.held, self.violations)]
+        let checked = publications(self.held + self.violations, self.publishers.len());
+        vec![
+            judgement
+                .counted(self.held, self.violations)
+                .checked(checked),
+        ]
     }
 }

@@ -6,8 +6,7 @@
 use super::checker::{Checker, End, Line};
 use super::judgement::Judgement;
 use super::observation::Observation;
-use super::subject::{Sight, Watched};
-use crate::outcome::time::counted;
+use super::subject::{Sight, Watched, at_least};
 use crate::outcome::{FindingKind, PropertyKind};
 
 const KIND: PropertyKind = PropertyKind::Never;
@@ -39,19 +38,12 @@ impl Never {
         let place = sight.seen.place();
         let reason = match &self.watched {
             Watched::Assertion(_) => {
-                format!("reached {}, first on {place}", times(self.violated))
+                format!("reached {}, first on {place}", at_least(self.violated))
             }
             Watched::Console { matcher, .. } => format!("the console of {place} shows {matcher}"),
         };
         let failed = Judgement::fail(&self.name, KIND, FindingKind::Invariant, reason);
         sight.show(failed)
-    }
-}
-
-fn times(count: u64) -> String {
-    match count {
-        1 => "once".to_owned(),
-        _ => counted(count, "time", "times"),
     }
 }
 
@@ -84,7 +76,6 @@ impl Checker for Never {
     }
 
     fn finish(&mut self, end: &End) -> Vec<Judgement> {
-        let lines = counted(self.looked_at, "line", "lines");
         let mut judgement = match (&self.first, &self.watched) {
             (Some(sight), _) => self.violation(sight),
             (None, Watched::Assertion(assertion)) if assertion.kind().is_some() => {
@@ -100,11 +91,12 @@ impl Checker for Never {
             (None, Watched::Console { .. }) if self.looked_at == 0 => {
                 Judgement::inconclusive(&self.name, KIND, "the consoles showed no line")
             }
-            (None, Watched::Console { .. }) => {
-                Judgement::pass(&self.name, KIND, format!("not in {lines}"))
+            (None, Watched::Console { matcher, .. }) => {
+                Judgement::pass(&self.name, KIND, format!("no line shows {matcher}"))
             }
         }
-        .counted(self.looked_at, self.violated);
+        .counted(self.looked_at, self.violated)
+        .checked(self.watched.amount(self.looked_at + self.violated));
         if let Watched::Assertion(assertion) = &self.watched {
             judgement.guest_location = assertion.location();
         }

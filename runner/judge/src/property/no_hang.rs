@@ -219,11 +219,16 @@ impl Checker for NoHang {
         } else if !unseen.is_empty() || self.nodes.is_empty() {
             inconclusive(format!("nothing was seen of {}", unseen.join(", ")))
         } else {
-            let nodes = counted(self.nodes.len() as u64, "node", "nodes");
-            Judgement::pass(&self.name, KIND, format!("{nodes} went on until the end"))
+            Judgement::pass(&self.name, KIND, "no node was stuck")
         };
         let hung = u64::from(self.hung.is_some());
         let all = self.nodes.len() as u64;
-        vec![judgement.counted(all.saturating_sub(hung), hung)]
+        let nodes = counted(self.seen.len() as u64, "node", "nodes");
+        let checked = format!("{nodes} for {}", human_duration(end.time_ns));
+        vec![
+            judgement
+                .counted(all.saturating_sub(hung), hung)
+                .checked(checked),
+        ]
     }
 }

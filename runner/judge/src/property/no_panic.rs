@@ -20,7 +20,7 @@ use regex::Regex;
 use super::checker::{Checker, End, Line};
 use super::judgement::{Judgement, Seen};
 use super::observation::{ExitStatus, InitReport, NodeChange, Observation, ObservationKind};
-use crate::outcome::time::counted;
+use super::subject::console_lines;
 use crate::outcome::{FindingKind, PropertyKind};
 
 const KIND: PropertyKind = PropertyKind::NoPanic;
@@ -214,13 +214,9 @@ impl Checker for NoPanic {
             let reason = format!("nothing was seen of {}; {why}", unseen.join(", "));
             Judgement::inconclusive(&self.name, KIND, reason.trim_end_matches("; "))
         } else {
-            let lines = counted(self.looked_at, "line", "lines");
-            Judgement::pass(
-                &self.name,
-                KIND,
-                format!("no panic in {lines} of the consoles"),
-            )
+            Judgement::pass(&self.name, KIND, "nothing panicked")
         };
+        let judgement = judgement.checked(console_lines(self.looked_at, self.seen.len()));
         vec![judgement.counted(self.looked_at.saturating_sub(self.panics), self.panics)]
     }
 }

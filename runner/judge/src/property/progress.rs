@@ -1,13 +1,15 @@
 //! `progress`: a published value grows again in time.
 //!
 //! What has to grow is the highest value of all selected nodes: a node that catches up with the
-//! others is no progress of the system. To ask it of one node, select that node alone.
+//! others is no progress of the system. To ask it of one node, select that node alone. A first value
+//! is not growth: if none was published before the window, a later one has to exceed it.
 
 use std::collections::BTreeSet;
 
 use super::checker::{Checker, End};
 use super::judgement::{Judgement, Seen};
 use super::observation::{Observation, ObservationKind, Published};
+use super::subject::publications;
 use super::window::Window;
 use crate::outcome::{FindingKind, PropertyKind};
 use chaosrun_language::plan::property::Since;
@@ -20,10 +22,14 @@ pub struct Progress {
     name: String,
     value: String,
     nodes: BTreeSet<String>,
+    /// The nodes that have published the value.
+    publishers: BTreeSet<String>,
     window: Window,
     highest: Option<(i128, Seen)>,
-    /// The highest when the window opened.
+    /// The highest when the window opened, or else the first one in it.
     base: Option<i128>,
+    /// Whether `base` was published in the window.
+    base_is_late: bool,
     grown: Option<Grown>,
     texts: u64,
     published: u64,
@@ -50,9 +56,11 @@ impl Progress {
             name: name.to_owned(),
             value: value.to_owned(),
             nodes,
+            publishers: BTreeSet::new(),
             window: Window::new(after, within_ns),
             highest: None,
             base: None,
+            base_is_late: false,
             grown: None,
             texts: 0,
             published: 0,
@@ -62,6 +70,7 @@ impl Progress {
 
     fn publish(&mut self, seen: &Observation<'_>, value: &Published) {
         self.published += 1;
+        self.publishers.extend(seen.node.map(str::to_owned));
         let Published::Number(number) = value else {
             self.texts += 1;
             return;
@@ -73,7 +82,11 @@ impl Progress {
         {
             self.highest = Some((*number, Seen::of(seen)));
         }
-        let grows = self.base.is_none_or(|base| *number > base);
+        if self.base.is_none() && self.window.contains(seen.time_ns) {
+            self.base = Some(*number);
+            self.base_is_late = true;
+        }
+        let grows = self.base.is_some_and(|base| *number > base);
         if grows && self.grown.is_none() && self.window.contains(seen.time_ns) {
             self.grown = Some(Grown {
                 seen: Seen::of(seen),
@@ -107,6 +120,7 @@ impl Checker for Progress {
     fn observe(&mut self, seen: &Observation<'_>) {
         if self.window.observe(seen) {
             self.base = self.highest.as_ref().map(|(value, _)| *value);
+            self.base_is_late = false;
             self.grown = None;
         }
         if let ObservationKind::Publish { key, value } = &seen.kind
@@ -118,7 +132,8 @@ impl Checker for Progress {
     }
 
     fn advance(&mut self, now_ns: u64) {
-        self.missed |= self.window.is_over(now_ns) && self.grown.is_none() && self.published > 0;
+        let comparable = self.published > self.texts && !self.base_is_late;
+        self.missed |= self.window.is_over(now_ns) && self.grown.is_none() && comparable;
     }
 
     fn has_failed(&self) -> bool {
@@ -146,9 +161,15 @@ impl Checker for Progress {
                 "`{}` is always a text, which does not grow",
                 self.value
             )),
+            (None, None) if self.base_is_late => inconclusive(format!(
+                "`{}` was first published {}, and did not grow in the rest of that time",
+                self.value,
+                self.window.words()
+            )),
             (None, None) => self.late(),
         };
         let grown = u64::from(self.grown.is_some());
-        vec![judgement.counted(grown, 1 - grown)]
+        let checked = publications(self.published, self.publishers.len());
+        vec![judgement.counted(grown, 1 - grown).checked(checked)]
     }
 }

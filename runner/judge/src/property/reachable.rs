@@ -5,7 +5,7 @@ use super::always::unreached;
 use super::checker::{Checker, End};
 use super::judgement::Judgement;
 use super::observation::Observation;
-use super::subject::{Assertion, Sight};
+use super::subject::{Assertion, Sight, reported};
 use crate::outcome::time::human_duration;
 use crate::outcome::{FindingKind, PropertyKind};
 
@@ -62,7 +62,8 @@ impl Checker for Reachable {
                 unreached(failed).at(end.time_ns)
             }
         }
-        .counted(self.reached, 0);
+        .counted(self.reached, 0)
+        .checked(reported(self.reached));
         judgement.guest_location = self.assertion.location();
         vec![judgement]
     }

@@ -9,7 +9,7 @@ use super::checker::{Checker, End, Line};
 use super::judgement::Judgement;
 use super::observation::Observation;
 use super::subject::{Sight, Watched};
-use crate::outcome::time::{counted, human_duration};
+use crate::outcome::time::human_duration;
 use crate::outcome::{FindingKind, PropertyKind};
 
 const KIND: PropertyKind = PropertyKind::Sometimes;
@@ -39,15 +39,10 @@ impl Sometimes {
 
     fn unseen(&self, end: &End) -> Judgement {
         let reason = match &self.watched {
-            Watched::Assertion(_) if self.not > 0 => {
-                format!(
-                    "false in all of {}",
-                    counted(self.not, "evaluation", "evaluations")
-                )
-            }
+            Watched::Assertion(_) if self.not > 0 => "it was reached, but never true".to_owned(),
             Watched::Assertion(assertion) => assertion.absence().to_owned(),
             Watched::Console { matcher, .. } => {
-                format!("{matcher} is not in {}", counted(self.not, "line", "lines"))
+                format!("no line shows {matcher}")
             }
         };
         unreached(match end.cut_short() {
@@ -103,7 +98,8 @@ impl Checker for Sometimes {
             }
             None => self.unseen(end),
         }
-        .counted(self.held, self.not);
+        .counted(self.held, self.not)
+        .checked(self.watched.amount(self.held + self.not));
         if let Watched::Assertion(assertion) = &self.watched {
             judgement.guest_location = assertion.location();
         }

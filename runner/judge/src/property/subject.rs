@@ -11,6 +11,7 @@ use super::observation::{
 };
 use super::pattern::Matcher;
 use crate::outcome::FileLocation;
+use crate::outcome::time::counted;
 
 /// An SDK assertion or consoles.
 #[derive(Debug, Clone)]
@@ -37,6 +38,43 @@ impl Watched {
             _ => None,
         }
     }
+
+    /// Describes an amount of evidence: `count` reported evaluations, or lines.
+    pub(super) fn amount(&self, count: u64) -> String {
+        match self {
+            Self::Assertion(_) => reported(count),
+            Self::Console { nodes, .. } => console_lines(count, nodes.len()),
+        }
+    }
+}
+
+/// Describes a number of messages about an assertion. SDKs report only some evaluations, such as the
+/// first success and the first failures, so the number is a lower bound.
+pub(super) fn reported(count: u64) -> String {
+    counted(count, "reported evaluation", "reported evaluations")
+}
+
+/// Describes how often something happened that was reported `count` times; see [`reported`].
+pub(super) fn at_least(count: u64) -> String {
+    match count {
+        1 => "at least once".to_owned(),
+        _ => format!("at least {}", counted(count, "time", "times")),
+    }
+}
+
+/// `312 lines of 3 consoles`.
+pub(super) fn console_lines(lines: u64, consoles: usize) -> String {
+    let consoles = counted(consoles as u64, "console", "consoles");
+    format!("{} of {consoles}", counted(lines, "line", "lines"))
+}
+
+/// `40 published values from 3 nodes`.
+pub(super) fn publications(values: u64, publishers: usize) -> String {
+    let values = counted(values, "published value", "published values");
+    format!(
+        "{values} from {}",
+        counted(publishers as u64, "node", "nodes")
+    )
 }
 
 /// What is known of the SDK assertions with one message.

@@ -89,7 +89,7 @@ impl Tally {
                 judgement.verdict = Verdict::Inconclusive;
                 judgement.failure = None;
                 judgement.reason = format!(
-                    "{}; in none of {runs}, of which {} did not go on to the end",
+                    "{}; in none of {runs}, of which {} were inconclusive",
                     judgement.reason, count.unreached_cut
                 );
             } else {

@@ -3,6 +3,8 @@
 
 mod ends;
 mod histories;
+mod replication;
+mod vacuous;
 mod values;
 mod watched;
 

@@ -12,6 +12,7 @@ use super::checker::{Checker, End};
 use super::exit::loses_memory;
 use super::judgement::{Judgement, Seen};
 use super::observation::{Observation, ObservationKind, Published};
+use super::subject::publications;
 use crate::outcome::time::{counted, human_duration};
 use crate::outcome::{FindingKind, PropertyKind};
 
@@ -26,6 +27,8 @@ pub struct Unique {
     value: String,
     per: Option<String>,
     nodes: BTreeSet<String>,
+    /// The nodes that have published the value.
+    publishers: BTreeSet<String>,
     /// The last value of `per` on each node.
     case_of: BTreeMap<String, Published>,
     /// Who published it first, by the value of `per`.
@@ -53,6 +56,7 @@ impl Unique {
             value: value.to_owned(),
             per: per.map(str::to_owned),
             nodes,
+            publishers: BTreeSet::new(),
             case_of: BTreeMap::new(),
             holders: BTreeMap::new(),
             held: 0,
@@ -72,6 +76,7 @@ impl Unique {
             self.release(node);
             return;
         }
+        self.publishers.insert(node.to_owned());
         let case = match &self.per {
             None => None,
             Some(_) => match self.case_of.get(node) {
@@ -185,11 +190,13 @@ impl Checker for Unique {
                     .map_or(String::new(), |why| format!("; {why}"));
                 inconclusive(format!("no selected node published `{}`{why}", self.value))
             }
-            None => {
-                let all = counted(self.held, "publication", "publications");
-                Judgement::pass(&self.name, KIND, format!("never two at once in {all}"))
-            }
+            None => Judgement::pass(&self.name, KIND, "never two at once"),
         };
-        vec![judgement.counted(self.held, self.violations)]
+        let checked = publications(self.held + self.violations, self.publishers.len());
+        vec![
+            judgement
+                .counted(self.held, self.violations)
+                .checked(checked),
+        ]
     }
 }

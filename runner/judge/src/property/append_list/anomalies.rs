@@ -6,12 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::conflicts::{self, WriteSets};
 use super::graph::{Cycle, Edge, Graph, Kind};
 use super::txn::{Micro, Names, Txn};
 use crate::property::history::Outcome;
 use chaosrun_language::plan::property::ConsistencyLevel as Level;
 
-/// How many edges from readers of a list's end to appenders that nobody read are made at most.
+/// The most edges from readers of a list's end to appenders that nobody read. A history that needs more
+/// is undecided unless an anomaly is found.
 const MAX_TAIL_EDGES: usize = 1_000_000;
 
 /// Something that is forbidden.
@@ -64,8 +66,13 @@ pub fn judge(txns: &[Txn], names: &Names, level: Level) -> Result<Option<Anomaly
         Ok(lists) => lists,
         Err(anomaly) => return Ok(Some(anomaly)),
     };
-    let graph = analysis.graph(&lists, level);
-    Ok(analysis.cycle(&graph, level))
+    let (graph, complete) = analysis.graph(&lists, level);
+    match analysis.worst(graph, level) {
+        None if !complete => Err(
+            "too many committed appends were never read to compare them with all reads".to_owned(),
+        ),
+        found => Ok(found),
+    }
 }
 
 fn writers(txns: &[Txn], names: &Names) -> Result<BTreeMap<(u32, u32), Writer>, String> {
@@ -118,9 +125,14 @@ impl Analysis<'_> {
         for (at, txn) in self.done() {
             // What is known to be in a list, and whether that is all of it.
             let mut known: BTreeMap<u32, (Vec<u32>, bool)> = BTreeMap::new();
+            // The transaction's own values that it has read.
+            let mut read_back = BTreeSet::new();
             for micro in &txn.micros {
                 match micro {
                     Micro::Append { key, value } => {
+                        if read_back.contains(&(*key, *value)) {
+                            return Some(self.future_read(at, *key, *value));
+                        }
                         known.entry(*key).or_default().0.push(*value);
                     }
                     Micro::Read { list: None, .. } => {}
@@ -135,6 +147,12 @@ impl Analysis<'_> {
                         if !fits {
                             return Some(self.inside_anomaly(at, *key, list));
                         }
+                        let is_own = |value: &(u32, u32)| {
+                            self.writers
+                                .get(value)
+                                .is_some_and(|writer| writer.txn == at)
+                        };
+                        read_back.extend(list.iter().map(|value| (*key, *value)).filter(is_own));
                         // Under read committed, others' appends may come in between.
                         if level != Level::ReadCommitted {
                             known.insert(*key, (list.clone(), true));
@@ -144,6 +162,16 @@ impl Analysis<'_> {
             }
         }
         None
+    }
+
+    fn future_read(&self, at: usize, key: u32, value: u32) -> Anomaly {
+        let (key, value) = (self.names.text(key), self.names.text(value));
+        Anomaly {
+            name: "future read",
+            why: format!("a transaction read {value} from {key} before it appended it"),
+            txns: vec![at],
+            proof: Vec::new(),
+        }
     }
 
     fn inside_anomaly(&self, at: usize, key: u32, list: &[u32]) -> Anomaly {
@@ -249,8 +277,8 @@ impl Analysis<'_> {
         Ok(lists)
     }
 
-    /// The graph of what must have come before what.
-    fn graph(&self, lists: &BTreeMap<u32, List>, level: Level) -> Graph {
+    /// The graph of what must have come before what, and whether it has all edges that the level needs.
+    fn graph(&self, lists: &BTreeMap<u32, List>, level: Level) -> (Graph, bool) {
         let mut graph = Graph::new(self.txns.len());
         for (key, list) in lists {
             for pair in list.order.windows(2) {
@@ -275,11 +303,15 @@ impl Analysis<'_> {
                 }
             }
         }
-        self.unread(&mut graph, lists, &at_the_end);
+        if level == Level::ReadCommitted {
+            // It allows all anti-dependencies.
+            at_the_end.clear();
+        }
+        let complete = self.unread(&mut graph, lists, &at_the_end);
         if level == Level::StrictSerializable {
             self.real_time(&mut graph);
         }
-        graph
+        (graph, complete)
     }
 
     fn writer(&self, key: u32, value: u32) -> u32 {
@@ -288,13 +320,13 @@ impl Analysis<'_> {
             .map_or(0, |writer| writer.txn as u32)
     }
 
-    /// What was certainly appended and never read comes behind all that was read.
+    /// What was certainly appended and never read comes behind all that was read. False if edges were left out.
     fn unread(
         &self,
         graph: &mut Graph,
         lists: &BTreeMap<u32, List>,
         at_the_end: &BTreeMap<u32, Vec<u32>>,
-    ) {
+    ) -> bool {
         let read: BTreeSet<(u32, u32)> = lists
             .iter()
             .flat_map(|(key, list)| list.order.iter().map(|value| (*key, *value)))
@@ -302,7 +334,7 @@ impl Analysis<'_> {
         // Who appended something that was read was done, whatever its client knows.
         let mut sure: BTreeSet<usize> = self.done().map(|(at, _)| at).collect();
         sure.extend(read.iter().filter_map(|at| Some(self.writers.get(at)?.txn)));
-        let mut made = 0;
+        let mut needed = 0;
         for ((key, value), writer) in &self.writers {
             if !sure.contains(&writer.txn) || read.contains(&(*key, *value)) {
                 continue;
@@ -312,15 +344,15 @@ impl Analysis<'_> {
                 let from = self.writer(*key, *last);
                 graph.add(from, edge(to, Kind::WriteWrite, *key, *value));
             }
-            for reader in at_the_end.get(key).into_iter().flatten() {
-                // These edges find more than is usually looked for; leaving some out is no loss.
-                made += 1;
-                if made > MAX_TAIL_EDGES {
-                    return;
+            let readers = at_the_end.get(key).map_or(&[][..], Vec::as_slice);
+            needed += readers.len();
+            if needed <= MAX_TAIL_EDGES {
+                for reader in readers {
+                    graph.add(*reader, edge(to, Kind::ReadWrite, *key, *value));
                 }
-                graph.add(*reader, edge(to, Kind::ReadWrite, *key, *value));
             }
         }
+        needed <= MAX_TAIL_EDGES
     }
 
     /// Adds a node for each end of a transaction, so that the edges of real time are few: from a
@@ -346,33 +378,62 @@ impl Analysis<'_> {
         }
     }
 
-    /// The worst cycle that the level forbids.
-    fn cycle(&self, graph: &Graph, level: Level) -> Option<Anomaly> {
+    /// The worst anomaly that the level forbids, of those that involve several transactions.
+    fn worst(&self, graph: Graph, level: Level) -> Option<Anomaly> {
         use Kind::{ReadWrite, RealTime, WriteRead, WriteWrite};
-        let mut tries: Vec<(&[Kind], bool)> =
-            vec![(&[WriteWrite], false), (&[WriteWrite, WriteRead], false)];
-        let all: &[Kind] = &[WriteWrite, WriteRead, ReadWrite];
-        if level != Level::ReadCommitted {
-            tries.push((all, true));
+        let cycle = |kinds: &[Kind], lone_rw| Some(self.describe(&graph.cycle(kinds, lone_rw)?));
+        let data: &[Kind] = &[WriteWrite, WriteRead, ReadWrite];
+        let all: &[Kind] = &[WriteWrite, WriteRead, ReadWrite, RealTime];
+        let committed =
+            || cycle(&[WriteWrite], false).or_else(|| cycle(&[WriteWrite, WriteRead], false));
+        let snapshot = || {
+            committed()
+                .or_else(|| cycle(data, true))
+                .or_else(|| conflicts::lost_update(self.txns, self.names))
+        };
+        let serializable = || snapshot().or_else(|| cycle(data, false));
+        match level {
+            Level::ReadCommitted => committed(),
+            Level::SnapshotIsolation => snapshot().or_else(|| self.write_conflict(graph)),
+            Level::Serializable => serializable(),
+            Level::StrictSerializable => serializable()
+                .or_else(|| cycle(&[WriteWrite, RealTime], false))
+                .or_else(|| cycle(&[WriteWrite, WriteRead, RealTime], false))
+                .or_else(|| cycle(all, true))
+                .or_else(|| cycle(all, false)),
         }
-        if matches!(level, Level::Serializable | Level::StrictSerializable) {
-            tries.push((all, false));
+    }
+
+    /// Finds a cycle that snapshot isolation forbids because its transactions append to common lists.
+    ///
+    /// If T1 does not see an append of T2 and both append to one list, T1 committed before T2 began. So
+    /// that anti-dependency orders them as real time does, and may be adjacent to another one.
+    fn write_conflict(&self, mut graph: Graph) -> Option<Anomaly> {
+        use Kind::{ReadWrite, RealTime, WriteRead, WriteWrite};
+        let writes = WriteSets::of(self.txns);
+        graph.relabel_anti_dependencies(RealTime, |from, to| writes.shared(from, to).is_some());
+        let mut cycle = graph.cycle(&[WriteWrite, WriteRead, ReadWrite, RealTime], true)?;
+        let mut conflicts = Vec::new();
+        for (from, edge) in cycle.iter_mut().filter(|(_, edge)| edge.kind == RealTime) {
+            edge.kind = ReadWrite;
+            conflicts.extend(writes.shared(*from as usize, edge.to as usize));
         }
-        if level == Level::StrictSerializable {
-            tries.push((&[WriteWrite, RealTime], false));
-            tries.push((&[WriteWrite, WriteRead, RealTime], false));
-            tries.push((&[WriteWrite, WriteRead, ReadWrite, RealTime], true));
-            tries.push((&[WriteWrite, WriteRead, ReadWrite, RealTime], false));
-        }
-        let found = tries
-            .into_iter()
-            .find_map(|(kinds, lone)| graph.cycle(kinds, lone));
-        found.map(|cycle| self.describe(&cycle))
+        let name = "write conflict";
+        let list = self.names.text(*conflicts.first()?);
+        Some(Anomaly {
+            name,
+            why: format!(
+                "{name}: a cycle that needs concurrent transactions to both append to {list}"
+            ),
+            ..self.describe(&cycle)
+        })
     }
 
     fn describe(&self, cycle: &Cycle) -> Anomaly {
         let count = |kind| cycle.iter().filter(|(_, edge)| edge.kind == kind).count();
         let real_time = count(Kind::RealTime) > 0;
+        let is_rw = |at: usize| cycle[at % cycle.len()].1.kind == Kind::ReadWrite;
+        let adjacent = (0..cycle.len()).any(|at| is_rw(at) && is_rw(at + 1));
         let name = match (count(Kind::ReadWrite), count(Kind::WriteRead), real_time) {
             (0, 0, false) => "G0",
             (0, 0, true) => "G0-realtime",
@@ -380,8 +441,10 @@ impl Analysis<'_> {
             (0, _, true) => "G1c-realtime",
             (1, _, false) => "G-single",
             (1, _, true) => "G-single-realtime",
-            (_, _, false) => "G2-item",
-            (_, _, true) => "G2-item-realtime",
+            (_, _, false) if adjacent => "G2-item",
+            (_, _, true) if adjacent => "G2-item-realtime",
+            (_, _, false) => "G-nonadjacent",
+            (_, _, true) => "G-nonadjacent-realtime",
         };
         // The nodes of real time are left out: a path through them is one edge.
         let is_txn = |node: u32| (node as usize) < self.txns.len();

@@ -60,6 +60,21 @@ impl Graph {
         }
     }
 
+    /// Changes the kind of the [`Kind::ReadWrite`] edges that `chosen` accepts, given their two nodes.
+    pub(super) fn relabel_anti_dependencies(
+        &mut self,
+        kind: Kind,
+        chosen: impl Fn(usize, usize) -> bool,
+    ) {
+        for (from, edges) in self.edges.iter_mut().enumerate() {
+            for edge in edges {
+                if edge.kind == Kind::ReadWrite && chosen(from, edge.to as usize) {
+                    edge.kind = kind;
+                }
+            }
+        }
+    }
+
     /// A shortest cycle of the edges of some kinds; nearly, in large graphs. With `lone_rw`, no two
     /// edges that follow each other in the cycle may be [`Kind::ReadWrite`].
     #[must_use]

@@ -7,31 +7,35 @@
 //!
 //! # What a level forbids
 //! At every level: reads of what nobody appended, of a value twice, of two orders of one list, and of
-//! what contradicts the transaction's own steps; and further
+//! what contradicts the transaction's own steps, including its later ones; and further
 //!
 //! | level | forbids |
 //! |---|---|
 //! | read-committed | G0, G1a, G1b, G1c |
-//! | snapshot-isolation | and cycles in which no two anti-dependencies follow each other (G-single) |
+//! | snapshot-isolation | and G-single, G-nonadjacent, lost updates and other concurrent appends to a list |
 //! | serializable | and all other cycles (G2-item) |
 //! | strict-serializable | and cycles that real time closes (`-realtime`) |
+//!
+//! A history in which no committed transaction read a list is inconclusive.
 
 pub mod anomalies;
+mod conflicts;
 pub mod graph;
 pub mod txn;
 
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
+
 use super::checker::{Checker, End};
 use super::history::{Operation, Recorder};
 use super::judgement::{Judgement, Seen};
 use super::observation::Observation;
-use crate::outcome::time::counted;
 use crate::outcome::{FindingKind, PropertyKind};
 use anomalies::Anomaly;
 use chaosrun_language::plan::property::ConsistencyLevel;
-use txn::Names;
+use txn::{Micro, Names};
 
 const KIND: PropertyKind = PropertyKind::AppendList;
 /// How many transactions there are when they are judged for the first time.
@@ -88,7 +92,7 @@ impl AppendList {
             .evidence("cycle", anomaly.proof.join("\n"))
     }
 
-    fn decide(&mut self, end: &End) -> Judgement {
+    fn decide(&mut self, end: &End, reads: usize) -> Judgement {
         let mut undecided = self.recorder.gap();
         if self.found.is_none() {
             match judge(self.recorder.operations(), self.level) {
@@ -99,15 +103,16 @@ impl AppendList {
         if let Some(anomaly) = &self.found {
             return self.failed(anomaly);
         }
+        if reads == 0 {
+            undecided.get_or_insert_with(|| "no committed transaction read a list".to_owned());
+        }
         if let Some(why) = undecided {
             let cut = end
                 .cut_short()
                 .map_or(String::new(), |cut| format!("; {cut}"));
             return Judgement::inconclusive(&self.name, KIND, format!("{why}{cut}"));
         }
-        let operations = self.recorder.operations().len() as u64;
-        let all = counted(operations, "transaction", "transactions");
-        let reason = format!("{all} are {}", level_word(self.level));
+        let reason = format!("no anomaly that {} forbids", level_word(self.level));
         Judgement::pass(&self.name, KIND, reason)
     }
 }
@@ -129,7 +134,22 @@ impl Checker for AppendList {
     }
 
     fn finish(&mut self, end: &End) -> Vec<Judgement> {
-        let judgement = self.decide(end);
+        let (mut names, mut keys, mut reads) = (Names::default(), BTreeSet::new(), 0);
+        for txn in self
+            .recorder
+            .completed()
+            .flat_map(|operation| txn::parse(0, operation, &mut names))
+        {
+            reads += txn.reads().count();
+            keys.extend(
+                txn.micros
+                    .iter()
+                    .map(|(Micro::Append { key, .. } | Micro::Read { key, .. })| *key),
+            );
+        }
+        let judgement = self
+            .decide(end, reads)
+            .checked(self.recorder.amount("transaction", keys.len()));
         let all = self.recorder.operations().len() as u64;
         let failed = u64::from(self.found.is_some());
         vec![judgement.counted(all - failed, failed)]

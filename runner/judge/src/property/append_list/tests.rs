@@ -125,6 +125,73 @@ fn anomalies_are_found_from_the_level_on_that_forbids_them() {
 }
 
 #[test]
+fn snapshot_isolation_forbids_concurrent_appends_that_nobody_reads() {
+    let lost = together(&[
+        json!([["r", "x", []], ["append", "x", 1]]),
+        json!([["r", "x", []], ["append", "x", 2]]),
+    ]);
+    assert_eq!(
+        names(&lost),
+        ["", "lost update", "lost update", "lost update"]
+    );
+    let mut aborted = lost;
+    aborted[1].outcome = Outcome::Fail;
+    assert_eq!(names(&aborted), [""; 4]);
+    // Write skew on x and y shows that the appends to z were concurrent.
+    let conflict = together(&[
+        json!([["r", "x", []], ["append", "y", 1], ["append", "z", 1]]),
+        json!([["r", "y", []], ["append", "x", 1], ["append", "z", 2]]),
+    ]);
+    assert_eq!(
+        names(&conflict),
+        ["", "write conflict", "G2-item", "G2-item"]
+    );
+    let blind = together(&[
+        json!([["r", "x", []], ["append", "x", 1]]),
+        json!([["append", "x", 2]]),
+    ]);
+    assert_eq!(names(&blind), [""; 4]);
+}
+
+#[test]
+fn a_long_fork_is_g_nonadjacent() {
+    let history = together(&[
+        json!([["append", "x", 1]]),
+        json!([["append", "y", 1]]),
+        json!([["r", "x", [1]], ["r", "y", []]]),
+        json!([["r", "x", []], ["r", "y", [1]]]),
+    ]);
+    assert_eq!(
+        names(&history),
+        ["", "G-nonadjacent", "G-nonadjacent", "G-nonadjacent"]
+    );
+}
+
+#[test]
+fn a_transaction_cannot_read_its_own_later_append() {
+    let history = together(&[json!([["r", "x", [1]], ["append", "x", 1]])]);
+    assert_eq!(names(&history), ["future read"; 4]);
+}
+
+#[test]
+fn a_read_without_a_result_is_not_an_empty_list() {
+    let mut history = [
+        txn(json!([["append", "x", 1]]), 0, Some(10)),
+        txn(json!([["r", "x", null]]), 20, Some(30)),
+    ];
+    history[1].result = Json::Null;
+    assert_eq!(names(&history), ["undecided"; 4]);
+}
+
+#[test]
+fn a_graph_with_edges_left_out_does_not_pass() {
+    let pair = |value| [json!([["append", "x", value]]), json!([["r", "x", []]])];
+    let history = together(&(0..1_001).flat_map(pair).collect::<Vec<_>>());
+    assert_eq!(judge(&history, Level::ReadCommitted), Ok(None));
+    assert!(judge(&history, Level::Serializable).is_err());
+}
+
+#[test]
 fn dirty_reads_are_found_at_every_level() {
     let mut aborted = together(&[json!([["append", "x", 1]]), json!([["r", "x", [1]]])]);
     aborted[0].outcome = Outcome::Fail;
@@ -294,6 +361,41 @@ fn spoil(history: &mut [Operation], which: usize, how: u8) {
     history[at].result = steps;
 }
 
+/// Runs transactions on snapshots that lag by some commits. With `first_committer_wins`, this is snapshot
+/// isolation. Also returns whether a transaction that read a list appended to it despite a conflict.
+fn on_snapshots(shapes: &[Shape], first_committer_wins: bool) -> (Vec<Operation>, bool) {
+    let mut versions = vec![[const { Vec::<u32>::new() }; 3]];
+    let (mut history, mut next, mut lost) = (Vec::new(), 0, false);
+    let mut updated = std::collections::BTreeSet::new();
+    for (steps, lag, ..) in shapes {
+        let latest = versions[versions.len() - 1].clone();
+        let snapshot = &versions[(versions.len() - 1).saturating_sub(*lag as usize % 4)];
+        let (mut view, mut committed) = (snapshot.clone(), latest.clone());
+        let (mut done, mut conflict, mut read) = (Vec::new(), false, [false; 3]);
+        for (append, key) in steps {
+            let key = usize::from(*key);
+            if !*append {
+                read[key] = view[key] == snapshot[key];
+                done.push(json!(["r", key, view[key]]));
+                continue;
+            }
+            next += 1;
+            conflict |= snapshot[key] != latest[key];
+            lost |= std::mem::take(&mut read[key]) && !updated.insert((key, snapshot[key].len()));
+            view[key].push(next);
+            committed[key].push(next);
+            done.push(json!(["append", key, next]));
+        }
+        let mut operation = txn(json!(done), 0, Some(100));
+        match conflict && first_committer_wins {
+            true => operation.outcome = Outcome::Fail,
+            false => versions.push(committed),
+        }
+        history.push(operation);
+    }
+    (history, lost)
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 1_500, ..ProptestConfig::default() })]
 
@@ -301,6 +403,14 @@ proptest! {
     fn what_a_serial_order_explains_passes(shapes in shapes()) {
         let history = serial(&shapes);
         prop_assert_eq!(names(&history), [""; 4]);
+    }
+
+    #[test]
+    fn snapshot_isolation_passes_and_its_lost_updates_fail(shapes in shapes()) {
+        let (sound, _) = on_snapshots(&shapes, true);
+        prop_assert_eq!(judge(&sound, Level::SnapshotIsolation), Ok(None));
+        let (broken, lost) = on_snapshots(&shapes, false);
+        prop_assert!(!lost || judge(&broken, Level::SnapshotIsolation).unwrap().is_some());
     }
 
     #[test]

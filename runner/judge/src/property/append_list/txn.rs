@@ -127,6 +127,13 @@ pub fn parse(op: usize, operation: &Operation, names: &mut Names) -> Result<Txn,
                 key,
                 list: Some(list.iter().map(|value| names.number(value)).collect()),
             },
+            ("r" | "read", Json::Null)
+                if operation.outcome == Outcome::Ok && operation.result.is_null() =>
+            {
+                return Err(wrong(
+                    "a transaction that reads has to end with what it read",
+                ));
+            }
             // A list that was never appended to may be null.
             ("r" | "read", Json::Null) => Micro::Read {
                 key,

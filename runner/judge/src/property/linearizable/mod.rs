@@ -24,7 +24,8 @@
 //! nanosecond count as concurrent.
 //!
 //! The searches are bounded by counts of their steps, not by time; if a bound is reached, the verdict is
-//! inconclusive, never a pass. A violation comes with the smallest part of the history that shows it.
+//! inconclusive, never a pass. So is a history in which no completed operation observed the object, since
+//! any order explains it. A violation comes with the smallest part of the history that shows it.
 
 mod explain;
 pub mod queue;
@@ -37,13 +38,12 @@ pub mod wing_gong;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::checker::{Checker, End};
 use super::history::{Operation, Recorder};
 use super::judgement::{Judgement, Seen};
 use super::observation::Observation;
-use crate::outcome::time::counted;
 use crate::outcome::{FindingKind, HistoryPart, PropertyKind};
 use chaosrun_language::plan::property::HistoryModel;
 use queue::QueueOp;
@@ -245,19 +245,21 @@ impl Linearizable {
         if let Some(violation) = &self.violation {
             return self.failed(violation);
         }
+        if !self
+            .recorder
+            .completed()
+            .any(|operation| observes(self.model, operation))
+        {
+            let why = "no completed operation read anything, so any order explains the history";
+            undecided.get_or_insert_with(|| why.to_owned());
+        }
         if let Some(why) = undecided {
             let cut = end
                 .cut_short()
                 .map_or(String::new(), |cut| format!("; {cut}"));
             return Judgement::inconclusive(&self.name, KIND, format!("{why}{cut}"));
         }
-        let all = counted(operations.len() as u64, "operation", "operations");
-        let objects = counted(self.objects.len() as u64, "object", "objects");
-        Judgement::pass(
-            &self.name,
-            KIND,
-            format!("an order explains {all} on {objects}"),
-        )
+        Judgement::pass(&self.name, KIND, "an order explains every result")
     }
 }
 
@@ -278,7 +280,32 @@ impl Checker for Linearizable {
         let judgement = self.decide(end);
         let all = self.recorder.operations().len() as u64;
         let failed = u64::from(self.violation.is_some());
-        vec![judgement.counted(all - failed, failed)]
+        let keys: BTreeSet<_> = self
+            .recorder
+            .completed()
+            .map(|operation| &operation.key)
+            .collect();
+        let checked = self.recorder.amount("operation", keys.len());
+        vec![judgement.counted(all - failed, failed).checked(checked)]
+    }
+}
+
+/// Whether the result of a completed operation depends on the state of its object.
+fn observes(model: HistoryModel, operation: &Operation) -> bool {
+    let values = &mut Values::default();
+    match model {
+        HistoryModel::Queue => matches!(
+            queue::meaning(operation, values),
+            Ok(Some(queue::What::Dequeue { .. }))
+        ),
+        HistoryModel::Set if operation.f == "read" => true,
+        HistoryModel::Register
+        | HistoryModel::CasRegister
+        | HistoryModel::Kv
+        | HistoryModel::Set => {
+            let meaning = values::meaning(model, operation, values);
+            matches!(meaning, Ok(Meaning::Sure(action)) if action.guard != register::Guard::Any)
+        }
     }
 }
 

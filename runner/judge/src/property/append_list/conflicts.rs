@@ -1,0 +1,67 @@
+//! What snapshot isolation's rule against concurrent writers adds to the dependency graph.
+//!
+//! Reads do not show the order of two appends that nobody read, so the graph has no ww edge between them.
+//! Under snapshot isolation, one of the two transactions still committed before the other began.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::anomalies::Anomaly;
+use super::txn::{Micro, Names, Txn};
+use crate::property::history::Outcome;
+
+/// Finds two committed transactions that read the same version of a list and then both appended to it.
+///
+/// All reads of a list must be prefixes of one order, so that a length identifies a version.
+pub(super) fn lost_update(txns: &[Txn], names: &Names) -> Option<Anomaly> {
+    let mut updaters: BTreeMap<(u32, usize), usize> = BTreeMap::new();
+    for (at, txn) in txns
+        .iter()
+        .enumerate()
+        .filter(|(_, txn)| txn.outcome == Outcome::Ok)
+    {
+        let mut read: BTreeMap<u32, &[u32]> = BTreeMap::new();
+        let mut written = BTreeSet::new();
+        for micro in &txn.micros {
+            match micro {
+                Micro::Read { key, list } => read.extend(list.as_deref().map(|list| (*key, list))),
+                Micro::Append { key, .. } => {
+                    if written.insert(*key)
+                        && let Some(list) = read.get(key)
+                        && let Some(first) = updaters.insert((*key, list.len()), at)
+                    {
+                        return Some(Anomaly {
+                            name: "lost update",
+                            why: format!(
+                                "lost update: two transactions read {} from {}, and both appended to it",
+                                names.list(list),
+                                names.text(*key)
+                            ),
+                            txns: vec![first, at],
+                            proof: Vec::new(),
+                        });
+                    }
+                }
+            }
+        }
+    }
+    None
+}
+
+/// The lists that each transaction appends to.
+pub(super) struct WriteSets(Vec<BTreeSet<u32>>);
+
+impl WriteSets {
+    pub(super) fn of(txns: &[Txn]) -> Self {
+        let keys = |txn: &Txn| txn.appends().map(|(key, _)| key).collect();
+        Self(txns.iter().map(keys).collect())
+    }
+
+    /// A list that both transactions append to.
+    pub(super) fn shared(&self, first: usize, second: usize) -> Option<u32> {
+        self.0
+            .get(first)?
+            .intersection(self.0.get(second)?)
+            .next()
+            .copied()
+    }
+}

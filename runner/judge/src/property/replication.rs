@@ -1,0 +1,198 @@
+//! Built in for Maelstrom's sets and counters: every acknowledged update reaches every node.
+//!
+//! The clients keep sending updates until the run ends, so the last ones are always still in flight.
+//! They report what they read in two events:
+//!
+//! | event | details |
+//! |---|---|
+//! | `chaosrun.replicas` | `nodes`: the names of all nodes |
+//! | `chaosrun.replica-read` | `node` had the first `present` of `acknowledged` updates; `seen` says more |
+//!
+//! The property passes if each node has caught up since the last fault, and is not further behind at the
+//! end than its earlier delays explain. It fails if a node still lacks an update after [`RECOVERY_NS`]
+//! without faults. Anything in between is inconclusive, because a slow node looks like one that has lost
+//! the update.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::checker::{Checker, End};
+use super::judgement::{Judgement, Seen};
+use super::observation::{Observation, ObservationKind};
+use super::subject::details;
+use crate::outcome::time::{counted, human_duration};
+use crate::outcome::{FindingKind, Origin, PropertyKind, Verdict};
+
+/// The property's name.
+pub(super) const NAME: &str = "acknowledged updates reach every node";
+const KIND: PropertyKind = PropertyKind::Convergence;
+/// How long Maelstrom lets nodes recover before its final reads.
+const RECOVERY_NS: u64 = 10_000_000_000;
+/// An update may be in flight at the end for this long, or for twice the longest delay seen before.
+const IN_FLIGHT_NS: u64 = 1_000_000_000;
+/// A read this close to the end of the run counts as the node's final read.
+const FINAL_READ_NS: u64 = 2_000_000_000;
+
+#[derive(Deserialize)]
+struct Replicas {
+    nodes: Vec<String>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+struct Read {
+    node: String,
+    acknowledged: u64,
+    present: u64,
+    seen: Value,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Replica {
+    last: Option<(Seen, Read)>,
+    /// The most updates that it has ever had.
+    confirmed: u64,
+    /// How many updates it needs to catch up; set by the first read after a fault.
+    target: Option<u64>,
+    /// When it last caught up, or a fault last began or ended.
+    since_ns: u64,
+    caught_up: bool,
+}
+
+/// The checker. It has no result unless a client names its nodes.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Replication {
+    replicas: BTreeMap<String, Replica>,
+    active_faults: BTreeSet<u64>,
+    /// The longest that a node took to catch up.
+    slowest_ns: u64,
+    reads: u64,
+}
+
+impl Replication {
+    fn on_read(&mut self, seen: &Observation<'_>, read: Read) {
+        let Some(replica) = self.replicas.get_mut(&read.node) else {
+            return;
+        };
+        self.reads += 1;
+        replica.confirmed = replica.confirmed.max(read.present);
+        if read.present >= *replica.target.get_or_insert(read.acknowledged.max(1)) {
+            let delay_ns = seen.time_ns.saturating_sub(replica.since_ns);
+            self.slowest_ns = self.slowest_ns.max(delay_ns);
+            replica.target = Some(read.acknowledged);
+            replica.since_ns = seen.time_ns;
+            replica.caught_up = true;
+        }
+        replica.last = Some((Seen::of(seen), read));
+    }
+
+    fn on_fault(&mut self, time_ns: u64) {
+        for replica in self.replicas.values_mut() {
+            replica.target = None;
+            replica.since_ns = time_ns;
+            replica.caught_up = false;
+        }
+    }
+
+    /// Why a node keeps the property from passing, if it does.
+    fn objection(&self, node: &str, replica: &Replica, end: &End) -> Option<Judgement> {
+        let inconclusive = |reason: String| Judgement::inconclusive(NAME, KIND, reason);
+        let Some((seen, read)) = &replica.last else {
+            return Some(inconclusive(format!("{node} never answered a read")));
+        };
+        if read.acknowledged == 0 {
+            return Some(inconclusive("no update was acknowledged".to_owned()));
+        }
+        let behind_ns = end.time_ns.saturating_sub(replica.since_ns);
+        let in_flight = behind_ns <= IN_FLIGHT_NS.max(self.slowest_ns.saturating_mul(2));
+        if replica.caught_up && in_flight && read.present >= replica.confirmed {
+            return None;
+        }
+        let behind = human_duration(behind_ns);
+        let silent_ns = end.time_ns.saturating_sub(seen.time_ns);
+        let judgement = if read.present >= read.acknowledged || silent_ns > FINAL_READ_NS {
+            let silent = human_duration(silent_ns);
+            inconclusive(format!(
+                "{node} was last read {silent} before the end, too early to show that it kept its updates"
+            ))
+        } else if behind_ns >= RECOVERY_NS
+            && self.active_faults.is_empty()
+            && end.cut_short().is_none()
+        {
+            let reason =
+                format!("{node} still lacks acknowledged updates after {behind} without faults");
+            Judgement::fail(NAME, KIND, FindingKind::Liveness, reason)
+        } else {
+            inconclusive(format!(
+                "{node} lacks acknowledged updates at the end, and had {behind} to catch up; a `quiet` \
+                 period of {} tells a slow node from a lost update",
+                human_duration(RECOVERY_NS)
+            ))
+        };
+        Some(
+            judgement
+                .seen(seen)
+                .evidence("last read", details(&read.seen)),
+        )
+    }
+}
+
+impl Checker for Replication {
+    fn observe(&mut self, seen: &Observation<'_>) {
+        match &seen.kind {
+            ObservationKind::Event { name, details } if name == "chaosrun.replicas" => {
+                if let Ok(Replicas { nodes }) = Replicas::deserialize(details) {
+                    let replica = Replica {
+                        since_ns: seen.time_ns,
+                        ..Replica::default()
+                    };
+                    self.replicas = nodes
+                        .into_iter()
+                        .map(|node| (node, replica.clone()))
+                        .collect();
+                }
+            }
+            ObservationKind::Event { name, details } if name == "chaosrun.replica-read" => {
+                if let Ok(read) = Read::deserialize(details) {
+                    self.on_read(seen, read);
+                }
+            }
+            ObservationKind::FaultBegan { id, .. } => {
+                self.active_faults.insert(*id);
+                self.on_fault(seen.time_ns);
+            }
+            ObservationKind::FaultEnded { id } => {
+                self.active_faults.remove(id);
+                self.on_fault(seen.time_ns);
+            }
+            _ => {}
+        }
+    }
+
+    fn has_failed(&self) -> bool {
+        // A node can catch up until the run ends.
+        false
+    }
+
+    fn finish(&mut self, end: &End) -> Vec<Judgement> {
+        let present = |replica: &Replica| replica.last.as_ref().map_or(0, |(_, read)| read.present);
+        let Some(everywhere) = self.replicas.values().map(present).min() else {
+            return Vec::new();
+        };
+        let objection = |(node, replica): (&String, _)| self.objection(node, replica, end);
+        let objections: Vec<Judgement> = self.replicas.iter().filter_map(objection).collect();
+        let (nodes, behind) = (self.replicas.len() as u64, objections.len() as u64);
+        let worst = objections
+            .into_iter()
+            .min_by_key(|one| one.verdict != Verdict::Fail);
+        let mut judgement = worst.unwrap_or_else(|| {
+            let updates = counted(everywhere, "update", "updates");
+            Judgement::pass(NAME, KIND, format!("every node has the first {updates}"))
+        });
+        judgement.origin = Origin::BuiltIn;
+        let reads = counted(self.reads, "read", "reads");
+        let checked = format!("{reads} of {}", counted(nodes, "node", "nodes"));
+        vec![judgement.counted(nodes - behind, behind).checked(checked)]
+    }
+}
