@@ -7,6 +7,8 @@ use super::reproduce::{followed, name};
 use super::{Exit, Failure, print, terminal_width};
 use crate::outcome::event::Event;
 use crate::report::terminal;
+use crate::run::End;
+use crate::run::room::is_shortage;
 use crate::scenario::scalar;
 
 /// Run a recording again, and show what happens in it.
@@ -74,6 +76,12 @@ impl Args {
         }
         let what = followed(&opened.recording, &outcome)?;
         super::progress::say(&format!("chaosrun: {}: {what}", name(&opened.recording)));
-        Ok(Exit::Passed)
+        match &outcome.end {
+            End::Stopped(why) if is_shortage(why) => {
+                super::progress::say(&format!("chaosrun: the run was stopped early: {why}"));
+                Ok(Exit::Inconclusive)
+            }
+            _ => Ok(Exit::Passed),
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! Is a run a function of its inputs? What two runs with the same inputs differ in.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, PoisonError};
 
 use chaosrun_vmm::machine::StateHash;
 
@@ -113,6 +114,37 @@ pub fn compare(first: &[StateHash], second: &[StateHash]) -> Replay {
             time_ns: hash.time.as_nanos(),
             parts: vec!["the length of the run".to_owned()],
         }),
+    }
+}
+
+/// Compares runs with their replays as soon as both have ended, so that a sweep need not keep their chains.
+#[derive(Debug, Default)]
+pub(crate) struct ReplayPairs(Mutex<BTreeMap<usize, Pair>>);
+
+#[derive(Debug)]
+enum Pair {
+    Waiting(Vec<StateHash>),
+    Compared(Replay),
+}
+
+impl ReplayPairs {
+    /// Adds the chain of either run of the pair with this number.
+    pub(crate) fn add(&self, number: usize, chain: &[StateHash]) {
+        let mut pairs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let pair = match pairs.remove(&number) {
+            Some(Pair::Waiting(other)) => Pair::Compared(compare(&other, chain)),
+            _ => Pair::Waiting(chain.to_vec()),
+        };
+        pairs.insert(number, pair);
+    }
+
+    /// Takes the comparison of a pair, if both of its chains were added.
+    pub(crate) fn take(&self, number: usize) -> Option<Replay> {
+        let mut pairs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        match pairs.remove(&number)? {
+            Pair::Compared(replay) => Some(replay),
+            Pair::Waiting(_) => None,
+        }
     }
 }
 
@@ -344,6 +376,23 @@ mod tests {
             [format!("ram (as of {})", human_duration(2080))]
         );
         assert_eq!(parts_at(4999), ["an unknown part"]);
+    }
+
+    #[test]
+    fn pairs_are_compared_in_whichever_order_their_runs_end() {
+        let pairs = ReplayPairs::default();
+        for (number, rams) in [
+            (0, [1, 2]),
+            (2, [1, 2]),
+            (4, [1, 2]),
+            (2, [1, 3]),
+            (0, [1, 2]),
+        ] {
+            pairs.add(number, &boot(&rams).hashes);
+        }
+        assert_eq!(pairs.take(0), Some(Replay::Identical { hashes: 2 }));
+        assert!(matches!(pairs.take(2), Some(Replay::Differs(unequal)) if unequal.index == 1));
+        assert_eq!(pairs.take(4), None);
     }
 
     #[test]

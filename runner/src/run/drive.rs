@@ -11,7 +11,7 @@ use super::compare::push_link;
 use super::kept::Shown;
 use super::mind::{Mind, Ran};
 use super::outcome::{End, Outcome};
-use super::room::is_shortage;
+use super::room::{OUT_OF_MEMORY, is_shortage};
 use crate::outcome::time::thousands;
 use crate::plan::Plan;
 use crate::plan::model::Fork;
@@ -206,6 +206,11 @@ impl<'a> Drive<'a> {
     pub(super) fn decide(&mut self, watch: &mut dyn Watch) -> Result<Option<End>, RunError> {
         self.mind.check_ready();
         self.fork()?;
+        // A long chain doubles in one allocation, which no reserve covers. The last link needs room too.
+        if self.hashes && self.chain.try_reserve(2).is_err() {
+            let why = format!("{OUT_OF_MEMORY}: no room for more state hashes; raise `hash-every`");
+            return Ok(Some(End::Stopped(why)));
+        }
         if self.now() >= self.next_hash && !self.hash(watch)? {
             return Ok(Some(End::Diverged));
         }

@@ -18,6 +18,7 @@ const BACK: usize = 4;
 const JUMPS_MAX: u32 = 40;
 
 /// A run at a moment: the world, and all that observes it and decides.
+#[derive(Clone)]
 pub(super) struct Bookmark<'a> {
     pub(super) checkpoint: Checkpoint,
     pub(super) mind: Mind<'a>,

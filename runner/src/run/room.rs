@@ -8,7 +8,7 @@ mod host;
 mod monitor;
 
 pub(crate) use estimate::{MemoryRefused, check_memory, concurrent_runs};
-pub(crate) use monitor::{Hooks, is_shortage, notify, shortage, start_monitor};
+pub(crate) use monitor::{Hooks, OUT_OF_MEMORY, is_shortage, notify, shortage, start_monitor};
 
 /// The resident memory of this process in bytes, or zero if the host does not report it.
 #[must_use]

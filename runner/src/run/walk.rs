@@ -15,6 +15,7 @@ use super::mind::Mind;
 use super::notes::unheard;
 use super::outcome::End;
 use super::report::networks;
+use super::room::is_shortage;
 use super::sights::Sights;
 use crate::outcome::summary::NetworkSummary;
 use crate::plan::Plan;
@@ -73,7 +74,7 @@ pub type Drawn = BTreeMap<String, Range<u64>>;
 pub struct Walked<'a> {
     /// How the run ended, if it did.
     pub end: Option<End>,
-    /// The moment at which it ended or was to pause.
+    /// The moment at which it ended or was to pause; if memory ran out, the one at which it began.
     pub moment: Moment<'a>,
     /// What can be said of all properties now.
     pub verdicts: Vec<Judgement>,
@@ -286,15 +287,21 @@ impl<'a> Walker<'a> {
             (first < next).then_some((stream, first..next))
         });
         let counters = drive.world.counters();
+        let moment = match &end {
+            // A snapshot would copy all that the guests have written since the last one.
+            Some(End::Stopped(why)) if is_shortage(why) => from.0.clone(),
+            _ => drive.mark()?,
+        };
         Ok(Walked {
-            unjudged: unjudged(self.plan, &drive.mind, &counters),
+            unjudged: unjudged(self.plan, &drive.mind, &counters)
+                .or_else(|| super::evidence::incomplete(&verdicts)),
             drawn: drawn.collect(),
             crashes: drive
                 .mind
                 .director()
                 .crashes_at_hand(drive.mind.since_ready()),
             end,
-            moment: Moment(drive.mark()?),
+            moment: Moment(moment),
             verdicts,
             sights: drive.mind.sights().clone(),
             coverage: drive.world.take_coverage(),

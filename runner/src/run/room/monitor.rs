@@ -11,8 +11,8 @@ use super::host::{self, Limit};
 use super::{approximately, resident};
 use crate::allocator;
 
-/// The start of every reason that [`shortage`] gives.
-const OUT_OF_MEMORY: &str = "out of memory";
+/// The start of every reason for stopping that is a lack of memory.
+pub(crate) const OUT_OF_MEMORY: &str = "out of memory";
 
 /// How the monitor reaches the user.
 #[derive(Clone, Copy)]
