@@ -57,7 +57,8 @@ pub(super) struct Args {
 }
 
 /// What can be said of a scenario; all else it says itself.
-const OF_A_SCENARIO: [&str; 11] = [
+const OF_A_SCENARIO: [&str; 12] = [
+    "no_build",
     "kernel",
     "seed",
     "runs",
