@@ -329,3 +329,91 @@ fn a_forgotten_name_is_not_passed_over_in_silence() {
     std::fs::write(&path, "scenario schema=1 { nodee \"n1\" }\n").unwrap();
     assert_eq!(chaosrun(folder.path(), &["check", "all"], &[]).code, 3);
 }
+
+/// A folder whose `theirs/s.kdl` runs a command that leaves the file `ran`, and reads `app`.
+fn folder_with_host_access() -> tempfile::TempDir {
+    let folder = folder();
+    let command = format!("touch {}/ran $OUT", folder.path().display());
+    let text = format!(
+        "scenario s schema=1 {{\nguest app binary=\"../app\"\n\
+         node n1 {{ guest app; file \"/made\" build={command:?} }}\n}}\n"
+    );
+    std::fs::create_dir(folder.path().join("theirs")).unwrap();
+    std::fs::write(folder.path().join("theirs/s.kdl"), text).unwrap();
+    folder
+}
+
+#[test]
+fn check_and_plan_list_host_access_without_changing_output_for_programs() {
+    let folder = folder_with_host_access();
+    let run = |args: &[&str]| chaosrun(folder.path(), &[args, &["theirs/s.kdl"]].concat(), &[]);
+    let lists = |text: &str| {
+        text.contains("theirs/s.kdl:2: on the host: reads")
+            && text.contains("theirs/s.kdl:3: on the host: runs the command \"touch")
+    };
+    assert!(lists(&run(&["plan"]).stdout));
+    for (args, lines) in [
+        (&["check"][..], 0),
+        (&["check", "--message-format", "json"], 0),
+        (&["plan", "--json"], 1),
+        (&["plan", "--hash"], 1),
+    ] {
+        let ran = run(args);
+        assert_eq!(
+            (ran.code, ran.stdout.lines().count()),
+            (0, lines),
+            "{args:?}"
+        );
+        assert!(lists(&ran.stderr), "{args:?}: {}", ran.stderr);
+    }
+    assert!(!folder.path().join("ran").exists());
+}
+
+#[test]
+fn no_build_refuses_host_access_in_every_subcommand_that_loads_scenarios() {
+    let folder = folder_with_host_access();
+    for args in [
+        "check theirs",
+        "plan theirs/s.kdl",
+        "list theirs",
+        "run theirs/s.kdl",
+        "theirs/s.kdl",
+        "explore theirs/s.kdl",
+        "verify theirs/s.kdl",
+        "snapshot take theirs/s.kdl --at 1s -o s.snap",
+    ] {
+        let args: Vec<&str> = args.split(' ').chain(["--no-build"]).collect();
+        let ran = chaosrun(folder.path(), &args, &[]);
+        assert_eq!(ran.code, 3, "{args:?}: {}", ran.stderr);
+        assert!(
+            ran.stderr.contains("scenario::host_access"),
+            "{args:?}: {}",
+            ran.stderr
+        );
+    }
+    assert!(!folder.path().join("ran").exists());
+    let good = chaosrun(folder.path(), &["check", "--no-build", "good.kdl"], &[]);
+    assert_eq!((good.code, good.stderr.as_str()), (0, "good.kdl: ok\n"));
+}
+
+#[test]
+fn extensions_may_be_in_capitals() {
+    let folder = folder();
+    for (from, to) in [
+        ("good.kdl", "A.KDL"),
+        ("good.toml", "B.TOML"),
+        ("bad.kdl", "C.Kdl"),
+    ] {
+        std::fs::rename(folder.path().join(from), folder.path().join(to)).unwrap();
+    }
+    let check = chaosrun(folder.path(), &["check", "."], &[]);
+    assert!(check.stderr.contains("A.KDL: ok") && check.stderr.contains("B.TOML: ok"));
+    for args in [&["C.Kdl"][..], &["verify", "C.Kdl"]] {
+        let ran = chaosrun(folder.path(), args, &[]);
+        assert!(
+            ran.code == 3 && ran.stderr.contains("memroy"),
+            "{}",
+            ran.stderr
+        );
+    }
+}

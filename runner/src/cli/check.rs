@@ -3,10 +3,12 @@
 use std::path::PathBuf;
 
 use super::diagnostics::{Messages, check_all};
+use super::progress::say;
 use super::{Exit, Failure, files};
 use crate::scenario::diag::Severity;
 
-/// Check scenarios: every mistake at once, no guest is started.
+/// Check scenarios: every mistake at once, no guest is started. Also lists the commands that they run on
+/// the host and the files that they read from outside their folder.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// Scenario files, in KDL or TOML, and folders that are searched for them.
@@ -38,7 +40,10 @@ impl Args {
                     true => format!("{}, a fragment", summary(errors, warnings, 0)),
                     false => summary(errors, warnings, checked.plans.len()),
                 };
-                eprintln!("{}: {summary}", checked.path.display());
+                say(&format!("{}: {summary}", checked.path.display()));
+            }
+            if !checked.host_access.is_empty() {
+                say(&checked.host_access);
             }
         }
         Ok(exit)

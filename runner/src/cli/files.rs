@@ -1,7 +1,8 @@
 //! The files that a command line names: scenarios, and folders of them.
 
+mod trust;
+
 use std::collections::BTreeSet;
-use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use miette::Diagnostic;
@@ -9,7 +10,9 @@ use thiserror::Error;
 
 use super::{Exit, Failure, OrExit};
 use crate::artifact::is_written_by_tools;
-use crate::scenario::source::read;
+use crate::scenario::source::{Language, read};
+
+pub(super) use trust::{Trust, host_access_list, load, no_build};
 
 /// The deepest folder that is searched.
 const MAX_DEPTH: usize = 16;
@@ -106,14 +109,16 @@ fn is_left_out(folder: &Path) -> bool {
 /// TOML, which say nothing that each scenario says.
 pub(super) fn is_scenario(path: &Path) -> bool {
     const SAID: [&str; 4] = ["schema", "node", "run", "include"];
-    match path.extension().and_then(OsStr::to_str) {
-        Some("kdl") => true,
-        Some("toml") => {
+    match Language::of_path(path) {
+        Some(Language::Kdl) => true,
+        // The link may lead to a file that must not be read, which loading it finds out.
+        Some(Language::Toml) if no_build() && path.is_symlink() => true,
+        Some(Language::Toml) => {
             let source = read(path, "", None).ok();
             let table = source.and_then(|source| source.text.parse::<toml::Table>().ok());
             table.is_none_or(|table| SAID.iter().any(|key| table.contains_key(*key)))
         }
-        _ => false,
+        None => false,
     }
 }
 
@@ -149,7 +154,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
         std::fs::create_dir_all(at("b/deep")).unwrap();
-        for name in ["z.kdl", "a.toml", "b/deep/c.kdl", "b/x.txt", "b/a.kdl"] {
+        for name in ["z.kdl", "a.toml", "b/deep/c.KDL", "b/x.txt", "b/a.Toml"] {
             std::fs::write(at(name), "schema = 1").unwrap();
         }
         let found = find(&[at("z.kdl"), folder.path().to_owned()]).unwrap();
@@ -158,8 +163,8 @@ mod tests {
         let wanted = [
             (at("z.kdl"), false),
             (at("a.toml"), true),
-            (at("b/a.kdl"), true),
-            (at("b/deep/c.kdl"), true),
+            (at("b/a.Toml"), true),
+            (at("b/deep/c.KDL"), true),
         ];
         assert_eq!(found, wanted);
     }

@@ -6,7 +6,9 @@ use miette::Diagnostic;
 use thiserror::Error;
 
 use super::diagnostics::{Checked, Messages};
+use super::progress::say;
 use super::{Exit, Failure, files};
+use crate::outcome::text::shell_line;
 use crate::scenario::diag::{Diags, Severity};
 use crate::scenario::source::{Language, Sources, read};
 use crate::scenario::{codes, kdl, toml, toml_format};
@@ -57,7 +59,8 @@ impl Args {
                 continue;
             }
             if self.check {
-                eprintln!("{}: not tidy; run `chaosrun fmt {0}`", file.display());
+                let command = shell_line(&["chaosrun", "fmt", &file.to_string_lossy()]);
+                say(&format!("{}: not tidy; run `{command}`", file.display()));
                 if exit == Exit::Passed {
                     exit = Exit::PropertyFailed;
                 }
@@ -71,7 +74,7 @@ impl Args {
                         },
                     )
                 })?;
-                eprintln!("{}: tidied", file.display());
+                say(&format!("{}: tidied", file.display()));
             }
         }
         Ok(exit)

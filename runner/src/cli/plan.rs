@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 
 use super::diagnostics::{Checked, Messages, check_all, write};
+use super::progress::say;
+use super::stdio::write_exact;
 use super::{Exit, Failure, files};
 use crate::plan::canonical;
 use crate::scenario::diag::Severity;
@@ -32,13 +34,19 @@ impl Args {
             if self.messages.show(&checked).is_err() {
                 return Ok(Exit::Internal);
             }
-            if checked.count(Severity::Error) > 0 {
+            let is_valid = checked.count(Severity::Error) == 0;
+            // Output for programs stays as it is, so the list goes to stderr there.
+            if !checked.host_access.is_empty() && (self.json || self.hash || !is_valid) {
+                say(&checked.host_access);
+            }
+            if !is_valid {
                 exit = Exit::InvalidScenario;
                 continue;
             }
-            let written = self
-                .text(&checked)
-                .map(|text| write(std::io::stdout(), &text));
+            let written = self.text(&checked).map(|text| match self.json {
+                true => write_exact(text.as_bytes()),
+                false => write(std::io::stdout(), &text),
+            });
             if !matches!(written, Some(Ok(()))) {
                 return Ok(Exit::Internal);
             }
@@ -58,6 +66,10 @@ impl Args {
             } else {
                 out.push_str(&compiled.to_human());
             }
+        }
+        if !(self.json || self.hash || checked.host_access.is_empty()) {
+            out.push_str(&checked.host_access);
+            out.push('\n');
         }
         Some(out)
     }

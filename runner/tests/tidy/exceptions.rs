@@ -20,6 +20,18 @@ pub const EXCEPTIONS: &[Allowed] = &[
         ],
         why: "release a544e72 spelt two JSON fields like this",
     },
+    Allowed {
+        rule: "plan_fields",
+        what: "Recipe.name",
+        paths: &["language/src/plan/model.rs"],
+        why: "it labels a hash for people; no key sets it",
+    },
+    Allowed {
+        rule: "plan_fields",
+        what: "Network.subnet",
+        paths: &["language/src/plan/model.rs"],
+        why: "the key takes effect through the nodes' addresses, which are derived from it",
+    },
 ];
 
 const fn up_from_cpu(what: &'static str) -> Allowed {

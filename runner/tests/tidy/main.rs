@@ -19,6 +19,7 @@ mod lengths;
 mod manifest;
 mod modules;
 mod order;
+mod plan_fields;
 mod sources;
 mod tokens;
 mod words;
@@ -66,6 +67,7 @@ fn findings(sources: &Sources) -> Vec<Finding> {
         words::findings,
         crates::findings,
         order::findings,
+        plan_fields::findings,
     ];
     let mut found: Vec<_> = rules.iter().flat_map(|rule| rule(sources)).collect();
     found.sort();

@@ -1,8 +1,9 @@
-//! What plans mean that were stored before a field existed or changed its shape.
+//! What plans mean that were stored before a field existed or changed its shape, and how plans
+//! differ between machine models.
 
 use serde::{Deserialize, Deserializer};
 
-use super::model::{Coverage, Layer};
+use super::model::{Coverage, DEFAULT_DATE_NS, Layer};
 
 pub(super) const fn first_model() -> u32 {
     1
@@ -11,6 +12,24 @@ pub(super) const fn first_model() -> u32 {
 /// Model 1 is not written, so that a stored plan keeps its hash.
 pub(super) const fn is_first_model(model: &u32) -> bool {
     *model == first_model()
+}
+
+/// Whether a file that is executable on the host is executable in the guest. Model 1 always gives 0644.
+pub(super) const fn keeps_executable_bit(model: u32) -> bool {
+    !is_first_model(&model)
+}
+
+/// Whether CRLF line ends in a TOML file's multi-line strings become LF. Model 1 keeps them.
+pub(super) const fn normalizes_line_ends(model: u32) -> bool {
+    !is_first_model(&model)
+}
+
+pub(super) const fn date() -> i64 {
+    DEFAULT_DATE_NS
+}
+
+pub(super) const fn is_default_date(date_ns: &i64) -> bool {
+    *date_ns == DEFAULT_DATE_NS
 }
 
 pub(super) const fn overtake() -> bool {

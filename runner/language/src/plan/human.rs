@@ -7,9 +7,10 @@ use chaosrun_chance::Chance;
 use super::Compiled;
 use super::fault::{Action, NetworkAction, Pick, Scheduled, Split, Target, Trigger};
 use super::model::{
-    Artifact, DiskSource, Interleave, Layer, Node, Plan, Range, ReadySignal, Topology,
+    Artifact, DEFAULT_DATE_NS, DiskSource, Interleave, Layer, Node, Plan, Range, ReadySignal,
+    Topology,
 };
-use crate::scenario::units::{bandwidth, duration, size};
+use crate::scenario::units::{bandwidth, date, duration, size};
 
 fn chance(r: Chance) -> String {
     let (num, den) = (r.num(), r.den());
@@ -21,6 +22,11 @@ fn chance(r: Chance) -> String {
         }
         _ => format!("{num}/{den}"),
     }
+}
+
+/// Free text with its line breaks as spaces, so that it can't pass for other lines of the output.
+fn one_line(text: &str) -> String {
+    text.trim_end().replace(['\n', '\r'], " ")
 }
 
 fn range(r: Range) -> String {
@@ -53,15 +59,15 @@ impl Compiled {
         let variant = if plan.variant.is_empty() {
             String::new()
         } else {
-            format!(" [{}]", plan.variant)
+            format!(" [{}]", one_line(&plan.variant))
         };
-        let (name, hash, model) = (&plan.name, plan.hash(), plan.model);
+        let (name, hash, model) = (one_line(&plan.name), plan.hash(), plan.model);
         let _ = writeln!(
             out,
             "{name}{variant}   plan {hash:.16}   machine model {model}"
         );
         if !plan.description.is_empty() {
-            let _ = writeln!(out, "  {}", plan.description);
+            let _ = writeln!(out, "  {}", one_line(&plan.description));
         }
         let seeds = if plan.run.seed_first == plan.run.seed_last {
             format!("seed {}", plan.run.seed_first)
@@ -81,6 +87,10 @@ impl Compiled {
             ready(plan),
             duration(plan.ready.within_ns)
         );
+        let date_ns = plan.nodes.first().map(|node| node.clock.date_ns);
+        if let Some(date_ns) = date_ns.filter(|ns| *ns != DEFAULT_DATE_NS) {
+            let _ = writeln!(out, "  clocks start at {}", date(date_ns));
+        }
         if let Some(explore) = &plan.explore {
             let _ = writeln!(
                 out,

@@ -22,6 +22,9 @@ pub use super::guest::{Guest, GuestReady, Program, RestartPolicy, Root};
 /// The version of the plan's form. A reader refuses others.
 pub const FORMAT: u32 = 1;
 
+/// The date of a scenario that sets none, 2024-01-01T00:00:00Z, in nanoseconds since 1970.
+pub const DEFAULT_DATE_NS: i64 = 1_704_067_200_000_000_000;
+
 /// Everything that a run needs to know, apart from the seed and the tape.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Plan {
@@ -258,6 +261,12 @@ pub struct Nic {
 /// A node's clock at power-on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Clock {
+    /// True time at the first power-on, since 1970 in UTC. 2024-01-01 if absent.
+    #[serde(
+        default = "compat::date",
+        skip_serializing_if = "compat::is_default_date"
+    )]
+    pub date_ns: i64,
     /// Ahead of true time by this; negative is behind.
     pub skew_ns: i64,
     /// Faster than true time by so many billionths.

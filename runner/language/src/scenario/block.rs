@@ -39,7 +39,7 @@ pub struct Field {
 pub enum Datum {
     /// True or false.
     Bool(bool),
-    /// A number; also a signed duration in nanoseconds, and a drift in parts per billion.
+    /// A number; also a signed duration or a date in nanoseconds, and a drift in parts per billion.
     Int(i64),
     /// Numbers.
     Ints(Vec<Spanned<i64>>),
@@ -154,7 +154,7 @@ impl Block {
         }
     }
 
-    /// A whole number, a signed duration or a drift: as written, or else the default.
+    /// A whole number, a signed duration, a drift or a date: as written, or else the default.
     #[must_use]
     pub fn int(&self, key: &str) -> Option<i64> {
         match self.field(key).map(|f| &f.value.value) {
@@ -165,6 +165,7 @@ impl Block {
                 match self.section.key(key, false)?.kind {
                     Kind::SignedDuration => scalar::signed_duration(text).ok(),
                     Kind::Drift => scalar::drift(text).ok(),
+                    Kind::Date => super::date::parse(text).ok(),
                     _ => text.parse().ok(),
                 }
             }

@@ -106,6 +106,14 @@ partition \"lan\" for=\"3s\" { side \"n1\"; side \"n2\" \"n3\" }    // right
 partition \"lan\" { side \"n1\"; side \"n2\" \"n3\" } for=\"3s\"    // wrong
 ```";
 
+OTHER_QUOTES = "scenario::other_quotes", "text in single, back or typographic quotes",
+"KDL quotes text with `\"` only. Any other quote is an ordinary character, so `'FATAL'` \
+ is a word of seven characters, and `'disk error'` is two words.
+
+In `properties` and in `console` patterns chaosrun removes such quotes, because the check \
+ could never match otherwise. Everywhere else they stay in the value. Write `\"FATAL\"`, or \
+ `\"'FATAL'\"` if the quotes belong to the text.";
+
 TOML_SYNTAX = "scenario::toml_syntax", "the text is not TOML",
 "The file can't be read as TOML (<https://toml.io>). Values with a unit are strings: `latency = \"1ms\"`. A table is written once; things of which there may be several are `[[arrays of tables]]`.";
 
@@ -216,6 +224,15 @@ TOO_MANY_INCLUDES = "scenario::too_many_includes", "too many files are included"
 "Includes may be 16 deep, and 256 files in all, so that a chain of files ends in \
  bounded time. Join some of the files.";
 
+HOST_ACCESS = "scenario::host_access", "`--no-build` forbids what the scenario does on the host",
+"A scenario's `build` commands and crates run code on the host with your permissions, \
+ and its paths can name any of your files. `--no-build` refuses a scenario that has a \
+ `build` command or a `crate`, or a path that leads out of its folder through `..`, an \
+ absolute path or a symbolic link.
+
+`chaosrun check FILE` lists them without running anything. Leave out `--no-build` if you \
+ trust all of them.";
+
 BAD_AXIS = "scenario::bad_axis", "an axis names no setting",
 "An axis' path names a setting as keys and names parted by dots, from the scenario \
  inwards: `kernel`, `run.duration`, `network.lan.loss`, `node.n1.memory`. With `*` \
@@ -283,6 +300,21 @@ BAD_PATTERN = "plan::bad_pattern", "a pattern that can't be read",
 "A pattern is a piece of text that is looked for as it is, or a regular expression \
  between slashes: `console=\"/panicked at .*raft/\"`. The expression has a syntax \
  error.";
+
+MISLEADING_PATTERN = "plan::misleading_pattern", "a pattern that does not match what it seems to",
+"The pattern is valid, but probably matches no line or every line, so a property that uses \
+ it can't fail.
+
+A pattern is plain text unless it begins and ends with a slash: `\"FATAL|PANIC\"` looks for \
+ a `|`, and `\"/FATAL|PANIC/\"` for either word. Flags go inside, as in `\"/(?i)fatal/\"`. \
+ Each line is matched on its own. In double quotes `\\b` is a backspace, so write backslashes \
+ twice, or use a raw string: `#\"/\\bFATAL\\b/\"#` in KDL, `'/\\bFATAL\\b/'` in TOML.
+
+To look for such text as it is, write a regular expression with escapes: `#\"/a\\|b/\"#`.";
+
+SINGLE_SEED = "plan::single_seed", "`seeds` is one number, not a range",
+"`seeds=20` is one run with the seed 20, not twenty runs. Write `seeds=\"1..20\"` for \
+ twenty runs, or `seed=20` for that one.";
 
 OUTSIDE_RUN = "plan::outside_run", "a fault lies outside the run",
 "The run is over, or the quiet period has begun, before the fault's moment. Times \

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use super::access::{Folder, HostAccess, host_access};
 use super::block::{Block, Datum, merge};
 use super::codes;
 use super::diag::{Diag, Diags};
@@ -11,7 +12,7 @@ use super::source::{Language, Source, Sources, Span, Spanned, read};
 use super::suggest::did_you_mean;
 use super::tree::{Entry, Raw};
 use super::vocab::ROOT;
-use super::{kdl, toml, variant};
+use super::{kdl, spelling, toml, variant};
 
 /// How deep includes may be.
 const MAX_INCLUDE_DEPTH: usize = 16;
@@ -59,19 +60,35 @@ impl Loaded {
 /// Reads a scenario file with all that it includes. Mistakes are in the result.
 #[must_use]
 pub fn load(path: &Path) -> Loaded {
-    load_as(path, false)
+    load_as(path, false, None)
 }
 
 /// Reads a file that was found in a folder, which may be a fragment: that it has no name is no mistake.
 #[must_use]
 pub fn load_found(path: &Path) -> Loaded {
-    load_as(path, true)
+    load_as(path, true, None)
 }
 
-fn load_as(path: &Path, may_be_fragment: bool) -> Loaded {
+/// Like [`load`] or, with `may_be_fragment`, [`load_found`], for a scenario that is not trusted. No file
+/// outside its folder is read. Each [`HostAccess`] is an error, and leaves no scenario to compile.
+#[must_use]
+pub fn load_confined(path: &Path, may_be_fragment: bool) -> Loaded {
+    let mut loaded = load_as(path, may_be_fragment, Some(Folder::of(path)));
+    for access in host_access(&loaded) {
+        loaded.diags.push(access.value.refusal(Some(access.span)));
+        loaded.scenarios.clear();
+    }
+    loaded
+}
+
+fn load_as(path: &Path, may_be_fragment: bool, confined_to: Option<Folder>) -> Loaded {
     let name = path.display().to_string();
-    match read(path, &name, None) {
-        Ok(source) => load_source(source, may_be_fragment),
+    let source = match confined_to.as_ref().and_then(|folder| folder.outside(path)) {
+        Some(target) => Err(Box::new(HostAccess::Read(target).refusal(None))),
+        None => read(path, &name, None),
+    };
+    match source {
+        Ok(source) => load_source(source, may_be_fragment, confined_to),
         Err(diag) => {
             let mut loaded = Loaded::default();
             loaded.diags.push(*diag);
@@ -89,15 +106,16 @@ pub fn load_text(text: &str, language: Language, name: &str, folder: &Path) -> L
         text: text.into(),
         language,
     };
-    load_source(source, false)
+    load_source(source, false, None)
 }
 
-fn load_source(source: Source, may_be_fragment: bool) -> Loaded {
+fn load_source(source: Source, may_be_fragment: bool, confined_to: Option<Folder>) -> Loaded {
     let mut loader = Loader {
         sources: Sources::default(),
         diags: Diags::default(),
         seen: BTreeSet::new(),
         stack: Vec::new(),
+        confined_to,
     };
     let root = loader.file(source, None);
     let mut loaded = Loaded {
@@ -155,6 +173,8 @@ struct Loader {
     seen: BTreeSet<PathBuf>,
     /// The files that are being read, the main one first, each with the `include` that led there.
     stack: Vec<(PathBuf, Option<Span>)>,
+    /// Includes outside this folder are refused.
+    confined_to: Option<Folder>,
 }
 
 impl Loader {
@@ -173,11 +193,14 @@ impl Loader {
         let file = self.sources.add(source);
         let block = match language {
             Language::Kdl => {
-                let entries = kdl::parse(&text, file, &mut self.diags);
+                let mut entries = kdl::parse(&text, file, &mut self.diags);
+                kdl::check_quotes(&text, &mut entries, &mut self.diags);
+                spelling::keep(&text, "", &mut entries);
                 self.kdl_root(entries, file)?
             }
             Language::Toml => {
-                let entries = toml::parse(&text, file, &mut self.diags);
+                let mut entries = toml::parse(&text, file, &mut self.diags);
+                spelling::keep(&text, "", &mut entries);
                 let span = entries
                     .first()
                     .map_or(Span::new(file, 0, 0), |e| e.key_span);
@@ -220,6 +243,11 @@ impl Loader {
 
     fn include(&mut self, folder: &Path, display: &Path, path: &Spanned<String>) -> Option<Block> {
         let target = folder.join(&path.value);
+        if let Some(target) = self.confined_to.as_ref().and_then(|f| f.outside(&target)) {
+            self.diags
+                .push(HostAccess::Read(target).refusal(Some(path.span)));
+            return None;
+        }
         let name = display.join(&path.value).display().to_string();
         let identity = target.canonicalize().unwrap_or_else(|_| target.clone());
         if let Some(at) = self.stack.iter().position(|(p, _)| *p == identity) {

@@ -5,9 +5,11 @@
 //! included files and [`variant`] makes one scenario per combination of the matrix. What names refer
 //! to is the business of [`crate::plan`].
 
+pub mod access;
 pub mod annotation;
 pub mod block;
 pub mod codes;
+mod date;
 pub mod diag;
 pub mod fuzz;
 pub mod kdl;
@@ -16,6 +18,7 @@ pub mod print;
 pub mod scalar;
 mod shape;
 pub mod source;
+mod spelling;
 pub mod suggest;
 pub mod toml;
 pub mod toml_format;
@@ -26,5 +29,5 @@ mod variant;
 pub mod vocab;
 pub mod wording;
 
-pub use load::{Loaded, Scenario, load, load_found, load_text};
+pub use load::{Loaded, Scenario, load, load_confined, load_found, load_text};
 pub use wording::{describe, example_value};

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use super::block::{Block, Datum, Field};
 use super::source::Language;
 use super::tree::Raw;
-use super::units::{bandwidth, duration, signed, size};
+use super::units::{bandwidth, date, duration, signed, size};
 use super::vocab::Kind;
 
 /// Prints a scenario.
@@ -61,6 +61,7 @@ fn values(field: &Field, language: Language) -> Vec<String> {
         Datum::Int(n) => match field.key.kind {
             Kind::SignedDuration => quote(&signed(*n)),
             Kind::Drift => quote(&format!("{n}ppb")),
+            Kind::Date => quote(&date(*n)),
             _ => n.to_string(),
         },
         Datum::Ints(list) => return list.iter().map(|n| n.value.to_string()).collect(),
@@ -72,7 +73,7 @@ fn values(field: &Field, language: Language) -> Vec<String> {
             _ => duration(*n),
         }),
         Datum::Range(a, b) => quote(&match field.key.kind {
-            Kind::SeedRange => range(*a, *b, |n| n.to_string()),
+            Kind::SeedRange => format!("{a}..{b}"),
             _ => range(*a, *b, duration),
         }),
         Datum::Ratio(r) => quote(&format!("{}/{}", r.num(), r.den())),

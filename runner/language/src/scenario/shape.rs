@@ -355,9 +355,10 @@ impl Shape<'_> {
         key_span: Span,
         is_block: bool,
     ) -> bool {
-        let earlier = block
-            .fields
-            .iter()
+        // An unreadable argument is filed under the first key, for which it may not have been meant.
+        let is_unreadable =
+            |f: &Field| matches!(f.value.value, Datum::Bad) && f.key_span == f.value.span;
+        let earlier = (block.fields.iter().filter(|f| !is_unreadable(f)))
             .find(|f| f.key.name == key.name && (matches!(f.key.kind, Kind::Block(_)) == is_block));
         let Some(earlier) = earlier else { return false };
         let diag = Diag::error(

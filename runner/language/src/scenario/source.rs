@@ -74,10 +74,10 @@ pub enum Language {
 }
 
 impl Language {
-    /// Chooses the language by the file's extension.
+    /// Chooses the language by the file's extension, in upper or lower case.
     #[must_use]
     pub fn of_path(path: &Path) -> Option<Self> {
-        match path.extension()?.to_str()? {
+        match path.extension()?.to_str()?.to_ascii_lowercase().as_str() {
             "kdl" => Some(Self::Kdl),
             "toml" => Some(Self::Toml),
             _ => None,
@@ -142,6 +142,13 @@ impl Sources {
         &self.files
     }
 
+    /// The host path for `path`, which is relative to the file that `span` is in.
+    #[must_use]
+    pub fn resolve(&self, path: &str, span: Span) -> PathBuf {
+        let folder = self.get(span.file).and_then(|source| source.path.parent());
+        folder.unwrap_or(Path::new("")).join(path)
+    }
+
     /// The text under a span.
     #[must_use]
     pub fn text(&self, span: Span) -> &str {
@@ -188,6 +195,13 @@ pub fn read(path: &Path, name: &str, at: Option<Span>) -> Result<Source, Box<Dia
         ));
     };
     let bytes = read_bytes(path, name, &fail)?;
+    if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
+        return Err(fail(
+            codes::NOT_UTF8,
+            format!("`{name}` is not UTF-8: it begins with the byte order mark of UTF-16"),
+            "save the file as UTF-8".into(),
+        ));
+    }
     let text = match String::from_utf8(bytes) {
         Ok(text) => text,
         Err(e) => {

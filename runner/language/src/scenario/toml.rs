@@ -10,6 +10,7 @@ use super::codes;
 use super::diag::{Diag, Diags};
 use super::source::{MAX_DEPTH, Span};
 use super::tree::{Entry, Raw, Value};
+use super::wording::{clipped, is_other_quote};
 
 /// How many syntax errors of one file are reported.
 const MAX_ERRORS: usize = 100;
@@ -76,6 +77,39 @@ fn hint(message: &str, text: &str, at: usize) -> Option<String> {
     }
     if whole.trim_end().ends_with('{') || whole.contains(" {") && !whole.contains('=') {
         return Some("blocks in braces are KDL; name the file `.kdl`, or write a `[table]`".into());
+    }
+    if message.contains("carriage return") {
+        return Some("save the file with LF or CRLF line ends".into());
+    }
+    if whole.starts_with("```") {
+        return Some("remove the Markdown fence around the scenario".into());
+    }
+    if let Some(space) = whole.chars().find(|c| c.is_whitespace() && !c.is_ascii()) {
+        let code = u32::from(space);
+        return Some(format!(
+            "this line has the space U+{code:04X}; TOML allows only plain spaces and tabs"
+        ));
+    }
+    if line.starts_with("//") || whole.trim_start().starts_with("//") {
+        return Some("a comment begins with `#` in TOML".into());
+    }
+    let value = whole
+        .split_once('=')
+        .map_or("", |(_, value)| value.trim_start_matches([' ', '[']));
+    if [line, value]
+        .iter()
+        .any(|text| text.starts_with(|c| c != '\'' && is_other_quote(c)))
+    {
+        return Some(
+            "TOML quotes text with `\"` or `'`, not with back or typographic quotes".into(),
+        );
+    }
+    let digits = &line[..line
+        .find(|c: char| !c.is_ascii_digit())
+        .unwrap_or(line.len())];
+    if message.contains("leading zero") {
+        let digits = clipped(digits, 20);
+        return Some(format!("remove the zero, or write a text: \"{digits}\""));
     }
     let starts_word = line.starts_with(|c: char| c.is_ascii_alphanumeric());
     (starts_word && whole.contains('='))

@@ -30,7 +30,7 @@ pub enum Raw {
     BigInt,
     /// A number with a fraction or exponent; the language has none, so that only its place matters.
     Float,
-    /// A TOML date or time; the language has none either.
+    /// A TOML date or time. Under the key `date` it is turned into text before it is checked.
     Datetime,
     /// Text.
     Str(String),

@@ -1,6 +1,18 @@
-//! Time spans, sizes and rates as the language writes them.
+//! Dates, time spans, sizes and rates as the language writes them.
 
 use std::fmt::Write as _;
+
+use chrono::{DateTime, NaiveTime, SecondsFormat};
+
+/// Nanoseconds since 1970 as the `date` key takes them: a date at midnight UTC, else an RFC 3339 time.
+#[must_use]
+pub fn date(ns: i64) -> String {
+    let time = DateTime::from_timestamp_nanos(ns);
+    match time.time() == NaiveTime::MIN {
+        true => time.date_naive().to_string(),
+        false => time.to_rfc3339_opts(SecondsFormat::AutoSi, true),
+    }
+}
 
 /// A time span in the language's notation, e.g. `1m30s`, `1500us`.
 #[must_use]

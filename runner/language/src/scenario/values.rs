@@ -2,6 +2,7 @@
 
 use super::block::{Block, Datum, Field};
 use super::codes::{self, Code};
+use super::date;
 use super::diag::Diag;
 use super::scalar::{self, Fault, Wrong};
 use super::source::{Language, Span, Spanned};
@@ -109,6 +110,9 @@ impl Shape<'_> {
             (Kind::Rate, Raw::Str(s)) => self
                 .parsed(key, s, value.span, scalar::rate(s))
                 .map(Datum::Rate),
+            (Kind::Date, Raw::Str(s)) => self
+                .parsed(key, s, value.span, date::parse(s))
+                .map(Datum::Int),
             (Kind::SeedRange, Raw::Str(s)) => self
                 .parsed(key, s, value.span, scalar::seed_range(s))
                 .map(|(a, b)| Datum::Range(a, b)),
@@ -302,6 +306,15 @@ impl Shape<'_> {
                 if s.parse::<i64>().is_ok() =>
             {
                 format!("remove the quotes: {s}")
+            }
+            (
+                Kind::Text | Kind::Texts | Kind::Pattern | Kind::Name(_) | Kind::Names(_),
+                Raw::Int(n),
+            ) => {
+                format!("put it in quotes: \"{n}\"")
+            }
+            (Kind::Text | Kind::Texts | Kind::Pattern | Kind::Map, Raw::Float | Raw::Datetime) => {
+                "put it in quotes".into()
             }
             (Kind::Bool, Raw::Str(_)) if self.language == Language::Kdl => {
                 "write `#true` or `#false`".into()

@@ -78,6 +78,13 @@ pub(super) fn expand(name: &Spanned<String>, root: &Block, diags: &mut Diags) ->
             .unwrap_or_default();
         out.push(scenario(label, merge_into_root(root, variant)));
     }
+    if out.is_empty() {
+        diags.push(
+            Diag::warning(codes::EMPTY_LIST, "the matrix excludes every combination")
+                .label(matrix.span, "nothing is left to run")
+                .help("remove an `exclude`"),
+        );
+    }
     out
 }
 

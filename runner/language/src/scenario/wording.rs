@@ -27,6 +27,7 @@ pub fn describe(kind: Kind) -> &'static str {
         Kind::Ratio => "a probability",
         Kind::Rate => "a rate",
         Kind::Drift => "a drift with a unit",
+        Kind::Date => "a date or an RFC 3339 time",
         Kind::SeedRange => "a range of seeds",
         Kind::Count => "a number of nodes or `minority`",
         Kind::Map => "keys with texts",
@@ -42,6 +43,11 @@ pub fn clipped(text: &str, chars: usize) -> String {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
     }
+}
+
+/// Whether people use a character to quote text, other than the `"` that both languages have.
+pub(super) fn is_other_quote(c: char) -> bool {
+    "'`´‘’‚‛“”„‟′″«»‹›「」＂＇".contains(c)
 }
 
 /// A value of a kind, as it is written in both languages.
@@ -61,6 +67,7 @@ pub fn example_value(kind: Kind) -> Option<&'static str> {
         Kind::Ratio => "\"1%\"",
         Kind::Rate => "\"1/s\"",
         Kind::Drift => "\"50ppm\"",
+        Kind::Date => "\"2026-12-26\"",
         Kind::SeedRange => "\"1..20\"",
         Kind::Bool | Kind::Map | Kind::Any | Kind::Block(_) | Kind::Named(_) => return None,
     })

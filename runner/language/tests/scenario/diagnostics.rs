@@ -174,7 +174,7 @@ fn messages_look_as_they_did() {
 
 #[test]
 fn every_code_has_a_fixture() {
-    // These are about files, which `bad_input` makes.
+    // These are about files, which `bad_input` and `access` make.
     let elsewhere = [
         "unreadable",
         "unknown_language",
@@ -182,6 +182,7 @@ fn every_code_has_a_fixture() {
         "nul_byte",
         "too_large",
         "too_many_includes",
+        "host_access",
     ];
     let named: BTreeSet<String> = fixtures()
         .iter()

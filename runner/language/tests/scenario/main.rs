@@ -1,9 +1,12 @@
 //! The language, from text to plan: examples, diagnostics, random scenarios, bad input, reference.
 
+mod access;
 mod bad_input;
 mod diagnostics;
 mod golden;
 mod kdl;
+mod keys;
+mod misleading;
 mod random;
 mod reference;
 mod scale;

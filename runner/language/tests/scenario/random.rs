@@ -294,6 +294,7 @@ fn datum(c: &mut Choices, section: &Section, key: &Key) -> Datum {
             per_ns: 1 + ns(c),
         }),
         Kind::Drift => Datum::Int(i64::try_from(c.next(100_000)).unwrap() - 50_000),
+        Kind::Date => Datum::Int(i64::try_from(c.next(100_000)).unwrap() * 21_600_000_000_000),
         Kind::SeedRange => Datum::Range(c.next(10), 10 + c.next(10)),
         Kind::Count => Datum::Count(c.chance(50).then_some(3)),
         Kind::Map => Datum::Map(vec![

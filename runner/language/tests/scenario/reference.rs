@@ -14,12 +14,12 @@ use chaosrun_language::scenario::{describe, kdl, load, load_text};
 
 use super::{json, plan, root};
 
-fn folder() -> PathBuf {
+pub fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/reference")
 }
 
 /// The examples of the reference: name and text.
-fn examples() -> Vec<(String, String)> {
+pub fn examples() -> Vec<(String, String)> {
     let files = std::fs::read_dir(folder())
         .unwrap()
         .map(|e| e.unwrap().path())
@@ -37,7 +37,7 @@ fn examples() -> Vec<(String, String)> {
 }
 
 /// Every section that can be reached, in the order of the language, each once.
-fn sections() -> Vec<&'static Section> {
+pub fn sections() -> Vec<&'static Section> {
     fn walk(section: &'static Section, out: &mut Vec<&'static Section>) {
         if out.iter().any(|s| std::ptr::eq(*s, section)) {
             return;

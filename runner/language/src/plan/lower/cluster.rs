@@ -3,11 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use serde::Deserialize;
+
+use super::words::choice;
 use super::{Lower, NodeInfo, clip, sorted};
 use crate::plan::guest::Program;
 use crate::plan::kernel::{KernelChoice, KernelName};
 use crate::plan::model::{
-    Clock, Console, CpuLevel, Engine, Interleave, Kernel, Nic, Node, Workload,
+    Clock, Console, CpuLevel, DEFAULT_DATE_NS, Engine, Interleave, Kernel, Nic, Node, Workload,
 };
 use crate::scenario::block::{Block, merge};
 use crate::scenario::codes;
@@ -17,8 +20,20 @@ use crate::scenario::source::{Span, Spanned};
 /// How many nodes a scenario may have.
 const MAX_NODES: usize = 4096;
 
+/// A machine has 64 virtio devices, of which the control channel and the entropy source are two.
+const MAX_DISKS_AND_NETWORKS: usize = 62;
+
 /// The least RAM with which a kernel can be loaded at all.
 const MIN_MEMORY_BYTES: u64 = 4 << 20;
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum InterleaveMode {
+    RoundRobin,
+    Random,
+    Races,
+    Pct,
+}
 
 /// The nodes that a block `node` stands for.
 fn names_of(block: &Block) -> Vec<String> {
@@ -228,6 +243,7 @@ impl Lower<'_> {
         };
         let kernel = kernel.unwrap_or_else(no_kernel);
         let disks = self.disks(block, kernel.name);
+        self.count_devices(block);
         let memory_bytes = self.memory(block);
         let console = block.block("console").cloned();
         let clock = block.block("clock").cloned();
@@ -237,7 +253,9 @@ impl Lower<'_> {
         });
         let workloads = self.workloads(block);
         self.check_mounts(block, &disks, &workloads, kernel.name);
-        let engine = engine(block.text("engine").or_else(|| body.text("engine")));
+        let engine = choice(block, "engine")
+            .or_else(|| choice(body, "engine"))
+            .unwrap_or(Engine::Auto);
         Node {
             name: String::new(),
             memory_bytes,
@@ -245,11 +263,10 @@ impl Lower<'_> {
                 .unsigned("vcpus")
                 .and_then(|n| u32::try_from(n).ok())
                 .unwrap_or(1),
-            cpu: match block.text("cpu") {
-                Some("v3") => CpuLevel::V3,
-                None if engine != Engine::Kvm => CpuLevel::V3,
-                _ => CpuLevel::V2,
-            },
+            cpu: choice(block, "cpu").unwrap_or(match engine {
+                Engine::Kvm => CpuLevel::V2,
+                Engine::Auto | Engine::Exact => CpuLevel::V3,
+            }),
             interleave: self.interleave(block),
             instructions_per_us: block.unsigned("speed").unwrap_or(1000),
             engine,
@@ -274,6 +291,7 @@ impl Lower<'_> {
             disks,
             nics: self.nics(block),
             clock: Clock {
+                date_ns: body.int("date").unwrap_or(DEFAULT_DATE_NS),
                 skew_ns: clock_value("skew"),
                 drift_ppb: clock_value("drift"),
             },
@@ -287,6 +305,17 @@ impl Lower<'_> {
                     .and_then(|n| u8::try_from(n).ok())
                     .unwrap_or(4),
             },
+        }
+    }
+
+    fn count_devices(&mut self, node: &Block) {
+        let count = node.blocks("disk").count() + node.blocks("network").count();
+        if count > MAX_DISKS_AND_NETWORKS {
+            let title =
+                format!("a node has at most {MAX_DISKS_AND_NETWORKS} disks and networks together");
+            let diag =
+                Diag::error(codes::OUT_OF_RANGE, title).label(node.span, format!("has {count}"));
+            self.push(diag.help("give it fewer, or divide them among several nodes"));
         }
     }
 
@@ -319,12 +348,12 @@ impl Lower<'_> {
         let Some(block) = block.block("interleave").cloned() else {
             return Interleave::RoundRobin { quantum: 10_000 };
         };
-        let mode = block.text("mode").unwrap_or_default();
+        let mode = choice(&block, "mode").unwrap_or(InterleaveMode::RoundRobin);
         let wrong: &[&str] = match mode {
-            "random" => &["quantum", "depth"],
-            "races" => &["quantum", "min", "depth"],
-            "pct" => &["quantum", "min"],
-            _ => &["min", "max", "depth"],
+            InterleaveMode::RoundRobin => &["min", "max", "depth"],
+            InterleaveMode::Random => &["quantum", "depth"],
+            InterleaveMode::Races => &["quantum", "min", "depth"],
+            InterleaveMode::Pct => &["quantum", "min"],
         };
         for key in wrong.iter().filter(|k| block.has(k)) {
             self.push(
@@ -342,21 +371,21 @@ impl Lower<'_> {
                 ),
             );
         }
-        if mode == "races" {
-            let max = block.unsigned("max").unwrap_or(1_000_000);
-            return Interleave::Races { max };
-        }
-        if mode == "pct" {
-            return Interleave::Pct {
-                depth: block.unsigned("depth").unwrap_or(3) as u8,
-                max: block.unsigned("max").unwrap_or(1_000_000),
-            };
-        }
-        if mode != "random" {
-            return Interleave::RoundRobin {
+        let max = block.unsigned("max").unwrap_or(1_000_000);
+        match mode {
+            InterleaveMode::RoundRobin => Interleave::RoundRobin {
                 quantum: block.unsigned("quantum").unwrap_or(10_000),
-            };
+            },
+            InterleaveMode::Random => self.random_interleave(&block),
+            InterleaveMode::Races => Interleave::Races { max },
+            InterleaveMode::Pct => Interleave::Pct {
+                depth: block.unsigned("depth").unwrap_or(3) as u8,
+                max,
+            },
         }
+    }
+
+    fn random_interleave(&mut self, block: &Block) -> Interleave {
         let (min, max) = (
             block.unsigned("min").unwrap_or(1),
             block.unsigned("max").unwrap_or(20_000),
@@ -517,14 +546,6 @@ fn join_machine(base: &Block, over: &Block) -> Block {
     joined.section = over.section;
     joined.name.clone_from(&over.name);
     joined
-}
-
-fn engine(word: Option<&str>) -> Engine {
-    match word {
-        Some("exact") => Engine::Exact,
-        Some("kvm") => Engine::Kvm,
-        _ => Engine::Auto,
-    }
 }
 
 /// Stands where a kernel could not be found; the plan has errors then and is not used.

@@ -1,5 +1,9 @@
 //! Disks.
 
+use serde::Deserialize;
+
+use super::files::FileKind;
+use super::words::choice;
 use super::{Lower, clip};
 use crate::plan::disk::ROOT;
 use crate::plan::kernel::KernelName;
@@ -20,6 +24,13 @@ const fn least(filesystem: Filesystem) -> u64 {
 
 /// The largest disk that is formatted: to make the file system takes as many bytes as its inodes have.
 const MAX_FILESYSTEM_BYTES: u64 = 64 << 30;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum CacheMode {
+    Writeback,
+    Writethrough,
+}
 
 impl Lower<'_> {
     /// The disks of a node with this kernel.
@@ -60,7 +71,10 @@ impl Lower<'_> {
             size_bytes: size,
             source,
             read_only: disk.bool("read-only"),
-            writeback: disk.text("cache") != Some("writethrough"),
+            writeback: match choice(disk, "cache") {
+                Some(CacheMode::Writeback) | None => true,
+                Some(CacheMode::Writethrough) => false,
+            },
             latency_ns: disk.amount("latency").unwrap_or_default(),
             mount,
         })
@@ -82,19 +96,15 @@ impl Lower<'_> {
                 return None;
             }
             (true, _) => DiskSource::Image {
-                file: self.artifact(disk, "image", "disk")?.1,
+                file: self.artifact(disk, "image", FileKind::Disk)?.1,
             },
             (_, true) => DiskSource::Base {
-                file: self.artifact(disk, "base", "disk")?.1,
+                file: self.artifact(disk, "base", FileKind::Disk)?.1,
             },
-            _ if disk.has("filesystem") => DiskSource::Formatted {
-                filesystem: match disk.text("filesystem") {
-                    Some("xfs") => Filesystem::Xfs,
-                    Some("btrfs") => Filesystem::Btrfs,
-                    _ => Filesystem::Ext4,
-                },
+            (false, false) if disk.has("filesystem") => DiskSource::Formatted {
+                filesystem: choice(disk, "filesystem").unwrap_or(Filesystem::Ext4),
             },
-            _ => DiskSource::Blank,
+            (false, false) => DiskSource::Blank,
         })
     }
 

@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use serde::Deserialize;
+
+use super::words::variant;
 use super::{Lower, clip};
 use crate::plan::fault::{Action, Fault, Faults, Scheduled, Signal, Trigger};
 use crate::plan::model::Range;
@@ -48,6 +51,16 @@ pub(super) struct Moment {
     pub scheduled: usize,
 }
 
+/// The blocks in `faults` that schedule faults.
+#[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum TriggerKind {
+    At,
+    Every,
+    Between,
+    After,
+}
+
 impl Lower<'_> {
     /// Lowers the block `faults`.
     pub(super) fn faults(&mut self, body: &Block, duration_ns: u64) -> Faults {
@@ -62,7 +75,8 @@ impl Lower<'_> {
             let crate::scenario::block::Datum::Block(trigger_block) = &field.value.value else {
                 continue;
             };
-            if !matches!(field.key.name, "at" | "every" | "between" | "after") {
+            // These are lowered on their own.
+            if matches!(field.key.name, "budget" | "random") {
                 continue;
             }
             let Some((trigger, label)) = self.trigger(field.key.name, trigger_block, &horizon)
@@ -160,13 +174,13 @@ impl Lower<'_> {
         block: &Block,
         horizon: &Horizon,
     ) -> Option<(Trigger, String)> {
-        match kind {
-            "at" => {
+        match variant(kind) {
+            TriggerKind::At => {
                 let at_ns = block.amount("time")?;
                 self.inside("this moment", at_ns, block.span_of("time"), horizon)?;
                 Some((Trigger::At { at_ns }, format!("@{}", duration(at_ns))))
             }
-            "every" => {
+            TriggerKind::Every => {
                 let period_ns = block.amount("period")?;
                 if period_ns == 0 {
                     self.push(
@@ -205,7 +219,7 @@ impl Lower<'_> {
                 };
                 Some((trigger, format!("@every {}", duration(period_ns))))
             }
-            "between" => {
+            TriggerKind::Between => {
                 let (start_ns, end_ns) = (block.amount("start")?, block.amount("end")?);
                 self.inside("the span", start_ns, block.span_of("start"), horizon)?;
                 if end_ns <= start_ns {
@@ -230,7 +244,7 @@ impl Lower<'_> {
                     format!("@{}..{}", duration(start_ns), duration(end_ns)),
                 ))
             }
-            _ => self.after(block),
+            TriggerKind::After => self.after(block),
         }
     }
 

@@ -1,9 +1,11 @@
 //! Files, kernels and crates: from a path in the scenario to a hash.
 
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 
 use super::{Lower, clip};
 use crate::plan::artifacts::{KERNELS, Package, Problem};
+use crate::plan::compat;
 use crate::plan::kernel::{self, KernelChoice, KernelName, suite_problem};
 use crate::plan::model::{AddedFile, Artifact, FileContent, Kernel, Made};
 use crate::scenario::block::Block;
@@ -15,18 +17,28 @@ use crate::scenario::suggest::did_you_mean;
 /// What came of hashing a path, with the name of a crate's program.
 pub(super) type Hashed = Result<(String, Artifact), Problem>;
 
+/// What a path must lead to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum FileKind {
+    File,
+    ContainerImage,
+    Disk,
+    Tree,
+    /// The folder that a `build` command is given.
+    Sources,
+    Crate,
+}
+
 impl Lower<'_> {
-    /// The artifact of a path under a key, if the key is written. `kind` is `file`, `disk`, `tree`
-    /// or `crate`.
+    /// The artifact of a path under a key, if the key is written.
     pub(super) fn artifact(
         &mut self,
         block: &Block,
         key: &str,
-        kind: &'static str,
+        kind: FileKind,
     ) -> Option<(String, Artifact)> {
         let text = block.spanned_text(key)?;
-        let text = Spanned::new(text.value.to_owned(), text.span);
-        let path = self.resolve(&text);
+        let path = self.sources.resolve(text.value, text.span);
         let hashed = match self.hashed.get(&(kind, path.clone())) {
             Some(hashed) => hashed.clone(),
             None => {
@@ -47,41 +59,34 @@ impl Lower<'_> {
                 };
                 let diag = Diag::error(
                     code,
-                    format!("`{key}`: can't use `{}`: {why}", clip(&text.value)),
+                    format!("`{key}`: can't use `{}`: {why}", clip(text.value)),
                 )
                 .label(text.span, "this path");
-                self.push(diag.help("paths are relative to the file that they stand in"));
+                self.push(diag.help(path_help(kind, text.value)));
                 None
             }
         }
     }
 
-    fn hash(&self, kind: &str, path: &Path) -> Hashed {
-        match kind {
-            "crate" => self
-                .files
-                .package(path)
-                .map(|Package { bin, source, .. }| (bin, source)),
-            "tree" => self.files.tree(path).map(|a| (String::new(), a)),
-            "sources" => self.files.sources(path).map(|a| (String::new(), a)),
-            "disk" => self.files.disk(path).map(|a| (String::new(), a)),
-            _ => self.files.file(path).map(|a| (String::new(), a)),
-        }
-    }
-
-    /// A path of the scenario as one of the host: relative to the file that it stands in.
-    pub(super) fn resolve(&self, text: &Spanned<String>) -> PathBuf {
-        let folder = self
-            .sources
-            .get(text.span.file)
-            .and_then(|s| s.path.parent())
-            .unwrap_or(Path::new(""));
-        folder.join(&text.value)
+    fn hash(&self, kind: FileKind, path: &Path) -> Hashed {
+        let artifact = match kind {
+            FileKind::Crate => {
+                let Package { bin, source, .. } = self.files.package(path)?;
+                return Ok((bin, source));
+            }
+            FileKind::Tree => self.files.tree(path),
+            FileKind::Sources => self.files.sources(path),
+            FileKind::Disk => self.files.disk(path),
+            FileKind::File | FileKind::ContainerImage => self.files.file(path),
+        };
+        Ok((String::new(), artifact?))
     }
 
     /// A kernel, by name or path.
     pub(super) fn kernel(&mut self, block: &Block) -> Option<Kernel> {
-        let initrd = self.artifact(block, "initrd", "file").map(|(_, a)| a);
+        let initrd = self
+            .artifact(block, "initrd", FileKind::File)
+            .map(|(_, a)| a);
         let modules = self.kernel_modules(block);
         if block.has("path") {
             if let Some(name) = block.spanned_text("name") {
@@ -92,7 +97,7 @@ impl Lower<'_> {
                 self.push(diag);
             }
             self.no_choice(block, "a kernel of your own is what it is");
-            let (_, image) = self.artifact(block, "path", "file")?;
+            let (_, image) = self.artifact(block, "path", FileKind::File)?;
             return Some(Kernel {
                 name: KernelName::File,
                 choice: KernelChoice::default(),
@@ -303,7 +308,9 @@ impl Lower<'_> {
                 return None;
             }
         };
-        let mode = block.text("mode").unwrap_or("0644");
+        let mode = block
+            .text("mode")
+            .unwrap_or_else(|| self.default_mode(block, &content));
         match u32::from_str_radix(mode, 8) {
             Ok(mode) if mode <= 0o7777 && !bad => Some(AddedFile {
                 path: path.value.to_owned(),
@@ -325,23 +332,64 @@ impl Lower<'_> {
         }
     }
 
+    /// The permissions of a file whose block sets none.
+    fn default_mode(&self, block: &Block, content: &FileContent) -> &'static str {
+        let is_executable = |from: Spanned<&str>| {
+            let metadata = self.sources.resolve(from.value, from.span).metadata();
+            metadata.is_ok_and(|metadata| metadata.permissions().mode() & 0o111 != 0)
+        };
+        let executable = compat::keeps_executable_bit(self.model)
+            && matches!(content, FileContent::Artifact(_))
+            && block.spanned_text("from").is_some_and(is_executable);
+        if executable { "0755" } else { "0644" }
+    }
+
     /// A file or directory of the host, or what a command makes of it.
     fn of_the_host(&mut self, block: &Block) -> Option<FileContent> {
         let from = block.spanned_text("from");
-        let from = from.map(|from| Spanned::new(from.value.to_owned(), from.span));
-        let is_tree = from.as_ref().map(|from| self.resolve(from).is_dir());
+        let is_tree = from.map(|from| self.sources.resolve(from.value, from.span).is_dir());
         let mut of = |kind| Some(self.artifact(block, "from", kind)?.1);
         Some(match (block.text("build"), is_tree) {
             (Some(command), is_tree) => FileContent::Made(Made {
                 command: command.to_owned(),
                 from: match is_tree {
-                    Some(true) => Some(of("sources")?),
-                    Some(false) => Some(of("file")?),
+                    Some(true) => Some(of(FileKind::Sources)?),
+                    Some(false) => Some(of(FileKind::File)?),
                     None => None,
                 },
             }),
-            (None, Some(true)) => FileContent::Tree(of("tree")?),
-            (None, _) => FileContent::Artifact(of("file")?),
+            (None, Some(true)) => FileContent::Tree(of(FileKind::Tree)?),
+            (None, _) => FileContent::Artifact(of(FileKind::File)?),
         })
     }
+}
+
+/// What to do about a path that can't be used.
+fn path_help(kind: FileKind, path: &str) -> String {
+    match image_reference(path) {
+        Some(reference) if kind == FileKind::ContainerImage => format!(
+            "`image` names a file, and chaosrun pulls nothing from registries: run \
+             `docker pull {reference}` and `docker save {reference} -o image.tar`, then write \
+             `image=\"image.tar\"`"
+        ),
+        _ if path.starts_with('~') || path.contains('$') => {
+            "`~` and variables are not expanded; paths are relative to the file that they stand in"
+                .into()
+        }
+        _ if path.contains('\\') => "paths are written with `/`, not with `\\`".into(),
+        _ => "paths are relative to the file that they stand in".into(),
+    }
+}
+
+/// The image in a registry that a path looks like, as `postgres:16` does. It is safe in a shell command.
+fn image_reference(path: &str) -> Option<&str> {
+    let name = path.strip_prefix("docker://").unwrap_or(path);
+    let archives = [".tar", ".tgz", ".gz", ".zst", ".xz", ".bz2"];
+    let is_reference = name.len() <= 255
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "._-/:@".contains(c))
+        && !archives.iter().any(|end| name.ends_with(end));
+    is_reference.then_some(name)
 }

@@ -1,13 +1,29 @@
 //! Guests.
 
+use serde::Deserialize;
+
+use super::files::FileKind;
+use super::words::{choice, variant};
 use super::{Lower, clip, sorted};
 use crate::plan::account::Account;
 use crate::plan::entry_problem;
-use crate::plan::model::{AddedFile, Artifact, Guest, GuestReady, Program, RestartPolicy, Root};
+use crate::plan::model::{AddedFile, Artifact, Guest, GuestReady, Program, RestartPolicy};
 use crate::scenario::block::{Block, MADE_OF};
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::Spanned;
+
+/// The keys of [`MADE_OF`].
+#[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum ProgramKind {
+    Crate,
+    Binary,
+    Initrd,
+    Directory,
+    Packages,
+    Image,
+}
 
 impl Lower<'_> {
     /// Lowers all guests.
@@ -84,32 +100,36 @@ impl Lower<'_> {
             }
         };
         self.keys_of_others(block, kind);
-        if kind == "packages" {
-            return self.packages(block);
-        }
-        let kind_of_file = match kind {
-            "crate" => "crate",
-            "directory" => "tree",
-            _ => "file",
-        };
-        let (package, artifact) = self.artifact(block, kind, kind_of_file)?;
-        Some(match kind {
-            "crate" => {
-                if let Some(path) = block.spanned_text("crate") {
-                    let folder = self.resolve(&Spanned::new(path.value.to_owned(), path.span));
-                    self.guest_folders.insert(name.value.clone(), folder);
-                }
-                Program::Crate {
-                    source: artifact,
-                    bin: block.text("bin").unwrap_or(&package).to_owned(),
-                    features: sorted(block.texts("features")),
-                    sancov: block.bool("sancov"),
-                }
-            }
-            "binary" => Program::Binary { file: artifact },
-            "initrd" => Program::Initrd { file: artifact },
-            "image" => Program::Image { file: artifact },
-            _ => Program::Directory { tree: artifact },
+        let mut artifact = |file_kind| Some(self.artifact(block, kind, file_kind)?.1);
+        Some(match variant(kind) {
+            ProgramKind::Crate => self.cargo_crate(block, &name.value)?,
+            ProgramKind::Packages => self.packages(block)?,
+            ProgramKind::Binary => Program::Binary {
+                file: artifact(FileKind::File)?,
+            },
+            ProgramKind::Initrd => Program::Initrd {
+                file: artifact(FileKind::File)?,
+            },
+            ProgramKind::Image => Program::Image {
+                file: artifact(FileKind::ContainerImage)?,
+            },
+            ProgramKind::Directory => Program::Directory {
+                tree: artifact(FileKind::Tree)?,
+            },
+        })
+    }
+
+    /// A guest that cargo builds.
+    fn cargo_crate(&mut self, block: &Block, guest: &str) -> Option<Program> {
+        let (bin, source) = self.artifact(block, "crate", FileKind::Crate)?;
+        let path = block.spanned_text("crate")?;
+        let folder = self.sources.resolve(path.value, path.span);
+        self.guest_folders.insert(guest.to_owned(), folder);
+        Some(Program::Crate {
+            source,
+            bin: block.text("bin").unwrap_or(&bin).to_owned(),
+            features: sorted(block.texts("features")),
+            sancov: block.bool("sancov"),
         })
     }
 
@@ -255,11 +275,7 @@ fn guest(block: &Block, program: Program, files: Vec<AddedFile>) -> Guest {
             .map(|(k, v)| (k.value, v))
             .collect(),
         files,
-        restart: match block.text("restart") {
-            Some("on-failure") => RestartPolicy::OnFailure,
-            Some("always") => RestartPolicy::Always,
-            _ => RestartPolicy::Never,
-        },
+        restart: choice(block, "restart").unwrap_or(RestartPolicy::Never),
         // Only what is written replaces what the image of a container says.
         user: written("user"),
         cwd: written("cwd"),
@@ -268,10 +284,6 @@ fn guest(block: &Block, program: Program, files: Vec<AddedFile>) -> Guest {
         tests: written("tests"),
         collect: texts("collect"),
         covered: block.bool("covered"),
-        root: match block.text("root") {
-            Some("memory") => Root::Memory,
-            Some("disk") => Root::Disk,
-            _ => Root::Auto,
-        },
+        root: choice(block, "root").unwrap_or_default(),
     }
 }

@@ -8,23 +8,27 @@ mod fault;
 mod files;
 mod generator;
 mod guest;
+mod line_ends;
 mod link;
 mod mounts;
 mod network;
+mod pattern;
 mod placeholder;
 mod property;
 mod run;
 mod select;
 mod united;
+mod words;
 
 pub use run::explore_by_default;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use super::artifacts::Artifacts;
-use super::model::{FORMAT, Guest, Pattern, Plan};
-use super::{Compiled, Location, Origins};
+use super::model::{FORMAT, Guest, Plan};
+use super::{Compiled, Location, Origins, compat};
 use crate::scenario::Scenario;
 use crate::scenario::block::Block;
 use crate::scenario::codes;
@@ -64,10 +68,12 @@ pub(super) struct Lower<'a> {
     guest_folders: BTreeMap<String, PathBuf>,
     networks: BTreeMap<String, Span>,
     used: BTreeSet<(&'static str, String)>,
-    hashed: BTreeMap<(&'static str, PathBuf), files::Hashed>,
+    hashed: BTreeMap<(files::FileKind, PathBuf), files::Hashed>,
     noted: Vec<placeholder::Noted>,
     /// Where packages and kernels come from, if the scenario says so.
     suite: Option<String>,
+    /// The machine model.
+    model: u32,
 }
 
 /// Lowers one scenario.
@@ -77,7 +83,12 @@ pub(super) fn lower(
     files: &dyn Artifacts,
     diags: &mut Diags,
 ) -> Compiled {
-    let body = &scenario.body;
+    let model = (scenario.body.unsigned("model")).map_or(NEWEST_MODEL, |model| model as u32);
+    let body = match compat::normalizes_line_ends(model) {
+        true => line_ends::normalized(&scenario.body, sources),
+        false => Cow::Borrowed(&scenario.body),
+    };
+    let body = &*body;
     let text = |source: &Source| (source.name.clone(), source.text.to_string());
     let mut ctx = Lower {
         sources,
@@ -100,6 +111,7 @@ pub(super) fn lower(
         hashed: BTreeMap::new(),
         noted: Vec::new(),
         suite: None,
+        model,
     };
     ctx.suite(body);
     ctx.guests(body);
@@ -116,9 +128,7 @@ pub(super) fn lower(
     ctx.unused(body);
     let plan = Plan {
         format: FORMAT,
-        model: body
-            .unsigned("model")
-            .map_or(NEWEST_MODEL, |model| model as u32),
+        model,
         name: scenario.name.value.clone(),
         variant: scenario.variant.clone(),
         description: body.text("description").unwrap_or_default().to_owned(),
@@ -198,51 +208,6 @@ impl Lower<'_> {
             None => diag.help(format!("there is {}", one_of(known.iter().copied()))),
         };
         self.push(diag);
-    }
-
-    /// Reads a pattern: a piece of text, or a regular expression between slashes.
-    fn pattern(&mut self, block: &Block, key: &str) -> Option<Pattern> {
-        let text = block.spanned_text(key)?;
-        let Some(inner) = text
-            .value
-            .strip_prefix('/')
-            .and_then(|t| t.strip_suffix('/'))
-            .filter(|t| !t.is_empty())
-        else {
-            if text.value.is_empty() {
-                self.push(
-                    Diag::error(codes::BAD_PATTERN, format!("`{key}` looks for nothing"))
-                        .label(text.span, "empty")
-                        .help("write what the console must show"),
-                );
-                return None;
-            }
-            return Some(Pattern::Text(text.value.to_owned()));
-        };
-        // The limit keeps a short pattern from becoming a huge automaton.
-        match regex::RegexBuilder::new(inner).size_limit(1 << 20).build() {
-            Ok(_) => Some(Pattern::Regex(inner.to_owned())),
-            Err(e) => {
-                let why = match &e {
-                    regex::Error::Syntax(text) => text
-                        .lines()
-                        .rev()
-                        .find_map(|l| l.strip_prefix("error: "))
-                        .unwrap_or("syntax error")
-                        .to_owned(),
-                    _ => "it is too large".to_owned(),
-                };
-                self.push(
-                    Diag::error(
-                        codes::BAD_PATTERN,
-                        format!("`{key}` is no regular expression: {why}"),
-                    )
-                    .label(text.span, "can't be read")
-                    .help("to look for this text as it is, leave out the slashes around it"),
-                );
-                None
-            }
-        }
     }
 
     /// Warns of what is defined and never used.

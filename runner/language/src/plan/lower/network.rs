@@ -5,6 +5,9 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use serde::Deserialize;
+
+use super::words::{choice, variant};
 use super::{Lower, clip};
 use crate::plan::model::{Layer, LinkShape, Network, Nic, Node, Topology};
 use crate::scenario::block::Block;
@@ -29,6 +32,16 @@ impl Subnet {
         let offset = u64::from(address).wrapping_sub(u64::from(self.first));
         offset > 0 && offset < self.size() - 1
     }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum TopologyKind {
+    Mesh,
+    Star,
+    Ring,
+    Line,
+    Links,
 }
 
 impl Lower<'_> {
@@ -83,10 +96,7 @@ impl Lower<'_> {
                     .unwrap_or(1500),
                 topology,
                 shape,
-                layer: match block.text("layer") {
-                    Some("ethernet") => Layer::Ethernet,
-                    _ => Layer::Ip,
-                },
+                layer: choice(block, "layer").unwrap_or(Layer::Ip),
                 links,
                 members: members.iter().map(|i| nodes[*i].name.clone()).collect(),
                 pcap: block.bool("pcap"),
@@ -269,7 +279,14 @@ impl Lower<'_> {
     fn topology(&mut self, block: &Block, network: &str) -> Topology {
         let kind = block.text("topology").unwrap_or("mesh").to_owned();
         let hub = block.spanned_text("hub");
-        if kind != "star" {
+        let without_hub = match variant(&kind) {
+            TopologyKind::Mesh => Some(Topology::Mesh),
+            TopologyKind::Ring => Some(Topology::Ring),
+            TopologyKind::Line => Some(Topology::Line),
+            TopologyKind::Links => Some(Topology::Links),
+            TopologyKind::Star => None,
+        };
+        if let Some(topology) = without_hub {
             if let Some(hub) = hub {
                 self.push(
                     Diag::error(codes::CONFLICTING_KEYS, format!("a {kind} has no hub"))
@@ -277,12 +294,7 @@ impl Lower<'_> {
                         .help("write `topology \"star\"`, or remove `hub`"),
                 );
             }
-            return match kind.as_str() {
-                "ring" => Topology::Ring,
-                "line" => Topology::Line,
-                "links" => Topology::Links,
-                _ => Topology::Mesh,
-            };
+            return topology;
         }
         let Some(hub) = hub else {
             self.push(

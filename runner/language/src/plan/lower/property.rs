@@ -2,14 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use serde::Deserialize;
+
+use super::words::{choice, variant};
 use super::{Lower, clip};
 use crate::plan::fault::Faults;
 use crate::plan::model::RestartPolicy;
-use crate::plan::property::{Check, ConsistencyLevel, HistoryModel, Property, Since, Subject};
+use crate::plan::property::{Check, Property, Since, Subject};
 use crate::scenario::block::{Block, Datum};
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
-use crate::scenario::source::{Span, Spanned};
+use crate::scenario::source::Span;
 use crate::scenario::suggest::did_you_mean;
 use crate::scenario::units::duration;
 use crate::scenario::vocab;
@@ -18,6 +21,27 @@ use crate::scenario::vocab;
 struct Time {
     duration_ns: u64,
     quiet_from_ns: u64,
+}
+
+/// The keys of the block `properties`.
+#[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum PropertyKind {
+    Assertions,
+    Always,
+    Never,
+    Sometimes,
+    Eventually,
+    Reachable,
+    Exit,
+    NoPanic,
+    NoHang,
+    Progress,
+    Converge,
+    Unique,
+    Monotonic,
+    Linearizable,
+    AppendList,
 }
 
 impl Lower<'_> {
@@ -125,70 +149,21 @@ impl Lower<'_> {
         }
     }
 
-    /// One property: what it is called, and what must hold. Nothing if it is turned off.
+    /// One property: what it is called, and what must hold. Nothing if it is turned off or invalid.
     fn property(&mut self, kind: &str, block: &Block, time: &Time) -> Option<(String, Check)> {
-        let texts = |key: &str| {
-            block
-                .texts(key)
-                .into_iter()
-                .map(|t| t.value)
-                .collect::<Vec<_>>()
-        };
-        let label = block.text("name").unwrap_or_default().to_owned();
-        Some(match kind {
-            "assertions" => {
-                self.needs_guest(kind, block.span)?;
-                for word in block.texts("only").iter().chain(&block.texts("except")) {
-                    self.known_assertion(&word.value, word.span);
-                }
-                (
-                    String::new(),
-                    Check::Assertions {
-                        only: texts("only"),
-                        except: texts("except"),
-                    },
-                )
-            }
-            "always" | "never" | "sometimes" | "eventually" | "reachable" => {
-                return self.about_a_subject(kind, block, time);
-            }
-            "exit" => return self.exit(block),
-            "no-panic" | "no-hang" if !block.bool("enabled") => return None,
-            "no-panic" => (
-                String::new(),
-                Check::NoPanic {
-                    on: self.nodes_of(block, "on")?,
-                },
-            ),
-            "no-hang" => (
-                String::new(),
-                Check::NoHang {
-                    on: self.nodes_of(block, "on")?,
-                    within_ns: block.amount("within")?,
-                },
-            ),
-            "linearizable" | "append-list" => return self.about_a_history(kind, block, label),
-            _ => return self.published(kind, block, time, label),
-        })
-    }
-
-    /// Properties of an assertion, or of lines on consoles.
-    fn about_a_subject(
-        &mut self,
-        kind: &str,
-        block: &Block,
-        time: &Time,
-    ) -> Option<(String, Check)> {
-        let (label, subject) = self.subject(kind, block)?;
-        let check = match kind {
-            "always" => Check::Always { subject },
-            "never" => Check::Never { subject },
-            "sometimes" => Check::Sometimes { subject },
-            "reachable" => match subject {
-                Subject::Assertion { message } => Check::Reachable { message },
-                Subject::Console { .. } => return None,
+        let check = match variant(kind) {
+            PropertyKind::Assertions => self.assertions(block)?,
+            PropertyKind::Always => Check::Always {
+                subject: self.subject(kind, block)?,
             },
-            _ => {
+            PropertyKind::Never => Check::Never {
+                subject: self.subject(kind, block)?,
+            },
+            PropertyKind::Sometimes => Check::Sometimes {
+                subject: self.subject(kind, block)?,
+            },
+            PropertyKind::Eventually => {
+                let subject = self.subject(kind, block)?;
                 let (within_ns, after) = self.when(block, time)?;
                 Check::Eventually {
                     subject,
@@ -196,110 +171,130 @@ impl Lower<'_> {
                     after,
                 }
             }
-        };
-        Some((label, check))
-    }
-
-    /// Properties of a history of operations that guests record, which has the property's name.
-    fn about_a_history(
-        &mut self,
-        kind: &str,
-        block: &Block,
-        label: String,
-    ) -> Option<(String, Check)> {
-        self.needs_guest(kind, block.span)?;
-        let history = label.clone();
-        let check = if kind == "linearizable" {
-            let model = match block.text("model")? {
-                "cas-register" => HistoryModel::CasRegister,
-                "set" => HistoryModel::Set,
-                "queue" => HistoryModel::Queue,
-                "kv" => HistoryModel::Kv,
-                _ => HistoryModel::Register,
-            };
-            Check::Linearizable { history, model }
-        } else {
-            let level = match block.text("level")? {
-                "read-committed" => ConsistencyLevel::ReadCommitted,
-                "snapshot-isolation" => ConsistencyLevel::SnapshotIsolation,
-                "serializable" => ConsistencyLevel::Serializable,
-                _ => ConsistencyLevel::StrictSerializable,
-            };
-            Check::AppendList { history, level }
-        };
-        Some((label, check))
-    }
-
-    /// Properties of values that guests publish.
-    fn published(
-        &mut self,
-        kind: &str,
-        block: &Block,
-        time: &Time,
-        label: String,
-    ) -> Option<(String, Check)> {
-        self.needs_guest(kind, block.span)?;
-        let on = self.nodes_of(block, "on")?;
-        let value = label.clone();
-        let check = match kind {
-            "progress" => {
-                let (within_ns, after) = self.when(block, time)?;
-                Check::Progress {
-                    value,
-                    on,
-                    within_ns,
-                    after,
-                }
-            }
-            "converge" => {
-                let (within_ns, after) = self.when(block, time)?;
-                if self.members(&on).len() < 2 && !self.nodes.is_empty() {
-                    self.push(
-                        Diag::error(
-                            codes::TOO_FEW_NODES,
-                            "one node alone always agrees with itself",
-                        )
-                        .label(block.span_of("on"), "compares nothing")
-                        .help("choose at least two nodes"),
-                    );
-                    return None;
-                }
-                Check::Converge {
-                    value,
-                    on,
-                    within_ns,
-                    after,
-                }
-            }
-            "unique" => Check::Unique {
-                value,
-                on,
-                per: block.text("per").map(ToOwned::to_owned),
+            PropertyKind::Reachable => Check::Reachable {
+                message: self.assertion(kind, block)?,
             },
-            _ => Check::Monotonic {
-                value,
-                on,
+            PropertyKind::Exit => return self.exit(block),
+            PropertyKind::NoPanic | PropertyKind::NoHang if !block.bool("enabled") => return None,
+            PropertyKind::NoPanic => Check::NoPanic {
+                on: self.nodes_of(block, "on")?,
+            },
+            PropertyKind::NoHang => Check::NoHang {
+                on: self.nodes_of(block, "on")?,
+                within_ns: block.amount("within")?,
+            },
+            PropertyKind::Progress => self.progress(block, time)?,
+            PropertyKind::Converge => self.converge(block, time)?,
+            PropertyKind::Unique => self.unique(block)?,
+            PropertyKind::Monotonic => Check::Monotonic {
+                value: self.reported(kind, block)?,
+                on: self.nodes_of(block, "on")?,
                 strict: block.bool("strict"),
                 across_restarts: block.bool("across-restarts"),
             },
+            PropertyKind::Linearizable => Check::Linearizable {
+                history: self.reported(kind, block)?,
+                model: choice(block, "model")?,
+            },
+            PropertyKind::AppendList => Check::AppendList {
+                history: self.reported(kind, block)?,
+                level: choice(block, "level")?,
+            },
+        };
+        let label = match (block.text("name"), block.text("console")) {
+            (Some(name), _) => name.to_owned(),
+            (None, Some(pattern)) => format!("console {pattern}"),
+            (None, None) => String::new(),
         };
         Some((label, check))
     }
 
-    fn subject(&mut self, kind: &str, block: &Block) -> Option<(String, Subject)> {
-        let name = block
-            .spanned_text("name")
-            .map(|n| Spanned::new(n.value.to_owned(), n.span));
-        if block.has("console") {
-            let pattern = self.pattern(block, "console")?;
-            let on = self.nodes_of(block, "on")?;
-            let label = name.map_or_else(
-                || format!("console {}", block.text("console").unwrap_or_default()),
-                |n| n.value,
+    fn assertions(&mut self, block: &Block) -> Option<Check> {
+        self.needs_guest("assertions", block.span)?;
+        let [only, except] = ["only", "except"].map(|key| {
+            let messages = block.texts(key);
+            for message in &messages {
+                self.known_assertion(&message.value, message.span);
+            }
+            messages.into_iter().map(|message| message.value).collect()
+        });
+        Some(Check::Assertions { only, except })
+    }
+
+    /// The name of the value or history that guests report for a property.
+    fn reported(&mut self, kind: &str, block: &Block) -> Option<String> {
+        self.needs_guest(kind, block.span)?;
+        Some(block.text("name").unwrap_or_default().to_owned())
+    }
+
+    fn progress(&mut self, block: &Block, time: &Time) -> Option<Check> {
+        let value = self.reported("progress", block)?;
+        let on = self.nodes_of(block, "on")?;
+        let (within_ns, after) = self.when(block, time)?;
+        Some(Check::Progress {
+            value,
+            on,
+            within_ns,
+            after,
+        })
+    }
+
+    fn unique(&mut self, block: &Block) -> Option<Check> {
+        let value = self.reported("unique", block)?;
+        let on = self.nodes_of(block, "on")?;
+        if self.members(&on).len() == 1 {
+            self.push(
+                Diag::warning(
+                    codes::TOO_FEW_NODES,
+                    "`unique` can't fail with only one node",
+                )
+                .label(block.span_of("on"), "compares nothing")
+                .help("choose at least two nodes"),
             );
-            return Some((label, Subject::Console { pattern, on }));
         }
-        let Some(name) = name else {
+        let per = block.text("per").map(ToOwned::to_owned);
+        Some(Check::Unique { value, on, per })
+    }
+
+    fn converge(&mut self, block: &Block, time: &Time) -> Option<Check> {
+        let value = self.reported("converge", block)?;
+        let on = self.nodes_of(block, "on")?;
+        let (within_ns, after) = self.when(block, time)?;
+        if self.members(&on).len() < 2 && !self.nodes.is_empty() {
+            self.push(
+                Diag::error(
+                    codes::TOO_FEW_NODES,
+                    "one node alone always agrees with itself",
+                )
+                .label(block.span_of("on"), "compares nothing")
+                .help("choose at least two nodes"),
+            );
+            return None;
+        }
+        Some(Check::Converge {
+            value,
+            on,
+            within_ns,
+            after,
+        })
+    }
+
+    /// What a property is about: lines on consoles, or an assertion.
+    fn subject(&mut self, kind: &str, block: &Block) -> Option<Subject> {
+        Some(match block.has("console") {
+            true => Subject::Console {
+                pattern: self.pattern(block, "console")?,
+                on: self.nodes_of(block, "on")?,
+            },
+            false => Subject::Assertion {
+                message: self.assertion(kind, block)?,
+            },
+        })
+    }
+
+    /// The message of the assertion that a property names.
+    fn assertion(&mut self, kind: &str, block: &Block) -> Option<String> {
+        let Some(name) = block.spanned_text("name") else {
             self.push(
                 Diag::error(
                     codes::MISSING_KEY,
@@ -323,26 +318,18 @@ impl Lower<'_> {
             );
         }
         self.needs_guest(kind, block.span)?;
-        self.known_assertion(&name.value, name.span);
-        Some((
-            name.value.clone(),
-            Subject::Assertion {
-                message: name.value,
-            },
-        ))
+        self.known_assertion(name.value, name.span);
+        Some(name.value.to_owned())
     }
 
     /// How long, and from when on.
     fn when(&mut self, block: &Block, time: &Time) -> Option<(u64, Since)> {
         let within_ns = block.amount("within")?;
         let quiet_ns = time.duration_ns - time.quiet_from_ns;
-        let written = block.has("after");
-        let after = match block.text("after") {
-            Some("start") => Since::Start,
-            Some("last-fault") => Since::LastFault,
-            // Without a quiet period the default is the start.
-            _ if quiet_ns == 0 && !written => Since::Start,
-            _ => Since::Quiet,
+        // Without a quiet period the default is the start.
+        let after = match quiet_ns == 0 && !block.has("after") {
+            true => Since::Start,
+            false => choice(block, "after")?,
         };
         if after == Since::Quiet && quiet_ns == 0 {
             self.push(

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Lower;
+use super::words::{choice, variant};
 use crate::plan::compat;
 use crate::plan::model::{
     Coverage, Decision, Explore, ExploreMode, Fork, Goal, Interleave, Node, Ready, ReadySignal,
@@ -13,7 +14,6 @@ use crate::scenario::block::{Block, Datum};
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::Span;
-use crate::scenario::source::Spanned;
 use crate::scenario::vocab;
 
 impl Lower<'_> {
@@ -103,13 +103,7 @@ impl Lower<'_> {
                 );
             }
         }
-        let (seed_first, seed_last) = match block.field("seeds").map(|f| &f.value.value) {
-            Some(Datum::Range(first, last)) => (*first, *last),
-            _ => {
-                let seed = block.unsigned("seed").unwrap_or(1);
-                (seed, seed)
-            }
-        };
+        let (seed_first, seed_last) = self.seeds(block);
         let mut forks: Vec<Fork> = block
             .blocks("fork")
             .map(|fork| self.fork(fork, nodes))
@@ -138,6 +132,25 @@ impl Lower<'_> {
             stop_on_failure: block.bool("stop-on-failure"),
             wall_limit_ns: block.amount("wall-limit").unwrap_or(0),
         }
+    }
+
+    /// The first and the last seed.
+    fn seeds(&mut self, run: &Block) -> (u64, u64) {
+        let Some(&Datum::Range(first, last)) = run.field("seeds").map(|f| &f.value.value) else {
+            let seed = run.unsigned("seed").unwrap_or(1);
+            return (seed, seed);
+        };
+        let span = run.span_of("seeds");
+        if first == last && last > 1 && !self.sources.text(span).contains("..") {
+            let title = format!("`seeds` is the one seed {last}, not {last} seeds");
+            let help = format!("write \"1..{last}\" for {last} runs, or use `seed` for one");
+            self.push(
+                Diag::warning(codes::SINGLE_SEED, title)
+                    .label(span, "one run")
+                    .help(help),
+            );
+        }
+        (first, last)
     }
 
     fn fork(&mut self, fork: &Block, nodes: &[Node]) -> Fork {
@@ -206,13 +219,7 @@ pub fn explore_by_default() -> Explore {
 
 fn searched(block: &Block) -> Explore {
     Explore {
-        mode: match block.text("mode") {
-            Some("faults") => ExploreMode::Faults,
-            Some("inputs") => ExploreMode::Inputs,
-            Some("schedule") => ExploreMode::Schedule,
-            Some("random") => ExploreMode::Random,
-            _ => ExploreMode::Hybrid,
-        },
+        mode: choice(block, "mode").unwrap_or(ExploreMode::Hybrid),
         rounds: block.unsigned("rounds").unwrap_or(0),
         branches: block.unsigned("branches").unwrap_or(0),
         depth: block.unsigned("depth").unwrap_or(0),
@@ -240,21 +247,12 @@ pub(super) fn shard(body: &Block) -> Shard {
     let block = body.block("shard");
     Shard {
         count: block.and_then(|b| b.unsigned("count")).unwrap_or(1),
-        by: match block.and_then(|b| b.text("by")) {
-            Some("variant") => ShardBy::Variant,
-            _ => ShardBy::Seed,
-        },
+        by: block.and_then(|b| choice(b, "by")).unwrap_or(ShardBy::Seed),
     }
 }
 
 fn coverage(block: &Block) -> Coverage {
-    let kind = |word: &Spanned<String>| match word.value.as_str() {
-        "none" => Coverage::None,
-        "kernel" => Coverage::Kernel,
-        "sancov" => Coverage::Sancov,
-        "kcov" => Coverage::Kcov,
-        _ => Coverage::Cpu,
-    };
-    let kinds: Vec<Coverage> = block.texts("coverage").iter().map(kind).collect();
+    let words = block.texts("coverage");
+    let kinds: Vec<Coverage> = words.iter().map(|word| variant(&word.value)).collect();
     compat::union(&kinds)
 }

@@ -335,8 +335,9 @@ impl<'a> Pass<'a> {
                 &format!("write `#{text}`, or `\"{text}\"` for the word itself"),
             ),
             Word::UnknownKeyword => {
-                let help = did_you_mean(text, KEYWORDS)
-                    .unwrap_or_else(|| "a text that begins with `#` needs quotes".into());
+                let help = did_you_mean(text, KEYWORDS).unwrap_or_else(|| {
+                    "a comment begins with `//`; a text that begins with `#` needs quotes".into()
+                });
                 self.error(
                     token,
                     format!("there is no keyword `{text}`"),

@@ -8,12 +8,14 @@
 mod draft;
 mod explain;
 mod format;
+mod quotes;
 mod read;
 mod scan;
 mod strings;
 mod structure;
 
 pub use format::format;
+pub(super) use quotes::check_quotes;
 
 use std::collections::BTreeSet;
 

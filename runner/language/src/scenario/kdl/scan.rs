@@ -4,6 +4,8 @@
 //! are there to bound what that is given, to lay a text out anew, and to say what a person meant whose
 //! text was refused.
 
+use super::strings::KEYWORDS;
+
 /// What a token is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -35,7 +37,7 @@ pub(super) enum Kind {
     Quoted,
     /// An identifier, a number or a keyword; which one is decided by the parser.
     Word,
-    /// A character that has no place outside of a string.
+    /// A character that has no place outside of a string, or a comment that begins with `#`.
     Illegal,
     /// A string or a comment without an end.
     Unterminated,
@@ -245,7 +247,7 @@ impl Lexer<'_> {
         }
     }
 
-    /// `#true` and its like, or a raw string.
+    /// `#true` and its like, a raw string, or what other languages take for a comment.
     fn hash(&mut self) -> Kind {
         let rest = self.rest();
         let hashes = rest.len() - rest.trim_start_matches('#').len();
@@ -253,8 +255,16 @@ impl Lexer<'_> {
             self.at += hashes;
             return self.quoted(hashes);
         }
+        let start = self.at;
         self.at += 1;
         self.skip_while(is_word);
+        let word = &self.text[start..self.at];
+        let before = self.text[..start].trim_end_matches(is_space);
+        let begins_line = before.is_empty() || before.ends_with(is_newline);
+        if word == "#" || begins_line && !KEYWORDS.contains(&word) {
+            self.skip_while(|c| !is_newline(c));
+            return Kind::Illegal;
+        }
         Kind::Word
     }
 

@@ -89,7 +89,7 @@ fn indentation(body: &str, hashes: usize, base: usize) -> Option<Slip> {
             0,
             base,
             "text on the same line as the opening `\"\"\"`",
-            "start a new line behind `\"\"\"`, or use single quotes",
+            "nothing may follow `\"\"\"` on its line, not even a space; text on one line goes in `\"`",
         );
     };
     // Escaped line breaks are gone before the indentation is looked at.

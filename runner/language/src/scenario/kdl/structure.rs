@@ -147,6 +147,12 @@ impl<'a> Pass<'a> {
                 "close it with `\"` on the same line; a string of several lines is \
                  written in `\"\"\"`",
             ),
+            _ if text.starts_with('#') => self.error(
+                place,
+                "`#` does not begin a comment in KDL",
+                "not a comment",
+                "write `//` instead of `#`",
+            ),
             _ if text.starts_with(['[', ']']) => self.error(
                 place,
                 format!("`{text}` has no meaning in KDL"),
@@ -187,6 +193,8 @@ impl<'a> Pass<'a> {
             Some(Token {
                 kind: Kind::Close, ..
             }) => self.draft.blank(place),
+            // A comment stands for no value.
+            _ if self.text[place.clone()].starts_with('#') => self.draft.blank(place),
             _ => self.draft.hole(place),
         }
         to
@@ -209,7 +217,7 @@ impl<'a> Pass<'a> {
                 token.start..token.start + quotes,
                 "text on the same line as the opening `\"\"\"`",
                 "here",
-                "start a new line behind `\"\"\"`, or use single quotes",
+                "nothing may follow `\"\"\"` on its line, not even a space; text on one line goes in `\"`",
             );
         }
     }

@@ -77,7 +77,8 @@ pub static FILE: Section = Section {
         key(
             "from",
             Kind::Path,
-            "The host's file whose content it has, or a directory, which is there with all that is in it.",
+            "The host's file whose content it has, or a directory, which is there with all that is in it. \
+             Scripts get [Unix line ends](SERVICES.md#scripts).",
         ),
         key("content", Kind::Text, "The content itself, for short ones."),
         key(
@@ -87,7 +88,12 @@ pub static FILE: Section = Section {
              `from`, without folders of reports, and once for each content of that; what it makes \
              executable stays so: [examples](SERVICES.md#programs-that-are-built).",
         ),
-        key("mode", Kind::Text, "Permissions, in octal.").default("0644"),
+        key(
+            "mode",
+            Kind::Text,
+            "Permissions, in octal: `755`, `0o755` or `\"0755\"`. By default 0755 for a file that is \
+             executable on the host, otherwise 0644.",
+        ),
     ]],
 };
 

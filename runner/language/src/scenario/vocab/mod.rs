@@ -107,6 +107,8 @@ pub enum Kind {
     Block(&'static Section),
     /// Blocks that each have a name.
     Named(&'static Section),
+    /// A date, or an RFC 3339 time.
+    Date,
 }
 
 /// One key of a block.

@@ -173,7 +173,7 @@ section!(
     "progress",
     &["name"],
     false,
-    "A published value must grow again in time once the faults are over.",
+    "A published value must grow again in time once the faults are over. A first value is not growth.",
     [VALUE, WHEN]
 );
 section!(
@@ -233,7 +233,8 @@ section!(
      compared by value, whatever their size: `1` and `1.0` are equal. A violation \
      shows the smallest part of the history that no order explains. Of a `set`, \
      clients record `add`, `remove` and `contains` of an element, and `read`, whose \
-     result is the list of all elements.",
+     result is the list of all elements. A history in which no completed operation read anything is \
+     inconclusive.",
     [&[
         key(
             "name",
@@ -254,7 +255,10 @@ section!(
     "append-list",
     &["name"],
     false,
-    "The history of transactions that append to lists and read them must be consistent.",
+    "The history of transactions that append to lists and read them must be consistent. \
+     `read-committed` forbids G0 and G1; `snapshot-isolation` also G-single, G-nonadjacent and lost updates; \
+     `serializable` also G2-item; `strict-serializable` also cycles through real time. A history in which no \
+     committed transaction read a list is inconclusive.",
     [&[
         key(
             "name",

@@ -44,6 +44,14 @@ const BODY: &[Key] = &[
         "What executes the nodes' instructions: the exact engine, this host's KVM, or what fits.",
     )
     .default("auto"),
+    key(
+        "date",
+        Kind::Date,
+        "What the nodes' clocks show at power-on: a date (midnight UTC) or an RFC 3339 time such as \
+         `2026-12-26T12:00:00Z`, from 1970 to 2199. The host's date is never used, so set this if \
+         certificates or tokens are not yet valid on the default date.",
+    )
+    .default("2024-01-01"),
     key("guest", Kind::Named(&GUEST), "A program that nodes run.").many(),
     key(
         "network",
@@ -89,7 +97,7 @@ const BODY: &[Key] = &[
     key(
         "shard",
         Kind::Block(&SHARD),
-        "How to part the work among several CI jobs.",
+        "How to divide the work among several CI jobs.",
     ),
 ];
 
@@ -201,7 +209,9 @@ pub static READY: Section = Section {
             "seed",
             Kind::Int(0, i64::MAX),
             "The seed by which all nodes get ready. The run's own decides from then on, so that runs \
-             with many seeds of servers that start slowly have that done once.",
+             with many seeds of servers that start slowly have that done once. Guest kernels reseed \
+             their random generator at that point; a generator that a program seeded earlier keeps its \
+             state.",
         ),
     ]],
 };
@@ -490,10 +500,11 @@ pub static EXPLORE: Section = Section {
     ]],
 };
 
-/// Parting the work.
+/// Dividing the work.
 pub static SHARD: Section = Section {
     name: "shard",
-    doc: "Parts the work among several CI jobs; each is started with `--partition hash:m/n`.",
+    doc: "Divides this scenario into `count` parts for `--partition`, which otherwise gives each scenario to \
+        one job. Job m of n runs the parts m, m+n, and so on; without `--partition` all parts run.",
     args: &["count"],
     variadic: false,
     groups: &[&[
@@ -501,7 +512,7 @@ pub static SHARD: Section = Section {
         key(
             "by",
             Kind::Choice(&["seed", "variant"]),
-            "What is parted: the seeds, or the variants of the matrix.",
+            "What is divided: the seeds (part = seed modulo `count`), or the variants of the matrix.",
         )
         .default("seed"),
     ]],

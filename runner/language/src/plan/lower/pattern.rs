@@ -1,0 +1,171 @@
+//! Console patterns, and warnings about those that do not match what they seem to.
+
+use std::sync::LazyLock;
+
+use regex::{Regex, RegexBuilder};
+
+use super::{Lower, clip};
+use crate::plan::model::Pattern;
+use crate::scenario::block::Block;
+use crate::scenario::codes;
+use crate::scenario::diag::Diag;
+
+/// Plain text that was probably meant as a regular expression. Each form is rare in real log lines.
+static REGEX_SYNTAX: LazyLock<Regex> = LazyLock::new(|| {
+    let forms =
+        r"^\^(\w\w|[\[(\\])|[\w)]\$$|\.[*+]|\w\|\w|\\[bdswBDSW.\[(]|\(\?[a-z:]|\[\^?(0-9|a-z|A-Z)";
+    Regex::new(forms).expect("the expression is valid")
+});
+
+/// `/text/i`, as JavaScript and Perl write flags.
+static TRAILING_FLAGS: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r"^/(.+)/(g?i[gms]?|g)$").expect("the expression is valid"));
+
+/// `*text*`, `text*` or `*text`, but not `*** text ***`.
+static WILDCARDS: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r"^\*\w|\w\*$").expect("the expression is valid"));
+
+/// Why a pattern is misleading, and what to write instead.
+type Doubt = (String, String);
+
+impl Lower<'_> {
+    /// Reads a pattern: a piece of text, or a regular expression between slashes.
+    pub(super) fn pattern(&mut self, block: &Block, key: &str) -> Option<Pattern> {
+        let text = block.spanned_text(key)?;
+        let (pattern, doubt) = match between_slashes(text.value) {
+            None if text.value.is_empty() => {
+                self.push(
+                    Diag::error(codes::BAD_PATTERN, format!("`{key}` looks for nothing"))
+                        .label(text.span, "empty")
+                        .help("write what the console must show"),
+                );
+                return None;
+            }
+            None => (Pattern::Text(text.value.to_owned()), doubt_text(text.value)),
+            // The limit keeps a short pattern from becoming a huge automaton.
+            Some(inner) => {
+                match RegexBuilder::new(inner).size_limit(1 << 20).build() {
+                    Ok(regex) => (Pattern::Regex(inner.to_owned()), doubt_regex(&regex)),
+                    Err(e) => {
+                        let title = format!("`{key}` is no regular expression: {}", cause(&e));
+                        self.push(
+                        Diag::error(codes::BAD_PATTERN, title)
+                            .label(text.span, "can't be read")
+                            .help("to look for this text as it is, leave out the slashes around it"),
+                    );
+                        return None;
+                    }
+                }
+            }
+        };
+        if let Some((why, help)) = doubt_characters(text.value).or(doubt) {
+            let diag = Diag::warning(codes::MISLEADING_PATTERN, format!("the pattern {why}"));
+            self.push(diag.label(text.span, "this pattern").help(help));
+        }
+        Some(pattern)
+    }
+}
+
+fn between_slashes(text: &str) -> Option<&str> {
+    let inner = text.strip_prefix('/')?.strip_suffix('/')?;
+    (!inner.is_empty()).then_some(inner)
+}
+
+fn cause(error: &regex::Error) -> &str {
+    let regex::Error::Syntax(text) = error else {
+        return "it is too large";
+    };
+    let cause = text
+        .lines()
+        .rev()
+        .find_map(|line| line.strip_prefix("error: "));
+    cause.unwrap_or("syntax error")
+}
+
+fn line_break() -> Doubt {
+    let why = "has a line break, but each line is matched on its own";
+    let help = "look for text within one line; `$` in a regular expression matches at its end";
+    (why.into(), help.into())
+}
+
+/// Characters that no line has, or that can't be seen in the scenario.
+fn doubt_characters(text: &str) -> Option<Doubt> {
+    // With this flag a regular expression ignores its own line breaks.
+    let is_verbose = text.starts_with("/(?x");
+    text.chars().find_map(|c| match c {
+        '\n' | '\r' if !is_verbose => Some(line_break()),
+        '\u{8}' => Some((
+            r"has a backspace, which is what `\b` means in double quotes".into(),
+            r"for a word boundary write `\\b` in a regular expression".into(),
+        )),
+        '\u{a0}' | '\u{ad}' | '\u{2000}'..='\u{200f}' | '\u{202f}' | '\u{2060}' | '\u{feff}' => {
+            let code = u32::from(c);
+            Some((
+                format!("has the invisible character U+{code:04X}"),
+                format!(
+                    r"retype it, or write `\\x{{{code:X}}}` in a regular expression to look for it"
+                ),
+            ))
+        }
+        _ => None,
+    })
+}
+
+fn doubt_text(text: &str) -> Option<Doubt> {
+    let (why, help) = if let Some(parts) = TRAILING_FLAGS.captures(text) {
+        let flags = if parts[2].contains('i') { "(?i)" } else { "" };
+        (
+            "is plain text, because of the letters after its last slash",
+            format!("write \"/{flags}{}/\"", clip(&parts[1])),
+        )
+    } else if between_slashes(text.trim()).is_some() {
+        (
+            "is plain text, because of the space outside its slashes",
+            format!("write \"{}\"", clip(text.trim())),
+        )
+    } else if let Some(found) = REGEX_SYNTAX.find(text) {
+        let why = format!(
+            "is plain text, so `{}` has no special meaning",
+            found.as_str()
+        );
+        let help = format!(
+            "a regular expression goes between slashes: \"/{}/\"",
+            clip(text)
+        );
+        return Some((why, help));
+    } else if ["{node}", "{ip}", "{ip:", "{index}"]
+        .iter()
+        .any(|name| text.contains(name))
+    {
+        (
+            "has a placeholder, which is not filled in here",
+            "write the name or address itself, or a regular expression that matches any".to_owned(),
+        )
+    } else if WILDCARDS.is_match(text) {
+        (
+            "is plain text, so `*` is not a wildcard",
+            format!(
+                "text is found anywhere in a line: write \"{}\"",
+                clip(text.trim_matches('*'))
+            ),
+        )
+    } else {
+        return None;
+    };
+    Some((why.to_owned(), help))
+}
+
+fn doubt_regex(regex: &Regex) -> Option<Doubt> {
+    if ["", "\u{1} a0"].iter().all(|line| regex.is_match(line)) && !regex.as_str().starts_with('^')
+    {
+        let help =
+            "look for an empty alternative (`a|`), or a `*` or `?` that makes all of it optional";
+        return Some(("matches every line".into(), help.into()));
+    }
+    // In a class or an alternative, or before `?` or `*`, a line break need not be there.
+    let source = regex.as_str().replace(r"\\", "");
+    let is_needed = |rest: &str| !rest.starts_with(['?', '*']);
+    let needs_break =
+        !source.contains(['[', '|', '(']) && source.split(r"\n").skip(1).any(is_needed);
+    needs_break.then(line_break)
+}

@@ -1,0 +1,167 @@
+//! What a scenario does on the host: the code that it runs, and the files that it reads from outside its
+//! folder.
+//!
+//! Paths are found by their [`Kind`], so a new key that names a host file is covered without a change here.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::path::{Component, Path, PathBuf};
+
+use super::Loaded;
+use super::block::{Block, Datum, Field};
+use super::codes;
+use super::diag::Diag;
+use super::source::{Sources, Span, Spanned};
+use super::vocab::Kind;
+
+/// How many symbolic links Linux follows in one path.
+const MAX_LINKS: usize = 40;
+
+/// Something that a scenario makes the host do.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum HostAccess {
+    /// A `build` command runs in the shell.
+    Command(String),
+    /// Cargo builds the crate in this folder, which runs its build scripts and macros.
+    Crate(PathBuf),
+    /// A file or folder outside the scenario's folder is read. The path has its links resolved.
+    Read(PathBuf),
+}
+
+impl fmt::Display for HostAccess {
+    /// One line, never shortened. Escapes keep control characters from hiding part of a command.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Command(command) => write!(f, "runs the command {command:?}"),
+            Self::Crate(path) => write!(f, "builds the crate {path:?} with cargo"),
+            Self::Read(path) => write!(f, "reads {path:?} from outside its folder"),
+        }
+    }
+}
+
+impl HostAccess {
+    /// The error for a scenario that may not do this.
+    pub(super) fn refusal(&self, span: Option<Span>) -> Diag {
+        Diag::error(codes::HOST_ACCESS, format!("the scenario {self}"))
+            .label_opt(span, "refused by `--no-build`")
+            .help("leave out `--no-build` if you trust the scenario")
+    }
+}
+
+/// Everything that any variant of a loaded scenario does on the host, in the order of the text. Nothing
+/// is run, and no file is opened.
+#[must_use]
+pub fn host_access(loaded: &Loaded) -> Vec<Spanned<HostAccess>> {
+    let (Some(main), Some(root)) = (loaded.sources.get(0), &loaded.root) else {
+        return Vec::new();
+    };
+    let mut finder = Finder {
+        sources: &loaded.sources,
+        folder: Folder::of(&main.path),
+        visited: BTreeSet::new(),
+        found: BTreeMap::new(),
+    };
+    if let Some(target) = finder.folder.outside(&main.path) {
+        finder.add(HostAccess::Read(target), Span::default());
+    }
+    // A fragment has no variants, but its includes are read all the same.
+    for include in root.blocks("include") {
+        finder.block(include);
+    }
+    for scenario in &loaded.scenarios {
+        finder.block(&scenario.body);
+    }
+    let found = finder.found.into_iter();
+    let mut found: Vec<_> = found.map(|(what, span)| Spanned::new(what, span)).collect();
+    found.sort_by_key(|access| access.span);
+    found
+}
+
+struct Finder<'a> {
+    sources: &'a Sources,
+    folder: Folder,
+    /// Variants share most of their values, and each path is resolved once.
+    visited: BTreeSet<(Span, &'static str)>,
+    /// Each access with the first place that asks for it.
+    found: BTreeMap<HostAccess, Span>,
+}
+
+impl Finder<'_> {
+    fn block(&mut self, block: &Block) {
+        for field in &block.fields {
+            match &field.value.value {
+                // Its settings are in the variants that use them.
+                Datum::Block(_) if field.key.name == "matrix" => {}
+                Datum::Block(inner) => self.block(inner),
+                Datum::Text(text) => self.value(field, text),
+                _ => {}
+            }
+        }
+    }
+
+    fn value(&mut self, field: &Field, text: &str) {
+        let (key, span) = (field.key, field.value.span);
+        if key.name == "build" {
+            self.add(HostAccess::Command(text.to_owned()), span);
+        }
+        if matches!(key.kind, Kind::Path) && self.visited.insert((span, key.name)) {
+            let path = self.sources.resolve(text, span);
+            if key.name == "crate" {
+                self.add(HostAccess::Crate(real_path(&path)), span);
+            }
+            if let Some(target) = self.folder.outside(&path) {
+                self.add(HostAccess::Read(target), span);
+            }
+        }
+    }
+
+    fn add(&mut self, access: HostAccess, span: Span) {
+        self.found.entry(access).or_insert(span);
+    }
+}
+
+/// The folder of a scenario's main file.
+pub(super) struct Folder(PathBuf);
+
+impl Folder {
+    pub(super) fn of(file: &Path) -> Self {
+        Self(real_path(file.parent().unwrap_or(Path::new(""))))
+    }
+
+    /// Where `path` leads, if that is outside the folder.
+    pub(super) fn outside(&self, path: &Path) -> Option<PathBuf> {
+        let real = real_path(path);
+        (!real.is_absolute() || !real.starts_with(&self.0)).then_some(real)
+    }
+}
+
+/// The absolute path that `path` leads to. Unlike [`Path::canonicalize`] it also works for files that do
+/// not exist yet. If it can't be determined, the result is relative, which is inside no folder.
+fn real_path(path: &Path) -> PathBuf {
+    let mut links = MAX_LINKS;
+    let absolute = std::path::absolute(Path::new(".").join(path)).ok();
+    let real = absolute.and_then(|absolute| follow(PathBuf::new(), &absolute, &mut links));
+    real.unwrap_or_else(|| path.strip_prefix("/").unwrap_or(path).to_owned())
+}
+
+/// Appends `path` to `real`, resolving `..` and at most `links` symbolic links.
+fn follow(mut real: PathBuf, path: &Path, links: &mut usize) -> Option<PathBuf> {
+    for component in path.components() {
+        match component {
+            Component::CurDir => {}
+            Component::ParentDir => drop(real.pop()),
+            Component::Prefix(_) | Component::RootDir => real.push(component),
+            Component::Normal(name) => match std::fs::read_link(real.join(name)) {
+                Ok(target) => {
+                    *links = links.checked_sub(1)?;
+                    real = follow(real, &target, links)?;
+                }
+                // The kernel can follow links to a place whose own path is too long to inspect.
+                Err(e) if e.kind() == std::io::ErrorKind::InvalidFilename => return None,
+                Err(_) => real.push(name),
+            },
+        }
+    }
+    Some(real)
+}

@@ -1,0 +1,298 @@
+//! Every key of the language, and every word that a key takes, makes a difference to the plan.
+//!
+//! The examples of the reference use every key. Each value in them is removed or changed in turn, until a
+//! valid scenario with another plan comes out.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use chaosrun_language::plan::{NamesOnly, compile_all};
+use chaosrun_language::scenario::block::{Block, Datum, Field};
+use chaosrun_language::scenario::print::print;
+use chaosrun_language::scenario::scalar::{self, Rate};
+use chaosrun_language::scenario::source::{Language, Span, Spanned};
+use chaosrun_language::scenario::vocab::{Key, Kind, Section};
+use chaosrun_language::scenario::{load, load_text};
+
+use super::json;
+use super::reference::{examples, folder, sections};
+
+/// Keys that the examples use where no other value is valid, or where they have no effect.
+const MORE: &str = r#"scenario more schema=1 {
+    suite trixie
+    network a subnet="10.7.0.0/16" topology=ring
+    network b { link n1 n2 latency="9ms" }
+    node n1 n2 n3 n4 { network a; network b }
+    leave-out n4
+    faults {
+        at "1s" { partition a { side n1; side n2 } }
+        at "2s" { heal a }
+        at "3s" { latency a by="1ms"; jitter a by="1ms"; bandwidth a rate="1Mbit"; flap a }
+        at "4s" { loss a chance="1%"; corrupt a chance="1%"; reorder a chance="1%"; duplicate a chance="1%" }
+    }
+}"#;
+
+/// Values to try for texts, besides the names that a scenario defines.
+const TEXTS: [&str; 7] = ["all", "n1", "n2", "debian", "description", "kill", "pause"];
+
+/// The plans of a scenario, if it is valid.
+fn plans_of(text: &str) -> Option<String> {
+    let mut loaded = load_text(text, Language::Kdl, "x.kdl", &folder());
+    let plans = compile_all(&mut loaded, &NamesOnly);
+    (!plans.is_empty()).then(|| json(&plans))
+}
+
+fn plans(root: &Block) -> Option<String> {
+    plans_of(&print(root, Language::Kdl))
+}
+
+/// The examples, without those that include other files: they are already merged when they are printed.
+fn documents() -> Vec<Block> {
+    let own = examples()
+        .into_iter()
+        .filter(|(name, _)| !name.starts_with("include"));
+    let own = own.map(|(name, _)| load(&folder().join(format!("{name}.kdl"))));
+    let more = load_text(MORE, Language::Kdl, "more.kdl", &folder());
+    own.chain([more])
+        .map(|loaded| loaded.root.unwrap())
+        .collect()
+}
+
+/// A field, with the indices that lead to it from the root.
+struct Site<'a> {
+    path: Vec<usize>,
+    section: &'static Section,
+    field: &'a Field,
+}
+
+fn sites<'a>(block: &'a Block, path: &[usize], out: &mut Vec<Site<'a>>) {
+    for (index, field) in block.fields.iter().enumerate() {
+        let path = [path, &[index]].concat();
+        if let Datum::Block(inner) = &field.value.value {
+            sites(inner, &path, out);
+        }
+        out.push(Site {
+            path,
+            section: block.section,
+            field,
+        });
+    }
+}
+
+/// A copy of `block` in which a field has another value, or is removed.
+fn with(block: &Block, path: &[usize], value: Option<Datum>) -> Block {
+    let mut block = block.clone();
+    let old = &mut block.fields[path[0]].value.value;
+    match (&path[1..], value) {
+        ([], None) => drop(block.fields.remove(path[0])),
+        ([], Some(value)) => *old = value,
+        (rest, value) => {
+            let Datum::Block(inner) = old else {
+                unreachable!()
+            };
+            *inner = Arc::new(with(inner, rest, value));
+        }
+    }
+    block
+}
+
+fn spanned<T>(value: T) -> Spanned<T> {
+    Spanned::new(value, Span::default())
+}
+
+fn texts(text: &str) -> Datum {
+    Datum::Texts(vec![spanned(text.to_owned())])
+}
+
+/// Each word of a key as its value.
+fn words(key: &Key) -> Vec<(&'static str, Datum)> {
+    match key.kind {
+        Kind::Choice(words) => words
+            .iter()
+            .map(|w| (*w, Datum::Text((*w).into())))
+            .collect(),
+        Kind::Choices(words) => words.iter().map(|w| (*w, texts(w))).collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// Other values for a field. `names` are those that the example defines.
+fn other_values(field: &Field, names: &[&str]) -> Vec<Datum> {
+    let mut out = match &field.value.value {
+        Datum::Bool(b) => vec![Datum::Bool(!b)],
+        Datum::Int(n) => vec![Datum::Int(n + 1), Datum::Int(n - 1)],
+        Datum::Ints(_) => vec![Datum::Ints(vec![spanned(77)])],
+        Datum::Text(text) => {
+            let others = names.iter().map(|name| (*name).to_owned());
+            [format!("{text}0")]
+                .into_iter()
+                .chain(others)
+                .map(Datum::Text)
+                .collect()
+        }
+        Datum::Texts(list) => {
+            let with_first = |name: &&str| {
+                let rest = list.iter().skip(1).cloned();
+                Datum::Texts(
+                    [spanned((*name).to_owned())]
+                        .into_iter()
+                        .chain(rest)
+                        .collect(),
+                )
+            };
+            names.iter().map(with_first).collect()
+        }
+        Datum::Amount(n) => vec![Datum::Amount(n * 2 + 4096), Datum::Amount(n / 2)],
+        Datum::Range(first, last) => vec![Datum::Range(*first, last + 1)],
+        Datum::Ratio(_) => vec![Datum::Ratio(scalar::ratio("1/77").unwrap())],
+        Datum::Rate(rate) => vec![Datum::Rate(Rate {
+            per_ns: rate.per_ns * 2,
+            ..*rate
+        })],
+        Datum::Count(_) => vec![Datum::Count(Some(1)), Datum::Count(Some(2))],
+        Datum::Any(values) => vec![Datum::Any(values[1..].to_vec())],
+        Datum::Map(_) | Datum::Block(_) | Datum::Bad => Vec::new(),
+    };
+    out.extend(words(field.key).into_iter().map(|(_, datum)| datum));
+    out
+}
+
+/// Keys that need not change a plan in the examples.
+fn is_exempt(section: &Section, key: &Key) -> bool {
+    let names_a_block = sections()
+        .iter()
+        .flat_map(|parent| parent.keys())
+        .any(|parent| matches!(parent.kind, Kind::Named(named) if std::ptr::eq(named, section)));
+    let is_fault = matches!(key.kind, Kind::Block(_));
+    match (section.name, key.name) {
+        // There is only one version.
+        ("scenario", "schema") => true,
+        // Tested on their own below.
+        ("scenario", "include") | ("include", _) | ("guest.ready", "notify") => true,
+        // These share the keys of `node`, of `scenario` and of `at`.
+        ("template" | "variant", _) => true,
+        ("every" | "between" | "after", _) => is_fault,
+        (_, name) => name == "name" && names_a_block,
+    }
+}
+
+#[test]
+fn every_key_changes_the_plan() {
+    let mut effective = BTreeSet::new();
+    for root in documents() {
+        let original = plans(&root).unwrap();
+        let mut all = Vec::new();
+        sites(&root, &[], &mut all);
+        let names = all.iter().filter_map(|site| match &site.field.value.value {
+            Datum::Block(block) => Some(block.name.as_ref()?.value.as_str()),
+            _ => None,
+        });
+        let names: BTreeSet<&str> = names.chain(TEXTS).collect();
+        let names: Vec<&str> = names.into_iter().collect();
+        for site in &all {
+            let id = (site.section.name, site.field.key.name);
+            let others = other_values(site.field, &names).into_iter().map(Some);
+            let changes =
+                |value| plans(&with(&root, &site.path, value)).is_some_and(|p| p != original);
+            if !effective.contains(&id) && [None].into_iter().chain(others).any(changes) {
+                effective.insert(id);
+                // So do the blocks around it, which often can't be removed.
+                let outer = all
+                    .iter()
+                    .filter(|outer| site.path.starts_with(&outer.path));
+                effective.extend(outer.map(|outer| (outer.section.name, outer.field.key.name)));
+            }
+        }
+    }
+    let mut ignored = Vec::new();
+    for section in sections() {
+        let keys = section.keys().filter(|key| !is_exempt(section, key));
+        ignored.extend(
+            keys.map(|key| (section.name, key.name))
+                .filter(|id| !effective.contains(id)),
+        );
+    }
+    assert!(
+        ignored.is_empty(),
+        "these keys changed no plan: {ignored:?}"
+    );
+}
+
+#[test]
+fn every_word_of_a_key_gives_a_plan_of_its_own() {
+    let mut valid = BTreeSet::new();
+    for root in documents() {
+        let mut all = Vec::new();
+        sites(&root, &[], &mut all);
+        for site in &all {
+            let (section, key) = (site.section.name, site.field.key.name);
+            let mut seen = BTreeMap::new();
+            for (word, datum) in words(site.field.key) {
+                let Some(plan) = plans(&with(&root, &site.path, Some(datum))) else {
+                    continue;
+                };
+                valid.insert((section, key, word));
+                let same = seen.insert(plan, word);
+                assert_eq!(
+                    same, None,
+                    "`{key}` of `{section}` takes `{word}` for another word"
+                );
+            }
+        }
+    }
+    let mut untested = Vec::new();
+    for section in sections() {
+        for key in section.keys().filter(|key| !is_exempt(section, key)) {
+            let ids = words(key)
+                .into_iter()
+                .map(|(word, _)| (section.name, key.name, word));
+            untested.extend(ids.filter(|id| !valid.contains(id)));
+        }
+    }
+    assert!(untested.is_empty(), "no example is valid with {untested:?}");
+}
+
+#[test]
+fn every_key_of_include_changes_the_plan() {
+    let folder = tempfile::tempdir().unwrap();
+    let base = folder.path().join("base.kdl");
+    let text = r#"scenario {
+        tag "a"; ready after="1s"; run seed=2; explore seed=2; shard 2; properties { no-hang #false }
+        faults { quiet "1s" }; matrix { axis "description" "one" "two" }
+    }"#;
+    std::fs::write(&base, text).unwrap();
+    let include = sections()
+        .into_iter()
+        .find(|s| s.name == "include")
+        .unwrap();
+    let keys: Vec<&str> = include.keys().map(|key| key.name).collect();
+    assert_eq!(keys, ["path", "variant", "without"]);
+    let mut lines = vec![
+        String::new(),
+        format!("include {base:?}"),
+        format!("include {base:?} variant=\"description=two\""),
+    ];
+    let without = words(include.key("without", false).unwrap());
+    lines.extend(
+        without
+            .iter()
+            .map(|(word, _)| format!("include {base:?} without={word}")),
+    );
+    let scenario = |line: &String| format!("scenario s schema=1 {{\n{line}\nnode n1\n}}");
+    let plans: BTreeSet<String> = lines
+        .iter()
+        .map(|line| plans_of(&scenario(line)).unwrap())
+        .collect();
+    assert_eq!(plans.len(), lines.len());
+}
+
+#[test]
+fn notify_changes_the_plan() {
+    let plans = |ready: &str| {
+        plans_of(&format!(
+            "scenario s schema=1 {{ guest g binary=g {{ {ready} }}; node n {{ guest g }} }}"
+        ))
+    };
+    assert_ne!(plans("ready notify=#true").unwrap(), plans("").unwrap());
+    assert_eq!(plans("ready notify=#false"), None);
+}
