@@ -8,10 +8,10 @@ mod repair;
 #[cfg(test)]
 mod tests;
 
-use std::fs::{File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};
 use std::os::fd::{AsRawFd, RawFd};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 use chaosrun_protocol::input::InputStatus;
@@ -26,6 +26,11 @@ use repair::repair;
 /// The variables that name the pipe. The first is Antithesis's.
 pub const VARIABLES: [&str; 2] = ["ANTITHESIS_SDK_LOCAL_OUTPUT", "CHAOSRUN_SDK_LOCAL_OUTPUT"];
 
+/// The variable that names the pipe's directory, for programs that follow Antithesis's format without an SDK.
+const DIRECTORY_VARIABLE: &str = "ANTITHESIS_OUTPUT_DIR";
+/// The pipe's name in that directory.
+const FILE_NAME: &str = "sdk.jsonl";
+
 /// The most that a pipe holds unless root raises `fs.pipe-max-size`, in bytes. Reading this much drains a
 /// pipe, and a writer that never stops cannot keep init from its other work.
 pub const PIPE_CAPACITY: usize = 1 << 20;
@@ -33,6 +38,7 @@ pub const PIPE_CAPACITY: usize = 1 << 20;
 /// A workload's pipe.
 #[derive(Debug)]
 pub struct Lines {
+    directory: String,
     path: String,
     pipe: File,
     decoder: Decoder,
@@ -45,17 +51,24 @@ impl Lines {
     /// If it can't be made. The host is told that the workload's lines are lost.
     pub fn open(workload: &str) -> io::Result<Self> {
         let directory = Path::new(MARKER).parent().unwrap_or(Path::new("/run"));
-        let path = directory.join(format!("{workload}.jsonl"));
+        let directory = format!("{}/{workload}.output", directory.display());
+        let path = format!("{directory}/{FILE_NAME}");
         let decoder = Decoder::new(workload);
-        let pipe = open_pipe(&path).inspect_err(|error| {
+        let pipe = open_pipe(&directory, Path::new(&path)).inspect_err(|error| {
             send(decoder.unreadable(1, format!("its pipe could not be created: {error}")));
         })?;
-        let path = path.to_string_lossy().into_owned();
         Ok(Self {
+            directory,
             path,
             pipe,
             decoder,
         })
+    }
+
+    /// The environment through which programs find it.
+    pub fn variables(&self) -> impl Iterator<Item = (&str, &str)> {
+        let paths = VARIABLES.into_iter().map(|name| (name, &*self.path));
+        paths.chain([(DIRECTORY_VARIABLE, &*self.directory)])
     }
 
     /// Where programs find it.
@@ -90,11 +103,14 @@ impl Lines {
 impl Drop for Lines {
     fn drop(&mut self) {
         // There may be thousands of commands in a run.
-        let _ = std::fs::remove_file(&self.path);
+        let _ = fs::remove_dir_all(&self.directory);
     }
 }
 
-fn open_pipe(path: &Path) -> io::Result<File> {
+fn open_pipe(directory: &str, path: &Path) -> io::Result<File> {
+    fs::create_dir_all(directory)?;
+    // Any user may put files there, and only root may remove the pipe.
+    fs::set_permissions(directory, fs::Permissions::from_mode(0o1777))?;
     match sys::make_pipe(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
         _ => {}

@@ -4,16 +4,18 @@
 //! it that is shown the same comes to the same, and a checkpoint of a run is its world's state and a copy
 //! of its mind.
 
-use chaosrun_protocol::control::TestCommands;
-use chaosrun_vmm::machine::{MachineEvent, StateHash, Stop};
+mod observe;
+
+use chaosrun_vmm::machine::StateHash;
 use chaosrun_vmm::tape::Tape;
-use chaosrun_vmm::world::{Command, Counters, WorldEvent, WorldEventKind};
-use serde::Deserialize;
+use chaosrun_vmm::world::{Command, Counters, WorldEvent};
 
 use super::allowance::Allowance;
-use super::director::{Deed, Director, Ended, Happening, Stage};
+use super::director::{Deed, Director, Ended, Stage};
+use super::evidence::LostEvidence;
+use super::excerpt::Excerpt;
 use super::faults::FaultLog;
-use super::lines::{Console, recorded};
+use super::lines::Console;
 use super::lives::Life;
 use super::notes::notes;
 use super::outcome::{End, Outcome};
@@ -21,14 +23,10 @@ use super::prospects::Prospects;
 use super::readiness::Readiness;
 use super::record::{Record, fault};
 use super::sights::{Logs, Sights};
-use crate::outcome::event::EventKind;
 use crate::plan::Plan;
-use crate::property::checker::Line;
-use crate::property::decode::decode;
-use crate::property::exit::loses_memory;
+use crate::plan::model::Node;
 use crate::property::observation::{
-    AssertionHit, AssertionKind, AssertionSite, InitReport, NodeChange, Observation,
-    ObservationKind, Phase, Stuck,
+    AssertionHit, AssertionKind, AssertionSite, NodeChange, ObservationKind, Phase,
 };
 use crate::property::{End as JudgedEnd, EndKind, Judge, Judgement};
 
@@ -48,7 +46,8 @@ pub(super) struct Mind<'a> {
     /// How much more each node may say.
     allowances: Vec<Allowance>,
     lines: Vec<Console>,
-    consoles: Vec<Vec<u8>>,
+    consoles: Vec<Excerpt<u8>>,
+    lost: LostEvidence,
     lives: Vec<Life>,
     /// The number of the last observation or event.
     seq: u64,
@@ -104,7 +103,8 @@ impl<'a> Mind<'a> {
             faults: FaultLog::default(),
             allowances: vec![Allowance::default(); nodes],
             lines: consoles.collect(),
-            consoles: vec![Vec::new(); nodes],
+            consoles: empty_consoles(plan),
+            lost: LostEvidence::new(plan),
             lives: vec![Life::default(); nodes],
             seq: 0,
             now_ns: 0,
@@ -125,14 +125,14 @@ impl<'a> Mind<'a> {
     pub fn keep_nothing(&mut self) {
         self.keeps = false;
         self.record = Record::new(self.plan.nodes.len());
-        self.consoles.iter_mut().for_each(Vec::clear);
+        self.consoles = empty_consoles(self.plan);
     }
 
     /// A copy that keeps nothing, without copying what this one has kept.
     pub fn light_copy(&mut self) -> Self {
         let nodes = self.plan.nodes.len();
         let record = std::mem::replace(&mut self.record, Record::new(nodes));
-        let consoles = std::mem::replace(&mut self.consoles, vec![Vec::new(); nodes]);
+        let consoles = std::mem::replace(&mut self.consoles, empty_consoles(self.plan));
         let mut copy = self.clone();
         copy.keeps = false;
         (self.record, self.consoles) = (record, consoles);
@@ -172,7 +172,8 @@ impl<'a> Mind<'a> {
         }
         mind.end_consoles();
         let judged = mind.judged_end(end);
-        mind.judge.finish(&judged)
+        let judge = mind.judge;
+        self.with_completeness(end, judge.finish(&judged))
     }
 
     /// How many SDK messages of each node were not looked at so far.
@@ -230,7 +231,8 @@ impl<'a> Mind<'a> {
             self.take(event);
         }
         self.rest();
-        self.failed |= self.judge.advance(now);
+        let failed = self.judge.advance(now);
+        self.note_failure(failed);
     }
 
     /// Looks who is ready. True if this was the moment at which all are.
@@ -374,233 +376,6 @@ impl<'a> Mind<'a> {
         commands
     }
 
-    /// Takes notice of what the world did.
-    fn take(&mut self, event: WorldEvent) {
-        let time = event.time.as_nanos();
-        let Some(node) = event.node else {
-            return;
-        };
-        match event.kind {
-            WorldEventKind::Machine(event) => self.heard(time, node, event),
-            WorldEventKind::Stopped(stop) => self.stopped(time, node, &stop),
-            WorldEventKind::Unflushed { bytes } => {
-                self.director.unflushed(self.since_ready(), node, bytes)
-            }
-            WorldEventKind::Started => {
-                self.prospects.started(node);
-                let change = if self.lives[node].started() {
-                    NodeChange::Booting
-                } else {
-                    NodeChange::Restarted
-                };
-                self.tell_node(time, node, change);
-            }
-        }
-    }
-
-    /// Takes notice of what a machine gave out.
-    fn heard(&mut self, time: u64, node: usize, event: MachineEvent) {
-        match event {
-            MachineEvent::Console(bytes) => self.console(time, node, bytes),
-            MachineEvent::Sdk(bytes) => self.sdk(time, node, &bytes),
-            MachineEvent::BadSdkCall(why) => {
-                if !self.allowances[node].takes(time, 0) {
-                    return;
-                }
-                let kind = ObservationKind::BadMessage { why };
-                self.tell(time, Some(node), None, kind);
-            }
-            MachineEvent::Control(_) => {}
-            MachineEvent::IgnoresInterrupts { vcpu, rip } => {
-                self.lives[node].ignores(vcpu);
-                let how = Stuck::InterruptsOff { vcpu, rip };
-                self.tell_node(time, node, NodeChange::Stuck { how });
-            }
-            MachineEvent::TakesInterrupts { vcpu } => {
-                if self.lives[node].takes(vcpu) {
-                    self.tell_node(time, node, NodeChange::Unstuck);
-                }
-            }
-        }
-    }
-
-    fn console(&mut self, time: u64, node: usize, bytes: Vec<u8>) {
-        let config = &self.plan.nodes[node].console;
-        let limit = usize::try_from(config.limit_bytes).unwrap_or(usize::MAX);
-        let room = limit.saturating_sub(self.consoles[node].len());
-        if config.capture && self.keeps {
-            let kept = &bytes[..bytes.len().min(room)];
-            self.consoles[node].extend_from_slice(kept);
-        }
-        self.lines_of(time, node, |console, sink| console.push(time, &bytes, sink));
-        self.tell(time, Some(node), None, ObservationKind::Console(bytes));
-    }
-
-    /// Lets patterns see the unfinished lines that rest.
-    fn rest(&mut self) {
-        let now = self.now_ns;
-        for node in 0..self.lines.len() {
-            self.lines_of(now, node, |console, sink| console.rest(now, sink));
-        }
-    }
-
-    /// Takes the lines that a node's console hands out at `time`.
-    fn lines_of(
-        &mut self,
-        time: u64,
-        node: usize,
-        hand_out: impl FnOnce(&mut Console, &mut dyn FnMut(&Line<'_>)),
-    ) {
-        let mut console = std::mem::take(&mut self.lines[node]);
-        hand_out(&mut console, &mut |line| self.line(time, node, line));
-        self.lines[node] = console;
-    }
-
-    /// A console shows a line, or as much of it as there is.
-    fn line(&mut self, time: u64, node: usize, line: &Line<'_>) {
-        self.lives[node].console(line.text);
-        if self.readiness.console(node, line) {
-            self.tell_node(time, node, NodeChange::Ready);
-        }
-        if let Some(ready) = self.ready_ns {
-            let since = time.saturating_sub(ready);
-            self.director.observe(since, node, Happening::Console(line));
-        }
-        if line.ended {
-            self.director.news(self.since_ready(), node, line.text);
-            self.sights.read(node, line.text, &self.logs);
-        }
-        if let Some(line) = recorded(line) {
-            self.seq += 1;
-            if self.keeps {
-                let name = &self.plan.nodes[node].name;
-                self.record
-                    .add(self.seq, time, Some(name), EventKind::Console { line });
-            }
-        }
-    }
-
-    fn sdk(&mut self, time: u64, node: usize, bytes: &[u8]) {
-        if !self.allowances[node].takes(time, bytes.len()) {
-            return;
-        }
-        let (pid, kinds) = decode(bytes);
-        for kind in kinds {
-            if let ObservationKind::Event { name, .. }
-            | ObservationKind::Publish { key: name, .. } = &kind
-            {
-                self.director.news(self.since_ready(), node, name);
-            }
-            let became_ready = match &kind {
-                ObservationKind::Setup { .. } => self.readiness.set_up(node, pid.unwrap_or(0)),
-                ObservationKind::Event { name, details } => {
-                    if name == TestCommands::EVENT
-                        && let Ok(commands) = TestCommands::deserialize(details)
-                    {
-                        self.director.offers(node, commands);
-                    }
-                    if let Some(ready) = self.ready_ns {
-                        let since = time.saturating_sub(ready);
-                        self.director.observe(since, node, Happening::Event(name));
-                    }
-                    self.readiness.event(node, name)
-                }
-                // Programs can send what init sends, though not in its place.
-                ObservationKind::Init(report) if pid == Some(INIT) => {
-                    self.direct_guest(node, report);
-                    self.prospects.init(node, time, report);
-                    false
-                }
-                _ => false,
-            };
-            self.tell(time, Some(node), pid, kind);
-            if became_ready {
-                self.tell_node(time, node, NodeChange::Ready);
-            }
-        }
-    }
-
-    /// Lets the director know what a node's init says.
-    fn direct_guest(&mut self, node: usize, report: &InitReport) {
-        // Whatever follows is done at the present moment, and lasts from then.
-        let since = self.since_ready();
-        match report {
-            InitReport::Stage(name) if name == "mounted" => self.director.mounted(node),
-            // From then on it carries out commands.
-            InitReport::Stage(name) if name == "workloads" => self.director.listens(since, node),
-            InitReport::Command { id, failure } => {
-                let failure = failure.as_deref();
-                self.director.answered(since, node, *id, failure);
-            }
-            InitReport::Started { .. }
-            | InitReport::Ended { .. }
-            | InitReport::NotStarted { .. } => self.director.program(since, node, report),
-            _ => {}
-        }
-    }
-
-    fn stopped(&mut self, time: u64, node: usize, stop: &Stop) {
-        self.director.ended(node);
-        self.lives[node].ending = Some(stop.to_string());
-        let change = match stop {
-            Stop::Reached => return,
-            Stop::PowerOff => NodeChange::Exited,
-            // Guests are started with `panic=-1`, so a panic ends in a reset. Such a node stays down.
-            Stop::Reset if self.lives[node].panicked() => NodeChange::Panicked {
-                detail: stop.to_string(),
-            },
-            Stop::Reset => {
-                self.lives[node].reset(self.now_ns);
-                NodeChange::Reset
-            }
-            Stop::TripleFault { .. } => NodeChange::TripleFault,
-            Stop::HaltedForever { .. } => NodeChange::Stuck {
-                how: Stuck::HaltedForEver,
-            },
-            Stop::Unimplemented(what) => {
-                let what = format!("{}: {what}", self.plan.nodes[node].name);
-                self.unimplemented = Some(what.clone());
-                NodeChange::Unimplemented { what }
-            }
-        };
-        if change != NodeChange::Reset {
-            self.prospects.down(node, time, &stop.to_string());
-        }
-        self.tell_node(time, node, change);
-    }
-
-    fn tell_node(&mut self, time: u64, node: usize, change: NodeChange) {
-        if loses_memory(&change) {
-            self.lines_of(time, node, |console, sink| console.end(sink));
-        }
-        self.tell(time, Some(node), None, ObservationKind::Node(change));
-    }
-
-    /// Shows something to the record and to the judges.
-    fn tell(&mut self, time: u64, node: Option<usize>, pid: Option<u32>, kind: ObservationKind) {
-        let told = std::mem::replace(&mut self.told_ns, time);
-        debug_assert!(
-            told <= time && time <= self.now_ns,
-            "{kind:?} at {time} is told behind what happened at {told}, at {}",
-            self.now_ns
-        );
-        self.seq += 1;
-        let observation = Observation {
-            seq: self.seq,
-            time_ns: time,
-            node: node.map(|node| self.plan.nodes[node].name.as_str()),
-            pid,
-            kind,
-        };
-        if let Some(node) = node {
-            self.sights.observe(node, &observation.kind);
-        }
-        if self.keeps {
-            self.record.observe(&observation);
-        }
-        self.failed |= self.judge.observe(&observation);
-    }
-
     /// What the end means to the judges.
     fn judged(&self, end: &End) -> EndKind {
         let cut = |why: &str| EndKind::Cut {
@@ -646,12 +421,31 @@ impl<'a> Mind<'a> {
         }
     }
 
+    /// Adds to the checkers' judgements whether the run checked all that it should have.
+    fn with_completeness(&self, end: &End, mut judgements: Vec<Judgement>) -> Vec<Judgement> {
+        let is_complete = *end == End::Complete;
+        if is_complete {
+            judgements.extend(self.prospects.judge_starts());
+            judgements.extend(self.director.test_judgements());
+        }
+        self.lost.judge(
+            self.plan,
+            is_complete.then_some(self.now_ns),
+            &mut judgements,
+        );
+        judgements
+    }
+
     /// Judges the run, which is over.
     pub fn finish(mut self, end: End, ran: Ran) -> Outcome {
         let now = self.now_ns;
         self.end_consoles();
         let judged = self.judged_end(&end);
         let (unheard, faults) = (self.unheard(), std::mem::take(&mut self.record.faults));
+        let test_notes =
+            (end == End::Complete).then(|| self.director.test_notes(self.since_ready()));
+        let judge = std::mem::replace(&mut self.judge, Judge::new(self.plan));
+        let judgements = self.with_completeness(&end, judge.finish(&judged));
         let (events, events_dropped) = self.record.finish();
         let mut outcome = Outcome {
             notes: Vec::new(),
@@ -663,7 +457,7 @@ impl<'a> Mind<'a> {
             end_ns: now,
             instructions: ran.instructions,
             chain: ran.chain,
-            judgements: self.judge.finish(&judged),
+            judgements,
             events,
             events_dropped,
             unheard,
@@ -671,7 +465,7 @@ impl<'a> Mind<'a> {
             console_bytes: self.lines.iter().map(Console::bytes).collect(),
             console_lines: self.lines.iter().map(Console::count).collect(),
             faults,
-            consoles: self.consoles,
+            consoles: self.consoles.into_iter().map(Excerpt::into_text).collect(),
             files: Vec::new(),
             boots: self.lives.iter().map(|life| life.boots).collect(),
             crashes: self.lives.iter().map(|life| life.crashes).collect(),
@@ -679,8 +473,14 @@ impl<'a> Mind<'a> {
             counters: ran.counters,
         };
         outcome.notes = notes(self.plan, &outcome);
+        outcome.notes.extend(test_notes.unwrap_or_default());
         outcome
     }
+}
+
+fn empty_consoles(plan: &Plan) -> Vec<Excerpt<u8>> {
+    let limit = |node: &Node| usize::try_from(node.console.limit_bytes).unwrap_or(usize::MAX);
+    plan.nodes.iter().map(limit).map(Excerpt::new).collect()
 }
 
 /// What a command of the director does to a node, as far as judges look at it.

@@ -31,6 +31,7 @@ const ENDED: &str = "process ended";
 /// What the reader has to know, in sentences.
 pub(super) fn notes(plan: &Plan, outcome: &Outcome) -> Vec<String> {
     let mut notes = ended(plan, outcome);
+    notes.extend(super::hints::console_hints(plan, outcome));
     notes.extend(without_effect(&outcome.events));
     let nodes = plan.nodes.iter().zip(&outcome.counters.nodes);
     notes.extend(nodes.filter_map(|(node, counters)| {
@@ -47,7 +48,7 @@ pub(super) fn notes(plan: &Plan, outcome: &Outcome) -> Vec<String> {
         let kept = outcome.consoles[index].len() as u64;
         if node.console.capture && shown > kept {
             notes.push(format!(
-                "the console of {} showed {} bytes, of which the first {} are kept",
+                "the console of {} showed {} bytes, of which {} are kept; its log marks the gaps",
                 node.name,
                 thousands(shown),
                 thousands(kept)
@@ -57,7 +58,8 @@ pub(super) fn notes(plan: &Plan, outcome: &Outcome) -> Vec<String> {
     for (node, dropped) in &outcome.events_dropped {
         let events = counted(*dropped, "event", "events");
         notes.push(format!(
-            "{events} of {node} came after its share of events.jsonl was full; they were judged"
+            "events.jsonl leaves out {events} of {node}, and keeps the first, the last and those before \
+             a failure; all were judged"
         ));
     }
     for network in &outcome.captures_cut {

@@ -6,6 +6,7 @@ use chaosrun_vmm::machine::StateHash;
 use chaosrun_vmm::world::Counters;
 
 use super::collect::Collected;
+use super::evidence::incomplete;
 use super::notes::unheard;
 use crate::outcome::event::Event;
 use crate::plan::Plan;
@@ -127,7 +128,8 @@ impl Outcome {
         }
         let floods = unheard(plan, &self.unheard, &self.counters).into_iter();
         let mut all = floods.map(|error| error.message);
-        all.next().or_else(|| self.unhealed.first().cloned())
+        let first = all.next().or_else(|| self.unhealed.first().cloned());
+        first.or_else(|| incomplete(&self.judgements))
     }
 
     /// Whether it violated a property. None if that is not known, since it ended before its time or was not

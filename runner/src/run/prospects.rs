@@ -9,10 +9,13 @@
 
 use std::collections::BTreeMap;
 
+use super::evidence::completeness;
 use super::outcome::Lost;
+use crate::outcome::Verdict;
 use crate::outcome::time::human_duration;
 use crate::plan::Plan;
 use crate::plan::model::ReadySignal;
+use crate::property::Judgement;
 use crate::property::observation::InitReport;
 
 /// How many programs are named as the reason.
@@ -33,6 +36,8 @@ struct Prospect {
     has_programs: bool,
     /// How its programs ended or failed to start, in its present life.
     ended: BTreeMap<String, String>,
+    /// For each program, why the last attempt to start it failed, if it did.
+    start_failures: BTreeMap<String, Option<String>>,
     /// What init could not do.
     trouble: Option<String>,
     /// When and why it was lost.
@@ -45,6 +50,11 @@ impl Prospects {
             name: node.name.clone(),
             has_programs: !node.workloads.is_empty(),
             ended: BTreeMap::new(),
+            start_failures: node
+                .workloads
+                .iter()
+                .map(|w| (w.guest.clone(), None))
+                .collect(),
             trouble: None,
             lost: None,
         });
@@ -78,6 +88,9 @@ impl Prospects {
         match report {
             InitReport::Started { process, .. } => {
                 prospect.ended.remove(process);
+                if let Some(reason) = prospect.start_failures.get_mut(process) {
+                    *reason = None;
+                }
                 prospect.lost = None;
             }
             InitReport::Ended {
@@ -91,16 +104,42 @@ impl Prospects {
                     "{process} on {} could not be started: {reason}",
                     prospect.name
                 );
+                if let Some(reason) = prospect.start_failures.get_mut(process) {
+                    *reason = Some(told.clone());
+                }
                 prospect.ended.insert(process.clone(), told);
             }
             InitReport::Trouble(text) => prospect.trouble = Some(text.clone()),
             // A node without programs has nobody to wait for but its kernel, which goes on.
             InitReport::NothingLeft if prospect.has_programs => {
                 let why = prospect.nothing_left();
+                if prospect.ended.is_empty() {
+                    prospect
+                        .start_failures
+                        .values_mut()
+                        .for_each(|reason| *reason = Some(why.clone()));
+                }
                 prospect.lost.get_or_insert((time, why));
             }
             _ => {}
         }
+    }
+
+    /// An inconclusive judgement if a program could not be started, or not again after a fault.
+    pub fn judge_starts(&self) -> Option<Judgement> {
+        let reasons = self
+            .nodes
+            .iter()
+            .flat_map(|node| node.start_failures.values().flatten());
+        let mut reasons: Vec<&str> = reasons.take(MAX_PROGRAMS).map(String::as_str).collect();
+        reasons.dedup();
+        (!reasons.is_empty()).then(|| {
+            completeness(
+                "all programs start",
+                Verdict::Inconclusive,
+                &reasons.join("; "),
+            )
+        })
     }
 
     /// Those of `missing`, which are not ready, that can't be any more.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::excerpt::{Excerpt, Weight};
 use crate::outcome::event::{
     AssertLocation, AssertType, AssertionRecord, Event, EventKind, FaultRecord, NodeState,
     SetupRecord,
@@ -21,35 +22,47 @@ const MAX_BYTES: usize = 128 << 20;
 /// The events so far.
 #[derive(Debug, Clone)]
 pub(super) struct Record {
+    /// The events that are always kept.
     events: Vec<Event>,
-    share: Share,
-    said: BTreeMap<String, Share>,
-    dropped: BTreeMap<String, u64>,
+    /// The memory for each node's guest events, in bytes.
+    share: usize,
+    guest_events: BTreeMap<String, Excerpt<GuestEvent>>,
+    failed: bool,
     /// Faults by kind.
     pub faults: BTreeMap<String, u64>,
 }
 
-/// A part of the record: how many events, and how much memory.
-#[derive(Debug, Clone, Default)]
-struct Share {
-    events: usize,
+/// An event that a guest can cause as often as it likes.
+#[derive(Debug, Clone)]
+struct GuestEvent {
+    event: Event,
     bytes: usize,
+}
+
+impl Weight for GuestEvent {
+    fn weight(&self) -> usize {
+        self.bytes.max(MAX_BYTES / MAX_EVENTS)
+    }
 }
 
 impl Record {
     /// The empty record of a cluster of this many nodes.
     pub fn new(nodes: usize) -> Self {
-        let nodes = nodes.max(1);
         Self {
             events: Vec::new(),
-            share: Share {
-                events: MAX_EVENTS / nodes,
-                bytes: MAX_BYTES / nodes,
-            },
-            said: BTreeMap::new(),
-            dropped: BTreeMap::new(),
+            share: MAX_BYTES / nodes.max(1),
+            guest_events: BTreeMap::new(),
+            failed: false,
             faults: BTreeMap::new(),
         }
+    }
+
+    /// A property has failed: the events that led to it are kept, however many follow.
+    pub fn mark_failure(&mut self) {
+        self.failed = true;
+        self.guest_events
+            .values_mut()
+            .for_each(Excerpt::mark_failure);
     }
 
     /// A fault of this kind has begun and did nothing to anybody: it does not count.
@@ -59,40 +72,24 @@ impl Record {
         }
     }
 
-    /// Adds an event, unless it is one that a guest makes and its node has used up its share.
+    /// Adds an event. If its node has used up its share, older events of the node's guest are dropped.
     pub fn add(&mut self, seq: u64, time_ns: u64, node: Option<&str>, kind: EventKind) {
         if let EventKind::Fault(record) = &kind
             && record.fault.begins()
         {
             *self.faults.entry(record.fault.name.clone()).or_default() += 1;
         }
-        if let (Some(node), Some(bytes)) = (node, size_said(&kind))
-            && !self.has_room(node, bytes)
-        {
-            *self.dropped.entry(node.to_owned()).or_default() += 1;
-            return;
-        }
-        if let Some(last) = self.events.last() {
-            debug_assert!(last.seq < seq && last.vtime_ns <= time_ns, "{last:?} {seq}");
-        }
-        self.events.push(Event::new(seq, time_ns, node, kind));
-    }
-
-    /// Takes room for an event of a node, if there is any.
-    fn has_room(&mut self, node: &str, bytes: usize) -> bool {
-        if !self.said.contains_key(node) {
-            self.said.insert(node.to_owned(), Share::default());
-        }
-        let Some(said) = self.said.get_mut(node) else {
-            return false;
+        let bytes = size_said(&kind);
+        let event = Event::new(seq, time_ns, node, kind);
+        let (Some(node), Some(bytes)) = (node, bytes) else {
+            return self.events.push(event);
         };
-        let fits = said.events < self.share.events && said.bytes + bytes <= self.share.bytes;
-        if fits {
-            said.events += 1;
-            said.bytes += bytes;
+        let excerpt = self.guest_events.entry(node.to_owned());
+        let excerpt = excerpt.or_insert_with(|| Excerpt::new(self.share));
+        if self.failed {
+            excerpt.mark_failure();
         }
-        debug_assert!(said.events <= self.share.events && said.bytes <= self.share.bytes);
-        fits
+        excerpt.push(GuestEvent { event, bytes });
     }
 
     /// Adds what an observation says, if the reports show such things.
@@ -104,7 +101,17 @@ impl Record {
 
     /// All events, and how many of which node there was no room for.
     pub fn finish(self) -> (Vec<Event>, BTreeMap<String, u64>) {
-        (self.events, self.dropped)
+        let (mut events, mut dropped) = (self.events, BTreeMap::new());
+        for (node, excerpt) in self.guest_events {
+            for section in excerpt.into_sections() {
+                if section.omitted > 0 {
+                    *dropped.entry(node.clone()).or_default() += section.omitted;
+                }
+                events.extend(section.entries.into_iter().map(|entry| entry.event));
+            }
+        }
+        events.sort_unstable_by_key(|event| event.seq);
+        (events, dropped)
     }
 }
 
@@ -330,9 +337,12 @@ mod tests {
             EventKind::Node { state, detail },
         );
         let (events, dropped) = record.finish();
-        assert_eq!(events.len(), MAX_EVENTS / 2 + 2);
-        let half = MAX_EVENTS as u64 / 2;
-        assert_eq!(dropped, BTreeMap::from([("loud".to_owned(), half)]));
+        assert_eq!(dropped.keys().collect::<Vec<_>>(), ["loud"]);
+        assert_eq!(events.len() as u64 + dropped["loud"], after + 1);
+        assert!(events.len() < MAX_EVENTS / 2 + 1000);
+        let seqs: Vec<u64> = events.iter().map(|event| event.seq).collect();
+        assert!(seqs.is_sorted() && seqs.starts_with(&[0, 1]));
+        assert!(seqs.ends_with(&[next - 1, next, after]));
     }
 
     #[test]

@@ -17,7 +17,7 @@ use crate::outcome::model::{
     SkippedProperty, ToolError, Verdict, WallClock,
 };
 use crate::outcome::summary::{NetworkSummary, NodeSummary};
-use crate::outcome::time::human_duration;
+use crate::outcome::time::{counted, human_duration};
 use crate::plan::model::Engine;
 use crate::plan::{Location, Origins, Plan};
 use crate::property::no_hang::never_ready;
@@ -303,6 +303,7 @@ fn replayed(report: &mut Report, outcome: &Outcome, context: &Context) {
                 passed: *hashes as u64,
                 failed: 0,
             },
+            checked: counted(*hashes as u64, "state hash", "state hashes"),
             ..Property::new(kind.name(), kind, Verdict::Pass)
         },
         Replay::Differs(Unequal {

@@ -29,8 +29,10 @@ fn a_console_is_kept_up_to_its_limit() {
     let (_place, ran) = flood(&text);
     ran.exits(PASSED).spared_the_others();
     ran.notes("the console of bad showed")
-        .notes("of which the first 65,536 are kept");
-    assert_eq!(ran.file("consoles/bad.log").len(), 64 << 10);
+        .notes("of which 65,536 are kept");
+    let console = ran.file("consoles/bad.log");
+    assert_eq!(console.len(), 64 << 10);
+    assert!(String::from_utf8_lossy(&console).contains(" bytes left out]"));
 }
 
 #[test]
@@ -74,7 +76,9 @@ fn a_program_without_memory_dies_and_fails_no_panic() {
 fn nonsense_on_the_sdk_port_is_refused_and_the_program_goes_on() {
     let text = cluster("garbage", "", r#"run duration="600ms""#);
     let (_place, ran) = flood(&text);
-    ran.exits(PASSED).spared_the_others();
+    ran.exits(INCONCLUSIVE).spared_the_others();
+    let reason = ran.judges("all evidence is read", "inconclusive");
+    assert!(reason.contains("from bad could not be read"), "{reason}");
     assert_eq!(ran.events("bad", "garbage is over").len(), 1);
     assert!(ran.events("bad", "bad SDK message").len() > 1000);
     assert!(ran.events("calm", "bad SDK message").is_empty());
@@ -138,7 +142,7 @@ fn a_search_does_not_pass_if_only_some_of_its_branches_were_cut() {
 fn events_without_end_are_cut() {
     let (_place, ran) = messages("event", "");
     is_cut(&ran);
-    ran.notes("events of bad came after its share of events.jsonl was full");
+    ran.notes("events of bad, and keeps the first, the last");
 }
 
 #[test]

@@ -10,6 +10,9 @@ use crate::plan::model::Range;
 impl Director<'_> {
     /// Starts a fault, if somebody can be hit and the budget allows it.
     pub(super) fn try_start(&mut self, at: u64, fault: &Fault) -> bool {
+        if self.is_setting_up_test() {
+            return false;
+        }
         let name = fault.name.clone();
         let Some(prepared) = self.prepare(&name, &fault.action) else {
             return false;

@@ -204,6 +204,7 @@ impl Director<'_> {
             ..Cost::default()
         };
         if at >= faults.quiet_from_ns
+            || self.is_setting_up_test()
             || !self.nodes.is_up(node)
             || !self
                 .ledger

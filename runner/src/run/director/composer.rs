@@ -3,12 +3,15 @@
 //! Nodes tell which commands they have, and are told to run one after the other. What all nodes do together
 //! is decided here, so that a driver that has to be alone is alone in the cluster.
 
+mod audit;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use chaosrun_protocol::control::{Action as GuestAction, Role, TestCommands};
+use chaosrun_protocol::control::{Action as GuestAction, Role, TestCommands, TestListing};
 
 use super::agenda::Item;
 use super::{Deed, Director};
+use audit::Audit;
 
 /// The most drivers that run at the same time.
 const COMPANY: u64 = 4;
@@ -27,12 +30,14 @@ struct Step {
     node: usize,
     role: Role,
     path: String,
+    /// The workload whose user, environment and directory it has.
+    like: String,
 }
 
 impl Step {
     /// What reports call it.
     fn name(&self) -> &str {
-        self.path.rsplit('/').next().unwrap_or_default()
+        file_name(&self.path)
     }
 }
 
@@ -42,21 +47,24 @@ enum Stage {
     /// Not all nodes are ready.
     #[default]
     Before,
+    /// Not all guests have listed their commands.
+    Listing,
     /// The command runs that comes before all others.
     First,
     /// Drivers run, and what looks at them.
     Drivers,
     /// This command waits until it may run, and nothing comes behind it.
     Last(Step),
-    /// The last command runs, or has run.
+    /// The last command runs, has run, or must not run.
     Over,
 }
 
 /// See the module.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Composer {
-    /// What nodes have told.
-    offers: BTreeMap<usize, TestCommands>,
+    /// What nodes have told, by node and workload.
+    offers: BTreeMap<(usize, String), TestListing>,
+    audit: Audit,
     stage: Stage,
     /// The test of this run.
     test: String,
@@ -69,7 +77,8 @@ pub(super) struct Composer {
 impl Composer {
     fn steps(&self, roles: &[Role]) -> Vec<Step> {
         let mut steps = Vec::new();
-        for (node, offer) in &self.offers {
+        for ((node, like), listing) in &self.offers {
+            let offer = &listing.commands;
             let own = |name: &&String| name.is_empty() || **name == self.test;
             for path in offer
                 .tests
@@ -77,12 +86,12 @@ impl Composer {
                 .filter(own)
                 .flat_map(|name| &offer.tests[name])
             {
-                let name = path.rsplit('/').next().unwrap_or_default();
-                let role = Role::of(name).filter(|role| roles.contains(role));
+                let role = Role::of(file_name(path)).filter(|role| roles.contains(role));
                 steps.extend(role.map(|role| Step {
                     node: *node,
                     role,
                     path: path.clone(),
+                    like: like.clone(),
                 }));
             }
         }
@@ -92,18 +101,77 @@ impl Composer {
 
 impl Director<'_> {
     /// A node tells which test commands it has.
-    pub fn offers(&mut self, node: usize, mut commands: TestCommands) {
-        for paths in commands.tests.values_mut() {
-            paths.truncate(COMMANDS_MAX);
-        }
-        self.composer.offers.insert(node, commands);
+    pub fn offers(&mut self, node: usize, commands: TestCommands) {
+        self.listed(self.now, node, commands.into());
     }
 
-    /// All nodes are ready.
+    /// A guest of a node has listed its test directory by `now`.
+    pub(in crate::run) fn listed(&mut self, now: u64, node: usize, mut listing: TestListing) {
+        for paths in listing.commands.tests.values_mut() {
+            paths.truncate(COMMANDS_MAX);
+        }
+        let like = listing.commands.like.clone();
+        if !self.shields_test_commands() {
+            self.composer.offers.retain(|(other, _), _| *other != node);
+        } else if !self
+            .guests_with_tests()
+            .any(|(on, guest)| on == node && is_of(&like, guest))
+        {
+            return;
+        }
+        self.composer.offers.insert((node, like), listing);
+        self.retry_test(now);
+    }
+
+    /// The guests that have test commands, with their nodes.
+    fn guests_with_tests(&self) -> impl Iterator<Item = (usize, &str)> {
+        let nodes = self.plan.nodes.iter().enumerate();
+        let all =
+            nodes.flat_map(|(index, node)| node.workloads.iter().map(move |w| (index, &*w.guest)));
+        all.filter(|(_, name)| {
+            self.plan
+                .guests
+                .get(*name)
+                .is_some_and(|guest| guest.tests.is_some())
+        })
+    }
+
+    /// Those of them that have not listed their commands.
+    fn unlisted_guests(&self) -> impl Iterator<Item = (usize, &str)> {
+        self.guests_with_tests().filter(|(node, guest)| {
+            let mut listed = self.composer.offers.keys();
+            !listed.any(|(on, like)| on == node && is_of(like, guest))
+        })
+    }
+
+    /// Whether faults have to wait, because `first_` runs or may be about to.
+    pub(super) fn is_setting_up_test(&self) -> bool {
+        matches!(self.composer.stage, Stage::Listing | Stage::First) && self.shields_test_commands()
+    }
+
+    /// Tries again to begin a test that waits for its nodes.
+    pub(super) fn retry_test(&mut self, now: u64) {
+        if self.composer.stage == Stage::Listing {
+            self.agenda.add(now, Item::Begin);
+        }
+    }
+
+    /// All nodes are ready, though their guests may still have to list their commands.
     pub(super) fn begin_test(&mut self, at: u64) {
+        if !matches!(self.composer.stage, Stage::Before | Stage::Listing) {
+            return;
+        }
+        let can_begin = self.unlisted_guests().next().is_none()
+            && self
+                .guests_with_tests()
+                .all(|(node, _)| self.nodes.listens(node));
+        if !can_begin && self.shields_test_commands() {
+            self.composer.stage = Stage::Listing;
+            return;
+        }
         let offers = self.composer.offers.values();
         let tests: BTreeSet<String> = offers
-            .flat_map(|offer| offer.tests.keys().cloned())
+            .flat_map(|offer| offer.commands.tests.keys().cloned())
             .collect();
         let tests: Vec<String> = tests.into_iter().filter(|name| !name.is_empty()).collect();
         if !tests.is_empty() {
@@ -118,6 +186,9 @@ impl Director<'_> {
     }
 
     fn begin_drivers(&mut self, at: u64) {
+        if self.is_setting_up_test() {
+            self.agenda.add(at, Item::Retry);
+        }
         self.composer.stage = Stage::Drivers;
         let mut alone = self.composer.steps(&[Role::Singleton]);
         let others = !self
@@ -153,8 +224,17 @@ impl Director<'_> {
 
     /// Nothing goes wrong any more. Where no command is there for that, all go on.
     pub(super) fn end_test(&mut self) {
-        let last = self.composer.steps(&[Role::Eventually, Role::Finally]);
+        if self.is_setting_up_test() {
+            self.composer.audit.setup_overran = true;
+            return;
+        }
+        let mut last = self.composer.steps(&[Role::Eventually, Role::Finally]);
         if last.is_empty() {
+            return;
+        }
+        last.retain(|step| self.may_end_test(step));
+        if last.is_empty() {
+            self.composer.stage = Stage::Over;
             return;
         }
         let drawn = self.draw(last.len() as u64);
@@ -180,24 +260,41 @@ impl Director<'_> {
         self.last_step();
     }
 
+    /// `finally_` may assume that every driver has done all of its work.
+    fn may_end_test(&self, step: &Step) -> bool {
+        step.role != Role::Finally
+            || self.composer.audit.killed_driver.is_none()
+            || !self.shields_test_commands()
+    }
+
     /// Runs the last command, if its time has come and its node is there.
     pub(super) fn last_step(&mut self) {
         let Stage::Last(step) = &self.composer.stage else {
             return;
         };
+        if !self.may_end_test(step) {
+            return self.end_test();
+        }
         let runs = self.errands.iter().any(|errand| errand.role.is_some());
         if runs || !self.nodes.listens(step.node) {
             return;
         }
         let step = step.clone();
         // It has to come to its end, or the run has not shown what it is there for.
-        self.deeds.push(Deed::Assert {
-            node: step.node,
-            message: message(&step),
-            ended: None,
-        });
+        if self.has_quiet_period() {
+            self.deeds.push(Deed::Assert {
+                node: step.node,
+                message: message(&step),
+                ended: None,
+            });
+        }
+        self.composer.audit.last = Some(step.clone());
         self.run_step(&step);
         self.composer.stage = Stage::Over;
+    }
+
+    fn has_quiet_period(&self) -> bool {
+        self.plan.faults.quiet_from_ns < self.plan.run.duration_ns
     }
 
     /// Runs what begins now, if anything does.
@@ -254,16 +351,12 @@ impl Director<'_> {
     }
 
     fn run_step(&mut self, step: &Step) {
-        let like = self
-            .composer
-            .offers
-            .get(&step.node)
-            .map(|offer| offer.like.clone());
+        self.composer.count_start(step);
         let action = GuestAction::Run {
             process: step.name().to_owned(),
             program: step.path.clone(),
             args: Vec::new(),
-            like,
+            like: Some(step.like.clone()),
         };
         self.send(step.node, step.name(), Some(message(step)), Some(step.role));
         let command = self.tell(step.node, action);
@@ -275,6 +368,15 @@ impl Director<'_> {
         let stream = self.streams.entry(STREAM.to_owned());
         stream.or_insert_with(|| tape.stream(STREAM)).below(end)
     }
+}
+
+/// Whether a workload of this name lists a guest's commands.
+fn is_of(workload: &str, guest: &str) -> bool {
+    matches!(workload.strip_prefix(guest), Some("" | "-tests"))
+}
+
+fn file_name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or_default()
 }
 
 fn message(step: &Step) -> String {

@@ -9,6 +9,10 @@ use super::kinds::{in_words, process_name};
 use super::{Deed, Director};
 use crate::plan::fault::{Action, ProcessAction};
 use crate::property::observation::{ExitStatus, InitReport};
+use crate::scenario::vocab::Family;
+
+/// Linux's number of the signal (signal(7)).
+const SIGKILL: i32 = 9;
 
 /// A program that runs, or is about to.
 #[derive(Debug, Clone)]
@@ -20,6 +24,8 @@ pub(super) struct Errand {
     pub command: Option<u64>,
     /// Its number, once it has started.
     pid: Option<u32>,
+    /// When it started.
+    pub started_ns: Option<u64>,
     /// What is asserted when it ends, if it has to end well.
     message: Option<String>,
     /// What it is for, if it is a test command.
@@ -49,6 +55,7 @@ impl Director<'_> {
             process: process.to_owned(),
             command: None,
             pid: None,
+            started_ns: None,
             message,
             role,
         });
@@ -97,7 +104,7 @@ impl Director<'_> {
                 let mut errands = self.errands.iter_mut();
                 let new = |errand: &&mut Errand| errand.pid.is_none() && errand.is(node, process);
                 if let Some(errand) = errands.find(new) {
-                    errand.pid = Some(*pid);
+                    (errand.pid, errand.started_ns) = (Some(*pid), Some(now));
                 }
                 return;
             }
@@ -110,7 +117,9 @@ impl Director<'_> {
         let Some(errand) = ended.map(|index| self.errands.remove(index)) else {
             return;
         };
-        if let (Some(message), Some(ended)) = (errand.message, ended_by_itself(report)) {
+        let ended = ended_by_itself(report).filter(|_| !self.is_killed_for_memory(node, report));
+        self.composer.count_end(&errand, ended.is_some());
+        if let (Some(message), Some(ended)) = (errand.message, ended) {
             self.deeds.push(Deed::Assert {
                 node,
                 message,
@@ -125,9 +134,28 @@ impl Director<'_> {
     /// A node's machine is no more, and with it all that ran there.
     pub(super) fn lose_errands(&mut self, node: usize) {
         let lost = self.errands.extract_if(.., |errand| errand.node == node);
-        if lost.filter(|errand| errand.role.is_some()).count() > 0 {
+        let lost: Vec<Errand> = lost.filter(|errand| errand.role.is_some()).collect();
+        for errand in &lost {
+            self.composer.count_end(errand, false);
+        }
+        if !lost.is_empty() {
             self.step_ended(self.now);
         }
+    }
+
+    /// Whether the kernel killed a program while a fault took the node's memory.
+    fn is_killed_for_memory(&self, node: usize, report: &InitReport) -> bool {
+        let name = &self.plan.nodes[node].name;
+        let mut faults = self.active.values().map(|active| &active.event);
+        matches!(
+            report,
+            InitReport::Ended {
+                status: ExitStatus::Signal(SIGKILL),
+                ..
+            }
+        ) && faults.any(|fault| {
+            fault.class == Family::Memory.name() && fault.affected_nodes.contains(name)
+        })
     }
 }
 

@@ -138,6 +138,7 @@ impl Director<'_> {
     pub fn listens(&mut self, now: u64, node: usize) {
         let status = self.nodes.get(node);
         status.listens = true;
+        let reseed = std::mem::take(&mut status.needs_reseed);
         // It has set its clock by all that there is.
         status.unnoticed.clear();
         for skew in status.skews.values_mut() {
@@ -147,6 +148,10 @@ impl Director<'_> {
             // Unless that was before the last of it.
             self.tell(node, GuestAction::ClockFollow {});
         }
+        if reseed {
+            self.reseed_kernel(node);
+        }
+        self.retry_test(now);
         self.last_step();
         self.agenda.add(now, Item::Retry);
     }

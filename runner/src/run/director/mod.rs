@@ -8,6 +8,7 @@
 //! - A fault that the budget forbids waits if it has a moment of its own (`at`, `between`, `after`)
 //!   and is tried again whenever another fault ends; an occasion of `every` or `random` is left out,
 //!   because the next one comes anyway.
+//! - The same holds for all faults until a test's `first_` command has finished.
 //! - `budget gap=` counts from the beginning of one fault to the beginning of the next.
 //! - A partition cuts off the nodes that are not on its largest side.
 
@@ -22,6 +23,7 @@ mod errands;
 mod full;
 mod guest;
 mod kinds;
+mod model;
 mod nodes;
 mod pick;
 mod prepare;

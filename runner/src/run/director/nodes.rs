@@ -35,6 +35,8 @@ pub(super) struct NodeStatus {
     pub listens: bool,
     /// Whether faults have moved the date in this life, before its init took commands.
     pub stale: bool,
+    /// Whether its kernel is to be reseeded once its init takes commands.
+    pub needs_reseed: bool,
 }
 
 /// A skew of a node's date.
@@ -69,6 +71,7 @@ impl NodeStatus {
     pub fn life_is_over(&mut self) {
         self.listens = false;
         self.stale = false;
+        self.needs_reseed = false;
     }
 
     /// Whether no fault does anything to it any more.

@@ -1,6 +1,8 @@
 //! Going on by another tape in the middle of a run.
 
+use chaosrun_protocol::control::RESEED_LINE;
 use chaosrun_vmm::tape::{Tape, Topic};
+use chaosrun_vmm::world::Command;
 
 use super::Director;
 use super::agenda::Item;
@@ -10,6 +12,11 @@ impl Director<'_> {
     /// From `now` on, choices are those of `tape`. If that has other faults, then what was drawn and has not
     /// happened yet is drawn again: else the next fault of each kind would be that of the old tape.
     pub fn decide_by(&mut self, now: u64, tape: &Tape) {
+        let takes_over = self.tape.begins_otherwise()
+            && tape.seed_of(Topic::Inputs) != self.tape.seed_of(Topic::Inputs);
+        if takes_over && tape.model().reseeds_guest_kernels() {
+            (0..self.plan.nodes.len()).for_each(|node| self.reseed_kernel(node));
+        }
         let others = tape.seed_of(Topic::Faults) != self.tape.seed_of(Topic::Faults)
             || tape.has_storms() != self.tape.has_storms()
             || tape.has_ambushes() != self.tape.has_ambushes();
@@ -32,6 +39,16 @@ impl Director<'_> {
             }
             self.change_climate(now);
             self.lurk(now);
+        }
+    }
+
+    /// Makes a node's `getrandom` and `/dev/urandom` follow the current tape instead of the boot seed.
+    pub(super) fn reseed_kernel(&mut self, node: usize) {
+        if self.nodes.listens(node) {
+            let bytes = RESEED_LINE.into();
+            self.world(Command::Control { node, bytes });
+        } else {
+            self.nodes.get(node).needs_reseed = true;
         }
     }
 

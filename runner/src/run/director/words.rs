@@ -5,7 +5,6 @@ use chaosrun_chance::Chance;
 use crate::outcome::event::Fault;
 use crate::plan::model::Range;
 use crate::scenario::units::duration;
-use crate::scenario::vocab::{Family, FaultKind};
 
 /// Something that is told of a fault: a key of the language and its value.
 pub(super) type Detail = (&'static str, serde_json::Value);
@@ -32,60 +31,7 @@ pub(super) fn ratio(chance: Chance) -> String {
 /// A fault of a record as one line of a scenario.
 #[must_use]
 pub fn kdl(fault: &Fault) -> String {
-    let mut line = fault.name.clone();
-    let section = FaultKind::from_name(&fault.name).map(FaultKind::section);
-    // The nodes stand right behind the names of most kinds.
-    let aimed = section.is_none_or(|section| section.args.first() == Some(&"target"));
-    let sides = fault
-        .details
-        .named
-        .get("sides")
-        .and_then(|sides| sides.as_array());
-    if sides.is_none() && fault.class == Family::Network.name() {
-        line.push_str(&format!(" from={:?}", fault.affected_nodes.join(",")));
-    } else if sides.is_none() && !fault.affected_nodes.is_empty() {
-        if aimed {
-            for node in &fault.affected_nodes {
-                line.push_str(&format!(" {node:?}"));
-            }
-        } else {
-            line.push_str(&format!(" target={:?}", fault.affected_nodes.join(",")));
-        }
-    }
-    for (key, value) in &fault.details.named {
-        let aside = ["sides", "command", "source", "lasted_ns", "why"];
-        if aside.contains(&key.as_str()) {
-            continue;
-        }
-        match value.as_bool() {
-            Some(false) => {}
-            Some(true) => line.push_str(&format!(" {}=#true", key.replace('_', "-"))),
-            None => line.push_str(&format!(" {key}={value}")),
-        }
-    }
-    // What happens in a moment has a duration in the plan of a generator only.
-    let lasts = section.is_none_or(|section| section.key("for", false).is_some());
-    if let Some(ns) = fault.max_duration_ns.filter(|_| lasts) {
-        line.push_str(&format!(" for=\"{}\"", duration(ns)));
-    }
-    let words = |words: &serde_json::Value| {
-        let words = words.as_array().map(Vec::as_slice).unwrap_or_default();
-        words
-            .iter()
-            .map(|word| format!(" {word}"))
-            .collect::<String>()
-    };
-    if let Some(command) = fault.details.named.get("command") {
-        line.push_str(&format!(" {{ command{} }}", words(command)));
-    }
-    if let Some(sides) = sides {
-        let sides: Vec<String> = sides
-            .iter()
-            .map(|side| format!("side{}", words(side)))
-            .collect();
-        line.push_str(&format!(" {{ {} }}", sides.join("; ")));
-    }
-    line
+    crate::kdl_writer::fault(fault).to_string()
 }
 
 #[cfg(test)]

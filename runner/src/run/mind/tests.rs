@@ -3,8 +3,10 @@
 use chaosrun_protocol::{
     Assertion, Envelope, InitReport as Report, Kind, Message, OpKind, Operation, Site, Value,
 };
+use chaosrun_vmm::machine::{MachineEvent, Stop};
 use chaosrun_vmm::tape::Stream;
 use chaosrun_vmm::time::VirtTime;
+use chaosrun_vmm::world::WorldEventKind;
 
 use super::*;
 use crate::outcome::model::{Document, Verdict, WallClock};

@@ -103,3 +103,24 @@ fn what_may_still_become_ready_is_waited_for() {
     timed.init(1, 1, &InitReport::NothingLeft);
     assert_eq!(timed.lost(&[0, 1]), [], "time passes all the same");
 }
+
+#[test]
+fn programs_that_do_not_come_back_after_a_restart_are_no_pass() {
+    let mut all = prospects("");
+    let start = |all: &mut Prospects| {
+        for process in ["a", "b"].map(str::to_owned) {
+            all.init(0, SECOND, &InitReport::Started { process, pid: 70 });
+        }
+    };
+    start(&mut all);
+    all.init(0, SECOND, &ended("a", ExitStatus::Code(0)));
+    all.init(0, SECOND, &InitReport::NothingLeft);
+    assert_eq!(all.judge_starts(), None);
+    all.started(0);
+    all.init(0, SECOND, &InitReport::Trouble("no disk".to_owned()));
+    all.init(0, SECOND, &InitReport::NothingLeft);
+    assert!(all.judge_starts().unwrap().reason.contains("no disk"));
+    all.started(0);
+    start(&mut all);
+    assert_eq!(all.judge_starts(), None);
+}

@@ -3,6 +3,7 @@
 use chaosrun_protocol::control::{Action as GuestAction, Command as Told, TestCommands};
 
 use super::*;
+use crate::outcome::Verdict;
 use crate::property::observation::{ExitStatus, InitReport};
 
 /// The programs that nodes are told to run.
@@ -28,23 +29,222 @@ fn verdicts(deeds: &[Deed]) -> Vec<bool> {
     deeds.iter().filter_map(verdict).collect()
 }
 
+fn offer(names: &[&str]) -> TestCommands {
+    TestCommands {
+        like: "app".to_owned(),
+        tests: BTreeMap::from([(
+            String::new(),
+            names.iter().map(|name| format!("/t/{name}")).collect(),
+        )]),
+    }
+}
+
+/// What a run of 30 seconds came to.
+struct Played {
+    /// The commands that were started, with their times.
+    started: Vec<(u64, String)>,
+    power_losses: Vec<u64>,
+    /// The reasons of the inconclusive judgements.
+    gaps: String,
+    notes: String,
+}
+
+/// Runs commands on the first node, each for its number of seconds. The node lists them at `listed_at`.
+fn play_test(model: u32, faults: &str, listed_at: u64, commands: &[(&str, u64)]) -> Played {
+    let mut plan = plan(faults);
+    plan.model = model;
+    plan.guests
+        .values_mut()
+        .for_each(|guest| guest.tests = Some("/t".to_owned()));
+    let mut director = Director::new(&plan, &Tape::new(1));
+    for node in 0..5 {
+        director.mounted(node);
+        director.listens(0, node);
+    }
+    (1..5).for_each(|node| director.offers(node, offer(&[])));
+    let names: Vec<&str> = commands.iter().map(|(name, _)| *name).collect();
+    let (mut started, mut power_losses) = (Vec::new(), Vec::new());
+    let mut running: Vec<(u64, String, u32)> = Vec::new();
+    for now in (0..=30 * S).step_by(10 * MS as usize) {
+        if now == listed_at {
+            director.listed(now, 0, offer(&names).into());
+        }
+        for (_, process, pid) in running.extract_if(.., |(end, ..)| *end <= now) {
+            let status = ExitStatus::Code(0);
+            director.program(
+                now,
+                0,
+                &InitReport::Ended {
+                    process,
+                    pid,
+                    status,
+                    by_fault: false,
+                },
+            );
+        }
+        let deeds = director.advance(now);
+        for (_, id, process) in runs(&deeds) {
+            let (_, seconds) = commands.iter().find(|(name, _)| *name == process).unwrap();
+            running.push((now + seconds * S, process.clone(), id as u32));
+            started.push((now, process.clone()));
+            director.program(
+                now,
+                0,
+                &InitReport::Started {
+                    process,
+                    pid: id as u32,
+                },
+            );
+        }
+        for deed in deeds {
+            match deed {
+                Deed::World(Command::PowerLoss { .. }) => {
+                    running.clear();
+                    power_losses.push(now);
+                }
+                Deed::World(Command::Start { node }) => director.listens(now, node),
+                _ => {}
+            }
+        }
+    }
+    let judgements = director.test_judgements().into_iter();
+    let gaps = judgements
+        .filter(|j| j.verdict != Verdict::Pass)
+        .map(|j| j.reason);
+    let (gaps, notes) = (gaps.collect(), director.test_notes(30 * S).join("\n"));
+    Played {
+        started,
+        power_losses,
+        gaps,
+        notes,
+    }
+}
+
+const CRASH: &str = r#"at "2s" { kill "n1" restart-after="1s" }; quiet "10s""#;
+
+#[test]
+fn faults_wait_for_the_listing_and_for_first_from_model_2_on() {
+    let commands = [("first_a", 5), ("serial_driver_a", 1)];
+    let played = play_test(2, CRASH, 3 * S, &commands);
+    assert_eq!(played.started[0], (3 * S, "first_a".to_owned()));
+    assert_eq!((played.power_losses, &*played.gaps), (vec![8 * S], ""));
+    let released = play_test(1, CRASH, 0, &commands);
+    assert_eq!(
+        (released.power_losses, &*released.gaps),
+        (vec![2 * S], "first_a was killed")
+    );
+}
+
+#[test]
+fn a_set_up_that_leaves_no_time_for_faults_is_inconclusive() {
+    let played = play_test(2, CRASH, 0, &[("first_a", 25), ("eventually_a", 1)]);
+    assert_eq!((played.power_losses.len(), played.started.len()), (0, 1));
+    assert!(
+        played.gaps.contains("no fault was injected"),
+        "{}",
+        played.gaps
+    );
+    assert!(
+        played.gaps.contains("eventually_a did not run"),
+        "{}",
+        played.gaps
+    );
+}
+
+#[test]
+fn finally_does_not_run_after_a_killed_driver_from_model_2_on() {
+    let commands = [
+        ("singleton_driver_a", 5),
+        ("finally_a", 1),
+        ("eventually_a", 1),
+    ];
+    let last = |played: &Played| played.started.last().unwrap().1.clone();
+    let skipped = play_test(2, CRASH, 0, &commands[..2]);
+    assert_eq!(last(&skipped), "singleton_driver_a");
+    assert!(
+        skipped
+            .gaps
+            .contains("finally_a did not run, because singleton_driver_a was killed")
+    );
+    let replaced = play_test(2, CRASH, 0, &commands);
+    assert_eq!((&*last(&replaced), &*replaced.gaps), ("eventually_a", ""));
+    assert!(
+        replaced
+            .notes
+            .contains("did not run with this seed: finally_a")
+    );
+    let undisturbed = play_test(2, r#"quiet "10s""#, 0, &commands[..2]);
+    assert_eq!(
+        (&*last(&undisturbed), &*undisturbed.gaps),
+        ("finally_a", "")
+    );
+    assert_eq!(last(&play_test(1, CRASH, 0, &commands[..2])), "finally_a");
+}
+
+#[test]
+fn a_check_that_does_not_finish_is_inconclusive_with_the_cause() {
+    let quiet = r#"quiet "10s""#;
+    let cases: [(&str, &[(&str, u64)], &str); 6] = [
+        (
+            "",
+            &[("serial_driver_a", 1), ("eventually_a", 1)],
+            "there is no quiet period",
+        ),
+        (
+            "",
+            &[("serial_driver_a", 1), ("finally_a", 1)],
+            "there is no quiet period",
+        ),
+        (
+            quiet,
+            &[("serial_driver_a", 99), ("finally_a", 1)],
+            "still waited for serial_driver_a",
+        ),
+        (
+            quiet,
+            &[("eventually_a", 99)],
+            "eventually_a was still running",
+        ),
+        (
+            "",
+            &[("singleton_driver_a", 99)],
+            "singleton_driver_a was still running",
+        ),
+        (
+            "",
+            &[("serial_driver_a", 1), ("anytime_a", 99)],
+            "never finished: anytime_a",
+        ),
+    ];
+    for (faults, commands, cause) in cases {
+        let gaps = play_test(2, faults, 0, commands).gaps;
+        assert!(gaps.contains(cause), "{commands:?}: {gaps}");
+    }
+    let never_listed = play_test(2, "", u64::MAX, &[]).gaps;
+    assert!(
+        never_listed.contains("app on n1 did not list"),
+        "{never_listed}"
+    );
+    let repeated = play_test(2, "", 0, &[("serial_driver_a", 7)]);
+    assert_eq!(repeated.gaps, "");
+    assert!(
+        repeated
+            .notes
+            .contains("still running at the end: serial_driver_a")
+    );
+}
+
 #[test]
 fn what_a_node_can_not_run_is_wrong_and_others_go_on() {
     let mut plan = plan("quiet \"1s\"");
     let guest = plan.guests.values_mut().next().expect("there is one");
     guest.tests = Some("/t".to_owned());
     let mut director = Director::new(&plan, &Tape::new(1));
-    for node in 0..2 {
+    for node in 0..5 {
         director.mounted(node);
         director.listens(0, node);
+        director.offers(node, offer(&[]));
     }
-    let offer = |names: &[&str]| TestCommands {
-        like: "app".to_owned(),
-        tests: BTreeMap::from([(
-            String::new(),
-            names.iter().map(|name| format!("/t/{name}")).collect(),
-        )]),
-    };
     director.offers(0, offer(&["first_a", "helper"]));
     director.offers(1, offer(&["serial_driver_b"]));
     let began = director.advance(0);

@@ -1,0 +1,222 @@
+//! Input from guests that could not be read. It may have been a violation, so such a run does not pass.
+
+use std::collections::BTreeMap;
+
+use chaosrun_protocol::input::InputStatus;
+
+use crate::outcome::time::{counted, human_duration};
+use crate::outcome::{Origin, PropertyKind, Verdict};
+use crate::plan::Plan;
+use crate::plan::model::Pattern;
+use crate::plan::property::{Check, Subject};
+use crate::property::Judgement;
+use crate::property::checker::Line;
+use crate::property::lines::{MAX_JOINED_BYTES, OVERLAP_BYTES};
+
+/// The property that is reported when evidence is lost.
+const PROPERTY: &str = "all evidence is read";
+/// A JSON object that has been incomplete for this long is not just being written, in nanoseconds.
+const STALLED_NS: u64 = 100_000_000;
+/// What Antithesis's Go SDK logs before it discards all its output: a pipe cannot be truncated.
+const GO_SDK_GAVE_UP: &str = "Failed to truncate file at /run/chaosrun/";
+/// The most incomplete objects that are tracked per node. Guests choose the names of their sources.
+const MAX_PARTIAL: usize = 1024;
+
+/// What was lost so far, per node.
+#[derive(Debug, Clone)]
+pub(super) struct LostEvidence {
+    nodes: Vec<NodeLosses>,
+}
+
+#[derive(Debug, Clone, Default)]
+struct NodeLosses {
+    count: u64,
+    first_cause: Option<String>,
+    /// Since when each program's JSON object has been incomplete.
+    partial: BTreeMap<String, u64>,
+    /// The length of the current console line; none if no pattern could be missed in a long one.
+    line_bytes: Option<usize>,
+}
+
+impl LostEvidence {
+    pub fn new(plan: &Plan) -> Self {
+        let nodes = plan.nodes.iter().map(|node| NodeLosses {
+            line_bytes: has_forbidden_regex(plan, &node.name).then_some(0),
+            ..NodeLosses::default()
+        });
+        Self {
+            nodes: nodes.collect(),
+        }
+    }
+
+    /// Counts lines or messages that were dropped.
+    pub fn add(&mut self, node: usize, count: u64, cause: &str) {
+        let losses = &mut self.nodes[node];
+        losses.count = losses.count.saturating_add(count);
+        losses.first_cause.get_or_insert_with(|| cause.to_owned());
+    }
+
+    /// Follows what a node reports about its programs' input. Returns the cause if lines were dropped.
+    pub fn update(&mut self, time_ns: u64, node: usize, status: InputStatus) -> Option<String> {
+        let partial = &mut self.nodes[node].partial;
+        match status {
+            InputStatus::Unreadable {
+                source,
+                count,
+                reason,
+            } => {
+                let cause = format!("{source}: {reason}");
+                self.add(node, count, &cause);
+                return Some(cause);
+            }
+            InputStatus::Partial { source } if partial.len() < MAX_PARTIAL => {
+                partial.insert(source, time_ns);
+            }
+            InputStatus::Complete { source } => {
+                partial.remove(&source);
+            }
+            _ => {}
+        }
+        None
+    }
+
+    /// A node went down, which interrupts its programs' lines like everything else that they do.
+    pub fn node_stopped(&mut self, node: usize) {
+        self.nodes[node].partial.clear();
+    }
+
+    /// Counts a console line that tells of a loss, or is too long to be matched as a whole.
+    pub fn console_line(&mut self, node: usize, line: &Line<'_>) {
+        if line.ended && line.text.contains(GO_SDK_GAVE_UP) {
+            let cause =
+                "Antithesis's Go SDK cannot write to a pipe, and discards all its assertions";
+            self.add(node, 1, cause);
+        }
+        let Some(bytes) = self.nodes[node].line_bytes.as_mut().filter(|_| line.ended) else {
+            return;
+        };
+        let before = if line.continued { *bytes } else { 0 };
+        *bytes = before.saturating_sub(OVERLAP_BYTES) + line.text.len();
+        if before <= MAX_JOINED_BYTES && *bytes > MAX_JOINED_BYTES {
+            let limit = MAX_JOINED_BYTES >> 20;
+            let cause = format!(
+                "a console line over {limit} MiB is matched against patterns only in pieces"
+            );
+            self.add(node, 1, &cause);
+        }
+    }
+
+    /// Adds the losses to a run's judgements. `end_ns` is the end of the run, if it is complete.
+    pub fn judge(&self, plan: &Plan, end_ns: Option<u64>, judgements: &mut Vec<Judgement>) {
+        let mut causes = Vec::new();
+        for (node, losses) in plan.nodes.iter().zip(&self.nodes) {
+            if let Some(cause) = &losses.first_cause {
+                let lost = counted(losses.count, "line or message", "lines or messages");
+                causes.push(format!(
+                    "{lost} from {} could not be read (first: {cause})",
+                    node.name
+                ));
+            }
+            for (source, since_ns) in &losses.partial {
+                if end_ns.is_some_and(|end| end.saturating_sub(*since_ns) >= STALLED_NS) {
+                    causes.push(format!(
+                        "the JSON line that {source} on {} began at {} could not be read because the rest \
+                         never came; flush after each line",
+                        node.name,
+                        human_duration(*since_ns)
+                    ));
+                }
+            }
+        }
+        if causes.is_empty() {
+            return;
+        }
+        for judgement in judgements
+            .iter_mut()
+            .filter(|j| j.unreached && j.verdict == Verdict::Fail)
+        {
+            (judgement.verdict, judgement.failure) = (Verdict::Inconclusive, None);
+            judgement
+                .reason
+                .push_str("; it may be in the evidence that was lost");
+        }
+        judgements.push(completeness(
+            PROPERTY,
+            Verdict::Inconclusive,
+            &causes.join("; "),
+        ));
+    }
+}
+
+/// Whether a `never` property looks for a regular expression on a node's console.
+fn has_forbidden_regex(plan: &Plan, node: &str) -> bool {
+    plan.properties.iter().any(|property| {
+        matches!(
+            &property.check,
+            Check::Never { subject: Subject::Console { pattern: Pattern::Regex(_), on } }
+                if plan.node_sets.get(on).is_none_or(|set| set.iter().any(|name| name == node))
+        )
+    })
+}
+
+/// A built-in judgement of whether the run checked all that it should have.
+pub(super) fn completeness(name: &str, verdict: Verdict, reason: &str) -> Judgement {
+    let mut judgement = Judgement::new(name, PropertyKind::Always, verdict, reason);
+    judgement.origin = Origin::BuiltIn;
+    judgement
+}
+
+/// Why a run was not checked in full, according to its [`completeness`] judgements. What another run can
+/// make up for does not count.
+pub(super) fn incomplete(judgements: &[Judgement]) -> Option<String> {
+    let is_own = |j: &&Judgement| j.origin == Origin::BuiltIn && j.kind == PropertyKind::Always;
+    let mut own = judgements.iter().filter(is_own);
+    let gap = own.find(|j| j.verdict == Verdict::Inconclusive && !j.unreached)?;
+    Some(gap.reason.clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::{NamesOnly, compile_all};
+    use crate::run::lines::Console;
+    use crate::scenario::load_text;
+    use crate::scenario::source::Language;
+
+    /// Why a run with this property and this console output is incomplete.
+    fn gap(property: &str, output: &str) -> Option<String> {
+        let text = format!(
+            r#"scenario "e" schema=1 {{
+                guest "app" binary="app"; node "n" {{ guest "app"; }}; properties {{ {property}; }}
+            }}"#
+        );
+        let mut loaded = load_text(&text, Language::Kdl, "e.kdl", std::path::Path::new(""));
+        let plan = compile_all(&mut loaded, &NamesOnly).remove(0).plan;
+        let mut lost = LostEvidence::new(&plan);
+        Console::new("n").push(0, output.as_bytes(), |line| lost.console_line(0, line));
+        let mut judgements = Vec::new();
+        lost.judge(&plan, Some(0), &mut judgements);
+        incomplete(&judgements)
+    }
+
+    #[test]
+    fn a_console_line_too_long_to_join_is_a_loss_only_for_a_forbidden_regex() {
+        let regex = r#"never console="/a.*b/""#;
+        let line = |bytes: usize| "x".repeat(bytes) + "\n";
+        assert_eq!(gap(regex, &line(MAX_JOINED_BYTES).repeat(2)), None);
+        let long = line(2 * MAX_JOINED_BYTES);
+        assert!(
+            gap(regex, &long)
+                .unwrap()
+                .starts_with("1 line or message from n")
+        );
+        assert_eq!(gap(r#"never console="ab""#, &long), None);
+    }
+
+    #[test]
+    fn an_sdk_that_gives_up_on_the_pipe_is_a_loss() {
+        let log =
+            "Failed to truncate file at /run/chaosrun/app.output/sdk.jsonl: invalid argument\n";
+        assert!(gap("assertions", log).unwrap().contains("Go SDK"));
+    }
+}
