@@ -9,7 +9,7 @@ use std::process::Command;
 use chaosrun_protocol::node::{Mount, Workload};
 
 use crate::workload::ENVIRONMENT;
-use crate::{mounts, report, sys};
+use crate::{mounts, report, superblock, sys};
 
 const DIRECTORY: &str = "/dev/disk/by-id";
 
@@ -56,7 +56,15 @@ pub fn mount(mount: &Mount, owner: Option<(u32, u32)>) -> io::Result<()> {
     if mount.make && is_blank(&device)? {
         make(&device, &mount.filesystem)?;
     }
-    sys::mount_disk(&device, &mount.path, &mount.filesystem, mount.read_only)?;
+    let attach = || sys::mount_disk(&device, &mount.path, &mount.filesystem, mount.read_only);
+    if let Err(error) = attach() {
+        if mount.read_only || !superblock::repair(&device).unwrap_or(false) {
+            return Err(error);
+        }
+        let disk = &mount.disk;
+        eprintln!("init: warning: corrected the ext4 superblock checksum of the disk {disk}");
+        attach()?;
+    }
     match owner {
         Some((user, group)) if !mount.read_only && is_new(Path::new(&mount.path))? => {
             std::os::unix::fs::chown(&mount.path, Some(user), Some(group))

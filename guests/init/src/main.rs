@@ -35,6 +35,7 @@ mod probe;
 mod report;
 mod root;
 mod runtime;
+mod superblock;
 mod supervisor;
 mod sys;
 mod systemd;

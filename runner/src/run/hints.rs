@@ -33,7 +33,7 @@ static CARRIAGE_RETURN: LazyLock<Regex> = LazyLock::new(|| {
 });
 
 static INIT_WARNING: LazyLock<Regex> =
-    LazyLock::new(|| pattern(r"init: (warning: |can't start )[^\r\n]{1,300}"));
+    LazyLock::new(|| pattern(r"init: (warning: |can't (start|mount|go to) )[^\r\n]{1,300}"));
 
 fn pattern(text: &str) -> Regex {
     Regex::new(&format!("(?i-u){text}")).expect("the tests compile every pattern")

@@ -76,6 +76,20 @@ fn a_disk_carries_out_the_largest_requests_that_linux_makes() {
 }
 
 #[test]
+fn a_disk_with_a_torn_superblock_is_mounted_after_a_restart() {
+    // The mount count in the superblock's first sector changes, and the checksum in its second does not.
+    let guest = r#"command "sh" "-c" "echo seen $(ls /data); touch /data/a; umount /data; \
+        printf x | dd of=/dev/vda bs=1 seek=1076 conv=fsync; chaosrun-guest ready; sleep 100""#;
+    let rest = r#"node "a" { guest "g"; disk "data" size="16MiB" filesystem="ext4" mount="/data"; }
+        ready within="20s"
+        faults { at "10ms" { power-loss "a" restart-after="10ms"; }; }
+        run duration="3s""#;
+    let (_place, ran) = run(&scenario(guest, rest), &[]);
+    assert_eq!(seen(ran.exits(PASSED), "a"), ["lost+found", "a lost+found"]);
+    ran.notes("superblock checksum of the disk data");
+}
+
+#[test]
 fn the_date_sets_the_clock_and_only_a_failure_hints_at_it() {
     let guest = |end: &str| {
         format!(
