@@ -242,8 +242,8 @@ mod tests {
 
     /// Arbitrary Unicode, mixed with KDL's syntax, its newlines and its disallowed code points.
     fn any_text() -> impl Strategy<Value = String> {
-        let special = "\r\n\u{b}\u{c}\u{85}\u{2028}\u{2029}\0\u{8}\u{1b}\u{7f}\u{200e}\u{202e}\u{2066}\u{feff}\
-                       \"\\{};#/*-= “'";
+        let special = "\r\n\u{b}\u{c}\u{85}\u{2028}\u{2029}\0\u{8}\u{1b}\u{7f}\u{200e}\u{202e}\
+                       \u{2066}\u{feff}\"\\{};#/*-= “'";
         let special: Vec<char> = special.chars().collect();
         let character = prop_oneof![any::<char>(), prop::sample::select(special)];
         prop::collection::vec(character, 0..16).prop_map(String::from_iter)

@@ -103,7 +103,7 @@ fn a_finding_outlives_a_signal_while_it_is_reduced() {
         ran.exits(PROPERTY_FAILED).judges("monotonic", "fail");
         let mut again = chaosrun(&place, &["reproduce", "out/findings/001"]);
         place.ran(&mut again).exits(PASSED);
-        ran.stdout.contains("the finding is as it was found")
+        ran.stdout.contains("chaosrun was interrupted; the finding")
     };
     // On a busy host it may be reduced before the signal is sent.
     assert!((0..20).any(|_| is_cut_short()));

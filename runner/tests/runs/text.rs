@@ -2,11 +2,14 @@
 
 use std::fs;
 
-use crate::exploring::{chaosrun, forgetful};
-use crate::program::{INVALID_SCENARIO, PASSED, PROPERTY_FAILED, Place, Ran};
+use crate::exploring::chaosrun;
+use crate::program::{INVALID_SCENARIO, PASSED, PROPERTY_FAILED, Place, Ran, cluster};
 
 /// The body of a JSON string that would end a KDL comment, retitle a terminal and command a CI runner.
-const MESSAGE: &str = r"lost\rguest x build=y\u2028\u001b]2;t\u0007\u009b2J\u202e\n::warning::a ##[group]b [[ATTACHMENT|/c]]";
+const MESSAGE: &str = concat!(
+    r"lost\rguest x build=y\u2028\u001b]2;t\u0007\u009b2J\u202e",
+    r"\n::warning::a ##[group]b [[ATTACHMENT|/c]]"
+);
 
 /// A scenario with an active name and description, whose guest violates an assertion with [`MESSAGE`].
 fn noisy() -> Place {
@@ -125,13 +128,65 @@ fn file_names_and_source_lines_are_text_in_errors() {
     }
 }
 
+/// A store that is damaged by its first restart. Whether that is noticed depends on a number that each
+/// boot draws.
+fn damaged_by_a_restart(later_faults: &str) -> Place {
+    Place::new(&format!(
+        r##"scenario "late" schema=1 {{
+    kernel "tiny"
+    guest "store" {{
+        packages "busybox-static"
+        command "busybox" "sh" "-c" #"""
+            test -e /data/booted && touch /data/damaged
+            touch /data/booted; sync; chaosrun-guest ready
+            luck=$(chaosrun-guest random 2); sleep 3
+            test -e /data/damaged -a $luck = 0 && echo LOST; sleep 99
+            """#
+    }}
+    node "n1" {{ guest "store"; memory "64MiB"; disk "data" size="16MiB" filesystem="ext4" mount="/data"; }}
+    faults {{ at "100ms" {{ kill "n1" restart-after="10ms"; }}; {later_faults} quiet "4s"; }}
+    properties {{ never "lost" console="LOST"; }}
+    run duration="5500ms"
+}}"##
+    ))
+}
+
 #[test]
-fn a_minimized_finding_says_which_runs_were_tried() {
-    let place = forgetful("400ms", r#"run duration="1s""#);
-    place.run(&[]).exits(PROPERTY_FAILED).says("checked ");
+fn a_crash_that_only_helps_by_chance_is_dropped_and_the_claim_says_what_was_tried() {
+    let one_crash = damaged_by_a_restart("");
+    let place = damaged_by_a_restart(r#"at "1s" { kill "n1" restart-after="10ms"; };"#);
+    // With this seed, simply removing the second crash hides the failure.
+    let misleads = |seed: &String| {
+        one_crash.run(&["--seed", seed]).code == PASSED
+            && place.run(&["--seed", seed]).code == PROPERTY_FAILED
+    };
+    assert!(
+        (1..40)
+            .map(|seed| seed.to_string())
+            .any(|seed| misleads(&seed))
+    );
+
     let ran = place.ran(&mut chaosrun(&place, &["minimize", "out", "-j1"]));
-    ran.says("without one of those left")
-        .says("removing any one made this run stop failing");
+    ran.says("1 of 2 faults; removing any one made this run stop failing");
     let scenario = fs::read_to_string(place.path("out/minimal/findings/001/scenario.kdl")).unwrap();
-    assert!(scenario.contains("// It needs 1 of "), "{scenario}");
+    assert!(
+        scenario.contains("// It needs 1 of 2 faults in this run"),
+        "{scenario}"
+    );
+}
+
+#[test]
+fn a_passing_run_says_how_much_each_property_checked() {
+    let place = Place::new(&cluster("calm", "", r#"run duration="200ms""#));
+    let ran = place.run(&[]);
+    let properties = ran.exits(PASSED).report()["properties"].as_array().unwrap();
+    let no_panic = properties.iter().find(|one| one["name"] == "no-panic");
+    let checked = no_panic.unwrap()["checked"].as_str().unwrap();
+    ran.says(checked);
+    for file in ["report.txt", "junit.xml"] {
+        assert!(
+            String::from_utf8_lossy(&ran.file(file)).contains(checked),
+            "{file}"
+        );
+    }
 }
