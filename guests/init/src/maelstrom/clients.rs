@@ -16,6 +16,8 @@ use crate::sys;
 
 /// How long a client waits for a reply.
 const TIMEOUT: Duration = Duration::from_secs(1);
+/// The shortest timeout of a client that adapts it.
+const MIN_TIMEOUT: Duration = Duration::from_millis(100);
 /// The error codes that the protocol calls definite. All others, custom codes included, are indefinite.
 const DEFINITE: [u64; 9] = [1, 10, 11, 12, 14, 20, 21, 22, 30];
 
@@ -34,6 +36,10 @@ pub struct Client {
     pub number: u16,
     /// The nodes, with the addresses of their relays.
     pub nodes: Vec<(String, SocketAddr)>,
+    /// Whether to give up after a few times the slowest reply so far, so that a lost message does not
+    /// leave the nodes unobserved for a whole timeout.
+    pub adapts_timeout: bool,
+    slowest_reply: Option<Duration>,
     workload: String,
     endpoint: Endpoint,
     inbox: Receiver<Received>,
@@ -52,6 +58,8 @@ impl Client {
         Ok(Self {
             number,
             nodes: nodes.split(',').map(resolve).collect::<io::Result<_>>()?,
+            adapts_timeout: false,
+            slowest_reply: None,
             workload: workload.to_owned(),
             endpoint: Endpoint::bind(SERVICE_PORT + number, sender, identity)?,
             inbox,
@@ -91,13 +99,22 @@ impl Client {
         let src = format!("c{}", self.number);
         let request = json!({ "src": src, "dest": name, "body": body, "workload": self.workload });
         self.endpoint.send(*address, request.to_string());
+        let timeout = match self.slowest_reply.filter(|_| self.adapts_timeout) {
+            Some(slowest) => (slowest * 4).clamp(MIN_TIMEOUT, TIMEOUT),
+            None => TIMEOUT,
+        };
         let sent_ns = sys::now_ns();
+        let waited = || Duration::from_nanos(sys::now_ns().saturating_sub(sent_ns));
         loop {
-            let waited = Duration::from_nanos(sys::now_ns().saturating_sub(sent_ns));
-            let reply = self.inbox.recv_timeout(TIMEOUT.saturating_sub(waited));
+            let reply = self.inbox.recv_timeout(timeout.saturating_sub(waited()));
             let reply = reply.map_err(|_| Failure::Indefinite)?.message["body"].take();
             if reply["in_reply_to"] == self.last_id {
+                self.slowest_reply = self.slowest_reply.max(Some(waited()));
                 return outcome(body["type"].as_str().unwrap_or_default(), reply);
+            }
+            if reply["in_reply_to"].is_u64() {
+                // The reply to an earlier request: the client gave up too soon.
+                self.slowest_reply = self.slowest_reply.max(Some(timeout));
             }
         }
     }

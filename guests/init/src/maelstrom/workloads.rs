@@ -133,7 +133,8 @@ struct Replication {
 }
 
 impl Replication {
-    fn start(client: &Client) -> Self {
+    fn start(client: &mut Client) -> Self {
+        client.adapts_timeout = true;
         let nodes: Vec<&str> = client.nodes.iter().map(|(name, _)| name.as_str()).collect();
         event("chaosrun.replicas", &json!({ "nodes": nodes }));
         Self {

@@ -320,7 +320,8 @@ impl Analysis<'_> {
             .map_or(0, |writer| writer.txn as u32)
     }
 
-    /// What was certainly appended and never read comes behind all that was read. False if edges were left out.
+    /// What was certainly appended and never read comes after all that was read. Returns false if edges
+    /// were left out.
     fn unread(
         &self,
         graph: &mut Graph,

@@ -35,7 +35,9 @@ fn judged(end_ms: u64, fault_ms: &[u64], present: impl Fn(u64) -> Option<u64>) -
         }
         for (node, present) in [("n1", Some(ms / 100)), ("n2", present(ms))] {
             if let Some(present) = present {
-                let read = json!({ "node": node, "acknowledged": ms / 100, "present": present, "seen": null });
+                let read = json!({
+                    "node": node, "acknowledged": ms / 100, "present": present, "seen": null
+                });
                 event(&mut run, ms, "chaosrun.replica-read", read);
             }
         }
