@@ -21,7 +21,8 @@ pub(super) fn parse(text: &str) -> Result<i64, Wrong> {
     };
     let text = text.trim();
     let with = |suffix: &str| DateTime::parse_from_rfc3339(&format!("{text}{suffix}"));
-    let time = match with("T00:00:00Z").or_else(|_| with("")) {
+    let midnight = if text.contains(':') { "" } else { "T00:00:00Z" };
+    let time = match with(midnight) {
         Ok(time) => time.to_utc(),
         Err(_) if with("Z").is_ok() => {
             let help = format!("write \"{text}Z\" for UTC, or add an offset such as `+02:00`");

@@ -198,6 +198,32 @@ fn every_code_has_a_fixture() {
 }
 
 #[test]
+fn a_missing_file_gets_advice_that_fits_its_path() {
+    for (guest, advice) in [
+        (
+            r#"image="example.org/team/db:16""#,
+            "docker save example.org/team/db:16 -o",
+        ),
+        (r#"image="docker://db""#, "docker save db -o"),
+        (r#"image="db.tar.gz""#, "paths are relative"),
+        (r#"image="db; true""#, "paths are relative"),
+        (r#"binary="db""#, "paths are relative"),
+        (r#"binary="~/db""#, "not expanded"),
+    ] {
+        let text = format!("scenario t schema=1 {{ guest g {guest}; node n {{ guest g }} }}");
+        let mut loaded = load_text(&text, Language::Kdl, "t.kdl", Path::new("/none"));
+        let _ = compile(
+            &loaded.scenarios[0],
+            &loaded.sources,
+            &OnDisk,
+            &mut loaded.diags,
+        );
+        let help = loaded.diags.into_sorted().remove(0).help.unwrap();
+        assert!(help.contains(advice), "{guest}: {help}");
+    }
+}
+
+#[test]
 fn several_mistakes_are_told_in_one_pass() {
     let text = "scenario \"t\" schema=1 {\n node \"n1\" { memroy \"1MiB\" }\n run duration=5\n \
         faults { at \"1s\" { kill \"n2\" } }\n b true\n}\n";

@@ -368,9 +368,8 @@ impl Lower<'_> {
 fn path_help(kind: FileKind, path: &str) -> String {
     match image_reference(path) {
         Some(reference) if kind == FileKind::ContainerImage => format!(
-            "`image` names a file, and chaosrun pulls nothing from registries: run \
-             `docker pull {reference}` and `docker save {reference} -o image.tar`, then write \
-             `image=\"image.tar\"`"
+            "run `docker save {reference} -o image.tar` and write `image=\"image.tar\"`; `image` \
+             names a file, and chaosrun pulls nothing from registries"
         ),
         _ if path.starts_with('~') || path.contains('$') => {
             "`~` and variables are not expanded; paths are relative to the file that they stand in"
