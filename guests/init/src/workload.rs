@@ -17,7 +17,7 @@ use crate::family::{self, PASSES, Progress, Stopped};
 use crate::kcov;
 use crate::keeper::{Keeper, News};
 use crate::launch::Launcher;
-use crate::lines::{Lines, VARIABLES};
+use crate::lines::Lines;
 use crate::notify::{self, Notify};
 use crate::output::Output;
 use crate::probe::Probe;
@@ -377,7 +377,7 @@ impl Workload {
         let mut command = Command::new(program);
         command.env_clear().envs(ENVIRONMENT);
         if let Some(lines) = &self.lines {
-            command.envs(VARIABLES.map(|name| (name, lines.path())));
+            command.envs(lines.variables());
         }
         command.envs(&config.env).stdin(Stdio::null());
         command.current_dir(config.directory.as_deref().unwrap_or("/"));
