@@ -27,7 +27,9 @@ type == "init" { answer("") }
 type == "topology" { neighbor = other; answer("") }
 type == "echo" { answer(",\"echo\":" (wrong ? "\"what?\"" : value("echo"))) }
 type == "generate" { answer(",\"id\":" (wrong ? "" : ++made) length(me) "000" substr(me, 3, 1)) }
-type == "read" { answer(",\"messages\":[" told "],\"value\":" (workload == "g-set" ? "[" told "]" : sum + 0)) }
+type == "read" {
+    answer(",\"messages\":[" told "],\"value\":" (workload == "g-set" ? "[" told "]" : sum + 0))
+}
 type == "broadcast" || type == "add" || type == "pass" {
     field = type == "pass" || type == "broadcast" ? "message" : workload == "g-set" ? "element" : "delta"
     update = value(field)
