@@ -24,7 +24,7 @@ use frame::{Frame, Framer};
 use repair::repair;
 
 /// The variables that name the pipe. The first is Antithesis's.
-pub const VARIABLES: [&str; 2] = ["ANTITHESIS_SDK_LOCAL_OUTPUT", "CHAOSRUN_SDK_LOCAL_OUTPUT"];
+const VARIABLES: [&str; 2] = ["ANTITHESIS_SDK_LOCAL_OUTPUT", "CHAOSRUN_SDK_LOCAL_OUTPUT"];
 
 /// The variable that names the pipe's directory, for programs that follow Antithesis's format without an SDK.
 const DIRECTORY_VARIABLE: &str = "ANTITHESIS_OUTPUT_DIR";
@@ -69,11 +69,6 @@ impl Lines {
     pub fn variables(&self) -> impl Iterator<Item = (&str, &str)> {
         let paths = VARIABLES.into_iter().map(|name| (name, &*self.path));
         paths.chain([(DIRECTORY_VARIABLE, &*self.directory)])
-    }
-
-    /// Where programs find it.
-    pub fn path(&self) -> &str {
-        &self.path
     }
 
     /// What becomes readable when a program writes.
