@@ -47,7 +47,9 @@ pub(super) fn run(recorded: &Recorded, file: Option<PathBuf>) -> Result<Exit, Fa
     let file = file.ok_or_else(|| missing(Path::new(&recording.file)))?;
     let out = reproduce::beside(path, "current");
     let options = Options::of_current(recorded, recording.tape.seed(), out);
-    let Some(mut all) = options.select(std::slice::from_ref(&file))? else {
+    let Some(mut all) =
+        options.select_with(std::slice::from_ref(&file), recording.plan.model, None)?
+    else {
         return Ok(Exit::InvalidScenario);
     };
     let found = (all.iter()).position(|one| is_version_of(&one.compiled.plan, &recording.plan));

@@ -12,10 +12,11 @@ use super::stdio::{print_annotations, write_unfiltered};
 use crate::artifact::HostFiles;
 use crate::artifact::{Progress, Store};
 use crate::outcome::text::{inert, inert_colored};
-use crate::plan::{Compiled, compile};
+use crate::plan::{Compiled, compile_with_model};
 use crate::scenario::codes;
 use crate::scenario::diag::{Diag, Rendering, Severity, render};
 use crate::scenario::source::{Sources, Span};
+use crate::scenario::vocab::NEWEST_MODEL;
 
 /// How messages are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -80,9 +81,18 @@ impl Checked {
 /// was found in a folder; if no other of the files includes it, there is a warning, since a scenario whose
 /// name was forgotten looks like that.
 pub(super) fn check_all(files: &[Found], presence_only: bool) -> Vec<Checked> {
+    check_all_with_model(files, presence_only, NEWEST_MODEL)
+}
+
+/// As [`check_all`], with the machine model of scenarios that name none.
+pub(super) fn check_all_with_model(
+    files: &[Found],
+    presence_only: bool,
+    model: u32,
+) -> Vec<Checked> {
     let mut all: Vec<Checked> = files
         .iter()
-        .map(|file| check(file, presence_only))
+        .map(|file| check(file, presence_only, model))
         .collect();
     let included: BTreeSet<PathBuf> = all.iter().flat_map(|one| one.included.clone()).collect();
     for one in all.iter_mut().filter(|one| one.fragment) {
@@ -104,7 +114,7 @@ fn identity(path: &Path) -> PathBuf {
 }
 
 /// Reads a scenario and plans it.
-fn check(file: &Found, presence_only: bool) -> Checked {
+fn check(file: &Found, presence_only: bool, model: u32) -> Checked {
     let mut loaded = super::files::load(file);
     let files = HostFiles {
         kernels: if presence_only {
@@ -117,7 +127,7 @@ fn check(file: &Found, presence_only: bool) -> Checked {
     let plans: Vec<Compiled> = loaded
         .scenarios
         .iter()
-        .map(|s| compile(s, &loaded.sources, &files, &mut loaded.diags))
+        .map(|s| compile_with_model(s, &loaded.sources, &files, &mut loaded.diags, model))
         .collect();
     let plans = if loaded.diags.has_errors() {
         Vec::new()

@@ -208,7 +208,7 @@ impl Finding<'_> {
             say(&format!("chaosrun: kept as {}", file.display()));
         }
         let folder = findings.create(self.number).or_exit(Exit::HostCannot)?;
-        // If minimising was interrupted this time, an earlier result is at least as good.
+        // If minimizing was interrupted this time, an earlier result is at least as good.
         let earlier = smallest.is_none().then(|| self.earlier(findings)).flatten();
         let new = || (self.text(&folder, difference, smallest), difference.seed);
         let (text, seed) = earlier.unwrap_or_else(new);
@@ -360,7 +360,7 @@ impl Finding<'_> {
                         .push(format!("`{}` {}", self.property, smallest.claim()));
                 }
             } else if interrupt::is_set() {
-                let note = "chaosrun was interrupted; the finding was not minimised this time";
+                let note = "chaosrun was interrupted; the finding was not minimized this time";
                 report.notes.push(note.to_owned());
             }
             return;

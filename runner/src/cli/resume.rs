@@ -148,24 +148,22 @@ fn rebuilt(
     // The checkpoint names the scenario, and both may be somebody else's.
     let store = inputs::store_for_stored_plans()?;
     let file = named_in(&saved.folder, &saved.file);
-    let Some(all) = options.select_with(&[file], Some(&store))? else {
-        return Ok(Err(Exit::InvalidScenario));
-    };
-    if all.is_empty() {
-        return Ok(Err(nothing_selected()));
+    let mut found = None;
+    // The checkpoint has only the plan's hash, which covers the model.
+    for model in 1..=NEWEST_MODEL {
+        let files = std::slice::from_ref(&file);
+        let Some(all) = options.select_with(files, model, Some(&store))? else {
+            return Ok(Err(Exit::InvalidScenario));
+        };
+        if all.is_empty() {
+            return Ok(Err(nothing_selected()));
+        }
+        found = (all.into_iter()).find(|one| hash_of(&one.compiled.plan) == saved.plan);
+        if found.is_some() {
+            break;
+        }
     }
-    let is_it = |mut one: Selected| {
-        // The checkpoint has only the plan's hash, which covers the model.
-        let found = (1..=NEWEST_MODEL).any(|model| {
-            one.compiled.plan.model = model;
-            hash_of(&one.compiled.plan) == saved.plan
-        });
-        found.then_some(one)
-    };
-    let selected = all
-        .into_iter()
-        .find_map(is_it)
-        .ok_or_else(|| other(saved))?;
+    let selected = found.ok_or_else(|| other(saved))?;
     // The plan does not cover init. With another one the findings would not show again, and be replaced.
     let images = run::images_in(&store, std::slice::from_ref(&selected))?.concat();
     for entry in fs::read_dir(folder.join("findings"))

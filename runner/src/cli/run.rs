@@ -10,7 +10,7 @@ use chaosrun_vmm::world::Boots;
 
 use super::artifact::open_store;
 use super::boots::BootMode;
-use super::diagnostics::{Checked, Messages, check_all};
+use super::diagnostics::{Checked, Messages, check_all_with_model};
 use super::inputs::Bundler;
 use super::out::finding_dirs::FindingDirs;
 use super::out::{Places, Unwritable};
@@ -36,6 +36,7 @@ use crate::property::Tally;
 use crate::recording::Snapshot;
 use crate::report::terminal;
 use crate::scenario::diag::Severity;
+use crate::scenario::vocab::NEWEST_MODEL;
 
 /// Run scenarios, judge them, and write reports.
 #[derive(Debug, clap::Args)]
@@ -217,16 +218,18 @@ impl Options {
 
     /// Reads the files and selects plans. None if a scenario is invalid, which has been shown.
     pub(super) fn select(&self, files: &[PathBuf]) -> Result<Option<Vec<Selected>>, Failure> {
-        self.select_with(files, None)
+        self.select_with(files, NEWEST_MODEL, None)
     }
 
-    /// As [`Options::select`], with another store than the default one for what has to be fetched first.
+    /// As [`Options::select`], for comparison with a stored plan: with its machine `model` as the default,
+    /// and optionally with another store for what has to be fetched first.
     pub(super) fn select_with(
         &self,
         files: &[PathBuf],
+        model: u32,
         store: Option<&Store>,
     ) -> Result<Option<Vec<Selected>>, Failure> {
-        let selected = self.compile(files, false)?;
+        let selected = self.compile(files, model, false)?;
         let lacks = |one: &&Selected| lacks_artifacts(&one.compiled.plan);
         let lacking: Vec<&Selected> = selected.iter().flatten().filter(lacks).collect();
         if lacking.is_empty() {
@@ -237,15 +240,20 @@ impl Options {
             let one = std::slice::from_ref(one);
             store.map_or_else(|| images(one), |store| images_in(store, one))?;
         }
-        self.compile(files, true)
+        self.compile(files, model, true)
     }
 
     /// The same with what the cache has now. Warnings are not shown `again`.
-    fn compile(&self, files: &[PathBuf], again: bool) -> Result<Option<Vec<Selected>>, Failure> {
+    fn compile(
+        &self,
+        files: &[PathBuf],
+        model: u32,
+        again: bool,
+    ) -> Result<Option<Vec<Selected>>, Failure> {
         let selector = self.selection.parse().or_exit(Exit::Usage)?;
         let mut all = Vec::new();
         let mut valid = true;
-        for checked in check_all(&files::find(files)?, false) {
+        for checked in check_all_with_model(&files::find(files)?, false, model) {
             valid &= checked.count(Severity::Error) == 0;
             if !(again && valid) && self.messages.show(&checked).is_err() {
                 return Ok(None);

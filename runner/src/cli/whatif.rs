@@ -286,7 +286,7 @@ impl Args {
 /// The scenario in a file that stands for the one of a plan; none if it has mistakes, which have been shown.
 fn edited(file: &Path, plan: &Plan) -> Result<Option<Selected>, Failure> {
     let options = Options::of_one(None, Selection::default());
-    let Some(mut all) = options.select(&[file.to_owned()])? else {
+    let Some(mut all) = options.select_with(&[file.to_owned()], plan.model, None)? else {
         return Ok(None);
     };
     let same = all.iter().position(|one| {

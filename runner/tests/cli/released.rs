@@ -1,6 +1,7 @@
 //! Files that released versions wrote (`../released`, made by its `make.sh`) keep working.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
@@ -265,6 +266,53 @@ fn a_search_continues_with_its_findings_after_it_was_moved() {
     assert!(first(&before).is_object());
     assert_eq!(first(&after), first(&before));
     assert_replayed(&world.run(&["reproduce", "archive/moved/findings/001"]));
+}
+
+#[test]
+fn a_search_continues_although_newer_models_lower_its_scenario_differently() {
+    let world = project("678e370");
+    // From model 2 on, this file is executable in the guest, which changes the plan.
+    let executable = fs::Permissions::from_mode(0o755);
+    fs::set_permissions(world.path("guest.elf"), executable).unwrap();
+    world.edit(
+        "scenario.kdl",
+        "speed 10",
+        "speed 10; file \"/x\" from=\"guest.elf\"",
+    );
+    world.edit("scenario.kdl", "ready ", "model 1; ready ");
+    let search = [
+        "explore",
+        "scenario.kdl",
+        "--out=old",
+        "--rounds=1",
+        "--branches=2",
+    ];
+    assert_exit(&world.run(&search), 1, &[]);
+    // The release knew neither the key nor the file.
+    world.edit("scenario.kdl", "model 1; ", "");
+    fs::remove_file(world.path("old/start.snap")).unwrap();
+    assert_exit(&world.run(&["resume", "old", "--rounds=2"]), 1, &[]);
+}
+
+#[test]
+fn the_output_folder_of_a_release_can_be_used_again() {
+    let world = project("678e370");
+    let finding = |folder: &str| fs::read(world.path(folder).join("001/recording.crr")).unwrap();
+    let before = finding("search/findings");
+    let search = [
+        "explore",
+        "scenario.kdl",
+        "--out=search",
+        "--rounds=1",
+        "--branches=2",
+    ];
+    assert_exit(&world.run(&search), 1, &["earlier-1"]);
+    assert!(finding("search/earlier-1") == before);
+    assert_exit(
+        &world.run(&["resume", "search/earlier-1", "--rounds=3"]),
+        1,
+        &[],
+    );
 }
 
 #[test]

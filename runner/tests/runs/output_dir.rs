@@ -117,7 +117,7 @@ fn findings_survive_everything_but_a_request_to_discard_them() {
     fs::rename(place.path(default), place.path("out")).unwrap();
     assert_eq!(finding(first.clone()), found);
 
-    // A resumed search that is killed, and one that is interrupted before it can minimise.
+    // A resumed search that is killed, and one that is interrupted before it can minimize.
     for signal in ["KILL", "INT"] {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_chaosrun"));
         command.args(["resume", "out", "-j1", "--stop-after=0", "--rounds=100000"]);

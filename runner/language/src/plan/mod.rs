@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::scenario::diag::Diags;
 use crate::scenario::source::Sources;
+use crate::scenario::vocab::NEWEST_MODEL;
 use crate::scenario::{Loaded, Scenario};
 
 pub use artifacts::{Artifacts, NamesOnly};
@@ -75,7 +76,20 @@ pub fn compile(
     files: &dyn Artifacts,
     diags: &mut Diags,
 ) -> Compiled {
-    lower::lower(scenario, sources, files, diags)
+    compile_with_model(scenario, sources, files, diags, NEWEST_MODEL)
+}
+
+/// As [`compile`], with the machine model to use if the scenario names none. A scenario that is compared
+/// with a stored plan needs that plan's model, because models lower some keys differently.
+#[must_use]
+pub fn compile_with_model(
+    scenario: &Scenario,
+    sources: &Sources,
+    files: &dyn Artifacts,
+    diags: &mut Diags,
+    default_model: u32,
+) -> Compiled {
+    lower::lower(scenario, sources, files, diags, default_model)
 }
 
 /// Makes the plans of all scenarios of a file, if it has no errors.
@@ -84,7 +98,7 @@ pub fn compile_all(loaded: &mut Loaded, files: &dyn Artifacts) -> Vec<Compiled> 
     let plans: Vec<Compiled> = loaded
         .scenarios
         .iter()
-        .map(|s| lower::lower(s, &loaded.sources, files, &mut loaded.diags))
+        .map(|s| compile(s, &loaded.sources, files, &mut loaded.diags))
         .collect();
     if loaded.diags.has_errors() {
         Vec::new()

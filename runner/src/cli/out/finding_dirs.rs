@@ -109,7 +109,7 @@ impl<'a> FindingDirs<'a> {
     }
 
     /// Leaves the first `count` findings. Of the others, earlier ones move aside, and this invocation's
-    /// are deleted: they are drafts that minimising has merged.
+    /// are deleted: they are drafts that minimizing has merged.
     pub fn truncate(&self, count: usize) -> Result<(), Unwritable> {
         let surplus = self.untouched.borrow_mut().split_off(&(count + 1));
         self.move_aside(&Vec::from_iter(surplus))?;

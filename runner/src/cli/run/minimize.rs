@@ -1,4 +1,4 @@
-//! Running the minimiser on a recording, with the options that `run` has.
+//! Running the minimizer on a recording, with the options that `run` has.
 
 use std::path::{Path, PathBuf};
 

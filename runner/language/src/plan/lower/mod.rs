@@ -35,7 +35,6 @@ use crate::scenario::codes;
 use crate::scenario::diag::{Diag, Diags};
 use crate::scenario::source::{Source, Sources, Span, Spanned};
 use crate::scenario::suggest::{did_you_mean, one_of};
-use crate::scenario::vocab::NEWEST_MODEL;
 use crate::scenario::wording::clipped;
 
 /// What is known of a node while the rest refers to it.
@@ -82,8 +81,9 @@ pub(super) fn lower(
     sources: &Sources,
     files: &dyn Artifacts,
     diags: &mut Diags,
+    default_model: u32,
 ) -> Compiled {
-    let model = (scenario.body.unsigned("model")).map_or(NEWEST_MODEL, |model| model as u32);
+    let model = (scenario.body.unsigned("model")).map_or(default_model, |model| model as u32);
     let body = match compat::normalizes_line_ends(model) {
         true => line_ends::normalized(&scenario.body, sources),
         false => Cow::Borrowed(&scenario.body),
