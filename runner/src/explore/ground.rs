@@ -14,7 +14,7 @@ use super::kept::Kept;
 use super::search::{Branch, Search, Shown};
 use super::tree::{MomentId, Place};
 use crate::artifact::node_image::NodeImage;
-use crate::outcome::Verdict;
+use crate::outcome::{PropertyKind, Verdict};
 use crate::plan::Plan;
 use crate::property::Tally;
 use crate::run::campaign::{TaskError, guarded};
@@ -425,9 +425,19 @@ fn show(walked: Walked<'_>) -> (Arc<Moment<'_>>, Shown) {
     let undecided = verdicts
         .iter()
         .filter(|one| complete && one.verdict == Verdict::Inconclusive && !one.unreached);
+    // A history is checked only at the end, so one that stays undecided can hide any violation.
+    let unchecked_history = undecided
+        .clone()
+        .find(|one| {
+            matches!(
+                one.kind,
+                PropertyKind::Linearizable | PropertyKind::AppendList
+            )
+        })
+        .map(|one| format!("`{}` could not be decided: {}", one.name, one.reason));
     let shown = Shown {
         at_ns,
-        unjudged,
+        unjudged: unjudged.or(unchecked_history),
         undecided: undecided.map(|one| one.name.clone()).collect(),
         over: end.is_some(),
         complete,

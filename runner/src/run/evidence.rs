@@ -1,9 +1,10 @@
 //! Input from guests that could not be read. It may have been a violation, so such a run does not pass.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chaosrun_protocol::input::InputStatus;
 
+use crate::outcome::text::short_line;
 use crate::outcome::time::{counted, human_duration};
 use crate::outcome::{Origin, PropertyKind, Verdict};
 use crate::plan::Plan;
@@ -21,11 +22,15 @@ const STALLED_NS: u64 = 100_000_000;
 const GO_SDK_GAVE_UP: &str = "Failed to truncate file at /run/chaosrun/";
 /// The most incomplete objects that are tracked per node. Guests choose the names of their sources.
 const MAX_PARTIAL: usize = 1024;
+/// The most unchecked histories that are named.
+const MAX_UNCHECKED: usize = 8;
 
 /// What was lost so far, per node.
 #[derive(Debug, Clone)]
 pub(super) struct LostEvidence {
     nodes: Vec<NodeLosses>,
+    /// The histories that guests record and no property names.
+    unchecked: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -46,6 +51,7 @@ impl LostEvidence {
         });
         Self {
             nodes: nodes.collect(),
+            unchecked: BTreeSet::new(),
         }
     }
 
@@ -54,6 +60,29 @@ impl LostEvidence {
         let losses = &mut self.nodes[node];
         losses.count = losses.count.saturating_add(count);
         losses.first_cause.get_or_insert_with(|| cause.to_owned());
+    }
+
+    /// Takes note of a step of the history `name`.
+    pub fn history_step(&mut self, plan: &Plan, name: &str) {
+        let is_checked = plan.properties.iter().any(|property| {
+            matches!(&property.check,
+                Check::Linearizable { history, .. } | Check::AppendList { history, .. } if history == name)
+        });
+        if !is_checked && self.unchecked.len() < MAX_UNCHECKED && !self.unchecked.contains(name) {
+            self.unchecked.insert(name.to_owned());
+        }
+    }
+
+    /// A note for each history that nothing checks. The scenario did not ask for a check, so the verdict
+    /// stands.
+    pub fn unchecked_histories(&self) -> impl Iterator<Item = String> {
+        self.unchecked.iter().map(|name| {
+            format!(
+                "the history `{}` was recorded but not checked; name it in a `linearizable` or \
+                 `append-list` property",
+                short_line(name)
+            )
+        })
     }
 
     /// Follows what a node reports about its programs' input. Returns the cause if lines were dropped.

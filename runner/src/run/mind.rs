@@ -474,6 +474,7 @@ impl<'a> Mind<'a> {
         };
         outcome.notes = notes(self.plan, &outcome);
         outcome.notes.extend(test_notes.unwrap_or_default());
+        outcome.notes.extend(self.lost.unchecked_histories());
         outcome
     }
 }

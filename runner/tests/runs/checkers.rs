@@ -1,8 +1,10 @@
 //! Checkers of histories, fed from inside a guest.
 
-use crate::program::{PROPERTY_FAILED, Place};
+use crate::output_dir::chaosrun;
+use crate::program::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Place};
 
-/// Records the same lost update in two histories, and a third history in which nothing completes.
+/// Records the same lost update in two histories, a third in which nothing completes, and one that no
+/// property names.
 const SCRIPT: &str = r#"
 chaosrun-guest ready
 for name in weak strong; do
@@ -13,28 +15,34 @@ for name in weak strong; do
 done
 chaosrun-guest history silent 1 invoke read x
 chaosrun-guest history silent 1 info read x
+chaosrun-guest history forgotten 1 invoke read x
 exec sleep 1000
 "#;
 
-#[test]
-fn histories_get_the_verdict_that_their_evidence_supports() {
-    let place = Place::new(&format!(
+fn client(script: &str, properties: &str) -> Place {
+    Place::new(&format!(
         r###"scenario "test" schema=1 {{
     kernel "tiny"
     guest "client" {{
         packages "busybox"
-        file "/run.sh" content=##"""{SCRIPT}"""##
+        file "/run.sh" content=##"""{script}"""##
         command "sh" "/run.sh"
     }}
     node "n" {{ guest "client"; memory "64MiB"; }}
     properties {{
-        append-list "weak" level="read-committed"
-        append-list "strong" level="snapshot-isolation"
-        linearizable "silent" model="register"
+        {properties}
     }}
     run duration="1s"
 }}"###
-    ));
+    ))
+}
+
+#[test]
+fn histories_get_the_verdict_that_their_evidence_supports() {
+    let properties = r#"append-list "weak" level="read-committed"
+        append-list "strong" level="snapshot-isolation"
+        linearizable "silent" model="register""#;
+    let place = client(SCRIPT, properties);
     let ran = place.run(&[]);
     ran.exits(PROPERTY_FAILED);
     ran.judges("append-list: weak", "pass");
@@ -43,9 +51,39 @@ fn histories_get_the_verdict_that_their_evidence_supports() {
             .contains("lost update")
     );
     ran.judges("linearizable: silent", "inconclusive");
+    ran.notes("`forgotten` was recorded but not checked");
+    assert_eq!(ran.stdout.matches("but not checked").count(), 1);
     let properties = ran.report()["properties"].as_array().unwrap();
     let weak = properties
         .iter()
         .find(|one| one["name"] == "append-list: weak");
     assert_eq!(weak.unwrap()["checked"], "2 transactions on 1 key");
+}
+
+#[test]
+fn a_search_does_not_pass_if_a_history_is_undecided_in_some_timelines() {
+    let script = r#"
+chaosrun-guest ready
+sleep 0.2
+chaosrun-guest history h 1 invoke read x
+[ "$(chaosrun-guest random 2)" = 0 ] || chaosrun-guest history h 1 ok read x null
+exec sleep 1000
+"#;
+    let place = client(script, r#"linearizable "h" model="register""#);
+    let seed = place.seed_that_exits(PASSED);
+    let search = [
+        "explore",
+        "test.kdl",
+        "--out=out",
+        "--mode=random",
+        "--rounds=1",
+        "--branches=16",
+    ];
+    let ran = chaosrun(&place, &[&search[..], &["--seed", &seed]].concat());
+    ran.exits(INCONCLUSIVE).judges("linearizable: h", "pass");
+    let error = ran.error("chaosrun::explore::unjudged");
+    assert!(
+        error.contains("`linearizable: h` could not be decided"),
+        "{error}"
+    );
 }

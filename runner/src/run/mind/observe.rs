@@ -144,6 +144,9 @@ impl Mind<'_> {
             _ => {}
         }
         for kind in kinds {
+            if let ObservationKind::History(step) = &kind {
+                self.lost.history_step(self.plan, &step.history);
+            }
             if let ObservationKind::Event { name, .. }
             | ObservationKind::Publish { key: name, .. } = &kind
             {

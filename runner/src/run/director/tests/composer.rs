@@ -184,7 +184,8 @@ fn finally_does_not_run_after_a_killed_driver_from_model_2_on() {
 #[test]
 fn a_check_that_does_not_finish_is_inconclusive_with_the_cause() {
     let quiet = r#"quiet "10s""#;
-    let cases: [(&str, &[(&str, u64)], &str); 6] = [
+    type Commands<'a> = &'a [(&'a str, u64)];
+    let cases: [(&str, Commands<'_>, &str); 6] = [
         (
             "",
             &[("serial_driver_a", 1), ("eventually_a", 1)],
