@@ -6,6 +6,8 @@ use std::str::FromStr;
 use super::progress::say;
 use crate::filter::Seeds;
 use crate::outcome::model::Report;
+use crate::plan::Plan;
+use crate::plan::property::Check;
 use crate::run::{End, Outcome};
 
 /// The value of `--seeds`.
@@ -35,25 +37,34 @@ impl SeedsArg {
     }
 }
 
-/// A digest of all that was observed of a run, with its timing. `None` if the run was cut short.
+/// A digest of what was observed of a run: its faults with their times, its other events in order, its
+/// traffic counters and its collected files. `None` if the run was cut short.
 ///
-/// State hashes would not do: they differ as soon as a guest's kernel holds other random bytes, even if
-/// no program ever uses them.
-pub(super) fn behaviour(outcome: &Outcome) -> Option<blake3::Hash> {
+/// State hashes and exact times would not do. They differ as soon as a guest's kernel has other random
+/// bytes and lays out memory differently, even if no program behaves differently.
+pub(super) fn behaviour(plan: &Plan, outcome: &Outcome) -> Option<blake3::Hash> {
     if matches!(outcome.end, End::Stopped(_)) {
         return None;
     }
     let mut hasher = blake3::Hasher::new();
     let mut buffered = std::io::BufWriter::new(&mut hasher);
-    serde_json::to_writer(&mut buffered, &outcome.events).ok()?;
-    drop(buffered);
-    let files = outcome.files.iter().map(|file| &file.bytes);
-    for bytes in outcome.consoles.iter().chain(files) {
-        hasher.update(blake3::hash(bytes).as_bytes());
+    for event in &outcome.events {
+        // The record of a fault has its own time.
+        serde_json::to_writer(&mut buffered, &(&event.node, &event.kind)).ok()?;
     }
-    hasher.update(&outcome.end_ns.to_le_bytes());
-    if !outcome.events_dropped.is_empty() {
-        // The runs may differ in what was not kept.
+    serde_json::to_writer(&mut buffered, &outcome.counters.networks).ok()?;
+    drop(buffered);
+    for file in &outcome.files {
+        hasher.update(blake3::hash(&file.bytes).as_bytes());
+    }
+    let has_history = plan.properties.iter().any(|property| {
+        matches!(
+            property.check,
+            Check::Linearizable { .. } | Check::AppendList { .. }
+        )
+    });
+    if has_history || !outcome.events_dropped.is_empty() {
+        // The runs may differ in what is not among the events.
         hasher.update(&outcome.chain.last()?.chain.to_le_bytes());
     }
     Some(hasher.finalize())
@@ -73,15 +84,14 @@ pub(super) fn note_repeats(reports: &mut [Report], behaviours: &[Option<blake3::
         if first != seed {
             repeats += 1;
             report.notes.push(format!(
-                "seed {seed} made no difference: the run is identical to that of seed {first}"
+                "seed {seed} made no difference to what was observed: the same faults and output as seed {first}"
             ));
         }
     }
     if repeats > 0 {
         say(&format!(
-            "chaosrun: {repeats} of {} seeds made no difference: they had the same events at the same \
-             times as an earlier seed. Seeds matter with random faults, network jitter or programs that \
-             use randomness",
+            "chaosrun: {repeats} of {} seeds made no difference to what was observed. Seeds matter with \
+             random faults, network jitter or programs that use randomness",
             reports.len()
         ));
     }

@@ -332,7 +332,7 @@ impl Sweep<'_> {
                 });
                 written.failures.extend(done.err());
                 if self.seeds.len() > 1 {
-                    behaviour = seeds::behaviour(outcome);
+                    behaviour = seeds::behaviour(&self.selected.compiled.plan, outcome);
                 }
             }
             trim(outcome);

@@ -177,7 +177,7 @@ fn seeds_that_make_no_difference_are_reported() {
     let ran = place.run(&["--seeds", "1..3"]);
     ran.exits(PASSED).says("2 of 3 seeds made no difference");
     let notes = ran.reports()[2]["notes"].to_string();
-    assert!(notes.contains("identical to that of seed 1"), "{notes}");
+    assert!(notes.contains("output as seed 1"), "{notes}");
     place.run(&["--seeds", "20"]).says("`--seeds 1..20`");
 
     let faults = r#"faults { between "10ms" "200ms" { pause "bad" for="20ms"; }; }"#;
