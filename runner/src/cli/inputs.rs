@@ -11,7 +11,7 @@ use thiserror::Error;
 use super::artifact::open_store;
 use super::progress::say;
 use super::sweep::Selected;
-use super::{Exit, Failure, engines};
+use super::{Exit, Failure, engines, files};
 use crate::artifact::node_image::{NodeImage, node_images};
 use crate::artifact::provenance::{self, DebugProgram, Provenance};
 use crate::artifact::{ArtifactError, Store};
@@ -29,12 +29,11 @@ const ALLOW_BUILD: &str = "CHAOSRUN_ALLOW_BUILD";
 /// so neither `build` commands nor cargo run for it.
 pub(super) fn store_for_stored_plans() -> Result<Store, Failure> {
     let store = open_store()?;
-    Ok(
-        match std::env::var_os(ALLOW_BUILD).is_some_and(|value| value == "1") {
-            true => store,
-            false => store.without_commands(),
-        },
-    )
+    let is_allowed = std::env::var_os(ALLOW_BUILD).is_some_and(|value| value == "1");
+    Ok(match is_allowed && !files::no_build() {
+        true => store,
+        false => store.without_commands(),
+    })
 }
 
 /// The restored inputs of a recorded run.

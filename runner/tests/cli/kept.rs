@@ -111,7 +111,7 @@ fn a_snapshot_is_taken_of_a_kernel() {
     let late = world.run(&["snapshot", "take", guest, "--at", "1s", "-o", "kept"]);
     assert_exit(&late, 2, &["before it could be kept: powered off"]);
     let again = world.run(&["snapshot", "take", "kept", "--at", "1s", "-o", "other"]);
-    assert_exit(&again, 2, &["`chaosrun boot kept` goes on"]);
+    assert_exit(&again, 2, &["`chaosrun boot kept` resumes it"]);
     let on = world.run(&["boot", "kept"]);
     assert_exit(&on, 0, &["10000000 of them by an earlier run"]);
     assert_eq!(
@@ -131,7 +131,7 @@ fn files_that_do_not_go_on_are_refused_by_name() {
     let other = world.run(&["boot", "kept", "--memory", "1GiB"]);
     assert_exit(&other, 2, &["`--memory <SIZE>` is for a new machine"]);
     let run = world.run(&["run", "--from", "kept"]);
-    assert_exit(&run, 2, &["`chaosrun boot kept` goes on from there"]);
+    assert_exit(&run, 2, &["`chaosrun boot kept` resumes it"]);
     let good = fs::read(world.path("kept")).unwrap();
     for at in [8, 20, 60, good.len() / 2, good.len() - 1] {
         let mut bad = good.clone();
