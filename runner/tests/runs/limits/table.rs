@@ -318,6 +318,16 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
         "MAX_BYTES",
     ),
     (
+        "steps to order the operations on one key",
+        "judge/src/property/linearizable/mod.rs",
+        "MAX_STEPS",
+    ),
+    (
+        "dependencies on appends that were never read",
+        "judge/src/property/append_list/anomalies.rs",
+        "MAX_TAIL_EDGES",
+    ),
+    (
         "cases of a uniqueness property",
         "judge/src/property/unique.rs",
         "MAX_CASES",

@@ -51,10 +51,11 @@ use register::{Edge, Limits, Op};
 use values::{Meaning, Values};
 
 const KIND: PropertyKind = PropertyKind::Linearizable;
+const MAX_STEPS: u64 = 20_000_000;
 /// How far the search for an order of the operations on one object may go. A step takes up to
 /// half a microsecond; the configurations of a moment take less than 4 MiB.
 pub const LIMITS: Limits = Limits {
-    steps: 20_000_000,
+    steps: MAX_STEPS,
     configs: 20_000,
     thrifty: false,
     ahead: true,
