@@ -201,7 +201,7 @@ fn held(out: &mut String, report: &Report, style: Style, max_listed: usize) {
     out.push('\n');
     let listed = &measured[..measured.len().min(max_listed)];
     let width = listed.iter().map(|one| name(one).chars().count()).max();
-    let width = width.unwrap_or(0).min(32);
+    let width = width.unwrap_or(0).min(40);
     for property in listed {
         let line = format!(
             "{:<width$}  {}",
