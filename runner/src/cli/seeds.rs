@@ -84,7 +84,8 @@ pub(super) fn note_repeats(reports: &mut [Report], behaviours: &[Option<blake3::
         if first != seed {
             repeats += 1;
             report.notes.push(format!(
-                "seed {seed} made no difference to what was observed: the same faults and output as seed {first}"
+                "seed {seed} made no difference to what was observed: the same faults and output as \
+                 seed {first}"
             ));
         }
     }
