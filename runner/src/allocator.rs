@@ -15,9 +15,9 @@ use mimalloc::{MiMalloc, sys};
 use rustix::process::{Resource, getrlimit};
 
 #[global_allocator]
-static ALLOCATOR: Allocator = Allocator;
+static ALLOCATOR: ReserveAllocator = ReserveAllocator;
 
-static RESERVE: Mutex<Reserve> = Mutex::new(Reserve {
+static RESERVE: Mutex<AddressReserve> = Mutex::new(AddressReserve {
     address: None,
     bytes: 0,
 });
@@ -27,16 +27,16 @@ static RESERVE_SPENT: AtomicBool = AtomicBool::new(false);
 static FAILED: AtomicBool = AtomicBool::new(false);
 
 /// Addresses that count towards the limits of the process but are never touched.
-struct Reserve {
+struct AddressReserve {
     address: Option<usize>,
     bytes: usize,
 }
 
-struct Allocator;
+struct ReserveAllocator;
 
 // SAFETY: every block comes from mimalloc and returns to it. A failed call changes nothing, so it can be
 // repeated.
-unsafe impl GlobalAlloc for Allocator {
+unsafe impl GlobalAlloc for ReserveAllocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller's promise.
@@ -86,7 +86,7 @@ fn retry(allocate: &dyn Fn() -> *mut u8) -> *mut u8 {
     block
 }
 
-fn reserve() -> MutexGuard<'static, Reserve> {
+fn reserve() -> MutexGuard<'static, AddressReserve> {
     RESERVE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -10,7 +10,7 @@ use kdl::{
 };
 use serde_json::Value;
 
-use crate::outcome::event::Fault;
+use crate::outcome::event::InjectedFault;
 use crate::outcome::text;
 use crate::scenario::units::duration;
 use crate::scenario::vocab::{Family, FaultKind};
@@ -19,11 +19,11 @@ const INDENT: &str = "    ";
 /// Longer lines of a comment are cut, in characters.
 const MAX_COMMENT_CHARS: usize = 2_000;
 
-/// A node and its layout. It is displayed on one line; [`Node::into_file`] uses several.
+/// A node and its layout. It is displayed on one line; [`NodeBuilder::into_file`] uses several.
 #[derive(Debug, Clone)]
-pub(crate) struct Node {
+pub(crate) struct NodeBuilder {
     node: KdlNode,
-    children: Vec<Node>,
+    children: Vec<NodeBuilder>,
     /// Whether the children stay on the node's line.
     inline: bool,
     blank_line_before: bool,
@@ -31,7 +31,7 @@ pub(crate) struct Node {
     verbatim: Option<String>,
 }
 
-impl Node {
+impl NodeBuilder {
     pub fn new(name: &str) -> Self {
         Self {
             node: KdlNode::new(name),
@@ -149,7 +149,7 @@ impl Node {
     }
 }
 
-impl fmt::Display for Node {
+impl fmt::Display for NodeBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.within_line("", "").fmt(f)
     }
@@ -199,13 +199,13 @@ fn scalar(value: Value) -> KdlValue {
 }
 
 /// A recorded fault as a scenario declares it, with every random choice spelled out.
-pub(crate) fn fault(fault: &Fault) -> Node {
+pub(crate) fn fault(fault: &InjectedFault) -> NodeBuilder {
     /// Details that are children, or that only describe what happened.
     const NOT_PROPERTIES: [&str; 5] = ["sides", "command", "source", "lasted_ns", "why"];
     let section = FaultKind::from_name(&fault.name).map(FaultKind::section);
     let (details, targets) = (&fault.details.named, &fault.affected_nodes);
     let sides = details.get("sides").and_then(Value::as_array);
-    let mut node = Node::new(&fault.name).inline();
+    let mut node = NodeBuilder::new(&fault.name).inline();
     if sides.is_none() {
         node = if fault.class == Family::Network.name() {
             node.prop("from", targets.join(","))
@@ -225,8 +225,9 @@ pub(crate) fn fault(fault: &Fault) -> Node {
     }
     // Generators give even instantaneous faults a duration, which the language would refuse.
     let lasts = section.is_none_or(|section| section.key("for", false).is_some());
-    let list =
-        |name, words: &Value| Node::new(name).args(words.as_array().cloned().unwrap_or_default());
+    let list = |name, words: &Value| {
+        NodeBuilder::new(name).args(words.as_array().cloned().unwrap_or_default())
+    };
     node.prop("for", fault.max_duration_ns.filter(|_| lasts).map(duration))
         .children(details.get("command").map(|words| list("command", words)))
         .children(sides.into_iter().flatten().map(|side| list("side", side)))
@@ -251,14 +252,14 @@ mod tests {
 
     #[test]
     fn blocks_are_indented_and_inline_children_are_separated() {
-        let sides = ["a", "b"].map(|name| Node::new("side").arg(name));
-        let inner = Node::new("partition")
+        let sides = ["a", "b"].map(|name| NodeBuilder::new("side").arg(name));
+        let inner = NodeBuilder::new("partition")
             .prop("one-way", true)
             .prop("for", None::<u64>);
-        let file = Node::new("scenario")
-            .child(Node::new("model").arg(2))
+        let file = NodeBuilder::new("scenario")
+            .child(NodeBuilder::new("model").arg(2))
             .child(
-                Node::new("faults")
+                NodeBuilder::new("faults")
                     .after_blank_line()
                     .child(inner.children(sides).inline()),
             )
@@ -286,8 +287,8 @@ scenario {
 
         #[test]
         fn any_text_stays_in_its_comment_or_string(comment in any_text(), value in any_text()) {
-            let command = Fault::new("exec", "process", &[&value]).with("command", vec![value.clone()]);
-            let node = Node::new("scenario").prop("name", value.as_str()).child(fault(&command));
+            let command = InjectedFault::new("exec", "process", &[&value]).with("command", vec![value.clone()]);
+            let node = NodeBuilder::new("scenario").prop("name", value.as_str()).child(fault(&command));
             let file = node.into_file(&format!("{comment}guest build=injected"));
 
             let mut diags = Diags::default();

@@ -6,9 +6,9 @@
 mod allocator;
 pub mod artifact;
 pub mod cli;
+pub mod crash_report;
 pub mod dashboard;
 pub mod debug;
-pub mod defect;
 pub mod explore;
 pub mod filter;
 mod kdl_writer;

@@ -5,7 +5,7 @@
 use std::time::{Duration, Instant};
 
 use chaosrun_vmm::engine::{EngineKind, EngineOptions};
-use chaosrun_vmm::machine::{Machine, MachineConfig, MachineError, Stop};
+use chaosrun_vmm::machine::{Machine, MachineConfig, MachineError, MachineStop};
 use chaosrun_vmm::time::VirtTime;
 
 const ENTRY: u64 = 0x10_0000;
@@ -209,7 +209,10 @@ fn run(engine: EngineKind, code: &[u8]) -> Duration {
         timed(|| {
             let stop = machine.run_until(VirtTime(60_000_000_000)).unwrap();
             assert!(
-                matches!(stop, Stop::PowerOff | Stop::TripleFault { .. }),
+                matches!(
+                    stop,
+                    MachineStop::PowerOff | MachineStop::TripleFault { .. }
+                ),
                 "{stop}"
             );
         })

@@ -5,7 +5,7 @@ use std::io;
 /// A processor of the host that a thread can't be bound to.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot bind to processor {cpu} of this host")]
-pub struct NoProcessor {
+pub struct AffinityError {
     /// Its number.
     pub cpu: u32,
     /// What the operating system says.
@@ -16,8 +16,8 @@ pub struct NoProcessor {
 ///
 /// # Errors
 /// If there is no such processor, or it is not ours to use.
-pub fn pin_thread(cpu: u32) -> Result<(), NoProcessor> {
-    system::set(&[cpu]).map_err(|source| NoProcessor { cpu, source })
+pub fn pin_thread(cpu: u32) -> Result<(), AffinityError> {
+    system::set(&[cpu]).map_err(|source| AffinityError { cpu, source })
 }
 
 /// Tries whether a thread of this process can be bound to each of `cpus`. The calling thread is bound
@@ -25,10 +25,10 @@ pub fn pin_thread(cpu: u32) -> Result<(), NoProcessor> {
 ///
 /// # Errors
 /// If one of the processors does not exist, or is not ours to use.
-pub fn check(cpus: &[u32]) -> Result<(), NoProcessor> {
+pub fn check(cpus: &[u32]) -> Result<(), AffinityError> {
     for &cpu in cpus {
         // One by one, since the host ignores what it does not have of several.
-        let bound = Bound::new(&[cpu]).map_err(|source| NoProcessor { cpu, source })?;
+        let bound = AffinityGuard::new(&[cpu]).map_err(|source| AffinityError { cpu, source })?;
         drop(bound);
     }
     Ok(())
@@ -36,28 +36,28 @@ pub fn check(cpus: &[u32]) -> Result<(), NoProcessor> {
 
 /// Holds the calling thread on some of the host's processors for as long as it lives.
 #[must_use = "the thread is bound only as long as this lives"]
-pub(crate) struct Bound {
+pub(crate) struct AffinityGuard {
     /// Where the thread may run otherwise; none if it was not bound at all.
-    before: Option<system::Set>,
+    previous: Option<system::Set>,
 }
 
-impl Bound {
+impl AffinityGuard {
     /// Binds the calling thread to `cpus`. For none nothing is done, and no system call made.
     pub(crate) fn new(cpus: &[u32]) -> io::Result<Self> {
         if cpus.is_empty() {
-            return Ok(Self { before: None });
+            return Ok(Self { previous: None });
         }
         let before = system::get()?;
         system::set(cpus)?;
         Ok(Self {
-            before: Some(before),
+            previous: Some(before),
         })
     }
 }
 
-impl Drop for Bound {
+impl Drop for AffinityGuard {
     fn drop(&mut self) {
-        if let Some(before) = &self.before {
+        if let Some(before) = &self.previous {
             // It was allowed before. Where the host has changed its mind meanwhile, the thread stays
             // where it is, which only costs speed.
             let _ = system::restore(before);
@@ -142,7 +142,7 @@ mod tests {
     fn a_thread_is_bound_for_as_long_as_the_guard_lives() {
         let before = allowed();
         let last = *before.last().unwrap();
-        let bound = Bound::new(&[last]).unwrap();
+        let bound = AffinityGuard::new(&[last]).unwrap();
         assert_eq!(allowed(), [last]);
         drop(bound);
         assert_eq!(allowed(), before);
@@ -151,14 +151,14 @@ mod tests {
     #[test]
     fn a_thread_that_is_bound_to_nothing_stays_as_it_is() {
         let before = allowed();
-        let bound = Bound::new(&[]).unwrap();
+        let bound = AffinityGuard::new(&[]).unwrap();
         assert_eq!(allowed(), before);
         drop(bound);
         assert_eq!(allowed(), before);
     }
 
     #[test]
-    fn a_processor_that_the_host_lacks_is_found_among_others_and_binds_nothing() {
+    fn check_reports_a_missing_cpu_and_keeps_the_affinity() {
         let before = allowed();
         // The last number of a set, and one behind it.
         for missing in [1023, 4095] {

@@ -11,7 +11,7 @@
 //! | [`machine`] | one machine: boot, ACPI, bus, interrupts, scheduler, state hash |
 //! | [`engine`], [`devices`] | what executes instructions; what they reach outside of RAM |
 //! | [`ram`], [`disk`], [`dlog`] | what machines stand on |
-//! | [`time`], [`tape`], [`model`], [`sealed`], [`affinity`], [`last_words`], `shelf`, `tree`, `invariant` | what everything stands on |
+//! | [`time`], [`tape`], [`model`], [`envelope`], [`affinity`], [`panic_context`], `shelf`, `tree`, `invariant` | what everything stands on |
 //!
 //! Below all of them lie the crates `chaosrun-x86`, the processor, and `chaosrun-protocol`, the words that
 //! guests speak. Tests keep to the same order: one that needs a machine is a test of the machine.
@@ -21,19 +21,19 @@ pub mod devices;
 pub mod disk;
 pub mod dlog;
 pub mod engine;
+pub mod envelope;
 mod invariant;
-pub mod last_words;
 pub mod machine;
 pub mod model;
+mod page_store;
+pub mod panic_context;
+mod radix_tree;
 pub mod ram;
-pub mod sealed;
-mod shelf;
 pub mod tape;
 pub mod time;
-mod tree;
 pub mod world;
 
-pub use chaosrun_x86::{Activity, CpuModel, CpuState, Watched, WatchedData};
+pub use chaosrun_x86::{ActivityState, CpuModel, CpuState, WatchSet, Watchpoint};
 
 /// The hash of the sources of which these machines were made. Others may do something else, so that what
 /// follows from how machines behave is for the same ones only.

@@ -6,7 +6,7 @@
 //! shifts no other; decision K depends on the key, on K and on the range asked for alone, so that an
 //! override shifts no later decision.
 //!
-//! A tape can have another seed for all decisions of one [`Topic`]. Whoever goes on from a checkpoint with
+//! A tape can have another seed for all decisions of one [`StreamTopic`]. Whoever goes on from a checkpoint with
 //! such a tape tries other faults, for instance, while guests draw the same random numbers as before.
 //!
 //! The generator is ChaCha8. A decision takes 64 bits at word `2 K` of the key's ChaCha stream 0;
@@ -30,7 +30,7 @@ const KEY_CONTEXT: &str = "chaosrun 2026 decision tape: stream key";
 /// What a decision is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Topic {
+pub enum StreamTopic {
     /// Which faults there are, and what networks and disks do.
     Faults,
     /// The guests' random numbers.
@@ -39,7 +39,7 @@ pub enum Topic {
     Schedule,
 }
 
-impl Topic {
+impl StreamTopic {
     /// All of them.
     pub const ALL: [Self; 3] = [Self::Faults, Self::Inputs, Self::Schedule];
 
@@ -63,7 +63,7 @@ pub struct Tape {
     overrides: BTreeMap<String, BTreeMap<u64, u64>>,
     /// Seeds of the topics that have one of their own.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    sown: BTreeMap<Topic, u64>,
+    sown: BTreeMap<StreamTopic, u64>,
     /// The seed that decides everything at first, if that is another one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     first: Option<u64>,
@@ -78,7 +78,7 @@ pub struct Tape {
     steps: Option<u32>,
     /// Decisions that other seeds make; of two the later one counts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    redraws: Vec<Redraw>,
+    redraws: Vec<TapeRedraw>,
     /// The machine model that interprets the decisions.
     #[serde(default, skip_serializing_if = "MachineModel::is_implied")]
     model: MachineModel,
@@ -86,7 +86,7 @@ pub struct Tape {
 
 /// Decisions in a row that another seed makes. Unlike an override it needs no knowledge of what is asked for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Redraw {
+pub struct TapeRedraw {
     /// The name of their stream.
     pub stream: String,
     /// Their numbers in it, from zero.
@@ -115,18 +115,18 @@ impl Tape {
         self.model
     }
 
-    /// Has another seed decide everything, until whoever runs the world goes on by [`Self::later`].
-    pub fn begin_by(&mut self, seed: u64) {
+    /// Has another seed decide everything, until whoever runs the world goes on by [`Self::without_boot_seed`].
+    pub fn set_boot_seed(&mut self, seed: u64) {
         self.first = Some(seed);
     }
 
     /// Whether something else decides at first.
-    pub fn begins_otherwise(&self) -> bool {
+    pub fn has_boot_seed(&self) -> bool {
         self.first.is_some()
     }
 
     /// What decides later on.
-    pub fn later(&self) -> Self {
+    pub fn without_boot_seed(&self) -> Self {
         Self {
             first: None,
             ..self.clone()
@@ -134,7 +134,7 @@ impl Tape {
     }
 
     /// What decides at first, without what comes later.
-    pub fn at_first(&self) -> Self {
+    pub fn boot_tape(&self) -> Self {
         match self.first {
             Some(seed) => Self {
                 seed,
@@ -148,22 +148,22 @@ impl Tape {
     }
 
     /// Gives the decisions about `topic` a seed of their own.
-    pub fn sow(&mut self, topic: Topic, seed: u64) {
+    pub fn sow(&mut self, topic: StreamTopic, seed: u64) {
         self.sown.insert(topic, seed);
-        if topic == Topic::Schedule {
+        if topic == StreamTopic::Schedule {
             self.steps = None;
         }
     }
 
     /// Has the seed of the schedule that was sown last begin with a pass of PCT over so many steps. That is
-    /// up to whoever goes on by this tape: see [`World::set_pass`](crate::world::World::set_pass).
+    /// up to whoever goes on by this tape: see [`World::set_pct_pass`](crate::world::World::set_pass).
     pub fn set_steps(&mut self, steps: u32) {
         self.steps = Some(steps);
     }
 
     /// The seed of the schedule, and the [steps](Self::set_steps) of the pass with which it begins.
     pub fn turns(&self) -> (u64, Option<u32>) {
-        (self.seed_of(Topic::Schedule), self.steps)
+        (self.seed_of(StreamTopic::Schedule), self.steps)
     }
 
     /// Says whether faults are drawn in storms, close behind each other, instead of independently. That is up
@@ -189,17 +189,17 @@ impl Tape {
     }
 
     /// Has another seed make some decisions. Overrides win over that.
-    pub fn redraw(&mut self, redraw: Redraw) {
+    pub fn redraw(&mut self, redraw: TapeRedraw) {
         self.redraws.push(redraw);
     }
 
     /// See [`Self::redraw`].
-    pub fn redraws(&self) -> &[Redraw] {
+    pub fn redraws(&self) -> &[TapeRedraw] {
         &self.redraws
     }
 
     /// The seed of the decisions about `topic`, as they are made now.
-    pub fn seed_of(&self, topic: Topic) -> u64 {
+    pub fn seed_of(&self, topic: StreamTopic) -> u64 {
         let sown = self.first.or_else(|| self.sown.get(&topic).copied());
         sown.unwrap_or(self.seed)
     }
@@ -229,7 +229,7 @@ impl Tape {
     }
 
     /// What the overrides say of a decision, if they do.
-    pub fn decided(&self, stream: &str, decision: u64) -> Option<u64> {
+    pub fn override_at(&self, stream: &str, decision: u64) -> Option<u64> {
         self.overrides.get(stream)?.get(&decision).copied()
     }
 
@@ -253,7 +253,8 @@ impl Tape {
     /// A stream at the position that `state` describes. The overrides are this tape's, which may
     /// differ from those of the tape on which the state was taken: that is how a branch is made.
     pub fn resume(&self, state: &StreamState) -> Stream {
-        let mut rng = ChaCha8Rng::from_seed(key(self.seed_of(Topic::of(&state.name)), &state.name));
+        let mut rng =
+            ChaCha8Rng::from_seed(key(self.seed_of(StreamTopic::of(&state.name)), &state.name));
         rng.set_word_pos(u128::from(state.next) * 2);
         let overrides = self.overrides.get(&state.name).cloned().unwrap_or_default();
         let redraws = self
@@ -284,7 +285,7 @@ pub struct Stream {
     state: StreamState,
     rng: ChaCha8Rng,
     overrides: BTreeMap<u64, u64>,
-    redraws: Vec<Redraw>,
+    redraws: Vec<TapeRedraw>,
 }
 
 impl Stream {
@@ -345,7 +346,7 @@ impl Stream {
         if let Some(&value) = self.overrides.get(&decision) {
             return Err(value);
         }
-        let has_it = |redraw: &&Redraw| redraw.numbers.contains(&decision);
+        let has_it = |redraw: &&TapeRedraw| redraw.numbers.contains(&decision);
         let (mut again, mut attempt) = match (self.redraws.iter().rfind(has_it), accept(bits)) {
             (Some(other), _) => (ChaCha8Rng::from_seed(key(other.seed, &other.stream)), 0),
             (None, Some(value)) => return Ok(value),
@@ -389,7 +390,7 @@ mod tests {
                 .clone()
                 .for_each(|n| expected[n as usize] = others[n as usize]);
             let stream = "a".to_owned();
-            tape.redraw(Redraw {
+            tape.redraw(TapeRedraw {
                 stream,
                 numbers,
                 seed,
@@ -409,20 +410,20 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_is_sown_anew_leaves_the_others_alone() {
+    fn reseeding_a_topic_leaves_the_others_alone() {
         let streams = [
-            ("fault/every 4s kill", Topic::Faults),
-            ("net/sched/n1->n2/loss", Topic::Faults),
-            ("n1/disk0/faults", Topic::Faults),
-            ("n1/power-loss", Topic::Faults),
-            ("n1#2/rdrand", Topic::Inputs),
-            ("n1/entropy", Topic::Inputs),
-            ("n1/boot-seed", Topic::Inputs),
-            ("n1/sdk/moves", Topic::Inputs),
-            ("n1/sched/pick", Topic::Schedule),
+            ("fault/every 4s kill", StreamTopic::Faults),
+            ("net/sched/n1->n2/loss", StreamTopic::Faults),
+            ("n1/disk0/faults", StreamTopic::Faults),
+            ("n1/power-loss", StreamTopic::Faults),
+            ("n1#2/rdrand", StreamTopic::Inputs),
+            ("n1/entropy", StreamTopic::Inputs),
+            ("n1/boot-seed", StreamTopic::Inputs),
+            ("n1/sdk/moves", StreamTopic::Inputs),
+            ("n1/sched/pick", StreamTopic::Schedule),
         ];
         let plain = Tape::new(4);
-        for topic in Topic::ALL {
+        for topic in StreamTopic::ALL {
             let mut other = plain.clone();
             other.sow(topic, 5);
             for (name, own) in streams {
@@ -433,22 +434,22 @@ mod tests {
     }
 
     #[test]
-    fn another_seed_decides_until_somebody_goes_on() {
+    fn the_boot_seed_applies_until_it_is_removed() {
         let mut tape = Tape::new(4);
-        tape.begin_by(9);
-        tape.sow(Topic::Inputs, 5);
+        tape.set_boot_seed(9);
+        tape.sow(StreamTopic::Inputs, 5);
         tape.set("n1/disk0/faults", 2, 1);
-        let later = tape.later();
+        let later = tape.without_boot_seed();
         let names = ["n1/disk0/faults", "n1/sdk/moves", "n1/sched/pick"];
         let drawn = |tape: &Tape| names.map(|name| first(tape, name, 4));
         let mut plain = Tape::new(9);
         plain.set("n1/disk0/faults", 2, 1);
-        assert_eq!((drawn(&tape), &tape.at_first()), (drawn(&plain), &plain));
+        assert_eq!((drawn(&tape), &tape.boot_tape()), (drawn(&plain), &plain));
         let mut plain = Tape::new(4);
-        plain.sow(Topic::Inputs, 5);
+        plain.sow(StreamTopic::Inputs, 5);
         plain.set("n1/disk0/faults", 2, 1);
         assert_eq!(later, plain);
-        assert!(tape.begins_otherwise() && !later.begins_otherwise());
+        assert!(tape.has_boot_seed() && !later.has_boot_seed());
         assert_eq!((tape.seed(), later.seed()), (4, 4));
     }
 
@@ -531,7 +532,7 @@ mod tests {
     }
 
     #[test]
-    fn resuming_goes_on_where_the_state_was_taken() {
+    fn resume_continues_at_the_saved_position() {
         let tape = Tape::new(9);
         let mut stream = tape.stream("s");
         (0..37).map(|_| stream.below(1000)).for_each(drop);

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Write;
 
 /// What `/proc/cpuinfo` says of the first processor.
-fn of_processor(key: &str) -> String {
+fn cpuinfo(key: &str) -> String {
     let info = fs::read_to_string("/proc/cpuinfo").expect("there is /proc");
     let mut lines = info.lines().filter_map(|line| line.split_once(':'));
     let found = lines.find(|(name, _)| name.trim() == key);
@@ -25,11 +25,11 @@ fn which(list: &str, words: &[&str]) -> String {
 }
 
 #[test]
-fn the_host_is_told() {
-    let make = of_processor("vendor_id");
-    assert!(!make.is_empty(), "the make of the processor is not known");
+fn print_host_description() {
+    let vendor = cpuinfo("vendor_id");
+    assert!(!vendor.is_empty(), "the make of the processor is not known");
     let features = which(
-        &of_processor("flags"),
+        &cpuinfo("flags"),
         &[
             "sse4a",
             "avx2",
@@ -48,11 +48,11 @@ fn the_host_is_told() {
         Ok(_) => "it has KVM".to_owned(),
         Err(error) => format!("no KVM ({error})"),
     };
-    let name = of_processor("model name");
+    let name = cpuinfo("model name");
     let release = release.trim();
     // Past the harness, which shows nothing of tests that pass.
     let _ = writeln!(
         std::io::stderr(),
-        "HOST: {make} ({name}), {features}; {cores} cores, Linux {release}, {kvm}"
+        "HOST: {vendor} ({name}), {features}; {cores} cores, Linux {release}, {kvm}"
     );
 }

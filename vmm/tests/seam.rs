@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Where source code is that must not know.
-const FOLDERS: [&str; 4] = ["src", "../runner/src", "../sdk", "../guests"];
+const DIRECTORIES: [&str; 4] = ["src", "../runner/src", "../sdk", "../guests"];
 
 /// Names of an engine's own things. `EngineKind`, `EngineOptions` and `EngineError` are the seam's.
 const OWN: [&str; 8] = [
@@ -19,8 +19,8 @@ const OWN: [&str; 8] = [
     "/dev/kvm\"",
 ];
 
-fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(folder).unwrap() {
+fn sources(directory: &Path, found: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
         if path.is_dir() && name != "target" {
@@ -41,11 +41,11 @@ fn uses_cpu(line: &str) -> bool {
 }
 
 #[test]
-fn no_file_outside_the_engine_folder_names_an_engine() {
+fn no_file_outside_the_engine_directory_names_an_engine() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut files = Vec::new();
-    for folder in FOLDERS {
-        sources(&root.join(folder), &mut files);
+    for directory in DIRECTORIES {
+        sources(&root.join(directory), &mut files);
     }
     let engine = root.join("src/engine");
     assert!(files.iter().any(|file| file.starts_with(&engine)));

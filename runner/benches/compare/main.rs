@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use chaosrun_vmm::CpuModel;
 use chaosrun_vmm::engine::EngineOptions;
-use chaosrun_vmm::machine::{Machine, MachineConfig, Stop};
+use chaosrun_vmm::machine::{Machine, MachineConfig, MachineStop};
 
 #[path = "../../tests/machines/guest.rs"]
 #[allow(dead_code, reason = "shared with the tests")]
@@ -185,8 +185,8 @@ impl Setup {
                 console = rest.to_owned();
             }
             match stop {
-                Stop::Reached => {}
-                Stop::Reset => return watch.finish(),
+                MachineStop::Reached => {}
+                MachineStop::Reset => return watch.finish(),
                 other => panic!("the guest ended badly: {other}"),
             }
         }

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use chaosrun::artifact::{self, Progress, Store};
+use chaosrun::artifact::{self, ArtifactProgress, ArtifactStore};
 
 use crate::{Work, packages};
 
@@ -51,7 +51,7 @@ pub fn build(folder: &Path) {
         "openssl",
     ]
     .map(str::to_owned);
-    let store = Store::open(Progress::Silent).expect("there is a cache");
+    let store = ArtifactStore::open(ArtifactProgress::Silent).expect("there is a cache");
     let tree = artifact::packages::tree(&store, &names).expect("Debian has them");
     let mut copy = Command::new("cp");
     copy.arg("-a").arg(tree.path).arg(folder.join("debian"));

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use chaosrun::artifact::HostFiles;
 use chaosrun::artifact::node_image::node_images;
-use chaosrun::artifact::{Progress as Told, Store};
-use chaosrun::plan::{Compiled, compile_all};
-use chaosrun::run::cluster::Means;
-use chaosrun::run::{Progress, Setup, Watch, cluster, run};
+use chaosrun::artifact::{ArtifactProgress as Told, ArtifactStore};
+use chaosrun::plan::{CompiledPlan, compile_all};
+use chaosrun::run::cluster::HostResources;
+use chaosrun::run::{RunObserver, RunProgress, RunSetup, cluster, run};
 use chaosrun::scenario::load_text;
-use chaosrun::scenario::source::Language;
+use chaosrun::scenario::source::ScenarioSyntax;
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::World;
 
@@ -48,8 +48,8 @@ struct Stopwatch(Vec<Mark>);
     clippy::disallowed_methods,
     reason = "measures the host's time and has no part in what is simulated"
 )]
-impl Watch for Stopwatch {
-    fn look(&mut self, progress: Progress) -> Option<String> {
+impl RunObserver for Stopwatch {
+    fn look(&mut self, progress: RunProgress) -> Option<String> {
         let next = [0]
             .into_iter()
             .chain(STRETCHES.map(|(_, end)| end))
@@ -87,12 +87,12 @@ pub fn report(times: usize) {
     }
 }
 
-fn once(compiled: &Compiled) -> Vec<Mark> {
+fn once(compiled: &CompiledPlan) -> Vec<Mark> {
     let tape = Tape::new(1);
-    let setup = Setup {
+    let setup = RunSetup {
         plan: &compiled.plan,
         tape: &tape,
-        world: world(compiled, &tape, Means::default()),
+        world: world(compiled, &tape, HostResources::default()),
     };
     let mut watch = Stopwatch::default();
     run(setup, &mut watch).expect("the world works");
@@ -100,16 +100,16 @@ fn once(compiled: &Compiled) -> Vec<Mark> {
 }
 
 /// Its world at power-on.
-pub fn world(compiled: &Compiled, tape: &Tape, means: Means<'_>) -> World {
-    let store = Store::open(Told::Silent).expect("there is a cache");
+pub fn world(compiled: &CompiledPlan, tape: &Tape, means: HostResources<'_>) -> World {
+    let store = ArtifactStore::open(Told::Silent).expect("there is a cache");
     let images = node_images(&store, &compiled.plan, &compiled.origins).expect("it can be built");
     cluster::world(&compiled.plan, &images, tape, means).expect("the cluster is possible")
 }
 
 /// The plan of a scenario whose crates are those of `guests`.
-pub fn compiled(text: &str) -> Compiled {
+pub fn compiled(text: &str) -> CompiledPlan {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../guests");
-    let mut loaded = load_text(text, Language::Kdl, "speed.kdl", &folder);
+    let mut loaded = load_text(text, ScenarioSyntax::Kdl, "speed.kdl", &folder);
     let files = HostFiles {
         kernels: Default::default(),
         presence_only: false,

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use chaosrun_vmm::machine::{Machine, MachineConfig, Stop};
+use chaosrun_vmm::machine::{Machine, MachineConfig, MachineStop};
 use chaosrun_vmm::time::VirtTime;
 
 mod cluster;
@@ -114,8 +114,8 @@ fn run_hashed(machine: &mut Machine) {
         machine.state_hash().expect("the engine works");
         machine.take_console();
         match stop {
-            Stop::Reached => {}
-            Stop::Reset => return,
+            MachineStop::Reached => {}
+            MachineStop::Reset => return,
             other => panic!("the guest ended badly: {other}"),
         }
         assert!(
@@ -140,7 +140,7 @@ fn integer_loop() {
         let wall = timed(|| {
             assert_eq!(
                 machine.run_until(until).expect("the engine works"),
-                Stop::Reached
+                MachineStop::Reached
             );
         });
         retired = machine.retired();
@@ -174,7 +174,7 @@ fn show(machine: &mut Machine, text: &str) {
         let stop = machine.run_until(until).expect("the engine works");
         console += &String::from_utf8_lossy(&machine.take_console());
         assert!(
-            stop == Stop::Reached || console.contains(text),
+            stop == MachineStop::Reached || console.contains(text),
             "{stop}: {console}"
         );
     }

@@ -4,13 +4,13 @@
 use std::time::{Duration, Instant};
 
 use chaosrun::artifact::node_image::node_images;
-use chaosrun::artifact::{Progress as Told, Store};
-use chaosrun::plan::Compiled;
-use chaosrun::run::campaign::{Board, Leg, Task, TaskError, campaign};
-use chaosrun::run::{End, Outcome, Progress};
+use chaosrun::artifact::{ArtifactProgress as Told, ArtifactStore};
+use chaosrun::plan::CompiledPlan;
+use chaosrun::run::batch::{BatchObserver, RunRange, RunTask, TaskError, run_batch};
+use chaosrun::run::{RunEndReason, RunOutcome, RunProgress};
 use chaosrun_vmm::engine::EngineOptions;
 use chaosrun_vmm::tape::Tape;
-use chaosrun_vmm::world::Boots;
+use chaosrun_vmm::world::BootCache;
 
 use super::{RUNS, cluster};
 
@@ -27,14 +27,14 @@ scenario "fifty" schema=1 {
 
 struct Unwatched;
 
-impl Board for Unwatched {
+impl BatchObserver for Unwatched {
     fn begin(&self, _: usize) {}
 
-    fn progress(&self, _: usize, _: Progress) -> Option<String> {
+    fn progress(&self, _: usize, _: RunProgress) -> Option<String> {
         None
     }
 
-    fn end(&self, _: usize, _: &Result<Outcome, TaskError>) -> bool {
+    fn end(&self, _: usize, _: &Result<RunOutcome, TaskError>) -> bool {
         true
     }
 }
@@ -73,24 +73,24 @@ pub fn report() {
     clippy::disallowed_methods,
     reason = "measures the host's time and has no part in what is simulated"
 )]
-fn once(compiled: &Compiled, jobs: usize) -> (Duration, Option<u128>) {
-    let store = Store::open(Told::Silent).expect("there is a cache");
+fn once(compiled: &CompiledPlan, jobs: usize) -> (Duration, Option<u128>) {
+    let store = ArtifactStore::open(Told::Silent).expect("there is a cache");
     let images = node_images(&store, &compiled.plan, &compiled.origins).expect("it can be built");
-    let task = Task {
+    let task = RunTask {
         plan: &compiled.plan,
         images: &images,
         tape: &Tape::new(1),
         engine_options: EngineOptions::default(),
         captures: None,
-        boots: &Boots::fresh(),
+        boots: &BootCache::disabled(),
         jumps: None,
-        leg: Leg::Whole,
+        leg: RunRange::Whole,
     };
     let begin = Instant::now();
-    let outcomes = campaign(&[task], jobs, &Unwatched, &|_, outcome| outcome);
+    let outcomes = run_batch(&[task], jobs, &Unwatched, &|_, outcome| outcome);
     let took = begin.elapsed();
     let outcome = outcomes.into_iter().next().flatten().expect("it has begun");
     let outcome = outcome.expect("the world works");
-    assert_eq!(outcome.end, End::Complete);
+    assert_eq!(outcome.end, RunEndReason::Complete);
     (took, outcome.chain.last().map(|hash| hash.chain))
 }

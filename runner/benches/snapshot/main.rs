@@ -7,7 +7,9 @@ use std::cell::LazyCell;
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use chaosrun_vmm::machine::{Input, Machine, MachineConfig, OutputKind, SavedMachine, Stop};
+use chaosrun_vmm::machine::{
+    Machine, MachineConfig, MachineInput, MachineOutputKind, MachineStop, VmSnapshot,
+};
 use criterion::{Criterion, SamplingMode, criterion_group, criterion_main};
 
 #[path = "../engine/cluster.rs"]
@@ -67,12 +69,12 @@ fn booted(config: &MachineConfig<'_>) -> Machine {
 fn run(machine: &mut Machine, ns: u64) {
     let until = machine.now().after(ns);
     let stop = machine.run_until(until).expect("the engine works");
-    assert_eq!(stop, Stop::Reached);
+    assert_eq!(stop, MachineStop::Reached);
 }
 
 /// Runs until enough pages were written.
 fn branch(machine: &mut Machine) {
-    while machine.pages_unsaved().expect("the engine works") < PAGES {
+    while machine.dirty_pages().expect("the engine works") < PAGES {
         run(machine, MILLI / 200);
     }
 }
@@ -101,15 +103,15 @@ fn timed<T>(
 /// A machine, a moment of it, and one that is a branch later.
 struct Subject {
     machine: Machine,
-    saved: SavedMachine,
-    ahead: SavedMachine,
+    saved: VmSnapshot,
+    ahead: VmSnapshot,
 }
 
 impl Subject {
     fn new(config: &MachineConfig<'_>) -> Self {
         let mut machine = booted(config);
         // Forks share what RAM holds now until they write.
-        machine.settle().expect("the engine works");
+        machine.share_ram().expect("the engine works");
         let saved = machine.save().expect("it can be saved");
         branch(&mut machine);
         let ahead = machine.save().expect("it can be saved");
@@ -232,7 +234,7 @@ fn packets(criterion: &mut Criterion) {
             let (saved, machine) = &mut *subject;
             bencher.iter(|| {
                 machine.restore(saved).expect("it can be put back");
-                machine.input(Input::Frame {
+                machine.input(MachineInput::Frame {
                     nic: 0,
                     bytes: bytes.clone(),
                 });
@@ -241,7 +243,7 @@ fn packets(criterion: &mut Criterion) {
                 assert!(
                     outputs
                         .iter()
-                        .any(|output| matches!(output.kind, OutputKind::Frame { .. }))
+                        .any(|output| matches!(output.kind, MachineOutputKind::Frame { .. }))
                 );
             });
         },

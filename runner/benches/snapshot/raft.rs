@@ -3,11 +3,13 @@
 use std::cell::LazyCell;
 use std::hint::black_box;
 
-use chaosrun::run::cluster::Means;
-use chaosrun::run::room::resident;
+use chaosrun::run::cluster::HostResources;
+use chaosrun::run::host_memory::resident_bytes;
 use chaosrun_vmm::machine::MachineEvent;
 use chaosrun_vmm::tape::Tape;
-use chaosrun_vmm::world::{Boots, Checkpoint, Command, World, WorldEvent, WorldEventKind};
+use chaosrun_vmm::world::{
+    BootCache, World, WorldCommand, WorldEvent, WorldEventKind, WorldSnapshot,
+};
 use criterion::{Criterion, SamplingMode};
 
 use super::guest::{MILLI, SECOND};
@@ -16,11 +18,11 @@ use super::{MIB, cluster, timed};
 /// Checkpoints that are kept to see how much memory they take.
 const KEPT: usize = 1_000;
 
-fn at_work() -> (World, Checkpoint) {
+fn at_work() -> (World, WorldSnapshot) {
     let compiled = cluster::compiled(&cluster::SCENARIO.replace("KERNEL", "debian"));
-    let means = Means {
-        boots: Boots::once(None),
-        ..Means::default()
+    let means = HostResources {
+        boots: BootCache::enabled(None),
+        ..HostResources::default()
     };
     let mut world = cluster::world(&compiled, &Tape::new(1), means);
     go_on(&mut world, 5 * SECOND);
@@ -28,7 +30,7 @@ fn at_work() -> (World, Checkpoint) {
         world.counters().nodes[0].disks[0].flushes > 50,
         "entries are written"
     );
-    let checkpoint = world.checkpoint().expect("it can be saved");
+    let checkpoint = world.snapshot().expect("it can be saved");
     (world, checkpoint)
 }
 
@@ -42,7 +44,10 @@ fn go_on(world: &mut World, ns: u64) -> Vec<WorldEvent> {
 
 /// Starts the first node anew, and goes on until its program has read its log.
 fn restart(world: &mut World) {
-    for command in [Command::Kill { node: 0 }, Command::Start { node: 0 }] {
+    for command in [
+        WorldCommand::Kill { node: 0 },
+        WorldCommand::Start { node: 0 },
+    ] {
         world.command(command).expect("there is such a node");
     }
     let mut console = Vec::new();
@@ -56,7 +61,7 @@ fn restart(world: &mut World) {
 }
 
 pub fn worlds(criterion: &mut Criterion) {
-    type Subject = (World, Checkpoint);
+    type Subject = (World, WorldSnapshot);
     let mut group = criterion.benchmark_group("raft");
     group.sample_size(30).sampling_mode(SamplingMode::Flat);
     let mut subject = LazyCell::new(at_work);
@@ -68,7 +73,12 @@ pub fn worlds(criterion: &mut Criterion) {
     };
     let leave_alone = |subject: &mut Subject| {
         work(subject);
-        (1..4).for_each(|node| subject.0.command(Command::Pause { node }).expect("it runs"));
+        (1..4).for_each(|node| {
+            subject
+                .0
+                .command(WorldCommand::Pause { node })
+                .expect("it runs")
+        });
     };
     let mut bench = |name, prepare: &dyn Fn(&mut Subject), measured: fn(&mut Subject)| {
         group.bench_function(name, |bencher| {
@@ -77,7 +87,7 @@ pub fn worlds(criterion: &mut Criterion) {
     };
     bench("restore after 100 ms", &work, restore);
     bench("checkpoint after 100 ms", &work, |(world, _)| {
-        drop(black_box(world.checkpoint()))
+        drop(black_box(world.snapshot()))
     });
     bench("restart of a node", &leave_alone, |(world, _)| {
         restart(world)
@@ -90,11 +100,11 @@ pub fn worlds(criterion: &mut Criterion) {
 }
 
 fn tell_memory(world: &mut World) {
-    let (before, mut kept) = (resident(), Vec::new());
+    let (before, mut kept) = (resident_bytes(), Vec::new());
     for _ in 0..KEPT {
         go_on(world, 100 * MILLI);
-        kept.push(world.checkpoint().expect("it can be saved"));
+        kept.push(world.snapshot().expect("it can be saved"));
     }
-    let grown = resident().saturating_sub(before) / MIB;
+    let grown = resident_bytes().saturating_sub(before) / MIB;
     println!("raft/{KEPT} checkpoints, 100 ms apart: {grown} MiB");
 }

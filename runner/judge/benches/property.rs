@@ -4,7 +4,7 @@
 
 use std::hint::black_box;
 
-use chaosrun_judge::property::history::Operation;
+use chaosrun_judge::property::history::ClientOperation;
 use chaosrun_judge::property::linearizable::wing_gong;
 use chaosrun_judge::property::sample::{simulated, simulated_txns};
 use chaosrun_judge::property::{append_list, linearizable};
@@ -27,23 +27,23 @@ fn linearizability(c: &mut Criterion) {
         for open in [5, 20, 50] {
             let good = simulated(model, OPERATIONS, open, 1);
             let mut bad = good.clone();
-            let spoilt = spoil(model, &mut bad);
-            let places: Vec<usize> = (0..good.len()).collect();
+            let corrupted = inject_stale_read(model, &mut bad);
+            let indices: Vec<usize> = (0..good.len()).collect();
             for (kind, history) in [("an order", &good), ("no order", &bad)] {
-                if kind == "no order" && !spoilt {
+                if kind == "no order" && !corrupted {
                     continue;
                 }
-                let verdict = linearizable::judge(model, "", history, &places);
-                let told = match &verdict {
-                    linearizable::Verdict::Holds => "holds".to_owned(),
-                    linearizable::Verdict::Broken(broken) => broken.why.clone(),
-                    linearizable::Verdict::Undecided(why) => format!("undecided: {why}"),
+                let verdict = linearizable::check_object(model, "", history, &indices);
+                let summary = match &verdict {
+                    linearizable::ObjectVerdict::Holds => "holds".to_owned(),
+                    linearizable::ObjectVerdict::Broken(broken) => broken.why.clone(),
+                    linearizable::ObjectVerdict::Undecided(why) => format!("undecided: {why}"),
                 };
-                println!("{name}, {open} clients, {kind}: {told}");
+                println!("{name}, {open} clients, {kind}: {summary}");
                 group.bench_function(format!("{name}, {open} clients, {kind}"), |b| {
-                    b.iter(|| black_box(linearizable::judge(model, "", history, &places)));
+                    b.iter(|| black_box(linearizable::check_object(model, "", history, &indices)));
                 });
-                let Ok((ops, edges)) = linearizable::of_value(model, history) else {
+                let Ok((ops, edges)) = linearizable::register_history(model, history) else {
                     continue;
                 };
                 let plain = wing_gong::has_order(&ops, &edges, 300_000);
@@ -59,7 +59,7 @@ fn linearizability(c: &mut Criterion) {
 }
 
 /// Lets a late read see what an earlier one saw. True if there were two to do it with.
-fn spoil(model: HistoryModel, history: &mut [Operation]) -> bool {
+fn inject_stale_read(model: HistoryModel, history: &mut [ClientOperation]) -> bool {
     let read = if model == HistoryModel::Set {
         "contains"
     } else {
@@ -92,7 +92,7 @@ fn transactions(c: &mut Criterion) {
     ] {
         group.bench_function(name, |b| {
             b.iter(|| {
-                let found = append_list::judge(&history, level);
+                let found = append_list::check_history(&history, level);
                 assert_eq!(black_box(found), Ok(None));
             });
         });

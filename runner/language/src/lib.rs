@@ -2,7 +2,7 @@
 //!
 //! The order of the folders, each of which knows only those before it: `scenario`, `plan`, `schema`.
 //! Nothing in here knows machines, or the files that a plan names but for their hashes: see
-//! [`plan::Artifacts`].
+//! [`plan::ArtifactResolver`].
 
 pub mod plan;
 pub mod scenario;

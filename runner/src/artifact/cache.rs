@@ -26,10 +26,10 @@ use std::sync::LazyLock;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
-use super::disk_image::{By, hash_known, know_object};
+use super::disk_cache::now;
+use super::disk_image::{HashMethod, hash_cached, remember_object};
 use super::error::ArtifactError;
-use super::hoard::now;
-use super::progress::Progress;
+use super::progress::ArtifactProgress;
 use trees::VerifiedTrees;
 
 mod trees;
@@ -43,7 +43,7 @@ const INDEX_FORMAT: u32 = 1;
 /// What a name in the cache stands for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Entry {
+pub(super) struct CacheEntry {
     format: u32,
     /// The name.
     pub name: String,
@@ -61,21 +61,21 @@ pub(super) struct Entry {
 
 /// A directory with artifacts.
 #[derive(Debug, Clone)]
-pub(super) struct Cache {
+pub(super) struct ArtifactCache {
     root: PathBuf,
     verified: VerifiedTrees,
 }
 
 /// A lock that is held until it is dropped.
 #[derive(Debug)]
-pub(super) struct Lock {
+pub(super) struct ArtifactLock {
     _file: File,
 }
 
-impl Cache {
+impl ArtifactCache {
     /// The user's cache: `$XDG_CACHE_HOME/chaosrun`, or `~/.cache/chaosrun`. As the XDG base
     /// directory specification says, a path that is not absolute counts as unset.
-    pub(super) fn of_user() -> Result<Self, ArtifactError> {
+    pub(super) fn for_user() -> Result<Self, ArtifactError> {
         // A command opens the user's cache several times.
         static VERIFIED: LazyLock<VerifiedTrees> = LazyLock::new(VerifiedTrees::default);
         let absolute = |name: &str| {
@@ -132,7 +132,11 @@ impl Cache {
     }
 
     /// Waits for the exclusive right to make the artifact `name`.
-    pub(super) fn lock(&self, name: &str, progress: Progress) -> Result<Lock, ArtifactError> {
+    pub(super) fn lock(
+        &self,
+        name: &str,
+        progress: ArtifactProgress,
+    ) -> Result<ArtifactLock, ArtifactError> {
         let path = self.directory("locks")?.join(name);
         let failed = |action| ArtifactError::io(action, &path);
         let file = File::create(&path).map_err(failed("create"))?;
@@ -144,19 +148,19 @@ impl Cache {
             }
             Err(TryLockError::Error(error)) => return Err(failed("lock")(error)),
         }
-        Ok(Lock { _file: file })
+        Ok(ArtifactLock { _file: file })
     }
 
     /// The entry of a name. A damaged entry, one of another format, or one whose object is gone or
     /// not what it was, counts as absent: it is made again.
-    pub(super) fn entry(&self, name: &str) -> Result<Option<Entry>, ArtifactError> {
+    pub(super) fn entry(&self, name: &str) -> Result<Option<CacheEntry>, ArtifactError> {
         let path = self.root.join("index").join(format!("{name}.json"));
         let text = match fs::read(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(ArtifactError::io("read", &path)(error)),
         };
-        let Ok(entry) = serde_json::from_slice::<Entry>(&text) else {
+        let Ok(entry) = serde_json::from_slice::<CacheEntry>(&text) else {
             return Ok(None);
         };
         let plausible = entry.format == INDEX_FORMAT
@@ -167,7 +171,7 @@ impl Cache {
             return Ok(None);
         }
         // To hash a root file system of 4 GB takes longer than to boot from it.
-        let (hash, bytes) = hash_known(&object, Some(&self.root.join("known")), By::Bytes)
+        let (hash, bytes) = hash_cached(&object, Some(&self.root.join("known")), HashMethod::Bytes)
             .map_err(ArtifactError::io("read", &object))?;
         let intact = (&hash, bytes) == (&entry.hash, entry.bytes);
         Ok(intact.then_some(entry))
@@ -193,8 +197,8 @@ impl Cache {
         &self,
         name: &str,
         recipe: &str,
-        product: &super::Product,
-    ) -> Result<Entry, ArtifactError> {
+        product: &super::ProducedArtifact,
+    ) -> Result<CacheEntry, ArtifactError> {
         let (hash, bytes) = hash_file(&product.file)?;
         self.directory("objects")?;
         if let Some(tree) = &product.tree {
@@ -204,8 +208,8 @@ impl Cache {
         fs::set_permissions(&product.file, Permissions::from_mode(0o444))
             .map_err(ArtifactError::io("change", &product.file))?;
         fs::rename(&product.file, &object).map_err(ArtifactError::io("create", &object))?;
-        know_object(&object, &self.root.join("known"), &hash);
-        let entry = Entry {
+        remember_object(&object, &self.root.join("known"), &hash);
+        let entry = CacheEntry {
             format: INDEX_FORMAT,
             name: name.to_owned(),
             version: product.version.clone(),
@@ -221,7 +225,7 @@ impl Cache {
     /// Notes that the artifact `used` is in use, and removes those whose names begin with `start` and that
     /// were not used for the longest time, until all of them have no more than `most` bytes together. What
     /// can't be removed stays.
-    pub(super) fn bound(&self, start: &str, used: &str, most: u64) {
+    pub(super) fn evict(&self, start: &str, used: &str, max_bytes: u64) {
         let place = |name: &str| self.root.join("index").join(format!("{name}.json"));
         let touch = |file: File| file.set_modified(now());
         let _ = File::options()
@@ -229,22 +233,22 @@ impl Cache {
             .open(place(used))
             .and_then(touch);
         let read =
-            |name: &String| serde_json::from_slice::<Entry>(&fs::read(place(name)).ok()?).ok();
-        let (mut own, others): (Vec<Entry>, Vec<Entry>) = (self.names().iter())
+            |name: &String| serde_json::from_slice::<CacheEntry>(&fs::read(place(name)).ok()?).ok();
+        let (mut own, others): (Vec<CacheEntry>, Vec<CacheEntry>) = (self.names().iter())
             .filter_map(read)
             .partition(|entry| entry.name.starts_with(start));
         let when =
-            |entry: &Entry| fs::metadata(place(&entry.name)).and_then(|data| data.modified());
+            |entry: &CacheEntry| fs::metadata(place(&entry.name)).and_then(|data| data.modified());
         own.sort_by_key(|entry| std::cmp::Reverse(when(entry).ok()));
         let mut sum = 0;
-        let stays = |entry: &Entry| {
+        let stays = |entry: &CacheEntry| {
             sum += entry.bytes;
             if entry.tree {
                 sum += size_of(&self.tree(&entry.hash), &mut BTreeSet::new());
             }
-            sum <= most || entry.name == used
+            sum <= max_bytes || entry.name == used
         };
-        let (stay, go): (Vec<Entry>, Vec<Entry>) = own.into_iter().partition(stays);
+        let (stay, go): (Vec<CacheEntry>, Vec<CacheEntry>) = own.into_iter().partition(stays);
         for entry in go {
             let _ = fs::remove_file(place(&entry.name));
             let mut left = others.iter().chain(&stay);
@@ -255,7 +259,7 @@ impl Cache {
         }
     }
 
-    fn write_entry(&self, entry: &Entry) -> Result<(), ArtifactError> {
+    fn write_entry(&self, entry: &CacheEntry) -> Result<(), ArtifactError> {
         let index = self.directory("index")?;
         let path = index.join(format!("{}.json", entry.name));
         let write = || -> io::Result<()> {

@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;
 
-use chaosrun_language::plan::artifacts::{Artifacts, Package, Problem, unmade_kernel};
+use chaosrun_language::plan::artifacts::{
+    ArtifactLookupError, ArtifactResolver, CargoPackage, unbuilt_kernel,
+};
 use chaosrun_language::plan::model::Artifact;
 
-use super::cache::Cache;
-use super::disk_image::By;
+use super::cache::ArtifactCache;
+use super::disk_image::HashMethod;
 use super::guest::sources;
-use super::tree::{Detail, hash_tree};
-use super::{Progress, Store, disk_image, kernel_recipe, made, packages};
+use super::tree::{TreeHashDetail, hash_tree};
+use super::{ArtifactProgress, ArtifactStore, build_step, disk_image, kernel_recipe, packages};
 
 /// The real files of this host.
 #[derive(Debug, Default)]
@@ -23,65 +25,68 @@ pub struct HostFiles {
     pub presence_only: bool,
 }
 
-impl Artifacts for HostFiles {
-    fn kernel(&self, name: &str) -> Result<Artifact, Problem> {
+impl ArtifactResolver for HostFiles {
+    fn kernel(&self, name: &str) -> Result<Artifact, ArtifactLookupError> {
         if let Some((blake3, size_bytes)) = self.kernels.get(name) {
             return Ok(Artifact::Content {
                 blake3: blake3.clone(),
                 size_bytes: *size_bytes,
             });
         }
-        unmade_kernel(name, kernel_recipe(name))
+        unbuilt_kernel(name, kernel_recipe(name))
     }
 
-    fn file(&self, path: &Path) -> Result<Artifact, Problem> {
-        let meta = std::fs::metadata(path).map_err(|e| Problem::Missing(reason(&e)))?;
+    fn file(&self, path: &Path) -> Result<Artifact, ArtifactLookupError> {
+        let meta = std::fs::metadata(path).map_err(|e| ArtifactLookupError::Missing(reason(&e)))?;
         if !meta.is_file() {
-            return Err(Problem::Wrong("it is not a file".into()));
+            return Err(ArtifactLookupError::Wrong("it is not a file".into()));
         }
         if self.presence_only {
-            std::fs::File::open(path).map_err(|e| Problem::Missing(reason(&e)))?;
+            std::fs::File::open(path).map_err(|e| ArtifactLookupError::Missing(reason(&e)))?;
             return Ok(Artifact::Content {
                 blake3: String::new(),
                 size_bytes: meta.len(),
             });
         }
-        let (hash, size_bytes) = hash_file(path).map_err(|e| Problem::Missing(reason(&e)))?;
+        let (hash, size_bytes) =
+            hash_file(path).map_err(|e| ArtifactLookupError::Missing(reason(&e)))?;
         Ok(Artifact::Content {
             blake3: hash.to_hex().to_string(),
             size_bytes,
         })
     }
 
-    fn disk(&self, path: &Path) -> Result<Artifact, Problem> {
+    fn disk(&self, path: &Path) -> Result<Artifact, ArtifactLookupError> {
         if self.presence_only {
             return self.file(path);
         }
         let (blake3, size_bytes) = match std::fs::metadata(path) {
-            Ok(meta) if !meta.is_file() => return Err(Problem::Wrong("it is not a file".into())),
+            Ok(meta) if !meta.is_file() => {
+                return Err(ArtifactLookupError::Wrong("it is not a file".into()));
+            }
             _ => {
-                let known = Cache::of_user()
+                let known = ArtifactCache::for_user()
                     .ok()
                     .map(|cache| cache.root().join("known"));
-                disk_image::hash_known(path, known.as_deref(), By::Blocks)
-                    .map_err(|e| Problem::Missing(reason(&e)))?
+                disk_image::hash_cached(path, known.as_deref(), HashMethod::Blocks)
+                    .map_err(|e| ArtifactLookupError::Missing(reason(&e)))?
             }
         };
         Ok(Artifact::Content { blake3, size_bytes })
     }
 
-    fn tree(&self, path: &Path) -> Result<Artifact, Problem> {
+    fn tree(&self, path: &Path) -> Result<Artifact, ArtifactLookupError> {
         self.tree_of(path, &|_| true)
     }
 
-    fn sources(&self, path: &Path) -> Result<Artifact, Problem> {
-        self.tree_of(path, &made::is_source)
+    fn sources(&self, path: &Path) -> Result<Artifact, ArtifactLookupError> {
+        self.tree_of(path, &build_step::is_source)
     }
 
-    fn packages(&self, names: &[String]) -> Result<Artifact, Problem> {
+    fn packages(&self, names: &[String]) -> Result<Artifact, ArtifactLookupError> {
         // Without a cache nothing is in it; planning needs none.
-        let cached =
-            Store::open(Progress::Silent).and_then(|store| packages::cached(&store, names));
+        let cached = ArtifactStore::open(ArtifactProgress::Silent)
+            .and_then(|store| packages::cached(&store, names));
         match cached {
             Ok(Some(known)) if !self.presence_only => Ok(Artifact::Content {
                 blake3: known.hash,
@@ -94,9 +99,9 @@ impl Artifacts for HostFiles {
         }
     }
 
-    fn package(&self, path: &Path) -> Result<Package, Problem> {
+    fn package(&self, path: &Path) -> Result<CargoPackage, ArtifactLookupError> {
         let sources = sources::sources(path, !self.presence_only)?;
-        Ok(Package {
+        Ok(CargoPackage {
             source: Artifact::Recipe {
                 name: sources.name.clone(),
                 blake3: sources.blake3,
@@ -109,17 +114,21 @@ impl Artifacts for HostFiles {
 
 impl HostFiles {
     /// What of a directory tree is wanted.
-    fn tree_of(&self, path: &Path, wanted: &dyn Fn(&Path) -> bool) -> Result<Artifact, Problem> {
+    fn tree_of(
+        &self,
+        path: &Path,
+        wanted: &dyn Fn(&Path) -> bool,
+    ) -> Result<Artifact, ArtifactLookupError> {
         if !path.is_dir() {
             return Err(match std::fs::metadata(path) {
-                Ok(_) => Problem::Wrong("it is not a directory".into()),
-                Err(e) => Problem::Missing(reason(&e)),
+                Ok(_) => ArtifactLookupError::Wrong("it is not a directory".into()),
+                Err(e) => ArtifactLookupError::Missing(reason(&e)),
             });
         }
         let (blake3, size_bytes) = if self.presence_only {
             (String::new(), 0)
         } else {
-            hash_tree(path, Detail::FileSystem, wanted)?
+            hash_tree(path, TreeHashDetail::FileSystem, wanted)?
         };
         Ok(Artifact::Content { blake3, size_bytes })
     }
@@ -150,11 +159,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_there_or_something_else_is_told() {
+    fn missing_files_and_wrong_types_are_reported() {
         let folder = tempfile::tempdir().expect("a folder can be made");
         let there = folder.path();
         let gone = there.join("gone");
-        let missing = || Problem::Missing("there is nothing at this path".into());
+        let missing = || ArtifactLookupError::Missing("there is nothing at this path".into());
         for presence_only in [true, false] {
             let host = HostFiles {
                 presence_only,
@@ -164,11 +173,14 @@ mod tests {
                 assert_eq!(path, Err(missing()));
             }
             assert_eq!(host.package(&gone), Err(missing()));
-            let no_file = Problem::Wrong("it is not a file".into());
+            let no_file = ArtifactLookupError::Wrong("it is not a file".into());
             assert_eq!(host.file(there), Err(no_file.clone()));
             assert_eq!(host.disk(there), Err(no_file));
             let no_package = "its Cargo.toml can't be read: there is nothing at this path";
-            assert_eq!(host.package(there), Err(Problem::Wrong(no_package.into())));
+            assert_eq!(
+                host.package(there),
+                Err(ArtifactLookupError::Wrong(no_package.into()))
+            );
             assert!(host.tree(there).is_ok());
         }
     }

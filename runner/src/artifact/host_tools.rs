@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::error::ArtifactError;
-use super::{Store, packages, tools};
+use super::{ArtifactStore, packages, process};
 use crate::outcome::text::shell_line;
 
 const LIBRARIES: &str = "usr/lib/x86_64-linux-gnu";
@@ -20,25 +20,25 @@ const LIBRARIES: &str = "usr/lib/x86_64-linux-gnu";
 pub(super) fn command_in(tree: &Path, program: &str) -> Command {
     // `lib64` has an absolute link to the loader, which would lead to the host's.
     let libraries = tree.join(LIBRARIES);
-    let mut command = tools::command(libraries.join("ld-linux-x86-64.so.2"));
+    let mut command = process::command(libraries.join("ld-linux-x86-64.so.2"));
     command.arg("--library-path").arg(libraries);
     command.arg(tree.join(program));
     command
 }
 
 /// The tree of the named packages, fetched if the cache does not have it.
-pub(super) fn fetch(store: &Store, names: &[&str]) -> Result<PathBuf, ArtifactError> {
+pub(super) fn fetch(store: &ArtifactStore, names: &[&str]) -> Result<PathBuf, ArtifactError> {
     let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
     Ok(packages::tree(store, &names)?.path)
 }
 
 /// A directory of scripts that start programs of a package tree, for builds that look them up in `PATH`.
-pub(super) struct Wrappers<'a> {
+pub(super) struct ToolWrappers<'a> {
     pub directory: &'a Path,
     pub tree: &'a Path,
 }
 
-impl Wrappers<'_> {
+impl ToolWrappers<'_> {
     /// Adds a program in the tree's `usr/bin`.
     pub fn program(&self, name: &str) -> io::Result<()> {
         let command = command_in(self.tree, &format!("usr/bin/{name}"));

@@ -1,8 +1,8 @@
 //! Artifacts: kernels and programs that are fetched or built once, kept by the hash of their content,
 //! and verified before each use; and what a node boots, which is put together of them.
 //!
-//! [`Store::kernel`] takes a name or a path: `debian` is Debian's current cloud kernel, unmodified;
-//! `debian:suite=sid` and the like are others of Debian's, see [`KernelChoice`];
+//! [`ArtifactStore::kernel`] takes a name or a path: `debian` is Debian's current cloud kernel, unmodified;
+//! `debian:suite=sid` and the like are others of Debian's, see [`DebianKernel`];
 //! `tiny` is a minimal kernel built from Debian's kernel source; `tiny-kcov` has kernel coverage
 //! built in; `tiny-kvm` does without the time stamp counter.
 
@@ -10,68 +10,71 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 mod archive;
-mod boots;
+mod boot_cache;
+mod build_step;
 mod cache;
 mod container;
 mod debian;
+mod disk_cache;
 pub mod disk_image;
 mod error;
 mod filesystem;
 pub mod guest;
-mod hoard;
 mod host_files;
 mod host_tools;
 pub mod initrd;
-mod made;
-mod mask;
 pub mod node_image;
 pub mod packages;
+mod process;
 mod progress;
 pub(crate) mod provenance;
 pub mod sparse;
-mod squash;
+mod squashfs;
 mod tiny;
-mod tools;
 mod tree;
+mod umask;
 
 #[cfg(test)]
 mod tests;
 
-use crate::plan::kernel::KernelChoice;
+use crate::plan::kernel::DebianKernel;
 use crate::scenario::suggest::nearest;
-use archive::Archives;
-use cache::{Cache, Entry};
+use archive::CatalogSet;
+use cache::{ArtifactCache, CacheEntry};
 
-pub use boots::StoredBoots;
+pub use boot_cache::BootSnapshotStore;
+pub use disk_cache::{CacheUsage, DiskCache};
 pub use error::ArtifactError;
-pub use hoard::{Hoard, Hoarded};
 pub use host_files::HostFiles;
-pub use progress::Progress;
-pub use tools::end_all as end_programs;
+pub use process::kill_all as end_programs;
+pub use progress::ArtifactProgress;
 
 /// The folder in which runs leave their reports, if they are told no other. It is below the folder where
 /// chaosrun was started, which may be that of a program's sources.
-pub const REPORTS: &str = "chaosrun-out";
+pub const DEFAULT_OUTPUT_DIR: &str = "chaosrun-out";
 
 /// What is in the `.gitignore` of folders of reports, so that they are nobody's sources, wherever they are.
-pub const IGNORES_ALL: &str = "*\n";
+pub const GITIGNORE_ALL: &str = "*\n";
 
 /// Whether what is in a folder was written by tools: it is the folder of reports, or its `.gitignore` leaves
 /// out everything, as those of caches and of Python's environments do. One that makes exceptions is a
 /// person's, and what it excepts are sources.
-pub fn is_written_by_tools(folder: &Path) -> bool {
-    if folder.file_name().is_some_and(|name| name == REPORTS) {
+pub fn is_generated_dir(dir: &Path) -> bool {
+    if dir
+        .file_name()
+        .is_some_and(|name| name == DEFAULT_OUTPUT_DIR)
+    {
         return true;
     }
-    let text = std::fs::read_to_string(folder.join(".gitignore")).unwrap_or_default();
+    let text = std::fs::read_to_string(dir.join(".gitignore")).unwrap_or_default();
     let lines = text.lines().map(str::trim);
     let rules = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
-    rules.collect::<Vec<_>>() == [IGNORES_ALL.trim()]
+    rules.collect::<Vec<_>>() == [GITIGNORE_ALL.trim()]
 }
 
 /// A kernel that can be booted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Kernel {
+pub struct KernelArtifact {
     /// What it was asked for as.
     pub name: String,
     /// The file: an ELF vmlinux or a bzImage.
@@ -86,7 +89,7 @@ pub struct Kernel {
     pub modules: Option<PathBuf>,
 }
 
-impl Kernel {
+impl KernelArtifact {
     /// Reads the kernel and makes sure that it still is what was hashed.
     ///
     /// # Errors
@@ -104,21 +107,21 @@ impl Kernel {
 
 /// One known artifact, as `chaosrun artifact list` shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Listed {
+pub struct ListedArtifact {
     /// Its name.
     pub name: String,
     /// What it is, in a few words.
     pub description: &'static str,
     /// The artifact, if the cache has it and it is current.
-    pub kernel: Option<Kernel>,
+    pub kernel: Option<KernelArtifact>,
     /// The version that would be fetched now, if it is newer, as far as the package lists of this
     /// machine know; nothing is fetched to find that out.
     pub newer: Option<String>,
 }
 
-/// What a [`Source`] made, inside of the scratch directory that it was given.
+/// What a [`ArtifactSource`] made, inside of the scratch directory that it was given.
 #[derive(Debug)]
-pub(crate) struct Product {
+pub(crate) struct ProducedArtifact {
     /// The artifact itself.
     file: PathBuf,
     /// The version of its origin.
@@ -128,9 +131,9 @@ pub(crate) struct Product {
 }
 
 /// What a source may use while it makes an artifact.
-pub(crate) struct Workshop<'a> {
+pub(crate) struct BuildContext<'a> {
     /// Where other artifacts and Debian's packages come from.
-    store: &'a Store,
+    store: &'a ArtifactStore,
     /// An empty directory in the cache's file system.
     scratch: &'a Path,
     /// The directory for what cargo keeps between builds.
@@ -138,11 +141,11 @@ pub(crate) struct Workshop<'a> {
     /// The file for the output of programs.
     log: &'a Path,
     /// Where progress is shown.
-    progress: Progress,
+    progress: ArtifactProgress,
 }
 
 /// Where an artifact comes from.
-pub(crate) trait Source {
+pub(crate) trait ArtifactSource {
     /// The name that users ask for; it is also used in file names.
     fn name(&self) -> &str;
     /// What the artifact is, in a few words.
@@ -151,17 +154,17 @@ pub(crate) trait Source {
     /// in the cache is stale.
     fn recipe(&self) -> String;
     /// The version that would be fetched now, as far as that is known without the network.
-    fn available(&self, _store: &Store) -> Option<String> {
+    fn available(&self, _store: &ArtifactStore) -> Option<String> {
         None
     }
     /// Fetches or builds it.
-    fn produce(&self, workshop: &Workshop<'_>) -> Result<Product, ArtifactError>;
+    fn produce(&self, context: &BuildContext<'_>) -> Result<ProducedArtifact, ArtifactError>;
 }
 
 /// Where the named kernels come from.
-fn sources() -> Vec<Box<dyn Source>> {
+fn sources() -> Vec<Box<dyn ArtifactSource>> {
     vec![
-        Box::new(debian::Distributed::new(KernelChoice::default())),
+        Box::new(debian::DebianKernelSource::new(DebianKernel::default())),
         Box::new(tiny::TINY),
         Box::new(tiny::TINY_KCOV),
         Box::new(tiny::TINY_KVM),
@@ -171,8 +174,8 @@ fn sources() -> Vec<Box<dyn Source>> {
 /// The hash of how the named kernel is made; none if there is no kernel of the name.
 #[must_use]
 pub fn kernel_recipe(name: &str) -> Option<String> {
-    if let Some(Ok(choice)) = KernelChoice::parse(name) {
-        return Some(debian::Distributed::new(choice).recipe());
+    if let Some(Ok(choice)) = DebianKernel::parse(name) {
+        return Some(debian::DebianKernelSource::new(choice).recipe());
     }
     let sources = sources();
     let source = sources.iter().find(|source| source.name() == name)?;
@@ -180,15 +183,15 @@ pub fn kernel_recipe(name: &str) -> Option<String> {
 }
 
 /// A source that a name stands for.
-enum Named<'a> {
+enum NamedSource<'a> {
     /// One that is known to the store.
-    Known(&'a dyn Source),
+    Known(&'a dyn ArtifactSource),
     /// One of Debian's kernels.
-    Chosen(debian::Distributed),
+    Chosen(debian::DebianKernelSource),
 }
 
-impl Named<'_> {
-    fn source(&self) -> &dyn Source {
+impl NamedSource<'_> {
+    fn source(&self) -> &dyn ArtifactSource {
         match self {
             Self::Known(source) => *source,
             Self::Chosen(source) => source,
@@ -197,33 +200,37 @@ impl Named<'_> {
 }
 
 /// Finds artifacts by name or path, and makes those that the cache lacks.
-pub struct Store {
-    cache: Cache,
-    archives: Archives,
-    sources: Vec<Box<dyn Source>>,
-    progress: Progress,
+pub struct ArtifactStore {
+    cache: ArtifactCache,
+    archives: CatalogSet,
+    sources: Vec<Box<dyn ArtifactSource>>,
+    progress: ArtifactProgress,
     /// Whether commands that plans name are run.
     commands: bool,
 }
 
-impl Store {
+impl ArtifactStore {
     /// The user's store, under `$XDG_CACHE_HOME/chaosrun` or `~/.cache/chaosrun`.
     ///
     /// # Errors
     /// Neither `XDG_CACHE_HOME` nor `HOME` is set.
-    pub fn open(progress: Progress) -> Result<Self, ArtifactError> {
-        Ok(Self::new(Cache::of_user()?, sources(), progress))
+    pub fn open(progress: ArtifactProgress) -> Result<Self, ArtifactError> {
+        Ok(Self::new(ArtifactCache::for_user()?, sources(), progress))
     }
 
     /// A store at `root` with other sources.
     #[cfg(test)]
-    fn at(root: &Path, sources: Vec<Box<dyn Source>>) -> Self {
-        Self::new(Cache::at(root), sources, Progress::Silent)
+    fn at(root: &Path, sources: Vec<Box<dyn ArtifactSource>>) -> Self {
+        Self::new(ArtifactCache::at(root), sources, ArtifactProgress::Silent)
     }
 
-    fn new(cache: Cache, sources: Vec<Box<dyn Source>>, progress: Progress) -> Self {
+    fn new(
+        cache: ArtifactCache,
+        sources: Vec<Box<dyn ArtifactSource>>,
+        progress: ArtifactProgress,
+    ) -> Self {
         Self {
-            archives: Archives::new(cache.root().join("apt"), progress),
+            archives: CatalogSet::new(cache.root().join("apt"), progress),
             cache,
             sources,
             progress,
@@ -255,25 +262,25 @@ impl Store {
     ///
     /// # Errors
     /// There is no such kernel, or it could not be fetched or built.
-    pub fn kernel(&self, name_or_path: &str) -> Result<Kernel, ArtifactError> {
+    pub fn kernel(&self, name_or_path: &str) -> Result<KernelArtifact, ArtifactError> {
         let Some(named) = self.source(name_or_path)? else {
             return self.file(name_or_path);
         };
         let source = named.source();
         let (name, recipe) = (source.name(), source.recipe());
-        let entry = self.entry(name, &recipe, &|workshop| source.produce(workshop))?;
+        let entry = self.entry(name, &recipe, &|context| source.produce(context))?;
         Ok(self.kernel_of(entry))
     }
 
     /// The kernel with this hash, if the cache has it with intact modules. Its name may stand for a newer
     /// one by now.
-    pub(crate) fn cached_kernel(&self, name: &str, hash: &str) -> Option<Kernel> {
+    pub(crate) fn cached_kernel(&self, name: &str, hash: &str) -> Option<KernelArtifact> {
         let hash = blake3::Hash::from_hex(hash).ok()?.to_hex().to_string();
         let (path, modules) = (self.cache.object(&hash), self.cache.tree(&hash));
         if modules.is_dir() {
             self.cache.intact_tree(&modules)?;
         }
-        Some(Kernel {
+        Some(KernelArtifact {
             name: name.to_owned(),
             bytes: fs::metadata(&path).ok()?.len(),
             path,
@@ -289,7 +296,7 @@ impl Store {
         &self,
         name: &str,
         recipe: &str,
-        make: &dyn Fn(&Workshop<'_>) -> Result<Product, ArtifactError>,
+        make: &dyn Fn(&BuildContext<'_>) -> Result<ProducedArtifact, ArtifactError>,
     ) -> Result<PathBuf, ArtifactError> {
         let entry = self.entry(name, recipe, make)?;
         Ok(self.cache.object(&entry.hash))
@@ -297,13 +304,13 @@ impl Store {
 
     /// Notes that an artifact is in use, of those whose names begin with `start` and that have a bounded part
     /// of the cache, in bytes.
-    pub(crate) fn bound(&self, start: &str, used: &str, most: u64) {
-        self.cache.bound(start, used, most);
+    pub(crate) fn evict(&self, start: &str, used: &str, max_bytes: u64) {
+        self.cache.evict(start, used, max_bytes);
     }
 
     /// The path of the file that the cache has under `name`, if it was made by `recipe`. Its tree is
     /// not verified.
-    pub(crate) fn obtained(
+    pub(crate) fn lookup(
         &self,
         name: &str,
         recipe: &str,
@@ -313,7 +320,7 @@ impl Store {
     }
 
     /// The tree that belongs to an object of the cache.
-    pub(crate) fn tree_beside(&self, object: &Path) -> PathBuf {
+    pub(crate) fn tree_of_object(&self, object: &Path) -> PathBuf {
         let name = object.file_name().unwrap_or_default();
         self.cache.root().join("trees").join(name)
     }
@@ -327,9 +334,9 @@ impl Store {
         &self,
         name: &str,
         recipe: &str,
-        make: &dyn Fn(&Workshop<'_>) -> Result<Product, ArtifactError>,
-    ) -> Result<Entry, ArtifactError> {
-        let is_intact = |entry: &Entry| {
+        make: &dyn Fn(&BuildContext<'_>) -> Result<ProducedArtifact, ArtifactError>,
+    ) -> Result<CacheEntry, ArtifactError> {
+        let is_intact = |entry: &CacheEntry| {
             !entry.tree
                 || self
                     .cache
@@ -356,11 +363,11 @@ impl Store {
     ///
     /// # Errors
     /// The name is unknown, or it could not be fetched or built; what was in the cache stays.
-    pub fn build(&self, name: &str) -> Result<Kernel, ArtifactError> {
+    pub fn build(&self, name: &str) -> Result<KernelArtifact, ArtifactError> {
         let named = self.source(name)?.ok_or_else(|| self.unknown(name))?;
         let (source, name) = (named.source(), named.source().name());
         let _lock = self.cache.lock(name, self.progress)?;
-        let entry = self.make(name, &source.recipe(), &|workshop| source.produce(workshop))?;
+        let entry = self.make(name, &source.recipe(), &|context| source.produce(context))?;
         Ok(self.kernel_of(entry))
     }
 
@@ -369,12 +376,12 @@ impl Store {
     ///
     /// # Errors
     /// The cache cannot be read.
-    pub fn list(&self) -> Result<Vec<Listed>, ArtifactError> {
-        let chosen = self.chosen();
+    pub fn list(&self) -> Result<Vec<ListedArtifact>, ArtifactError> {
+        let chosen = self.cached_debian_kernels();
         let known = self.sources.iter().map(AsRef::as_ref);
-        let all = known.chain(chosen.iter().map(|source| source as &dyn Source));
-        let listed = |source: &dyn Source| {
-            Ok(Listed {
+        let all = known.chain(chosen.iter().map(|source| source as &dyn ArtifactSource));
+        let listed = |source: &dyn ArtifactSource| {
+            Ok(ListedArtifact {
                 name: source.name().to_owned(),
                 description: source.description(),
                 kernel: self.cached(source)?,
@@ -388,7 +395,7 @@ impl Store {
     ///
     /// # Errors
     /// A name is not a valid choice of a kernel.
-    pub fn look_for_newer(&self, listed: &mut [Listed]) -> Result<(), ArtifactError> {
+    pub fn check_for_updates(&self, listed: &mut [ListedArtifact]) -> Result<(), ArtifactError> {
         for item in listed {
             let have = item.kernel.as_ref().and_then(|k| k.version.as_deref());
             let (Some(have), Some(named)) = (have, self.source(&item.name)?) else {
@@ -404,13 +411,16 @@ impl Store {
     }
 
     /// Debian's other kernels that the cache has entries of.
-    fn chosen(&self) -> Vec<debian::Distributed> {
-        let choice = |name: String| KernelChoice::parse(&name)?.ok();
-        let mut choices: Vec<KernelChoice> =
+    fn cached_debian_kernels(&self) -> Vec<debian::DebianKernelSource> {
+        let choice = |name: String| DebianKernel::parse(&name)?.ok();
+        let mut choices: Vec<DebianKernel> =
             self.cache.names().into_iter().filter_map(choice).collect();
         choices.retain(|choice| !choice.is_empty());
         choices.sort();
-        choices.into_iter().map(debian::Distributed::new).collect()
+        choices
+            .into_iter()
+            .map(debian::DebianKernelSource::new)
+            .collect()
     }
 
     /// Removes everything from the cache, once no other chaosrun is making an artifact, and returns
@@ -423,22 +433,22 @@ impl Store {
         for source in &self.sources {
             locks.push(self.cache.lock(source.name(), self.progress)?);
         }
-        for source in self.chosen() {
+        for source in self.cached_debian_kernels() {
             locks.push(self.cache.lock(source.name(), self.progress)?);
         }
         self.cache.clean()
     }
 
     /// What a name stands for, if anything.
-    fn source(&self, name: &str) -> Result<Option<Named<'_>>, ArtifactError> {
+    fn source(&self, name: &str) -> Result<Option<NamedSource<'_>>, ArtifactError> {
         let known = self.sources.iter().map(AsRef::as_ref);
         if let Some(source) = known.into_iter().find(|source| source.name() == name) {
-            return Ok(Some(Named::Known(source)));
+            return Ok(Some(NamedSource::Known(source)));
         }
-        match KernelChoice::parse(name) {
-            Some(Ok(choice)) if !choice.is_empty() => {
-                Ok(Some(Named::Chosen(debian::Distributed::new(choice))))
-            }
+        match DebianKernel::parse(name) {
+            Some(Ok(choice)) if !choice.is_empty() => Ok(Some(NamedSource::Chosen(
+                debian::DebianKernelSource::new(choice),
+            ))),
             Some(Err(why)) => Err(ArtifactError::BadChoice {
                 name: name.to_owned(),
                 why,
@@ -447,12 +457,12 @@ impl Store {
         }
     }
 
-    fn cached(&self, source: &dyn Source) -> Result<Option<Kernel>, ArtifactError> {
+    fn cached(&self, source: &dyn ArtifactSource) -> Result<Option<KernelArtifact>, ArtifactError> {
         let current = self.current(source.name(), &source.recipe())?;
         Ok(current.map(|entry| self.kernel_of(entry)))
     }
 
-    fn current(&self, name: &str, recipe: &str) -> Result<Option<Entry>, ArtifactError> {
+    fn current(&self, name: &str, recipe: &str) -> Result<Option<CacheEntry>, ArtifactError> {
         let entry = self.cache.entry(name)?;
         Ok(entry.filter(|entry| entry.recipe == recipe))
     }
@@ -461,26 +471,26 @@ impl Store {
         &self,
         name: &str,
         recipe: &str,
-        make: &dyn Fn(&Workshop<'_>) -> Result<Product, ArtifactError>,
-    ) -> Result<Entry, ArtifactError> {
+        make: &dyn Fn(&BuildContext<'_>) -> Result<ProducedArtifact, ArtifactError>,
+    ) -> Result<CacheEntry, ArtifactError> {
         let scratch = self.cache.scratch(name)?;
         let build = self.cache.directory("build")?;
         let log = self.cache.directory("logs")?.join(format!("{name}.log"));
-        let workshop = Workshop {
+        let context = BuildContext {
             scratch: scratch.path(),
             store: self,
             build: &build,
             log: &log,
             progress: self.progress,
         };
-        let usual = mask::Usual::in_force();
-        let product = make(&workshop)?;
+        let usual = umask::UmaskGuard::set_default();
+        let product = make(&context)?;
         drop(usual);
         self.cache.insert(name, recipe, &product)
     }
 
-    fn kernel_of(&self, entry: Entry) -> Kernel {
-        Kernel {
+    fn kernel_of(&self, entry: CacheEntry) -> KernelArtifact {
+        KernelArtifact {
             path: self.cache.object(&entry.hash),
             modules: entry.tree.then(|| self.cache.tree(&entry.hash)),
             name: entry.name,
@@ -490,7 +500,7 @@ impl Store {
         }
     }
 
-    fn file(&self, path: &str) -> Result<Kernel, ArtifactError> {
+    fn file(&self, path: &str) -> Result<KernelArtifact, ArtifactError> {
         let file = Path::new(path);
         // A name without a separator that is no file is most likely a misspelt name.
         let Ok(metadata) = fs::metadata(file) else {
@@ -502,7 +512,7 @@ impl Store {
             });
         }
         let (hash, bytes) = cache::hash_file(file)?;
-        Ok(Kernel {
+        Ok(KernelArtifact {
             name: path.to_owned(),
             path: file.to_owned(),
             hash,

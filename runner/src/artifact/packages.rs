@@ -11,16 +11,16 @@ use std::path::{Path, PathBuf};
 
 use super::archive::{PinnedPackages, Stanza, closure, deb, relations};
 use super::error::ArtifactError;
-use super::tree::{Detail, hash_tree};
-use super::{Product, Store, Workshop, tools};
+use super::tree::{TreeHashDetail, hash_tree};
+use super::{ArtifactStore, BuildContext, ProducedArtifact, process};
 use chaosrun_language::plan::entry_problem;
 use chaosrun_language::plan::kernel::suite_problem;
 use chaosrun_language::plan::model::Artifact;
-use settle::settle;
+use postinst::emulate_postinst;
 
 mod alternatives;
+mod postinst;
 mod python;
-mod settle;
 
 /// Packages that only install others or start what they bring. They are there only if they are named.
 const INSTALLERS: &[&str] = &[
@@ -44,15 +44,15 @@ const BUSYBOX: &str = "busybox";
 
 /// The package with the locale `C.UTF-8`, `getent` and `ldconfig`. Every Debian system has it, so that no
 /// other package says that it needs it.
-const OF_ALL: &str = "libc-bin";
+const LIBC_BIN: &str = "libc-bin";
 
 /// What is of no use but to the package of this name.
-const OF_SYSTEMD: (&str, &str) = ("usr/lib/systemd", "systemd");
+const SYSTEMD_ONLY: (&str, &str) = ("usr/lib/systemd", "systemd");
 
 /// What no program under test needs, but each node would have to unpack.
-const LEFT_OUT: &[&str] = &[
+const EXCLUDED_PATHS: &[&str] = &[
     "etc/init.d",
-    OF_SYSTEMD.0,
+    SYSTEMD_ONLY.0,
     "usr/lib/x86_64-linux-gnu/audit",
     "usr/lib/x86_64-linux-gnu/gconv",
     "usr/share/bash-completion",
@@ -72,17 +72,17 @@ const LEFT_OUT: &[&str] = &[
 pub(super) const MERGED: &[&str] = &["bin", "lib", "lib64", "sbin"];
 
 /// What stands in front of packages that are not wanted although others depend on them.
-const LEFT_OUT_MARK: char = '-';
+const EXCLUDE_MARK: char = '-';
 
 /// What stands in front of the suite that packages come from.
 const SUITE_MARK: char = '@';
 
 /// Ends the first line of a listing if all packages can be fetched from Debian again.
-const OF_DEBIAN: &str = " debian";
+const DEBIAN_MARKER: &str = " debian";
 
 /// A tree of packages.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Packages {
+pub struct PackageRoot {
     /// The tree.
     pub path: PathBuf,
     /// BLAKE3 of the tree as plans have it, in hexadecimal digits.
@@ -99,7 +99,7 @@ pub fn recipe(names: &[String]) -> String {
     let mut hasher = blake3::Hasher::new();
     let names = sorted(names);
     let mut parts = vec!["debian packages 8"];
-    parts.extend(left_out(&names));
+    parts.extend(excluded_paths(&names));
     parts.extend(names.iter().map(String::as_str));
     for part in parts {
         hasher.update(&(part.len() as u64).to_le_bytes());
@@ -109,11 +109,11 @@ pub fn recipe(names: &[String]) -> String {
 }
 
 /// What a tree of these packages does not have.
-fn left_out(names: &[String]) -> Vec<&'static str> {
-    let (folder, package) = OF_SYSTEMD;
+fn excluded_paths(names: &[String]) -> Vec<&'static str> {
+    let (folder, package) = SYSTEMD_ONLY;
     let mut named = names.iter().filter_map(|name| name.split('=').next());
     let wanted = named.any(|name| name == package);
-    let parts = LEFT_OUT.iter().copied();
+    let parts = EXCLUDED_PATHS.iter().copied();
     parts.filter(|part| !(wanted && *part == folder)).collect()
 }
 
@@ -121,13 +121,13 @@ fn left_out(names: &[String]) -> Vec<&'static str> {
 ///
 /// # Errors
 /// A name is malformed, or the packages cannot be fetched.
-pub fn tree(store: &Store, names: &[String]) -> Result<Packages, ArtifactError> {
+pub fn tree(store: &ArtifactStore, names: &[String]) -> Result<PackageRoot, ArtifactError> {
     // A large tree is read only once, into a root file system, so it is verified when it is read.
     cached(store, names)?.map_or_else(|| obtain(store, names), Ok)
 }
 
 /// The verified tree of these packages, fetched if it is missing or damaged.
-fn obtain(store: &Store, names: &[String]) -> Result<Packages, ArtifactError> {
+fn obtain(store: &ArtifactStore, names: &[String]) -> Result<PackageRoot, ArtifactError> {
     for name in names {
         let why = match name.strip_prefix(SUITE_MARK) {
             Some(suite) => suite_problem(suite),
@@ -141,7 +141,7 @@ fn obtain(store: &Store, names: &[String]) -> Result<Packages, ArtifactError> {
         }
     }
     let recipe = recipe(names);
-    let make = |workshop: &Workshop<'_>| fetch(&sorted(names), workshop);
+    let make = |context: &BuildContext<'_>| fetch(&sorted(names), context);
     let listing = store.obtain(&cache_name(&recipe), &recipe, &make)?;
     read(store, &listing)
 }
@@ -150,21 +150,29 @@ fn obtain(store: &Store, names: &[String]) -> Result<Packages, ArtifactError> {
 ///
 /// # Errors
 /// The cache cannot be read.
-pub fn cached(store: &Store, names: &[String]) -> Result<Option<Packages>, ArtifactError> {
+pub fn cached(
+    store: &ArtifactStore,
+    names: &[String],
+) -> Result<Option<PackageRoot>, ArtifactError> {
     let recipe = recipe(names);
-    match store.obtained(&cache_name(&recipe), &recipe)? {
+    match store.lookup(&cache_name(&recipe), &recipe)? {
         Some(listing) => read(store, &listing).map(Some),
         None => Ok(None),
     }
 }
 
 /// The cached tree of these packages with their exact versions, if they are all Debian's.
-pub(super) fn pinned(store: &Store, names: &[String]) -> Option<(Packages, PinnedPackages)> {
+pub(super) fn pinned(
+    store: &ArtifactStore,
+    names: &[String],
+) -> Option<(PackageRoot, PinnedPackages)> {
     let recipe = recipe(names);
-    let listing = store.obtained(&cache_name(&recipe), &recipe).ok()??;
+    let listing = store.lookup(&cache_name(&recipe), &recipe).ok()??;
     let text = fs::read_to_string(&listing).ok()?;
     let mut lines = text.lines();
-    lines.next().filter(|first| first.ends_with(OF_DEBIAN))?;
+    lines
+        .next()
+        .filter(|first| first.ends_with(DEBIAN_MARKER))?;
     let pinned = PinnedPackages::parse(suite(names), lines);
     Some((read(store, &listing).ok()?, pinned))
 }
@@ -174,10 +182,10 @@ pub(super) fn pinned(store: &Store, names: &[String]) -> Option<(Packages, Pinne
 /// # Errors
 /// It is not available, or is another one than when the plan was made.
 pub(super) fn wanted(
-    store: &Store,
+    store: &ArtifactStore,
     names: &[String],
     wanted: &Artifact,
-) -> Result<Packages, ArtifactError> {
+) -> Result<PackageRoot, ArtifactError> {
     let found = tree(store, names)?;
     let same = match wanted {
         Artifact::Content { blake3, .. } => *blake3 == found.hash,
@@ -194,7 +202,7 @@ pub(super) fn wanted(
 /// # Errors
 /// Those of [`wanted`], or it was damaged before the cache stored its hash.
 pub(super) fn verified(
-    store: &Store,
+    store: &ArtifactStore,
     names: &[String],
     wanted: &Artifact,
 ) -> Result<PathBuf, ArtifactError> {
@@ -222,67 +230,68 @@ fn sorted(names: &[String]) -> Vec<String> {
 
 /// Reads the listing that stands for a tree in the cache: the tree's hash and size in the first line,
 /// then the packages.
-fn read(store: &Store, listing: &Path) -> Result<Packages, ArtifactError> {
+fn read(store: &ArtifactStore, listing: &Path) -> Result<PackageRoot, ArtifactError> {
     let text = fs::read_to_string(listing).map_err(ArtifactError::io("read", listing))?;
     let mut lines = text.lines();
     let mut first = lines.next().unwrap_or_default().split(' ');
     let hash = first.next().unwrap_or_default().to_owned();
     let bytes = first.next().and_then(|n| n.parse().ok()).unwrap_or(0);
-    Ok(Packages {
-        path: store.tree_beside(listing),
+    Ok(PackageRoot {
+        path: store.tree_of_object(listing),
         hash,
         bytes,
         versions: lines.map(ToOwned::to_owned).collect(),
     })
 }
 
-fn fetch(names: &[String], workshop: &Workshop<'_>) -> Result<Product, ArtifactError> {
+fn fetch(names: &[String], context: &BuildContext<'_>) -> Result<ProducedArtifact, ArtifactError> {
     let mut wanted: Vec<String> = names
         .iter()
-        .filter(|name| !name.starts_with([LEFT_OUT_MARK, SUITE_MARK]))
+        .filter(|name| !name.starts_with([EXCLUDE_MARK, SUITE_MARK]))
         .cloned()
         .collect();
     // The static one is another package, and they conflict.
     if !wanted.iter().any(|name| name.starts_with("busybox-static")) {
         wanted.push(BUSYBOX.to_owned());
     }
-    if !wanted.iter().any(|name| name.starts_with(OF_ALL)) {
-        wanted.push(OF_ALL.to_owned());
+    if !wanted.iter().any(|name| name.starts_with(LIBC_BIN)) {
+        wanted.push(LIBC_BIN.to_owned());
     }
-    let archives = &workshop.store.archives;
+    let archives = &context.store.archives;
     let (all, catalog) = archives.find(suite(names), |catalog| closure(catalog, &wanted))?;
-    let stanzas = needed(&wanted, names, all);
-    let into = workshop.scratch.join("packages");
-    let downloaded = catalog.download(&stanzas, &into, workshop.progress)?;
-    let root = workshop.scratch.join("root");
-    let step = workshop.progress.spinner("unpacking");
+    let stanzas = runtime_closure(&wanted, names, all);
+    let into = context.scratch.join("packages");
+    let downloaded = catalog.download(&stanzas, &into, context.progress)?;
+    let root = context.scratch.join("root");
+    let step = context.progress.spinner("unpacking");
     let mut offers = Vec::new();
     for package in &downloaded {
         deb::unpack(package, &root)?;
-        offers.extend(alternatives::offers(&deb::postinst(package)?));
+        offers.extend(alternatives::parse_alternatives(&deb::postinst(package)?));
     }
     drop(step);
     merge_usr(&root).map_err(ArtifactError::io("arrange", &root))?;
     let paths = names.iter().filter_map(|name| name.strip_prefix("-/"));
-    for part in left_out(names).into_iter().chain(paths) {
+    for part in excluded_paths(names).into_iter().chain(paths) {
         remove(&root.join(part))?;
     }
     alternatives::link_best(&root, &offers)
-        .and_then(|()| settle(&root))
+        .and_then(|()| emulate_postinst(&root))
         .map_err(ArtifactError::io("arrange", &root))?;
-    note_libraries(&root, workshop)?;
-    python::compile_all(&root, workshop)?;
-    let (hash, bytes) = hash_tree(&root, Detail::FileSystem, &|_| true).map_err(|problem| {
-        ArtifactError::io("read", &root)(io::Error::other(problem.to_string()))
-    })?;
-    let origin = if catalog.is_debian { OF_DEBIAN } else { "" };
+    run_ldconfig(&root, context)?;
+    python::compile_all(&root, context)?;
+    let (hash, bytes) =
+        hash_tree(&root, TreeHashDetail::FileSystem, &|_| true).map_err(|problem| {
+            ArtifactError::io("read", &root)(io::Error::other(problem.to_string()))
+        })?;
+    let origin = if catalog.is_debian { DEBIAN_MARKER } else { "" };
     let mut listing = format!("{hash} {bytes}{origin}\n");
     for stanza in &stanzas {
         listing += &format!("{} {}\n", stanza.package, stanza.version);
     }
-    let file = workshop.scratch.join("listing");
+    let file = context.scratch.join("listing");
     fs::write(&file, listing).map_err(ArtifactError::io("write", &file))?;
-    Ok(Product {
+    Ok(ProducedArtifact {
         file,
         version: names.join(" "),
         tree: Some(root),
@@ -291,23 +300,23 @@ fn fetch(names: &[String], workshop: &Workshop<'_>) -> Result<Product, ArtifactE
 
 /// Has the tree's own `ldconfig`, which needs nothing else, write down where libraries are, as Debian does
 /// when a package is installed. The host's may write another version.
-fn note_libraries(root: &Path, workshop: &Workshop<'_>) -> Result<(), ArtifactError> {
+fn run_ldconfig(root: &Path, context: &BuildContext<'_>) -> Result<(), ArtifactError> {
     let program = root.join("usr/sbin/ldconfig");
     if !program.is_file() {
         return Ok(());
     }
-    let mut command = tools::command(&program);
+    let mut command = process::command(&program);
     command.args(["-i", "-X", "-r"]).arg(root);
-    tools::run_logged("noting libraries", &mut command, workshop)?;
+    process::run_logged("noting libraries", &mut command, context)?;
     // When each file was changed, for the next time.
     remove(&root.join("var/cache/ldconfig"))
 }
 
 /// Of all packages that would be installed, those that the wanted ones need while they run. `names` also has
 /// those that are left out.
-fn needed(wanted: &[String], names: &[String], all: Vec<Stanza>) -> Vec<Stanza> {
+fn runtime_closure(wanted: &[String], names: &[String], all: Vec<Stanza>) -> Vec<Stanza> {
     let named: BTreeSet<&str> = wanted.iter().filter_map(|n| n.split('=').next()).collect();
-    let without = names.iter().filter_map(|n| n.strip_prefix(LEFT_OUT_MARK));
+    let without = names.iter().filter_map(|n| n.strip_prefix(EXCLUDE_MARK));
     let without: BTreeSet<&str> = without.collect();
     let mut by_name: BTreeMap<&str, &Stanza> = BTreeMap::new();
     for stanza in &all {
@@ -423,14 +432,14 @@ mod tests {
     fn chosen(names: &[&str]) -> Vec<String> {
         let names: Vec<String> = names.iter().map(|n| (*n).to_owned()).collect();
         let wanted = names.iter().filter(|name| !name.starts_with('-'));
-        needed(&wanted.cloned().collect::<Vec<_>>(), &names, all())
+        runtime_closure(&wanted.cloned().collect::<Vec<_>>(), &names, all())
             .into_iter()
             .map(|s| s.package)
             .collect()
     }
 
     #[test]
-    fn what_installs_is_left_out_with_what_only_it_needs() {
+    fn installers_and_their_exclusive_dependencies_are_left_out() {
         assert_eq!(
             chosen(&["server"]),
             ["server", "tools", "libc6", "libgcc", "mawk"]
@@ -438,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_wanted_is_left_out_with_what_only_it_needs() {
+    fn excluded_packages_and_their_exclusive_dependencies_are_left_out() {
         assert_eq!(chosen(&["server", "-libc6"]), ["server", "tools", "mawk"]);
     }
 

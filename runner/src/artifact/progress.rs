@@ -9,7 +9,7 @@ use crate::outcome::text::{inert, short_line};
 
 /// Where progress goes. It is always stderr, so that stdout stays machine-clean.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Progress {
+pub enum ArtifactProgress {
     /// Bars that are redrawn in place.
     Bars,
     /// One line at the start of each step.
@@ -18,7 +18,7 @@ pub enum Progress {
     Silent,
 }
 
-impl Progress {
+impl ArtifactProgress {
     /// Bars if stderr is a terminal, else lines.
     pub fn detect() -> Self {
         if std::io::stderr().is_terminal() {
@@ -29,13 +29,13 @@ impl Progress {
     }
 
     /// Starts a step whose length is known, in bytes.
-    pub(super) fn bytes(self, what: &str, total: u64) -> Step {
+    pub(super) fn bytes(self, what: &str, total: u64) -> ProgressStep {
         let style = "{msg} [{bar:30}] {bytes}/{total_bytes} {bytes_per_sec}";
         self.start(what, Some(total), style)
     }
 
     /// Starts a step whose length is not known.
-    pub(super) fn spinner(self, what: &str) -> Step {
+    pub(super) fn spinner(self, what: &str) -> ProgressStep {
         self.start(what, None, "{spinner} {msg} {elapsed}")
     }
 
@@ -46,7 +46,7 @@ impl Progress {
         }
     }
 
-    fn start(self, what: &str, total: Option<u64>, style: &str) -> Step {
+    fn start(self, what: &str, total: Option<u64>, style: &str) -> ProgressStep {
         if self == Self::Lines {
             eprintln!("chaosrun: {}", inert(what));
         }
@@ -60,24 +60,24 @@ impl Progress {
         }
         bar.set_message(short_line(what));
         bar.enable_steady_tick(Duration::from_millis(200));
-        Step { bar }
+        ProgressStep { bar }
     }
 }
 
 /// One step under way; it disappears from the terminal when dropped.
 #[derive(Debug)]
-pub(super) struct Step {
+pub(super) struct ProgressStep {
     bar: ProgressBar,
 }
 
-impl Step {
+impl ProgressStep {
     /// Says how many bytes are done.
-    pub(super) fn at(&self, bytes: u64) {
+    pub(super) fn set_position(&self, bytes: u64) {
         self.bar.set_position(bytes);
     }
 }
 
-impl Drop for Step {
+impl Drop for ProgressStep {
     fn drop(&mut self) {
         self.bar.finish_and_clear();
     }

@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use super::debian::{self, layout};
 use super::error::ArtifactError;
-use super::node_image::Images;
-use super::{Store, packages};
+use super::node_image::ImageBuilder;
+use super::{ArtifactStore, packages};
 use crate::plan::kernel::KernelName;
-use crate::plan::model::{Kernel, Program};
-use crate::plan::{Origins, Plan};
+use crate::plan::model::{GuestSource, KernelSpec};
+use crate::plan::{Plan, PlanOrigins};
 
 pub(crate) use super::archive::PinnedPackages;
 
@@ -47,7 +47,7 @@ pub(crate) struct DebugProgram {
 
 impl Provenance {
     /// Looks in the cache and at the project's files. Nothing is fetched or built.
-    pub fn of(store: &Store, plan: &Plan, origins: &Origins) -> Self {
+    pub fn of(store: &ArtifactStore, plan: &Plan, origins: &PlanOrigins) -> Self {
         let mut found = Self {
             programs: programs(store, plan, origins),
             ..Self::default()
@@ -58,7 +58,7 @@ impl Provenance {
             found.kernels.extend(pinned.map(|pinned| (hash, pinned)));
         }
         for guest in plan.guests.values() {
-            if let Program::Packages { packages, tree } = &guest.program
+            if let GuestSource::Packages { packages, tree } = &guest.program
                 && found.trees.iter().all(|known| known.names != *packages)
                 && let Some((cached, pinned)) = packages::pinned(store, packages)
                 && cached.hash == tree.hash()
@@ -76,11 +76,11 @@ impl Provenance {
 
 /// The programs of a plan that are still as the plan has them. Nothing is built.
 pub(crate) fn programs(
-    store: &Store,
+    store: &ArtifactStore,
     plan: &Plan,
-    origins: &Origins,
+    origins: &PlanOrigins,
 ) -> BTreeMap<String, DebugProgram> {
-    let mut images = Images::new(store, plan, origins);
+    let mut images = ImageBuilder::new(store, plan, origins);
     let program = |name: &String| {
         let symbols = images.cached_symbols(name)?;
         let program = DebugProgram {
@@ -93,7 +93,7 @@ pub(crate) fn programs(
     plan.guests.keys().filter_map(program).collect()
 }
 
-fn kernel_packages(store: &Store, kernel: &Kernel) -> Option<PinnedPackages> {
+fn kernel_packages(store: &ArtifactStore, kernel: &KernelSpec) -> Option<PinnedPackages> {
     let cached = store.cached_kernel(&kernel.artifact(), kernel.image.hash());
     let tree = cached
         .filter(|_| kernel.name != KernelName::File)?
@@ -105,7 +105,7 @@ fn kernel_packages(store: &Store, kernel: &Kernel) -> Option<PinnedPackages> {
 
 /// The kernel with this hash: from the cache, or else from its packages.
 pub(crate) fn fetch_kernel(
-    store: &Store,
+    store: &ArtifactStore,
     hash: &str,
     pinned: &PinnedPackages,
 ) -> Result<Vec<u8>, ArtifactError> {
@@ -119,7 +119,7 @@ pub(crate) fn fetch_kernel(
 
 /// The cached tree of a package list, if it is intact and has exactly these versions.
 pub(crate) fn cached_tree(
-    store: &Store,
+    store: &ArtifactStore,
     names: &[String],
     pinned: &PinnedPackages,
 ) -> Option<PathBuf> {

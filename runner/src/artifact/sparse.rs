@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-use chaosrun_vmm::disk::Content;
+use chaosrun_vmm::disk::DiskBacking;
 
 use super::disk_image::zeros_until;
 
@@ -17,12 +17,12 @@ const ENTRY: usize = 8 + PAGE;
 /// The pages that are not zeros, in ascending order: of each its number as 8 bytes, the lowest first, and its
 /// content. Copies share them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Sparse(Arc<[u8]>);
+pub struct SparseContent(Arc<[u8]>);
 
-impl Sparse {
+impl SparseContent {
     /// From their form in a file. What else a file says gives other pages, and nothing worse.
     #[must_use]
-    pub fn packed(bytes: Arc<[u8]>) -> Self {
+    pub fn from_bytes(bytes: Arc<[u8]>) -> Self {
         Self(bytes)
     }
 
@@ -33,7 +33,7 @@ impl Sparse {
     }
 
     /// The pages of some content that are not all zeros.
-    pub(crate) fn of(content: &dyn Content) -> Self {
+    pub(crate) fn of(content: &dyn DiskBacking) -> Self {
         let read = |page: &mut [u8], at| {
             content.read(at, page);
             Ok(())
@@ -97,7 +97,7 @@ fn number(entry: &[u8; ENTRY]) -> u64 {
         .map_or(0, |bytes| u64::from_le_bytes(*bytes))
 }
 
-impl Content for Sparse {
+impl DiskBacking for SparseContent {
     fn len(&self) -> u64 {
         let last = self.entries().last();
         last.map_or(0, |entry| {
@@ -142,7 +142,7 @@ mod tests {
         for (at, text) in [(5, "begins"), (4094, "over an edge"), (SIZE - 3, "end")] {
             file.write_all_at(text.as_bytes(), at).unwrap();
         }
-        let sparse = Sparse::packed(Sparse::pack(&file, SIZE).unwrap().into());
+        let sparse = SparseContent::from_bytes(SparseContent::pack(&file, SIZE).unwrap().into());
         assert_eq!(sparse.bytes().len(), 3 * ENTRY);
         assert_eq!(sparse.len(), SIZE);
         let (mut expected, mut read) = ([0; 9000], [1; 9000]);
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn nothing_is_zeros_only() {
-        let sparse = Sparse::packed(Arc::from([]));
+        let sparse = SparseContent::from_bytes(Arc::from([]));
         let mut read = [1; 10];
         sparse.read(7, &mut read);
         assert_eq!((read, sparse.len()), ([0; 10], 0));

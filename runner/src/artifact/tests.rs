@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use chaosrun_vmm::world::BootFiles;
+use chaosrun_vmm::world::BootFileStore;
 
 use super::*;
 
 /// A source whose kernel tells how often it was made.
-struct Fake {
+struct FakeSource {
     name: &'static str,
     made: Arc<AtomicU32>,
     recipe: &'static str,
@@ -18,7 +18,7 @@ struct Fake {
     fails: bool,
 }
 
-impl Fake {
+impl FakeSource {
     fn new() -> Self {
         Self {
             name: "fake",
@@ -31,7 +31,7 @@ impl Fake {
     }
 }
 
-impl Source for Fake {
+impl ArtifactSource for FakeSource {
     fn name(&self) -> &'static str {
         self.name
     }
@@ -44,10 +44,10 @@ impl Source for Fake {
         self.recipe.to_owned()
     }
 
-    fn produce(&self, workshop: &Workshop<'_>) -> Result<Product, ArtifactError> {
+    fn produce(&self, context: &BuildContext<'_>) -> Result<ProducedArtifact, ArtifactError> {
         let number = self.made.fetch_add(1, Ordering::SeqCst) + 1;
         std::thread::sleep(self.delay);
-        let file = workshop.scratch.join("kernel");
+        let file = context.scratch.join("kernel");
         fs::write(&file, format!("kernel {number}")).unwrap();
         if self.fails {
             return Err(ArtifactError::NoPackage {
@@ -55,11 +55,11 @@ impl Source for Fake {
                 similar: None,
             });
         }
-        let tree = self.tree.then(|| workshop.scratch.join("tree"));
+        let tree = self.tree.then(|| context.scratch.join("tree"));
         if let Some(tree) = &tree {
             fs::create_dir_all(tree.join("lib/modules")).unwrap();
         }
-        Ok(Product {
+        Ok(ProducedArtifact {
             file,
             version: "1".to_owned(),
             tree,
@@ -67,9 +67,9 @@ impl Source for Fake {
     }
 }
 
-fn store(root: &Path, fake: Fake) -> (Store, Arc<AtomicU32>) {
+fn store(root: &Path, fake: FakeSource) -> (ArtifactStore, Arc<AtomicU32>) {
     let made = fake.made.clone();
-    (Store::at(root, vec![Box::new(fake)]), made)
+    (ArtifactStore::at(root, vec![Box::new(fake)]), made)
 }
 
 fn times(made: &AtomicU32) -> u32 {
@@ -79,7 +79,7 @@ fn times(made: &AtomicU32) -> u32 {
 #[test]
 fn a_kernel_is_made_once_and_then_found() {
     let root = tempfile::tempdir().unwrap();
-    let (store, made) = store(root.path(), Fake::new());
+    let (store, made) = store(root.path(), FakeSource::new());
 
     let first = store.kernel("fake").unwrap();
     let second = store.kernel("fake").unwrap();
@@ -94,15 +94,15 @@ fn a_kernel_is_made_once_and_then_found() {
 #[test]
 fn scratch_space_is_gone_afterwards() {
     let root = tempfile::tempdir().unwrap();
-    let (store, _) = store(root.path(), Fake::new());
+    let (store, _) = store(root.path(), FakeSource::new());
     store.kernel("fake").unwrap();
     assert_eq!(fs::read_dir(root.path().join("tmp")).unwrap().count(), 0);
 }
 
 #[test]
-fn build_makes_it_anew() {
+fn build_replaces_the_cached_artifact() {
     let root = tempfile::tempdir().unwrap();
-    let (store, _) = store(root.path(), Fake::new());
+    let (store, _) = store(root.path(), FakeSource::new());
     let first = store.kernel("fake").unwrap();
     let second = store.build("fake").unwrap();
     assert_ne!(first.hash, second.hash);
@@ -110,14 +110,17 @@ fn build_makes_it_anew() {
 }
 
 #[test]
-fn a_changed_recipe_makes_it_anew() {
+fn a_changed_recipe_rebuilds() {
     let root = tempfile::tempdir().unwrap();
-    store(root.path(), Fake::new()).0.kernel("fake").unwrap();
+    store(root.path(), FakeSource::new())
+        .0
+        .kernel("fake")
+        .unwrap();
     let (changed, made) = store(
         root.path(),
-        Fake {
+        FakeSource {
             recipe: "r2",
-            ..Fake::new()
+            ..FakeSource::new()
         },
     );
     assert_eq!(changed.list().unwrap()[0].kernel, None);
@@ -126,9 +129,9 @@ fn a_changed_recipe_makes_it_anew() {
 }
 
 #[test]
-fn a_damaged_object_is_noticed_and_made_anew() {
+fn a_damaged_object_is_detected_and_rebuilt() {
     let root = tempfile::tempdir().unwrap();
-    let (store, made) = store(root.path(), Fake::new());
+    let (store, made) = store(root.path(), FakeSource::new());
     let kernel = store.kernel("fake").unwrap();
     fs::remove_file(&kernel.path).unwrap();
     fs::write(&kernel.path, "kernel ?").unwrap();
@@ -144,9 +147,9 @@ fn a_damaged_object_is_noticed_and_made_anew() {
 }
 
 #[test]
-fn a_damaged_index_is_noticed_and_made_anew() {
+fn a_damaged_index_is_detected_and_rebuilt() {
     let root = tempfile::tempdir().unwrap();
-    let (store, made) = store(root.path(), Fake::new());
+    let (store, made) = store(root.path(), FakeSource::new());
     for garbage in ["", "{", "[1]", r#"{"format":1}"#] {
         store.kernel("fake").unwrap();
         fs::write(root.path().join("index/fake.json"), garbage).unwrap();
@@ -159,7 +162,7 @@ fn a_damaged_index_is_noticed_and_made_anew() {
 #[test]
 fn an_index_cannot_point_outside_of_the_cache() {
     let root = tempfile::tempdir().unwrap();
-    let (store, _) = store(root.path(), Fake::new());
+    let (store, _) = store(root.path(), FakeSource::new());
     store.kernel("fake").unwrap();
     let index = root.path().join("index/fake.json");
     let kernel = store.kernel("fake").unwrap();
@@ -175,9 +178,9 @@ fn modules_are_kept_beside_the_kernel() {
     let root = tempfile::tempdir().unwrap();
     let (store, made) = store(
         root.path(),
-        Fake {
+        FakeSource {
             tree: true,
-            ..Fake::new()
+            ..FakeSource::new()
         },
     );
     let modules = store.kernel("fake").unwrap().modules.unwrap();
@@ -190,21 +193,24 @@ fn modules_are_kept_beside_the_kernel() {
 
 /// Obtains an artifact with a tree as a new process does. Returns the tree, and whether it was made.
 fn obtain_tree(root: &Path) -> (PathBuf, bool) {
-    let (store, made) = (Store::at(root, Vec::new()), std::cell::Cell::new(false));
-    let object = store.obtain("tree", "r", &|workshop| {
+    let (store, made) = (
+        ArtifactStore::at(root, Vec::new()),
+        std::cell::Cell::new(false),
+    );
+    let object = store.obtain("tree", "r", &|context| {
         made.set(true);
-        let (file, tree) = (workshop.scratch.join("file"), workshop.scratch.join("tree"));
+        let (file, tree) = (context.scratch.join("file"), context.scratch.join("tree"));
         fs::create_dir(&tree).unwrap();
         fs::write(&file, "always the same").unwrap();
         fs::write(tree.join("module"), "good").unwrap();
         let (version, tree) = (String::new(), Some(tree));
-        Ok(Product {
+        Ok(ProducedArtifact {
             file,
             version,
             tree,
         })
     });
-    (store.tree_beside(&object.unwrap()), made.get())
+    (store.tree_of_object(&object.unwrap()), made.get())
 }
 
 #[test]
@@ -223,7 +229,7 @@ fn a_damaged_tree_is_noticed_and_replaced() {
         assert!(!obtain_tree(root.path()).1);
         damage().unwrap();
         assert_eq!(
-            Store::at(root.path(), Vec::new()).cached_kernel("tree", name),
+            ArtifactStore::at(root.path(), Vec::new()).cached_kernel("tree", name),
             None
         );
         assert!(obtain_tree(root.path()).1);
@@ -249,10 +255,10 @@ fn two_at_once_make_it_once() {
     let delay = Duration::from_millis(100);
     let kernels = std::thread::scope(|scope| {
         let threads = [(); 4].map(|()| {
-            let fake = Fake {
+            let fake = FakeSource {
                 made: made.clone(),
                 delay,
-                ..Fake::new()
+                ..FakeSource::new()
             };
             scope.spawn(|| store(root.path(), fake).0.kernel("fake").unwrap())
         });
@@ -265,12 +271,15 @@ fn two_at_once_make_it_once() {
 #[test]
 fn a_failed_build_leaves_what_was_there() {
     let root = tempfile::tempdir().unwrap();
-    let kernel = store(root.path(), Fake::new()).0.kernel("fake").unwrap();
+    let kernel = store(root.path(), FakeSource::new())
+        .0
+        .kernel("fake")
+        .unwrap();
     let (failing, _) = store(
         root.path(),
-        Fake {
+        FakeSource {
             fails: true,
-            ..Fake::new()
+            ..FakeSource::new()
         },
     );
     assert!(failing.build("fake").is_err());
@@ -282,18 +291,18 @@ fn clean_removes_everything_and_says_how_much() {
     let root = tempfile::tempdir().unwrap();
     let (store, made) = store(
         root.path(),
-        Fake {
+        FakeSource {
             tree: true,
-            ..Fake::new()
+            ..FakeSource::new()
         },
     );
     store.kernel("fake").unwrap();
-    let boots = || StoredBoots::of(&store, |line| panic!("{line}")).unwrap();
+    let boots = || BootSnapshotStore::open(&store, |line| panic!("{line}")).unwrap();
     boots().store("one", &[7; 5000]);
-    assert_eq!(boots().listed().count, 1);
+    assert_eq!(boots().usage().count, 1);
     assert!(store.clean().unwrap() > 5008);
     assert_eq!(store.clean().unwrap(), 0);
-    assert_eq!(boots().listed().count, 0);
+    assert_eq!(boots().usage().count, 0);
     assert_eq!(store.list().unwrap()[0].kernel, None);
     store.kernel("fake").unwrap();
     assert_eq!(times(&made), 2);
@@ -302,7 +311,7 @@ fn clean_removes_everything_and_says_how_much() {
 #[test]
 fn a_path_is_a_kernel_too() {
     let root = tempfile::tempdir().unwrap();
-    let (store, _) = store(root.path(), Fake::new());
+    let (store, _) = store(root.path(), FakeSource::new());
     let path = root.path().join("vmlinux");
     fs::write(&path, "mine").unwrap();
 
@@ -315,7 +324,7 @@ fn a_path_is_a_kernel_too() {
 #[test]
 fn a_directory_is_no_kernel() {
     let root = tempfile::tempdir().unwrap();
-    let (store, _) = store(root.path(), Fake::new());
+    let (store, _) = store(root.path(), FakeSource::new());
     let refused = store.kernel(root.path().to_str().unwrap());
     assert!(
         matches!(refused, Err(ArtifactError::NotAFile { .. })),
@@ -326,7 +335,7 @@ fn a_directory_is_no_kernel() {
 #[test]
 fn a_misspelt_name_is_answered_with_the_right_one() {
     let root = tempfile::tempdir().unwrap();
-    let (store, _) = store(root.path(), Fake::new());
+    let (store, _) = store(root.path(), FakeSource::new());
     let Err(ArtifactError::Unknown { advice, .. }) = store.kernel("fkae") else {
         panic!()
     };
@@ -338,14 +347,14 @@ fn a_misspelt_name_is_answered_with_the_right_one() {
 }
 
 #[test]
-fn what_has_a_bounded_part_of_the_cache_goes_when_it_was_not_used() {
+fn bounded_artifacts_are_evicted_when_unused() {
     let root = tempfile::tempdir().unwrap();
-    let store = Store::at(root.path(), Vec::new());
+    let store = ArtifactStore::at(root.path(), Vec::new());
     let make = |name: &str, content: &str| {
-        let produce = |workshop: &Workshop<'_>| {
-            let file = workshop.scratch.join("file");
+        let produce = |context: &BuildContext<'_>| {
+            let file = context.scratch.join("file");
             fs::write(&file, content).unwrap();
-            Ok(Product {
+            Ok(ProducedArtifact {
                 file,
                 version: "1".to_owned(),
                 tree: None,
@@ -356,17 +365,17 @@ fn what_has_a_bounded_part_of_the_cache_goes_when_it_was_not_used() {
     let other = make("other", "ten bytes.");
     let [a, b] = ["root-a", "root-b"].map(|name| {
         let path = make(name, &format!("it is {name}"));
-        store.bound("root-", name, 24);
+        store.evict("root-", name, 24);
         path
     });
     assert!(a.is_file() && b.is_file());
     // The same content as something that stays.
     make("root-c", "ten bytes.");
-    store.bound("root-", "root-a", 24);
-    let left = |name| store.obtained(name, "r").unwrap().is_some();
+    store.evict("root-", "root-a", 24);
+    let left = |name| store.lookup(name, "r").unwrap().is_some();
     assert_eq!(["root-a", "root-c"].map(left), [true, true]);
     assert!(!left("root-b") && !b.exists());
-    store.bound("root-", "root-a", 0);
+    store.evict("root-", "root-a", 0);
     assert_eq!(["root-a", "root-c", "other"].map(left), [true, false, true]);
     assert!(other.is_file());
 }

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use super::archive::{Stanza, deb};
 use super::error::ArtifactError;
-use super::host_tools::{self, Wrappers};
-use super::{Product, Source, Workshop, debian, tools};
+use super::host_tools::{self, ToolWrappers};
+use super::{ArtifactSource, BuildContext, ProducedArtifact, debian, process};
 
 /// The package with the source.
 const SOURCE_PACKAGE: &str = "linux-source-6.12";
@@ -23,7 +23,7 @@ const KVM_SCRIPT: &str = include_str!("../../../guests/kernel/tiny-kvm.sh");
 const KVM_FRAGMENT: &str = include_str!("../../../guests/kernel/tiny-kvm.config");
 
 /// A kernel whose configuration is a list of fragments.
-pub(super) struct Built {
+pub(super) struct TinyKernel {
     name: &'static str,
     description: &'static str,
     fragments: &'static [&'static str],
@@ -32,7 +32,7 @@ pub(super) struct Built {
 }
 
 /// The kernel `tiny`.
-pub(super) const TINY: Built = Built {
+pub(super) const TINY: TinyKernel = TinyKernel {
     name: "tiny",
     description: "a minimal kernel with virtio and ext4 built in, from Debian's source",
     fragments: &[TINY_FRAGMENT],
@@ -40,7 +40,7 @@ pub(super) const TINY: Built = Built {
 };
 
 /// The kernel `tiny-kcov`.
-pub(super) const TINY_KCOV: Built = Built {
+pub(super) const TINY_KCOV: TinyKernel = TinyKernel {
     name: "tiny-kcov",
     description: "tiny with coverage of the kernel itself (KCOV)",
     fragments: &[TINY_FRAGMENT, KCOV_FRAGMENT],
@@ -48,14 +48,14 @@ pub(super) const TINY_KCOV: Built = Built {
 };
 
 /// The kernel `tiny-kvm`.
-pub(super) const TINY_KVM: Built = Built {
+pub(super) const TINY_KVM: TinyKernel = TinyKernel {
     name: "tiny-kvm",
     description: "tiny without the time stamp counter, for the kvm engine",
     fragments: &[TINY_FRAGMENT, KVM_FRAGMENT],
     prepare: Some(KVM_SCRIPT),
 };
 
-impl Source for Built {
+impl ArtifactSource for TinyKernel {
     fn name(&self) -> &str {
         self.name
     }
@@ -74,10 +74,10 @@ impl Source for Built {
         hasher.finalize().to_hex().to_string()
     }
 
-    fn produce(&self, workshop: &Workshop<'_>) -> Result<Product, ArtifactError> {
-        let path = search_path(self.name, workshop)?;
-        let root = workshop.scratch.join("root");
-        let stanza = fetch_source(workshop, &root)?;
+    fn produce(&self, context: &BuildContext<'_>) -> Result<ProducedArtifact, ArtifactError> {
+        let path = search_path(self.name, context)?;
+        let root = context.scratch.join("root");
+        let stanza = fetch_source(context, &root)?;
         let archive =
             debian::only_child(&root.join("usr/src"), "linux-source-").ok_or_else(|| {
                 ArtifactError::BadPackage {
@@ -85,8 +85,8 @@ impl Source for Built {
                     wanted: "usr/src/linux-source-*".to_owned(),
                 }
             })?;
-        let file = self.compile(&archive, &path, workshop)?;
-        Ok(Product {
+        let file = self.compile(&archive, &path, context)?;
+        Ok(ProducedArtifact {
             file,
             version: stanza.version,
             tree: None,
@@ -94,16 +94,16 @@ impl Source for Built {
     }
 }
 
-impl Built {
+impl TinyKernel {
     /// Runs the script on the archive and returns the kernel.
     fn compile(
         &self,
         archive: &Path,
         path: &OsString,
-        workshop: &Workshop<'_>,
+        context: &BuildContext<'_>,
     ) -> Result<PathBuf, ArtifactError> {
-        let recipe = workshop.scratch.join("recipe");
-        let out = workshop.scratch.join("out");
+        let recipe = context.scratch.join("recipe");
+        let out = context.scratch.join("out");
         fs::create_dir(&recipe).map_err(ArtifactError::io("create", &recipe))?;
         let put = |name: &str, text: &str| {
             let path = recipe.join(name);
@@ -115,31 +115,31 @@ impl Built {
         if let Some(prepare) = self.prepare {
             script = put("prepare.sh", prepare)?;
         }
-        let mut command = tools::command("bash");
+        let mut command = process::command("bash");
         command
             .env("PATH", path)
             .arg(script)
             .arg(archive)
-            .arg(workshop.scratch.join("work"))
+            .arg(context.scratch.join("work"))
             .arg(&out);
         for (number, fragment) in self.fragments.iter().enumerate() {
             command.arg(put(&format!("{number}.config"), fragment)?);
         }
         let what = format!("building the kernel {} (some minutes, once)", self.name);
-        let _step = workshop.progress.spinner(&what);
-        tools::run_logged(
+        let _step = context.progress.spinner(&what);
+        process::run_logged(
             &format!("building the kernel {}", self.name),
             &mut command,
-            workshop,
+            context,
         )?;
         Ok(out.join("vmlinux"))
     }
 }
 
 /// Unpacks the source package below `root`: the default suite's, or else that of the suite which has it.
-fn fetch_source(workshop: &Workshop<'_>, root: &Path) -> Result<Stanza, ArtifactError> {
+fn fetch_source(context: &BuildContext<'_>, root: &Path) -> Result<Stanza, ArtifactError> {
     let find = |suite| {
-        workshop.store.archives.find(suite, |catalog| {
+        context.store.archives.find(suite, |catalog| {
             let newest = catalog.index.versions(SOURCE_PACKAGE).first();
             newest
                 .cloned()
@@ -150,8 +150,8 @@ fn fetch_source(workshop: &Workshop<'_>, root: &Path) -> Result<Stanza, Artifact
         Err(ArtifactError::NoPackage { .. }) => find(Some(SOURCE_SUITE))?,
         found => found?,
     };
-    let into = workshop.scratch.join("packages");
-    for file in catalog.download(std::slice::from_ref(&stanza), &into, workshop.progress)? {
+    let into = context.scratch.join("packages");
+    for file in catalog.download(std::slice::from_ref(&stanza), &into, context.progress)? {
         deb::unpack(&file, root)?;
     }
     Ok(stanza)
@@ -176,8 +176,8 @@ const FETCHED: &[(&str, &str)] = &[
 ];
 
 /// The `PATH` of the build, with wrappers for the tools that the host lacks.
-fn search_path(name: &str, workshop: &Workshop<'_>) -> Result<OsString, ArtifactError> {
-    let lacks = |(program, _): &&(&str, &str)| !tools::is_installed(program);
+fn search_path(name: &str, context: &BuildContext<'_>) -> Result<OsString, ArtifactError> {
+    let lacks = |(program, _): &&(&str, &str)| !process::is_installed(program);
     let missing = REQUIRED.iter().filter(lacks);
     let (missing, mut packages): (Vec<String>, Vec<String>) = missing
         .map(|(program, package)| (format!("`{program}`"), (*package).to_owned()))
@@ -198,10 +198,10 @@ fn search_path(name: &str, workshop: &Workshop<'_>) -> Result<OsString, Artifact
     // One set for every host, so that there is one combination of versions to test.
     let mut packages: Vec<&str> = FETCHED.iter().map(|(_, package)| *package).collect();
     packages.push("libelf-dev");
-    let directory = workshop.scratch.join("tools");
-    let wrappers = Wrappers {
+    let directory = context.scratch.join("tools");
+    let wrappers = ToolWrappers {
         directory: &directory,
-        tree: &host_tools::fetch(workshop.store, &packages)?,
+        tree: &host_tools::fetch(context.store, &packages)?,
     };
     (FETCHED.iter())
         .try_for_each(|(program, _)| wrappers.program(program))
@@ -212,9 +212,9 @@ fn search_path(name: &str, workshop: &Workshop<'_>) -> Result<OsString, Artifact
 
 /// Whether the C compiler finds a header.
 fn has_header(header: &str) -> bool {
-    let mut command = tools::command("gcc");
+    let mut command = process::command("gcc");
     command.args(["-E", "-x", "c", "-include", header, "/dev/null"]);
-    tools::output(&mut command).is_ok_and(|output| output.status.success())
+    process::output(&mut command).is_ok_and(|output| output.status.success())
 }
 
 #[cfg(test)]
@@ -226,7 +226,7 @@ mod tests {
         assert_ne!(TINY.recipe(), TINY_KCOV.recipe());
         assert_ne!(TINY.recipe(), TINY_KVM.recipe());
         assert_eq!(TINY.recipe(), TINY.recipe());
-        let unprepared = Built {
+        let unprepared = TinyKernel {
             prepare: None,
             ..TINY_KVM
         };

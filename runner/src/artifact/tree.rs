@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use blake3::{Hash, Hasher};
 
-use chaosrun_language::plan::artifacts::Problem;
+use chaosrun_language::plan::artifacts::ArtifactLookupError;
 
 use super::host_files::{hash_file, reason};
 use super::initrd;
@@ -18,7 +18,7 @@ const MAX_TREE_FILES: usize = 1_000_000;
 
 /// What of a tree makes a difference.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Detail {
+pub(super) enum TreeHashDetail {
     /// Names, contents, symbolic links and whether files can be executed: all that a compiler sees.
     Sources,
     /// All that the file system of a guest has: permission bits, device numbers, pipes and hard links
@@ -34,10 +34,10 @@ pub(super) enum Detail {
 /// Something can't be read, or a guest could not have it.
 pub(super) fn hash_tree(
     root: &Path,
-    detail: Detail,
+    detail: TreeHashDetail,
     wanted: &dyn Fn(&Path) -> bool,
-) -> Result<(String, u64), Problem> {
-    let mut walk = Walk {
+) -> Result<(String, u64), ArtifactLookupError> {
+    let mut walk = TreeHasher {
         root,
         detail,
         hasher: Hasher::new(),
@@ -49,7 +49,7 @@ pub(super) fn hash_tree(
     while let Some(folder) = folders.pop() {
         let mut entries: Vec<_> = std::fs::read_dir(&folder)
             .and_then(Iterator::collect)
-            .map_err(unread(&folder))?;
+            .map_err(read_error(&folder))?;
         entries.sort_by_key(std::fs::DirEntry::file_name);
         for entry in entries {
             let path = entry.path();
@@ -58,11 +58,11 @@ pub(super) fn hash_tree(
             }
             files += 1;
             if files > MAX_TREE_FILES {
-                return Err(Problem::Wrong(format!(
+                return Err(ArtifactLookupError::Wrong(format!(
                     "it has more than {MAX_TREE_FILES} files"
                 )));
             }
-            let meta = std::fs::symlink_metadata(&path).map_err(unread(&path))?;
+            let meta = std::fs::symlink_metadata(&path).map_err(read_error(&path))?;
             walk.entry(&path, &meta)?;
             if meta.is_dir() {
                 folders.push(path);
@@ -73,9 +73,9 @@ pub(super) fn hash_tree(
 }
 
 /// A tree on the way to its hash.
-struct Walk<'a> {
+struct TreeHasher<'a> {
     root: &'a Path,
-    detail: Detail,
+    detail: TreeHashDetail,
     hasher: Hasher,
     /// The sum of the lengths of all files, each counted once.
     total: u64,
@@ -83,27 +83,27 @@ struct Walk<'a> {
     linked: BTreeMap<(u64, u64), PathBuf>,
 }
 
-impl Walk<'_> {
-    fn entry(&mut self, path: &Path, meta: &Metadata) -> Result<(), Problem> {
+impl TreeHasher<'_> {
+    fn entry(&mut self, path: &Path, meta: &Metadata) -> Result<(), ArtifactLookupError> {
         let (kind, content) = match self.first_name(path, meta) {
             Some(first) => ("h", blake3::hash(first.as_os_str().as_bytes())),
             None if meta.is_dir() => ("d", blake3::hash(b"")),
             None if meta.is_symlink() => {
-                let target = std::fs::read_link(path).map_err(unread(path))?;
+                let target = std::fs::read_link(path).map_err(read_error(path))?;
                 ("l", blake3::hash(target.as_os_str().as_bytes()))
             }
             None if meta.is_file() => {
                 let kind = if meta.mode() & 0o111 != 0 { "x" } else { "f" };
                 (kind, self.file(path, meta)?)
             }
-            None if self.detail == Detail::Sources => return Ok(()),
+            None if self.detail == TreeHashDetail::Sources => return Ok(()),
             None => special(self.relative(path), meta)?,
         };
         let name = self.relative(path).as_os_str().as_bytes();
         self.hasher.update(&(name.len() as u64).to_le_bytes());
         self.hasher.update(name);
         self.hasher.update(kind.as_bytes());
-        if self.detail == Detail::FileSystem {
+        if self.detail == TreeHashDetail::FileSystem {
             self.hasher
                 .update(&(meta.mode() as u16 & 0o7777).to_le_bytes());
         }
@@ -113,7 +113,7 @@ impl Walk<'_> {
 
     /// The path under which the tree has had the same file before, if that makes a difference.
     fn first_name(&mut self, path: &Path, meta: &Metadata) -> Option<PathBuf> {
-        if self.detail == Detail::Sources || !initrd::is_linked(meta) {
+        if self.detail == TreeHashDetail::Sources || !initrd::is_linked(meta) {
             return None;
         }
         let inode = (meta.dev(), meta.ino());
@@ -127,19 +127,19 @@ impl Walk<'_> {
 
     /// The hash of a regular file, unless it is larger than all that a guest could have; sparse files
     /// are easily large.
-    fn file(&mut self, path: &Path, meta: &Metadata) -> Result<Hash, Problem> {
+    fn file(&mut self, path: &Path, meta: &Metadata) -> Result<Hash, ArtifactLookupError> {
         let most = match self.detail {
-            Detail::Sources => u64::MAX,
-            Detail::FileSystem => initrd::DISK_LIMIT,
+            TreeHashDetail::Sources => u64::MAX,
+            TreeHashDetail::FileSystem => initrd::DISK_LIMIT,
         };
         if self.total.saturating_add(meta.len()) > most {
-            return Err(Problem::Wrong(format!(
+            return Err(ArtifactLookupError::Wrong(format!(
                 "with `{}` it has more than {} GiB; put large files on a `disk` of their own",
                 self.relative(path).display(),
                 most >> 30
             )));
         }
-        let (hash, size) = hash_file(path).map_err(unread(path))?;
+        let (hash, size) = hash_file(path).map_err(read_error(path))?;
         self.total += size;
         Ok(hash)
     }
@@ -150,7 +150,7 @@ impl Walk<'_> {
 }
 
 /// A device or a pipe.
-fn special(name: &Path, meta: &Metadata) -> Result<(&'static str, Hash), Problem> {
+fn special(name: &Path, meta: &Metadata) -> Result<(&'static str, Hash), ArtifactLookupError> {
     let kind = meta.file_type();
     let number = blake3::hash(&meta.rdev().to_le_bytes());
     if kind.is_char_device() {
@@ -160,16 +160,16 @@ fn special(name: &Path, meta: &Metadata) -> Result<(&'static str, Hash), Problem
     } else if kind.is_fifo() {
         Ok(("p", blake3::hash(b"")))
     } else {
-        Err(Problem::Wrong(format!(
+        Err(ArtifactLookupError::Wrong(format!(
             "`{}` in it is a socket, which no file system can begin with",
             name.display()
         )))
     }
 }
 
-fn unread(path: &Path) -> impl FnOnce(std::io::Error) -> Problem {
+fn read_error(path: &Path) -> impl FnOnce(std::io::Error) -> ArtifactLookupError {
     let path = path.display().to_string();
-    move |e| Problem::Missing(format!("`{path}` in it: {}", reason(&e)))
+    move |e| ArtifactLookupError::Missing(format!("`{path}` in it: {}", reason(&e)))
 }
 
 #[cfg(test)]
@@ -181,11 +181,14 @@ mod tests {
     use super::*;
 
     /// A tree of two files with these names, and what to do to it.
-    fn hash(change: impl Fn(&Path)) -> Result<(String, u64), Problem> {
-        hash_with(Detail::FileSystem, change)
+    fn hash(change: impl Fn(&Path)) -> Result<(String, u64), ArtifactLookupError> {
+        hash_with(TreeHashDetail::FileSystem, change)
     }
 
-    fn hash_with(detail: Detail, change: impl Fn(&Path)) -> Result<(String, u64), Problem> {
+    fn hash_with(
+        detail: TreeHashDetail,
+        change: impl Fn(&Path),
+    ) -> Result<(String, u64), ArtifactLookupError> {
         let root = tempfile::tempdir().unwrap();
         for (name, mode) in [("a", 0o755), ("b", 0o644)] {
             let path = root.path().join(name);
@@ -252,12 +255,12 @@ mod tests {
             fs::set_permissions(root.join("b"), fs::Permissions::from_mode(0o600)).unwrap();
         };
         assert_ne!(hash(private), hash(|_| ()));
-        let sources = hash_with(Detail::Sources, |_| ());
-        assert_eq!(hash_with(Detail::Sources, private), sources);
-        let linked = hash_with(Detail::Sources, |root| {
+        let sources = hash_with(TreeHashDetail::Sources, |_| ());
+        assert_eq!(hash_with(TreeHashDetail::Sources, private), sources);
+        let linked = hash_with(TreeHashDetail::Sources, |root| {
             link(root, "a", "c");
         });
-        let copied = hash_with(Detail::Sources, |root| {
+        let copied = hash_with(TreeHashDetail::Sources, |root| {
             copy(root, "a", "c");
         });
         assert_eq!(linked, copied);
@@ -275,8 +278,10 @@ mod tests {
             let file = fs::File::create(root.join("huge")).unwrap();
             file.set_len(1 << 40).unwrap();
         });
-        assert!(matches!(&huge, Err(Problem::Wrong(why)) if why.contains("`huge`")));
+        assert!(matches!(&huge, Err(ArtifactLookupError::Wrong(why)) if why.contains("`huge`")));
         let socket = hash(|root| drop(UnixListener::bind(root.join("socket")).unwrap()));
-        assert!(matches!(&socket, Err(Problem::Wrong(why)) if why.contains("`socket`")));
+        assert!(
+            matches!(&socket, Err(ArtifactLookupError::Wrong(why)) if why.contains("`socket`"))
+        );
     }
 }

@@ -2,19 +2,22 @@
 
 use super::progress::say;
 use super::{Exit, Failure, OrExit, interrupt};
-use crate::artifact::{ArtifactError, Hoard, Hoarded, Kernel, Progress, Store, StoredBoots};
+use crate::artifact::{
+    ArtifactError, ArtifactProgress, ArtifactStore, BootSnapshotStore, CacheUsage, DiskCache,
+    KernelArtifact,
+};
 use crate::outcome::text::shell_line;
 
 /// List, build or remove kernels and other artifacts in the cache.
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(super) struct ArtifactArgs {
     #[command(subcommand)]
-    action: Action,
+    action: ArtifactCommand,
 }
 
 /// What is done with the cache.
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+enum ArtifactCommand {
     /// Show what there is, and where.
     List {
         /// Print JSON.
@@ -32,21 +35,21 @@ enum Action {
     Clean,
 }
 
-impl Args {
+impl ArtifactArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let store = open_store()?;
         match self.action {
-            Action::List { json } => list(&store, json),
-            Action::Build { names } => build(&store, &names),
-            Action::Clean => clean(&store),
+            ArtifactCommand::List { json } => list(&store, json),
+            ArtifactCommand::Build { names } => build(&store, &names),
+            ArtifactCommand::Clean => clean(&store),
         }
     }
 }
 
 /// Opens the cache to fetch and build what is missing. What is run for that ends with chaosrun.
-pub(super) fn open_store() -> Result<Store, Failure> {
-    interrupt::prepare();
-    Store::open(Progress::detect()).or_exit(Exit::HostCannot)
+pub(super) fn open_store() -> Result<ArtifactStore, Failure> {
+    interrupt::install();
+    ArtifactStore::open(ArtifactProgress::detect()).or_exit(Exit::HostCannot)
 }
 
 /// The exit code for an artifact that is not available: a wrong name is the user's error, all else is
@@ -61,10 +64,10 @@ pub(super) fn exit_of(error: &ArtifactError) -> Exit {
     }
 }
 
-fn list(store: &Store, json: bool) -> Result<Exit, Failure> {
+fn list(store: &ArtifactStore, json: bool) -> Result<Exit, Failure> {
     let mut listed = store.list().or_exit(Exit::HostCannot)?;
     store
-        .look_for_newer(&mut listed)
+        .check_for_updates(&mut listed)
         .or_exit(Exit::HostCannot)?;
     if json {
         let rows: Vec<serde_json::Value> = listed
@@ -88,13 +91,13 @@ fn list(store: &Store, json: bool) -> Result<Exit, Failure> {
         super::print(&format!("{:#}\n", serde_json::Value::Array(rows)));
         return Ok(Exit::Passed);
     }
-    let boots = StoredBoots::of(store, say)
+    let boots = BootSnapshotStore::open(store, say)
         .or_exit(Exit::HostCannot)?
-        .listed();
+        .usage();
     for item in listed {
         super::print(&format!("{:<10} {}\n", item.name, item.description));
         match item.kernel {
-            Some(kernel) => super::print(&format!("           {}\n", described(&kernel))),
+            Some(kernel) => super::print(&format!("           {}\n", describe_kernel(&kernel))),
             None => super::print("           not in the cache yet\n"),
         }
         if let Some(version) = item.newer {
@@ -102,9 +105,11 @@ fn list(store: &Store, json: bool) -> Result<Exit, Failure> {
             super::print(&format!("           {version} is newer: {command}\n"));
         }
     }
-    let ready = Hoard::of_ready(store).or_exit(Exit::HostCannot)?.listed();
-    let machines = Hoard::of_machines(store).or_exit(Exit::HostCannot)?;
-    let hoards = [
+    let ready = DiskCache::for_ready_snapshots(store)
+        .or_exit(Exit::HostCannot)?
+        .usage();
+    let machines = DiskCache::for_machine_snapshots(store).or_exit(Exit::HostCannot)?;
+    let caches = [
         (
             "boots",
             "what kernels and initial RAM disks did before their first program",
@@ -118,10 +123,10 @@ fn list(store: &Store, json: bool) -> Result<Exit, Failure> {
         (
             "machines",
             "what `chaosrun boot` has executed, where it ended",
-            machines.listed(),
+            machines.usage(),
         ),
     ];
-    for (name, description, Hoarded { count, bytes }) in hoards {
+    for (name, description, CacheUsage { count, bytes }) in caches {
         let size = bytes.div_ceil(1 << 20);
         super::print(&format!("{name:<10} {description}\n"));
         super::print(&format!("           {count} in the cache, {size} MiB\n"));
@@ -129,17 +134,17 @@ fn list(store: &Store, json: bool) -> Result<Exit, Failure> {
     Ok(Exit::Passed)
 }
 
-fn build(store: &Store, names: &[String]) -> Result<Exit, Failure> {
+fn build(store: &ArtifactStore, names: &[String]) -> Result<Exit, Failure> {
     for name in names {
         let kernel = store
             .build(name)
             .map_err(|error| Failure::new(exit_of(&error), error))?;
-        super::print(&format!("{name}: {}\n", described(&kernel)));
+        super::print(&format!("{name}: {}\n", describe_kernel(&kernel)));
     }
     Ok(Exit::Passed)
 }
 
-fn clean(store: &Store) -> Result<Exit, Failure> {
+fn clean(store: &ArtifactStore) -> Result<Exit, Failure> {
     let freed = store.clean().or_exit(Exit::HostCannot)?;
     super::print(&format!(
         "removed {} MiB from {}\n",
@@ -150,7 +155,7 @@ fn clean(store: &Store) -> Result<Exit, Failure> {
 }
 
 /// Version, size, the start of the hash, and the path.
-fn described(kernel: &Kernel) -> String {
+fn describe_kernel(kernel: &KernelArtifact) -> String {
     let version = kernel.version.as_deref().unwrap_or("unknown version");
     let size = kernel.bytes.div_ceil(1 << 20);
     let hash = kernel.hash.get(..12).unwrap_or(&kernel.hash);

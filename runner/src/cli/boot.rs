@@ -9,28 +9,28 @@ use std::time::Duration;
 
 use chaosrun_vmm::dlog::DlogError;
 use chaosrun_vmm::engine::EngineError;
-use chaosrun_vmm::machine::{Machine, StateHash, Stop};
+use chaosrun_vmm::machine::{Machine, MachineStop, StateHash};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 use miette::Diagnostic;
-use start::Start;
+use start::BootSession;
 use thiserror::Error;
 
 use super::boots::BootMode;
-use super::guest::{GuestArgs, exit_of_engine};
+use super::guest::{MachineArgs, exit_of_engine};
 use super::progress::{now, say};
-use super::session::{self, End, Limits, Listener, Summary};
-use super::stdio::Console;
+use super::session::{self, MachineEnd, MachineLimits, MachineListener, MachineSummary};
+use super::stdio::ConsoleWriter;
 use super::{Exit, Failure, OrExit, interrupt, units};
 use crate::outcome::time::seconds_nanos;
-use crate::recording::KeptMachine;
+use crate::recording::MachineSnapshot;
 
 /// Boot one machine, with its console on the terminal.
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(super) struct BootArgs {
     #[command(flatten)]
-    guest: GuestArgs,
+    guest: MachineArgs,
     /// End when the console shows this text; without it by then, that is a failure.
     #[arg(long, value_name = "TEXT")]
     until: Option<String>,
@@ -55,7 +55,7 @@ pub(super) struct Args {
 }
 
 /// The options that say what a machine is, which one that was kept knows.
-const OF_A_NEW_MACHINE: [&str; 8] = [
+const NEW_MACHINE_OPTIONS: [&str; 8] = [
     "initrd",
     "memory",
     "vcpus",
@@ -70,17 +70,18 @@ const OF_A_NEW_MACHINE: [&str; 8] = [
 ///
 /// # Errors
 /// One has none.
-pub(super) fn suits(command: &mut Command, given: &ArgMatches) -> Result<(), clap::Error> {
-    let is_kept = |path: &String| matches!(KeptMachine::is_one(Path::new(path)), Ok(true));
-    if !given.get_one::<String>("kernel").is_some_and(is_kept) {
+pub(super) fn check_options(command: &mut Command, given: &ArgMatches) -> Result<(), clap::Error> {
+    let is_snapshot =
+        |path: &String| matches!(MachineSnapshot::has_magic(Path::new(path)), Ok(true));
+    if !given.get_one::<String>("kernel").is_some_and(is_snapshot) {
         return Ok(());
     }
-    let is_idle = |option: &&Arg| {
+    let is_ignored = |option: &&Arg| {
         let name = option.get_id().as_str();
         let from = given.value_source(name);
-        OF_A_NEW_MACHINE.contains(&name) && from == Some(ValueSource::CommandLine)
+        NEW_MACHINE_OPTIONS.contains(&name) && from == Some(ValueSource::CommandLine)
     };
-    let Some(option) = command.get_arguments().find(is_idle) else {
+    let Some(option) = command.get_arguments().find(is_ignored) else {
         return Ok(());
     };
     let message = format!("`{option}` is for a new machine, and this one was kept");
@@ -98,7 +99,7 @@ pub(super) enum BootError {
     )]
     Died {
         /// How it stopped.
-        stop: Stop,
+        stop: MachineStop,
     },
     /// The guest needs an instruction that the CPU lacks.
     #[error("the guest cannot go on: {stop}")]
@@ -108,7 +109,7 @@ pub(super) enum BootError {
     )]
     Unimplemented {
         /// The instruction.
-        stop: Stop,
+        stop: MachineStop,
     },
     /// The kernel panicked.
     #[error("the guest's kernel panicked")]
@@ -161,12 +162,12 @@ pub(super) enum BootError {
 }
 
 /// Prints the console and keeps the last hash.
-struct Terminal {
+struct TerminalListener {
     chain: Option<u128>,
-    console: Console,
+    console: ConsoleWriter,
 }
 
-impl Listener for Terminal {
+impl MachineListener for TerminalListener {
     fn console(&mut self, bytes: &[u8]) {
         self.console.write(bytes);
     }
@@ -177,54 +178,61 @@ impl Listener for Terminal {
     }
 }
 
-impl Args {
+impl BootArgs {
     /// Those of `--for AT --keep FILE`, with `at_ns` in nanoseconds of virtual time since power-on.
-    pub(super) fn keeping(guest: GuestArgs, at_ns: u64, file: PathBuf, boot: BootMode) -> Self {
+    pub(super) fn for_snapshot(
+        guest: MachineArgs,
+        at_ns: u64,
+        file: PathBuf,
+        boot: BootMode,
+    ) -> Self {
         Self {
             guest,
             limit: Some(at_ns),
             keep: Some(file),
             boot,
             has_to_last: true,
-            ..super::by_default()
+            ..super::default_args()
         }
     }
 
     pub(super) fn run(self) -> Result<Exit, Failure> {
-        let limits = Limits {
+        let limits = MachineLimits {
             until: self.until,
             end: self.limit,
             hash_every: Some(self.hash_every),
         };
         // A log is of everything that is executed.
         let cached = self.boot == BootMode::Once && self.dlog.is_none();
-        let mut start = Start::new(self.guest, &limits, cached)?;
+        let mut start = BootSession::new(self.guest, &limits, cached)?;
         if let Some(path) = &self.dlog {
             start_log(&mut start.machine, path, &start.hardware.title()).or_exit(Exit::Usage)?;
         }
-        let mut terminal = Terminal {
+        let mut terminal = TerminalListener {
             chain: None,
-            console: Console::new(),
+            console: ConsoleWriter::new(),
         };
         let before = start.machine.retired();
-        let (result, wall) = timed(&mut start, &limits, &mut terminal);
+        let (result, wall) = run_timed(&mut start, &limits, &mut terminal);
         terminal.console.flush();
-        let kept = match &result {
-            Ok(summary) if self.has_to_last && !matches!(summary.end, End::TimeUp) => {
-                let why = described(&summary.end);
+        let saved = match &result {
+            Ok(summary) if self.has_to_last && !matches!(summary.end, MachineEnd::TimeUp) => {
+                let why = describe_end(&summary.end);
                 Err(Failure::new(Exit::Usage, BootError::Over { why }))
             }
             Ok(_) => {
                 let executed = start.machine.retired() - before;
-                start.keep(self.keep.as_deref(), executed)
+                start.save(self.keep.as_deref(), executed)
             }
             Err(_) => Ok(()),
         };
-        let Start {
-            machine, course, ..
+        let BootSession {
+            machine,
+            course: log_state,
+            ..
         } = &mut start;
         let result = result.and_then(|summary| {
-            session::hash_last(machine, course, &limits, &mut terminal)?;
+            session::hash_last(machine, log_state, &limits, &mut terminal)?;
             Ok(summary)
         });
         let log = machine.finish_log();
@@ -234,29 +242,29 @@ impl Args {
         for caveat in machine.caveats() {
             say(&format!("chaosrun: not deterministic by design: {caveat}"));
         }
-        let line = last_line(machine, &summary, before, terminal.chain, wall);
+        let line = summary_line(machine, &summary, before, terminal.chain, wall);
         say(&line);
-        kept?;
+        saved?;
         if let (Err(source), Some(path)) = (log, self.dlog) {
             return Err(Failure::new(
                 Exit::HostCannot,
                 BootError::Log { path, source },
             ));
         }
-        judge(summary, limits.until)
+        exit_for(summary, limits.until)
     }
 }
 
 /// Runs the machine and measures how long that takes.
-fn timed(
-    start: &mut Start,
-    limits: &Limits,
-    terminal: &mut Terminal,
-) -> (Result<Summary, EngineError>, Duration) {
-    let begun = now();
-    let (machine, course) = (&mut start.machine, &mut start.course);
-    let result = session::go_on(machine, course, limits, interrupt::watch(), terminal);
-    (result, begun.elapsed())
+fn run_timed(
+    start: &mut BootSession,
+    limits: &MachineLimits,
+    terminal: &mut TerminalListener,
+) -> (Result<MachineSummary, EngineError>, Duration) {
+    let started = now();
+    let (machine, log_state) = (&mut start.machine, &mut start.course);
+    let result = session::resume(machine, log_state, limits, interrupt::watch(), terminal);
+    (result, started.elapsed())
 }
 
 /// Starts a determinism log in a new file.
@@ -272,47 +280,52 @@ pub(super) fn start_log(machine: &mut Machine, path: &Path, title: &str) -> Resu
 }
 
 /// How the guest ended, and what that means for the exit code.
-fn judge(summary: Summary, until: Option<String>) -> Result<Exit, Failure> {
+fn exit_for(summary: MachineSummary, until: Option<String>) -> Result<Exit, Failure> {
     let fail = |error| Err(Failure::new(Exit::PropertyFailed, error));
     match (summary.end, until) {
-        (End::Stopped(stop @ Stop::Unimplemented(_)), _) => Err(Failure::new(
+        (MachineEnd::Stopped(stop @ MachineStop::Unimplemented(_)), _) => Err(Failure::new(
             Exit::Internal,
             BootError::Unimplemented { stop },
         )),
-        (End::Found, _) => Ok(Exit::Passed),
-        (End::Interrupted, _) => Ok(Exit::Inconclusive),
+        (MachineEnd::Found, _) => Ok(Exit::Passed),
+        (MachineEnd::Interrupted, _) => Ok(Exit::Inconclusive),
         _ if summary.panicked => fail(BootError::Panicked),
-        (End::Stopped(stop @ (Stop::TripleFault { .. } | Stop::HaltedForever { .. })), _) => {
-            fail(BootError::Died { stop })
-        }
+        (
+            MachineEnd::Stopped(
+                stop @ (MachineStop::TripleFault { .. } | MachineStop::HaltedForever { .. }),
+            ),
+            _,
+        ) => fail(BootError::Died { stop }),
         (end, Some(text)) => fail(BootError::NotFound {
             text,
-            why: described(&end),
+            why: describe_end(&end),
         }),
         (_, None) => Ok(Exit::Passed),
     }
 }
 
 /// Why a run is over, in words.
-pub(super) fn described(end: &End) -> String {
+pub(super) fn describe_end(end: &MachineEnd) -> String {
     match end {
-        End::Found => "the text was found".to_owned(),
-        End::TimeUp => "the time is up".to_owned(),
-        End::Interrupted => "interrupted".to_owned(),
-        End::Stopped(Stop::PowerOff) => "powered off".to_owned(),
-        End::Stopped(Stop::Reset) => "reset".to_owned(),
-        End::Stopped(Stop::TripleFault { .. }) => "triple fault".to_owned(),
-        End::Stopped(Stop::HaltedForever { .. }) => "halted for ever".to_owned(),
-        End::Stopped(Stop::Unimplemented(_)) => "unimplemented instruction".to_owned(),
-        End::Stopped(Stop::Reached) => "stopped".to_owned(),
+        MachineEnd::Found => "the text was found".to_owned(),
+        MachineEnd::TimeUp => "the time is up".to_owned(),
+        MachineEnd::Interrupted => "interrupted".to_owned(),
+        MachineEnd::Stopped(MachineStop::PowerOff) => "powered off".to_owned(),
+        MachineEnd::Stopped(MachineStop::Reset) => "reset".to_owned(),
+        MachineEnd::Stopped(MachineStop::TripleFault { .. }) => "triple fault".to_owned(),
+        MachineEnd::Stopped(MachineStop::HaltedForever { .. }) => "halted for ever".to_owned(),
+        MachineEnd::Stopped(MachineStop::Unimplemented(_)) => {
+            "unimplemented instruction".to_owned()
+        }
+        MachineEnd::Stopped(MachineStop::Reached) => "stopped".to_owned(),
     }
 }
 
 /// The last line: how it ended, virtual time, instructions, wall time, and speed. Instructions up to `before`
 /// were executed by somebody else.
-fn last_line(
+fn summary_line(
     machine: &Machine,
-    summary: &Summary,
+    summary: &MachineSummary,
     before: u64,
     chain: Option<u128>,
     wall: Duration,
@@ -321,7 +334,7 @@ fn last_line(
     let retired = machine.retired();
     let mut line = format!(
         "chaosrun: {}; virtual time {} s, {retired} instructions",
-        described(&summary.end),
+        describe_end(&summary.end),
         seconds_nanos(now),
     );
     if before > 0 {

@@ -1,12 +1,12 @@
 //! `--boot`: whether boots that were executed before are executed again.
 
-use chaosrun_vmm::world::Boots;
+use chaosrun_vmm::world::BootCache;
 
 use super::artifact::open_store;
 use super::progress::say;
-use super::ready::StoredReady;
+use super::ready::DiskReadyCache;
 use super::{Exit, Failure, OrExit};
-use crate::artifact::StoredBoots;
+use crate::artifact::BootSnapshotStore;
 
 /// What is done about boots.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -20,21 +20,21 @@ pub(super) enum BootMode {
 
 impl BootMode {
     /// The clusters that need not get ready again, unless all is to be executed.
-    pub(super) fn ready(self) -> Result<Option<StoredReady>, Failure> {
+    pub(super) fn ready_cache(self) -> Result<Option<DiskReadyCache>, Failure> {
         match self {
             Self::Fresh => Ok(None),
-            Self::Once => StoredReady::open().map(Some),
+            Self::Once => DiskReadyCache::open().map(Some),
         }
     }
 
     /// The boots that are known.
-    pub(super) fn boots(self) -> Result<Boots, Failure> {
+    pub(super) fn boot_cache(self) -> Result<BootCache, Failure> {
         match self {
-            Self::Fresh => Ok(Boots::fresh()),
+            Self::Fresh => Ok(BootCache::disabled()),
             Self::Once => {
                 let store = open_store()?;
-                let stored = StoredBoots::of(&store, say).or_exit(Exit::HostCannot)?;
-                Ok(Boots::once(Some(Box::new(stored))))
+                let stored = BootSnapshotStore::open(&store, say).or_exit(Exit::HostCannot)?;
+                Ok(BootCache::enabled(Some(Box::new(stored))))
             }
         }
     }

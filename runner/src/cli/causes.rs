@@ -7,32 +7,32 @@ use miette::Diagnostic;
 use thiserror::Error;
 
 use super::progress::say;
-use super::recorded::{Opened, Quiet, Recorded, was_ended};
-use super::reproduce::followed;
+use super::recorded::{OpenRecording, RecordingArgs, SilentObserver, was_stopped};
+use super::reproduce::check_prefix;
 use super::{Exit, Failure, OrExit, interrupt, print};
-use crate::debug::causes::{Question, curve, render};
-use crate::debug::faults::Happened;
-use crate::explore::ground::Trouble;
+use crate::debug::causes::{CauseQuery, failure_curve, render};
+use crate::debug::faults::RecordedFault;
+use crate::explore::ground::ExecutorError;
 use crate::outcome::text::short_line;
 use crate::outcome::time::{counted, seconds_micros, seconds_millis};
-use crate::property::Judgement;
-use crate::run::Outcome;
-use crate::run::campaign::{Task, TaskError, campaign};
-use crate::run::director::kdl;
+use crate::property::CheckResult;
+use crate::run::RunOutcome;
+use crate::run::batch::{RunTask, TaskError, run_batch};
+use crate::run::injector::fault_to_kdl;
 
 /// Of more faults than this, the last ones before the failure are left out one by one.
-const FAULTS_MAX: usize = 12;
+const MAX_FAULTS: usize = 12;
 /// Of how many of them pairs are left out.
-const PAIRED_MAX: usize = 8;
+const MAX_PAIRED: usize = 8;
 
 /// Find out when a recorded failure became likely, and which faults it needs.
 ///
 /// From moments on the way to the failure, the run goes on many times by other decisions. How often it fails
 /// all the same is a curve, whose steps are where something was decided.
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(super) struct CausesArgs {
     #[command(flatten)]
-    recorded: Recorded,
+    recorded: RecordingArgs,
     /// Which property; by default the first that failed.
     #[arg(long, value_name = "NAME")]
     property: Option<String>,
@@ -59,22 +59,22 @@ enum CausesError {
     NoMoment { property: String },
 }
 
-impl Args {
+impl CausesArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let opened = self.recorded.open()?;
         let Some(property) = opened.property(self.property.as_deref()) else {
             say("chaosrun: nothing of that kind failed in this run");
             return Ok(Exit::NothingSelected);
         };
-        let outcome = opened.again(None)?;
-        followed(&opened.recording, &outcome)?;
-        if was_ended(&outcome) {
+        let outcome = opened.replay(None)?;
+        check_prefix(&opened.recording, &outcome)?;
+        if was_stopped(&outcome) {
             return Ok(Exit::Inconclusive);
         }
-        let Some(at_ns) = violated(&outcome, &property) else {
+        let Some(at_ns) = violation_time(&outcome, &property) else {
             return Err(CausesError::NoMoment { property }).or_exit(Exit::NothingSelected);
         };
-        let question = Question {
+        let question = CauseQuery {
             property: &property,
             at_ns,
             runs: self.runs,
@@ -89,13 +89,13 @@ impl Args {
             "chaosrun: going on from earlier moments, {} each",
             counted(self.runs, "time", "times")
         ));
-        let curve = match curve(opened.source(), opened.jobs(), question, &stop) {
+        let curve = match failure_curve(opened.source(), opened.jobs(), question, &stop) {
             Ok(Ok(curve)) => curve,
-            Ok(Err(_)) | Err(Trouble::Stopped(_)) => {
+            Ok(Err(_)) | Err(ExecutorError::Stopped(_)) => {
                 say("chaosrun: it was ended before there was an answer");
                 return Ok(Exit::Inconclusive);
             }
-            Err(Trouble::Failed(source)) => {
+            Err(ExecutorError::Failed(source)) => {
                 return Err(Failure::new(
                     Exit::of(&source),
                     CausesError::Failed { source },
@@ -116,7 +116,7 @@ impl Args {
             seconds_millis(curve.until_ns)
         ));
         print(&(render(&curve.points, &before) + "\n"));
-        needed(&opened, &outcome, &property, at_ns);
+        print_required_faults(&opened, &outcome, &property, at_ns);
         if let Some(decisive) = &curve.decisive {
             print(&format!("\n{}", decisive.render()));
         }
@@ -129,43 +129,43 @@ impl Args {
 }
 
 /// When a run violated a property, in nanoseconds of virtual time since power-on.
-fn violated(outcome: &Outcome, property: &str) -> Option<u64> {
-    let judgement = Judgement::violated(&outcome.judgements, property)?;
-    judgement.moment.as_ref().map(|moment| moment.vtime_ns)
+fn violation_time(outcome: &RunOutcome, property: &str) -> Option<u64> {
+    let result = CheckResult::violated(&outcome.judgements, property)?;
+    result.moment.as_ref().map(|node_id| node_id.vtime_ns)
 }
 
 /// Leaves out the faults before the failure one by one, and tells what came of it.
-fn needed(opened: &Opened, outcome: &Outcome, property: &str, at_ns: u64) {
-    let faults = Happened::all(outcome, &opened.recording.tape);
+fn print_required_faults(opened: &OpenRecording, outcome: &RunOutcome, property: &str, at_ns: u64) {
+    let faults = RecordedFault::all(outcome, &opened.recording.tape);
     let before = (1..).zip(&faults).filter(|(_, fault)| fault.at_ns <= at_ns);
-    let before: Vec<(u64, &Happened)> = before.collect();
-    let before = &before[before.len().saturating_sub(FAULTS_MAX)..];
+    let before: Vec<(u64, &RecordedFault)> = before.collect();
+    let before = &before[before.len().saturating_sub(MAX_FAULTS)..];
     if before.is_empty() {
         print("There was no fault before it.\n");
         return;
     }
-    let each: Vec<Vec<&Happened>> = before.iter().map(|(_, fault)| vec![*fault]).collect();
-    let results = without(opened, property, &each);
+    let each: Vec<Vec<&RecordedFault>> = before.iter().map(|(_, fault)| vec![*fault]).collect();
+    let results = fails_without(opened, property, &each);
     let none_is_needed = results.iter().all(|fails| *fails == Some(true));
     print("What happens without one of the faults before it, with all else decided as it was:\n\n");
     for ((number, fault), result) in before.iter().zip(results) {
         let when = seconds_micros(fault.at_ns);
         print(&format!(
             "{number:>4} {when:>14} s  {:<20} {}\n",
-            told(result),
-            kdl(&fault.step.fault)
+            describe(result),
+            fault_to_kdl(&fault.step.fault)
         ));
     }
     if none_is_needed && before.len() > 1 {
-        pairs(
+        print_required_pairs(
             opened,
             property,
-            &before[before.len().saturating_sub(PAIRED_MAX)..],
+            &before[before.len().saturating_sub(MAX_PAIRED)..],
         );
     }
 }
 
-fn told(fails: Option<bool>) -> &'static str {
+fn describe(fails: Option<bool>) -> &'static str {
     match fails {
         Some(true) => "fails all the same",
         Some(false) => "does not fail",
@@ -174,47 +174,51 @@ fn told(fails: Option<bool>) -> &'static str {
 }
 
 /// Leaves out two faults at a time, where none is needed by itself: one may do for the other.
-fn pairs(opened: &Opened, property: &str, faults: &[(u64, &Happened)]) {
+fn print_required_pairs(opened: &OpenRecording, property: &str, faults: &[(u64, &RecordedFault)]) {
     let rest = |first: usize| faults[first + 1..].iter();
     let pairs = faults
         .iter()
         .enumerate()
         .flat_map(|(at, first)| rest(at).map(move |second| [first, second]));
-    let pairs: Vec<[&(u64, &Happened); 2]> = pairs.collect();
-    let both: Vec<Vec<&Happened>> = pairs
+    let pairs: Vec<[&(u64, &RecordedFault); 2]> = pairs.collect();
+    let both: Vec<Vec<&RecordedFault>> = pairs
         .iter()
         .map(|pair| pair.iter().map(|(_, fault)| *fault).collect())
         .collect();
-    let results = without(opened, property, &both);
+    let results = fails_without(opened, property, &both);
     print("\nIt still fails without any one of these. Without two at a time:\n\n");
-    let mut one_is = false;
+    let mut any_required = false;
     for ([(a, _), (b, _)], fails) in pairs.iter().zip(results) {
         if fails != Some(true) {
-            one_is = true;
-            print(&format!("  {a} and {b}: {}\n", told(fails)));
+            any_required = true;
+            print(&format!("  {a} and {b}: {}\n", describe(fails)));
         }
     }
-    if !one_is {
+    if !any_required {
         print("  it fails all the same\n");
     }
 }
 
 /// Whether a property still fails without some faults, with all else decided as it was; none if that is not
 /// known.
-fn without(opened: &Opened, property: &str, faults: &[Vec<&Happened>]) -> Vec<Option<bool>> {
-    let tape = |some: &Vec<&Happened>| {
+fn fails_without(
+    opened: &OpenRecording,
+    property: &str,
+    faults: &[Vec<&RecordedFault>],
+) -> Vec<Option<bool>> {
+    let tape = |batch: &Vec<&RecordedFault>| {
         let mut tape = opened.recording.tape.clone();
-        some.iter().for_each(|fault| fault.leave_out(&mut tape));
+        batch.iter().for_each(|fault| fault.suppress(&mut tape));
         tape
     };
     let tapes: Vec<Tape> = faults.iter().map(tape).collect();
     let tasks = tapes
         .iter()
         .map(|tape| opened.task(&opened.recording.plan, tape));
-    let tasks: Vec<Task<'_>> = tasks.collect();
-    let fails = |_, outcome: Result<Outcome, TaskError>| {
+    let tasks: Vec<RunTask<'_>> = tasks.collect();
+    let fails = |_, outcome: Result<RunOutcome, TaskError>| {
         outcome.ok()?.violates(&opened.recording.plan, property)
     };
-    let results = campaign(&tasks, opened.jobs(), &Quiet, &fails);
+    let results = run_batch(&tasks, opened.jobs(), &SilentObserver, &fails);
     results.into_iter().map(Option::flatten).collect()
 }

@@ -2,15 +2,15 @@
 
 use std::path::PathBuf;
 
-use super::diagnostics::{Messages, check_all};
+use super::diagnostics::{MessageArgs, check_all};
 use super::progress::say;
 use super::{Exit, Failure, files};
-use crate::scenario::diag::Severity;
+use crate::scenario::diag::DiagSeverity;
 
 /// Check scenarios: every mistake at once, no guest is started. Also lists the commands that they run on
 /// the host and the files that they read from outside their folder.
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(super) struct CheckArgs {
     /// Scenario files, in KDL or TOML, and folders that are searched for them.
     #[arg(required = true)]
     files: Vec<PathBuf>,
@@ -18,16 +18,16 @@ pub(super) struct Args {
     #[arg(long)]
     deny_warnings: bool,
     #[command(flatten)]
-    messages: Messages,
+    messages: MessageArgs,
 }
 
-impl Args {
+impl CheckArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let mut exit = Exit::Passed;
         for checked in check_all(&files::find(&self.files)?, true) {
             let (errors, warnings) = (
-                checked.count(Severity::Error),
-                checked.count(Severity::Warning),
+                checked.count(DiagSeverity::Error),
+                checked.count(DiagSeverity::Warning),
             );
             if errors > 0 || (self.deny_warnings && warnings > 0) {
                 exit = Exit::InvalidScenario;

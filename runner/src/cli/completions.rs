@@ -9,13 +9,13 @@ use super::{Cli, Exit, Failure, print};
 ///
 /// For bash: `chaosrun completions bash > ~/.local/share/bash-completion/completions/chaosrun`
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(super) struct CompletionsArgs {
     /// The shell.
     #[arg(value_enum)]
     shell: Shell,
 }
 
-impl Args {
+impl CompletionsArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut Cli::command(), "chaosrun", &mut script);

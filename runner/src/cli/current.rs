@@ -7,13 +7,13 @@ use thiserror::Error;
 
 use super::diagnostics::check_all;
 use super::progress::say;
-use super::recorded::Recorded;
-use super::run::Options;
+use super::recorded::RecordingArgs;
+use super::run::CommonRunArgs;
 use super::{Exit, Failure, OrExit, files, reproduce, snapshot};
 use crate::outcome::text::short_line;
 use crate::plan::Plan;
-use crate::plan::model::Decision;
-use crate::recording::{Recording, Snapshot, named_in};
+use crate::plan::model::DecisionSpec;
+use crate::recording::{Recording, SnapshotFile, resolve_path};
 
 #[derive(Debug, Error, Diagnostic)]
 enum CurrentError {
@@ -33,9 +33,9 @@ enum CurrentError {
 
 /// Runs the scenario of today with the recorded faults, seed and decisions. `file` names the scenario; by
 /// default it is looked for where it was.
-pub(super) fn run(recorded: &Recorded, file: Option<PathBuf>) -> Result<Exit, Failure> {
+pub(super) fn run(recorded: &RecordingArgs, file: Option<PathBuf>) -> Result<Exit, Failure> {
     let path = &recorded.recording;
-    let recording = match Snapshot::is_one(path) {
+    let recording = match SnapshotFile::has_magic(path) {
         true => snapshot::read(path)?.recording,
         false => reproduce::read(path)?,
     };
@@ -46,7 +46,7 @@ pub(super) fn run(recorded: &Recorded, file: Option<PathBuf>) -> Result<Exit, Fa
     let file = file.or_else(|| locate(&recording));
     let file = file.ok_or_else(|| missing(Path::new(&recording.file)))?;
     let out = reproduce::beside(path, "current");
-    let options = Options::of_current(recorded, recording.tape.seed(), out);
+    let options = CommonRunArgs::of_current(recorded, recording.tape.seed(), out);
     let Some(mut all) =
         options.select_with(std::slice::from_ref(&file), recording.plan.model, None)?
     else {
@@ -60,10 +60,10 @@ pub(super) fn run(recorded: &Recorded, file: Option<PathBuf>) -> Result<Exit, Fa
     }
     say(&format!(
         "chaosrun: running the faults of {} against today's {}",
-        short_line(&reproduce::name(&recording)),
+        short_line(&reproduce::run_label(&recording)),
         short_line(&file.display().to_string()),
     ));
-    take_faults(&mut selected.compiled.plan, &recording);
+    copy_faults(&mut selected.compiled.plan, &recording);
     options.run_all(&[selected])
 }
 
@@ -71,7 +71,7 @@ pub(super) fn run(recorded: &Recorded, file: Option<PathBuf>) -> Result<Exit, Fa
 /// to the scenario that it includes, but that one has the same cluster.
 fn locate(recording: &Recording) -> Option<PathBuf> {
     let names = std::iter::once(&recording.file).chain(recording.texts.keys());
-    let paths = names.map(|name| named_in(&recording.folder, name));
+    let paths = names.map(|name| resolve_path(&recording.folder, name));
     let existing: Vec<PathBuf> = paths.filter(|path| path.is_file()).collect();
     let has_it = |path: &&PathBuf| {
         let found = files::find(std::slice::from_ref(path)).unwrap_or_default();
@@ -80,7 +80,7 @@ fn locate(recording: &Recording) -> Option<PathBuf> {
             .flat_map(|file| file.plans);
         plans.any(|one| is_version_of(&one.plan, &recording.plan))
     };
-    let own = named_in(&recording.folder, &recording.file);
+    let own = resolve_path(&recording.folder, &recording.file);
     // If none is valid, compiling the recorded file shows why.
     let best = existing.iter().find(has_it).cloned();
     best.or(own.is_file().then_some(own))
@@ -120,7 +120,7 @@ fn removed_part(plan: &Plan, recorded: &Plan) -> Option<String> {
 }
 
 /// Replaces everything in `plan` that decides which faults happen.
-fn take_faults(plan: &mut Plan, recording: &Recording) {
+fn copy_faults(plan: &mut Plan, recording: &Recording) {
     let recorded = &recording.plan;
     plan.model = recorded.model;
     plan.explore = None;
@@ -131,7 +131,7 @@ fn take_faults(plan: &mut Plan, recording: &Recording) {
         (plan.node_sets.entry(selector.clone())).or_insert_with(|| nodes.clone());
     }
     // `whatif` changes the tape and not the plan.
-    let decision = |(stream, number, value): (&str, u64, u64)| Decision {
+    let decision = |(stream, number, value): (&str, u64, u64)| DecisionSpec {
         stream: stream.to_owned(),
         number,
         value,

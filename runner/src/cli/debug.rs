@@ -12,24 +12,24 @@ use thiserror::Error;
 use super::color::ColorChoice;
 use super::outputs::style;
 use super::progress::say;
-use super::recorded::{Opened, Recorded};
-use super::reproduce::{followed, name};
+use super::recorded::{OpenRecording, RecordingArgs};
+use super::reproduce::{check_prefix, run_label};
 use super::stdio::print_colored;
 use super::{Exit, Failure, OrExit, engines, interrupt, print, terminal_width};
-use crate::artifact::node_image::Symbols;
-use crate::debug::session::{Answer, Programs, Refusal, Session};
+use crate::artifact::node_image::GuestSymbols;
+use crate::debug::session::{DebugError, DebugOutput, DebugSession, ProgramLookup};
 use crate::outcome::text::shell_line;
-use crate::report::terminal::Style;
-use crate::run::cluster::{self, ClusterError, Means};
-use crate::run::{Progress, RunError, Setup, Watch};
+use crate::report::terminal::TerminalStyle;
+use crate::run::cluster::{self, ClusterError, HostResources};
+use crate::run::{RunError, RunObserver, RunProgress, RunSetup};
 
 /// Look into any moment of a recording: events, consoles, values, registers, memory; and run programs there.
 ///
 /// The run itself stays as it is, whatever is done. `help` at the prompt lists what there is.
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(super) struct DebugArgs {
     #[command(flatten)]
-    recorded: Recorded,
+    recorded: RecordingArgs,
     /// Do this instead of asking, as in `-c 'goto 4.2s' -c nodes`. Lines on stdin are as good.
     #[arg(short, long = "command", value_name = "LINE")]
     commands: Vec<String>,
@@ -50,7 +50,7 @@ pub(super) struct Args {
 
 /// The session can't begin, or a script can't go on.
 #[derive(Debug, Error, Diagnostic)]
-pub(super) enum DebugError {
+pub(super) enum DebugCliError {
     #[error("the recording could not be run")]
     #[diagnostic(code(chaosrun::debug::failed))]
     Run { source: RunError },
@@ -68,7 +68,7 @@ pub(super) enum DebugError {
     },
     #[error("`{line}` can't be done")]
     #[diagnostic(code(chaosrun::debug::refused))]
-    Refused { line: String, source: Refusal },
+    Refused { line: String, source: DebugError },
     #[error("`{line}` is not understood\n{why}")]
     #[diagnostic(
         code(chaosrun::debug::unknown),
@@ -78,105 +78,105 @@ pub(super) enum DebugError {
 }
 
 /// Ends the first run when the user says so.
-struct Interrupted;
+struct InterruptWatch;
 
-impl Watch for Interrupted {
-    fn look(&mut self, _: Progress) -> Option<String> {
+impl RunObserver for InterruptWatch {
+    fn look(&mut self, _: RunProgress) -> Option<String> {
         let interrupted = interrupt::watch().load(Ordering::Relaxed);
         interrupted.then(|| "it was interrupted".to_owned())
     }
 }
 
-impl Args {
+impl DebugArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let opened = self.recorded.open()?;
         let variable = |name: &str| std::env::var(name).ok();
         let style = style(self.color, terminal_width(), variable);
         let programs = |guest: &str| opened.program(guest);
-        let mut session = begin(&opened, style, &programs)?;
+        let mut session = start_session(&opened, style, &programs)?;
         if let Some(address) = self.gdb {
-            let node = self.node.unwrap_or_else(|| session.trouble());
+            let node = self.node.unwrap_or_else(|| session.failing_node());
             let symbols = opened.symbols(&node);
-            return serve(&mut session, address, &node, symbols).or_exit(Exit::HostCannot);
+            return serve_gdb(&mut session, address, &node, symbols).or_exit(Exit::HostCannot);
         }
         if !self.commands.is_empty() {
-            return script(&mut session, self.commands.into_iter(), self.json);
+            return run_script(&mut session, self.commands.into_iter(), self.json);
         }
         if !std::io::stdin().is_terminal() {
             let lines = std::io::stdin().lock().lines().map_while(Result::ok);
-            return script(&mut session, lines, self.json);
+            return run_script(&mut session, lines, self.json);
         }
-        show(&session.here(), self.json);
+        print_output(&session.position(), self.json);
         say("`help` lists what can be said, `quit` leaves");
-        prompt(&mut session, self.json);
+        run_prompt(&mut session, self.json);
         Ok(Exit::Passed)
     }
 }
 
 /// Runs a recording once, to look into it from then on.
-pub(super) fn begin<'a>(
-    opened: &'a Opened,
-    style: Style,
-    programs: Programs<'a>,
-) -> Result<Session<'a>, Failure> {
+pub(super) fn start_session<'a>(
+    opened: &'a OpenRecording,
+    style: TerminalStyle,
+    programs: ProgramLookup<'a>,
+) -> Result<DebugSession<'a>, Failure> {
     let recording = &opened.recording;
-    let means = Means {
-        engine_options: engines::StoppingArgs::default().options(),
+    let resources = HostResources {
+        engine_options: engines::EngineArgs::default().options(),
         boots: opened.boots.clone(),
-        ..Means::default()
+        ..HostResources::default()
     };
-    say(&format!("chaosrun: running {} once", name(recording)));
+    say(&format!("chaosrun: running {} once", run_label(recording)));
     let world = cluster::world(
         &recording.plan,
         &opened.inputs.images,
         &recording.tape,
-        means,
+        resources,
     );
     let mut world = world
-        .map_err(|source| DebugError::Cluster { source })
+        .map_err(|source| DebugCliError::Cluster { source })
         .or_exit(Exit::HostCannot)?;
     world.set_jobs(opened.jobs());
-    let setup = Setup {
+    let setup = RunSetup {
         plan: &recording.plan,
         tape: &recording.tape,
         world,
     };
-    let session = Session::new(setup, style, programs, &mut Interrupted)
-        .map_err(|source| DebugError::Run { source })
+    let session = DebugSession::new(setup, style, programs, &mut InterruptWatch)
+        .map_err(|source| DebugCliError::Run { source })
         .or_exit(Exit::HostCannot)?;
     if !interrupt::take() {
-        followed(recording, session.outcome())?;
+        check_prefix(recording, session.outcome())?;
     }
     Ok(session)
 }
 
 /// Waits for gdb, and speaks with it until it goes.
-fn serve(
-    session: &mut Session<'_>,
+fn serve_gdb(
+    session: &mut DebugSession<'_>,
     address: SocketAddr,
     node: &str,
-    symbols: Option<&Symbols>,
-) -> Result<Exit, DebugError> {
-    let refused = |source| refused("gdb", source);
+    symbols: Option<&GuestSymbols>,
+) -> Result<Exit, DebugCliError> {
+    let refused = |source| command_failed("gdb", source);
     let program = symbols.map(|symbols| &*symbols.program);
-    let base = program.map(|program| session.base(node, program));
+    let base = program.map(|program| session.load_address(node, program));
     let base = base.transpose().map_err(refused)?.flatten();
-    let unheard = |source| DebugError::Address { address, source };
-    let listener = TcpListener::bind(address).map_err(unheard)?;
-    let own = listener.local_addr().map_err(unheard)?;
-    show(&session.here(), false);
-    let command = gdb(&format!("target remote {own}"), symbols);
+    let listen_failed = |source| DebugCliError::Address { address, source };
+    let listener = TcpListener::bind(address).map_err(listen_failed)?;
+    let local_address = listener.local_addr().map_err(listen_failed)?;
+    print_output(&session.position(), false);
+    let command = gdb_command_line(&format!("target remote {local_address}"), symbols);
     say(&format!(
         "chaosrun: waiting for gdb, which sees {node}, forwards and backwards:\n  {command}"
     ));
-    let (connection, _) = listener.accept().map_err(unheard)?;
-    let gdb = session.gdb(node, symbols.is_some(), base, connection);
+    let (connection, _) = listener.accept().map_err(listen_failed)?;
+    let gdb = session.serve_gdb(node, symbols.is_some(), base, connection);
     gdb.map_err(refused)?;
     Ok(Exit::Passed)
 }
 
 /// The command that starts gdb.
-fn gdb(target: &str, symbols: Option<&Symbols>) -> String {
+fn gdb_command_line(target: &str, symbols: Option<&GuestSymbols>) -> String {
     // Only what was used is in the guest's memory, and code does not change.
     let mut words = ["gdb", "-ex", "set trust-readonly-sections on"]
         .map(str::to_owned)
@@ -193,22 +193,22 @@ fn gdb(target: &str, symbols: Option<&Symbols>) -> String {
 }
 
 /// Prints what a command led to.
-fn show(answer: &Answer, json: bool) {
+fn print_output(output: &DebugOutput, json: bool) {
     match json {
-        true => print(&format!("{}\n", answer.data)),
-        false => print_colored(&answer.text),
+        true => print(&format!("{}\n", output.data)),
+        false => print_colored(&output.text),
     }
 }
 
 /// Does what lines say, up to the first that can't be done.
-fn script(
-    session: &mut Session<'_>,
+fn run_script(
+    session: &mut DebugSession<'_>,
     lines: impl Iterator<Item = String>,
     json: bool,
 ) -> Result<Exit, Failure> {
     for line in lines {
-        match obey(session, &line).or_exit(Exit::Usage)? {
-            Some(answer) => show(&answer, json),
+        match execute(session, &line).or_exit(Exit::Usage)? {
+            Some(output) => print_output(&output, json),
             None => break,
         }
     }
@@ -216,7 +216,7 @@ fn script(
 }
 
 /// Asks what to do until the user leaves.
-fn prompt(session: &mut Session<'_>, json: bool) {
+fn run_prompt(session: &mut DebugSession<'_>, json: bool) {
     let mut editor = match DefaultEditor::new() {
         Ok(editor) => editor,
         Err(error) => {
@@ -234,27 +234,30 @@ fn prompt(session: &mut Session<'_>, json: bool) {
         };
         // Without room for it there is no history.
         let _ = editor.add_history_entry(&line);
-        match obey(session, &line) {
-            Ok(Some(answer)) => show(&answer, json),
+        match execute(session, &line) {
+            Ok(Some(output)) => print_output(&output, json),
             Ok(None) => return,
-            Err(DebugError::Unknown { why, .. }) => print(&why),
-            Err(DebugError::Refused { source, .. }) => print(&format!("{source}\n")),
+            Err(DebugCliError::Unknown { why, .. }) => print(&why),
+            Err(DebugCliError::Refused { source, .. }) => print(&format!("{source}\n")),
             Err(error) => print(&format!("{error}\n")),
         }
     }
 }
 
 /// What a line says can't be done.
-pub(super) fn refused(line: &str, source: Refusal) -> DebugError {
+pub(super) fn command_failed(line: &str, source: DebugError) -> DebugCliError {
     let line = line.to_owned();
-    DebugError::Refused { line, source }
+    DebugCliError::Refused { line, source }
 }
 
 /// Does what a line says. None ends the session.
-pub(super) fn obey(session: &mut Session<'_>, line: &str) -> Result<Option<Answer>, DebugError> {
+pub(super) fn execute(
+    session: &mut DebugSession<'_>,
+    line: &str,
+) -> Result<Option<DebugOutput>, DebugCliError> {
     let line = line.to_owned();
-    session.say(&line).map_err(|refusal| match refusal {
-        Refusal::Unknown(why) => DebugError::Unknown { line, why },
-        source => DebugError::Refused { line, source },
+    session.execute_line(&line).map_err(|error| match error {
+        DebugError::Unknown(why) => DebugCliError::Unknown { line, why },
+        source => DebugCliError::Refused { line, source },
     })
 }

@@ -7,15 +7,15 @@ use std::path::{Path, PathBuf};
 use clap::ValueEnum;
 
 use super::color::ColorChoice;
-use super::files::Found;
+use super::files::ScenarioFile;
 use super::stdio::{print_annotations, write_unfiltered};
 use crate::artifact::HostFiles;
-use crate::artifact::{Progress, Store};
+use crate::artifact::{ArtifactProgress, ArtifactStore};
 use crate::outcome::text::{inert, inert_colored};
-use crate::plan::{Compiled, compile_with_model};
+use crate::plan::{CompiledPlan, compile_with_model};
 use crate::scenario::codes;
-use crate::scenario::diag::{Diag, Rendering, Severity, render};
-use crate::scenario::source::{Sources, Span};
+use crate::scenario::diag::{Diag, DiagFormat, DiagSeverity, render};
+use crate::scenario::source::{SourceMap, Span};
 use crate::scenario::vocab::NEWEST_MODEL;
 
 /// How messages are written.
@@ -33,7 +33,7 @@ pub(super) enum MessageFormat {
 
 /// Flags about messages.
 #[derive(Debug, Default, clap::Args)]
-pub(super) struct Messages {
+pub(super) struct MessageArgs {
     /// How messages are written; `json` goes to stdout, one object per line.
     #[arg(long, value_enum, value_name = "FORMAT")]
     message_format: Option<MessageFormat>,
@@ -43,11 +43,11 @@ pub(super) struct Messages {
 }
 
 /// A file that was read and planned.
-pub(super) struct Checked {
+pub(super) struct CheckedFile {
     pub path: PathBuf,
-    pub sources: Sources,
+    pub sources: SourceMap,
     /// One plan per variant; none if there are errors.
-    pub plans: Vec<Compiled>,
+    pub plans: Vec<CompiledPlan>,
     pub diags: Vec<Diag>,
     /// Whether this is a fragment that other files include, and no scenario.
     pub fragment: bool,
@@ -57,9 +57,9 @@ pub(super) struct Checked {
     included: Vec<PathBuf>,
 }
 
-impl Checked {
+impl CheckedFile {
     /// A file that was read and not planned.
-    pub fn unplanned(path: &Path, sources: Sources, diags: Vec<Diag>) -> Self {
+    pub fn unplanned(path: &Path, sources: SourceMap, diags: Vec<Diag>) -> Self {
         Self {
             path: path.to_owned(),
             sources,
@@ -72,7 +72,7 @@ impl Checked {
     }
 
     /// How many diagnostics of a severity there are.
-    pub fn count(&self, severity: Severity) -> usize {
+    pub fn count(&self, severity: DiagSeverity) -> usize {
         self.diags.iter().filter(|d| d.severity == severity).count()
     }
 }
@@ -80,17 +80,17 @@ impl Checked {
 /// Reads scenarios and plans them. With `presence_only` files are not hashed. A fragment is no mistake if it
 /// was found in a folder; if no other of the files includes it, there is a warning, since a scenario whose
 /// name was forgotten looks like that.
-pub(super) fn check_all(files: &[Found], presence_only: bool) -> Vec<Checked> {
+pub(super) fn check_all(files: &[ScenarioFile], presence_only: bool) -> Vec<CheckedFile> {
     check_all_with_model(files, presence_only, NEWEST_MODEL)
 }
 
 /// As [`check_all`], with the machine model of scenarios that name none.
 pub(super) fn check_all_with_model(
-    files: &[Found],
+    files: &[ScenarioFile],
     presence_only: bool,
     model: u32,
-) -> Vec<Checked> {
-    let mut all: Vec<Checked> = files
+) -> Vec<CheckedFile> {
+    let mut all: Vec<CheckedFile> = files
         .iter()
         .map(|file| check(file, presence_only, model))
         .collect();
@@ -114,7 +114,7 @@ fn identity(path: &Path) -> PathBuf {
 }
 
 /// Reads a scenario and plans it.
-fn check(file: &Found, presence_only: bool, model: u32) -> Checked {
+fn check(file: &ScenarioFile, presence_only: bool, model: u32) -> CheckedFile {
     let mut loaded = super::files::load(file);
     let files = HostFiles {
         kernels: if presence_only {
@@ -124,7 +124,7 @@ fn check(file: &Found, presence_only: bool, model: u32) -> Checked {
         },
         presence_only,
     };
-    let plans: Vec<Compiled> = loaded
+    let plans: Vec<CompiledPlan> = loaded
         .scenarios
         .iter()
         .map(|s| compile_with_model(s, &loaded.sources, &files, &mut loaded.diags, model))
@@ -134,7 +134,7 @@ fn check(file: &Found, presence_only: bool, model: u32) -> Checked {
     } else {
         plans
     };
-    Checked {
+    CheckedFile {
         host_access: super::files::host_access_list(&loaded),
         path: file.path.clone(),
         included: loaded.included().map(identity).collect(),
@@ -148,7 +148,7 @@ fn check(file: &Found, presence_only: bool, model: u32) -> Checked {
 /// Kernels that are in the cache: these are known by content, others by recipe.
 pub(super) fn cached_kernels() -> std::collections::BTreeMap<String, (String, u64)> {
     // Without a cache nothing is in it; planning needs none.
-    let listed = Store::open(Progress::Silent)
+    let listed = ArtifactStore::open(ArtifactProgress::Silent)
         .and_then(|store| store.list())
         .unwrap_or_default();
     listed
@@ -157,16 +157,16 @@ pub(super) fn cached_kernels() -> std::collections::BTreeMap<String, (String, u6
         .collect()
 }
 
-impl Messages {
+impl MessageArgs {
     /// Shows diagnostics of one file.
-    pub fn show(&self, checked: &Checked) -> std::io::Result<()> {
+    pub fn show(&self, checked: &CheckedFile) -> std::io::Result<()> {
         let rendered = |rendering| render(&checked.sources, &checked.diags, rendering);
         match self.format() {
-            MessageFormat::Json => write(std::io::stdout(), &rendered(Rendering::Json))?,
-            MessageFormat::Github => print_annotations(&rendered(Rendering::Github)),
-            MessageFormat::Narrated => write(std::io::stderr(), &rendered(Rendering::Narrated))?,
+            MessageFormat::Json => write(std::io::stdout(), &rendered(DiagFormat::Json))?,
+            MessageFormat::Github => print_annotations(&rendered(DiagFormat::Github)),
+            MessageFormat::Narrated => write(std::io::stderr(), &rendered(DiagFormat::Narrated))?,
             MessageFormat::Human => {
-                let drawn = |color| rendered(Rendering::Graphical { color, width: 100 });
+                let drawn = |color| rendered(DiagFormat::Graphical { color, width: 100 });
                 let plain = drawn(false);
                 // A scenario's own escape sequences could not be told from the colours.
                 let text = match self.color() && !plain.contains('\u{1b}') {
@@ -178,7 +178,7 @@ impl Messages {
                 if std::env::var_os("GITHUB_ACTIONS").is_some_and(|v| v == "true")
                     && self.message_format.is_none()
                 {
-                    print_annotations(&rendered(Rendering::Github));
+                    print_annotations(&rendered(DiagFormat::Github));
                 }
             }
         }

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use chaosrun_vmm::dlog::{self, DlogError, Ignore, Reader, Stats};
+use chaosrun_vmm::dlog::{self, DlogError, DlogIgnore, DlogReader, DlogStats};
 use miette::Diagnostic;
 use thiserror::Error;
 
@@ -13,14 +13,14 @@ use crate::outcome::text::inert;
 
 /// Read and compare determinism logs.
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(super) struct DlogArgs {
     #[command(subcommand)]
-    action: Action,
+    action: DlogCommand,
 }
 
 /// What is done with logs.
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+enum DlogCommand {
     /// Print every record as a line of text.
     Dump {
         /// A log written by `--dlog`.
@@ -53,29 +53,29 @@ enum Action {
     code(chaosrun::dlog::unreadable),
     help("write one with `chaosrun boot KERNEL --dlog FILE`")
 )]
-struct Unreadable {
+struct UnreadableLog {
     path: PathBuf,
     source: DlogError,
 }
 
-type Log = Reader<BufReader<File>>;
+type LogFileReader = DlogReader<BufReader<File>>;
 
-impl Args {
+impl DlogArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         match self.action {
-            Action::Dump { log } => dump(&log),
-            Action::Stats { log } => {
-                let stats = Stats::of(open(&log)?).map_err(unreadable(&log))?;
+            DlogCommand::Dump { log } => dump(&log),
+            DlogCommand::Stats { log } => {
+                let stats = DlogStats::of(open(&log)?).map_err(unreadable(&log))?;
                 super::print(&stats.to_string());
                 Ok(Exit::Passed)
             }
-            Action::Diff {
+            DlogCommand::Diff {
                 left,
                 right,
                 ignore_payloads,
                 ignore_times,
             } => {
-                let ignore = Ignore {
+                let ignore = DlogIgnore {
                     payloads: ignore_payloads,
                     times: ignore_times,
                 };
@@ -85,14 +85,14 @@ impl Args {
     }
 }
 
-fn open(path: &Path) -> Result<Log, Failure> {
+fn open(path: &Path) -> Result<LogFileReader, Failure> {
     let file = File::open(path).map_err(|error| unreadable(path)(error.into()))?;
-    Reader::new(BufReader::new(file)).map_err(unreadable(path))
+    DlogReader::new(BufReader::new(file)).map_err(unreadable(path))
 }
 
 fn unreadable(path: &Path) -> impl FnOnce(DlogError) -> Failure {
     let path = path.to_owned();
-    move |source| Failure::new(Exit::Usage, Unreadable { path, source })
+    move |source| Failure::new(Exit::Usage, UnreadableLog { path, source })
 }
 
 fn dump(path: &Path) -> Result<Exit, Failure> {
@@ -108,16 +108,16 @@ fn dump(path: &Path) -> Result<Exit, Failure> {
     Ok(Exit::Passed)
 }
 
-fn diff(left: &Path, right: &Path, ignore: Ignore) -> Result<Exit, Failure> {
+fn diff(left: &Path, right: &Path, ignore: DlogIgnore) -> Result<Exit, Failure> {
     // Which of the two logs an error is about is not told by it, so both are named.
     let both = PathBuf::from(format!("{}` or `{}", left.display(), right.display()));
     let found = dlog::diff(open(left)?, open(right)?, ignore)
-        .map_err(|source| Unreadable { path: both, source })
+        .map_err(|source| UnreadableLog { path: both, source })
         .or_exit(Exit::Usage)?;
     let Some(divergence) = found else {
         super::print("equal\n");
         return Ok(Exit::Passed);
     };
-    super::print(&super::divergence::describe(&divergence));
+    super::print(&super::dlog_diff::describe(&divergence));
     Ok(Exit::Nondeterminism)
 }

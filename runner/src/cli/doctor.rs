@@ -7,22 +7,22 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use chaosrun_vmm::engine::EngineKind;
-use chaosrun_vmm::engine::doctor::{self, Diagnosis, Grade, Measurement};
+use chaosrun_vmm::engine::doctor::{self, HostDiagnosis, ProbeGrade, ProbeMeasurement};
 use miette::Diagnostic;
 use thiserror::Error;
 
 use super::{Exit, Failure, OrExit};
 
 /// How long a probe may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often it is looked whether it is done.
-const LOOK: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The width of the table's text, in characters.
 const WIDTH: usize = 100;
 
 /// Find out by trying what this host's KVM can do, and which engine suits it.
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(super) struct DoctorArgs {
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -52,12 +52,12 @@ enum DoctorError {
     },
 }
 
-impl Args {
+impl DoctorArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         if let Some(name) = self.probe {
             return one_probe(&name);
         }
-        let report = examine(doctor::names(), |_| false)?;
+        let report = run_probes(doctor::names(), |_| false)?;
         if self.json {
             super::print(&format!("{}\n", json(&report)));
         } else {
@@ -87,10 +87,10 @@ fn one_probe(name: &str) -> Result<Exit, Failure> {
 ///
 /// # Errors
 /// If it can't be found out.
-pub(super) fn against_bare() -> Result<Option<String>, Failure> {
+pub(super) fn kvm_bare_blocker() -> Result<Option<String>, Failure> {
     static FOUND: OnceLock<Option<String>> = OnceLock::new();
-    once(&FOUND, || {
-        Ok(examine(doctor::names_for_bare(), |_| false)?.against_bare())
+    memoize(&FOUND, || {
+        Ok(run_probes(doctor::names_for_bare(), |_| false)?.bare_metal_blocker())
     })
 }
 
@@ -98,10 +98,10 @@ pub(super) fn against_bare() -> Result<Option<String>, Failure> {
 ///
 /// # Errors
 /// If it can't be found out.
-pub(super) fn against_linux() -> Result<Option<String>, Failure> {
+pub(super) fn kvm_linux_blocker() -> Result<Option<String>, Failure> {
     static FOUND: OnceLock<Option<String>> = OnceLock::new();
-    once(&FOUND, || {
-        Ok(examine(doctor::names_for_linux(), |_| false)?.against_linux())
+    memoize(&FOUND, || {
+        Ok(run_probes(doctor::names_for_linux(), |_| false)?.linux_blocker())
     })
 }
 
@@ -109,16 +109,16 @@ pub(super) fn against_linux() -> Result<Option<String>, Failure> {
 ///
 /// # Errors
 /// If it can't be found out.
-pub(super) fn auto() -> Result<EngineKind, Failure> {
+pub(super) fn auto_engine() -> Result<EngineKind, Failure> {
     static FOUND: OnceLock<EngineKind> = OnceLock::new();
-    once(&FOUND, || {
-        let decides = |measurement: &Measurement| !measurement.blocks.is_empty();
-        Ok(examine(doctor::names(), decides)?.auto)
+    memoize(&FOUND, || {
+        let decides = |measurement: &ProbeMeasurement| !measurement.blocks.is_empty();
+        Ok(run_probes(doctor::names(), decides)?.auto)
     })
 }
 
 /// What a host can do does not change while a program runs.
-fn once<T: Clone>(
+fn memoize<T: Clone>(
     place: &OnceLock<T>,
     find: impl FnOnce() -> Result<T, Failure>,
 ) -> Result<T, Failure> {
@@ -133,26 +133,26 @@ fn once<T: Clone>(
 
 /// Runs probes, each in a process of its own, up to one whose measurement is `enough`. If the first one says
 /// that there is nothing to try, the others are left out.
-fn examine(
+fn run_probes(
     names: impl Iterator<Item = &'static str>,
-    enough: impl Fn(&Measurement) -> bool,
-) -> Result<Diagnosis, Failure> {
+    enough: impl Fn(&ProbeMeasurement) -> bool,
+) -> Result<HostDiagnosis, Failure> {
     let program = std::env::current_exe()
         .map_err(|source| DoctorError::Executable { source })
         .or_exit(Exit::HostCannot)?;
     let mut measurements = Vec::new();
     for name in names {
         measurements.extend(probe(&program, name));
-        let nothing_to_try = measurements.len() == 1 && measurements[0].grade == Grade::Bad;
+        let nothing_to_try = measurements.len() == 1 && measurements[0].grade == ProbeGrade::Bad;
         if nothing_to_try || measurements.last().is_some_and(&enough) {
             break;
         }
     }
-    Ok(Diagnosis::new(measurements))
+    Ok(HostDiagnosis::new(measurements))
 }
 
 /// Runs one probe in a process of its own. Whatever becomes of that, there is a measurement.
-fn probe(program: &PathBuf, name: &str) -> Option<Measurement> {
+fn probe(program: &PathBuf, name: &str) -> Option<ProbeMeasurement> {
     let spawned = Command::new(program)
         .args(["doctor", "--probe", name])
         .stdin(Stdio::null())
@@ -161,10 +161,15 @@ fn probe(program: &PathBuf, name: &str) -> Option<Measurement> {
         .spawn();
     let mut child = match spawned {
         Ok(child) => child,
-        Err(error) => return doctor::lost(name, &format!("its process can't be started: {error}")),
+        Err(error) => {
+            return doctor::failed_measurement(
+                name,
+                &format!("its process can't be started: {error}"),
+            );
+        }
     };
     if let Err(why) = wait(&mut child) {
-        return doctor::lost(name, &why);
+        return doctor::failed_measurement(name, &why);
     }
     let mut output = String::new();
     let read = child
@@ -173,57 +178,57 @@ fn probe(program: &PathBuf, name: &str) -> Option<Measurement> {
         .map(|mut out| out.read_to_string(&mut output));
     match (read, serde_json::from_str(&output)) {
         (Some(Ok(_)), Ok(measurement)) => Some(measurement),
-        _ => doctor::lost(name, "its process said nothing that makes sense"),
+        _ => doctor::failed_measurement(name, "its process said nothing that makes sense"),
     }
 }
 
 /// Waits for the end of a process, but not for ever. A process that can't even be killed is left
 /// behind. What a probe prints fits in a pipe, so that it is read afterwards.
 fn wait(child: &mut Child) -> Result<(), String> {
-    let mut looks = PATIENCE.as_millis() / LOOK.as_millis();
+    let mut polls_left = PROBE_TIMEOUT.as_millis() / POLL_INTERVAL.as_millis();
     loop {
         match child.try_wait() {
             Ok(Some(status)) if status.success() => return Ok(()),
             Ok(Some(status)) => return Err(format!("its process ended with {status}")),
-            Ok(None) if looks > 0 => looks -= 1,
+            Ok(None) if polls_left > 0 => polls_left -= 1,
             Ok(None) => {
                 let killed = child.kill().is_ok();
-                std::thread::sleep(LOOK * 50);
-                let gone = killed && matches!(child.try_wait(), Ok(Some(_)));
-                let end = if gone {
+                std::thread::sleep(POLL_INTERVAL * 50);
+                let exited = killed && matches!(child.try_wait(), Ok(Some(_)));
+                let end = if exited {
                     "it was killed"
                 } else {
                     "it can't be killed"
                 };
-                return Err(format!("no answer in {} s; {end}", PATIENCE.as_secs()));
+                return Err(format!("no answer in {} s; {end}", PROBE_TIMEOUT.as_secs()));
             }
             Err(error) => return Err(format!("its process can't be waited for: {error}")),
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-fn mark(grade: Grade) -> &'static str {
+fn grade_label(grade: ProbeGrade) -> &'static str {
     match grade {
-        Grade::Good => "good",
-        Grade::Limited => "limited",
-        Grade::Bad => "BAD",
-        Grade::Unknown => "unknown",
+        ProbeGrade::Good => "good",
+        ProbeGrade::Limited => "limited",
+        ProbeGrade::Bad => "BAD",
+        ProbeGrade::Unknown => "unknown",
     }
 }
 
 /// The report for people.
-fn table(report: &Diagnosis) -> String {
+fn table(report: &HostDiagnosis) -> String {
     let mut text = String::new();
     for measurement in &report.measurements {
-        let Measurement {
+        let ProbeMeasurement {
             subject,
             grade,
             measured,
             means,
             ..
         } = measurement;
-        text += &format!("{:<8} {subject}\n", mark(*grade));
+        text += &format!("{:<8} {subject}\n", grade_label(*grade));
         text += &wrapped(measured, "         ");
         text += &wrapped(&format!("-> {means}"), "         ");
     }
@@ -281,11 +286,11 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_fails_or_talks_nonsense_is_a_bad_measurement() {
+    fn a_failed_or_unparsable_probe_is_a_bad_measurement() {
         let measurement = probe(&PathBuf::from("/bin/false"), "device").unwrap();
-        assert_eq!(measurement.grade, Grade::Bad);
+        assert_eq!(measurement.grade, ProbeGrade::Bad);
         let measurement = probe(&PathBuf::from("/bin/true"), "device").unwrap();
-        assert_eq!(measurement.grade, Grade::Bad);
+        assert_eq!(measurement.grade, ProbeGrade::Bad);
         let measurement = probe(&PathBuf::from("/nonexistent"), "device").unwrap();
         assert!(
             measurement.measured.contains("started"),
@@ -296,8 +301,8 @@ mod tests {
 
     #[test]
     fn the_table_has_every_measurement_and_the_choice() {
-        let measurement = doctor::lost("device", "no answer").unwrap();
-        let table = table(&Diagnosis::new(vec![measurement]));
+        let measurement = doctor::failed_measurement("device", "no answer").unwrap();
+        let table = table(&HostDiagnosis::new(vec![measurement]));
         assert!(table.contains("BAD      KVM\n"), "{table}");
         assert!(table.contains("no answer"), "{table}");
         assert!(table.contains("`auto` chooses exact"), "{table}");

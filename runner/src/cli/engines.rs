@@ -1,6 +1,6 @@
 //! Whether this host can run the nodes of a plan, and on which engine.
 
-use chaosrun_vmm::affinity::{self, NoProcessor};
+use chaosrun_vmm::affinity::{self, AffinityError};
 use chaosrun_vmm::engine::{EngineKind, EngineOptions};
 use miette::Diagnostic;
 use thiserror::Error;
@@ -10,12 +10,12 @@ use super::{Exit, Failure, OrExit, doctor};
 use crate::artifact::node_image::NodeImage;
 use crate::plan::Plan;
 use crate::plan::kernel::KernelName;
-use crate::plan::model::{Engine, Node};
-use crate::run::room::{self, Hooks, MemoryRefused};
+use crate::plan::model::{EngineSetting, NodeSpec};
+use crate::run::host_memory::{self, MemoryRefused, MonitorHooks};
 
 /// What becomes of a guest that has to be stopped at a point that is not a function of its inputs.
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
-pub(super) struct StoppingArgs {
+pub(super) struct EngineArgs {
     /// Go on when a guest had to be stopped at a point that is not a function of its inputs.
     #[arg(long)]
     allow_nondeterminism: bool,
@@ -27,7 +27,7 @@ pub(super) struct StoppingArgs {
     interpret: bool,
 }
 
-impl StoppingArgs {
+impl EngineArgs {
     /// What an engine is told.
     pub(super) fn options(&self) -> EngineOptions {
         let options = if self.allow_nondeterminism {
@@ -56,7 +56,7 @@ impl StoppingArgs {
     code(chaosrun::run::engine_refused),
     help("`engine \"exact\"` runs on every host; `chaosrun doctor` tells more")
 )]
-struct Refused {
+struct KvmRefused {
     scenario: String,
     node: String,
     what: &'static str,
@@ -70,7 +70,7 @@ struct Refused {
     code(chaosrun::run::pin),
     help("`nproc` and `taskset -p $$` tell which there are; without `pin` the result is the same")
 )]
-struct NotBound {
+struct PinError {
     scenario: String,
     node: String,
     cpu: u32,
@@ -82,9 +82,9 @@ struct NotBound {
 ///
 /// # Errors
 /// There is such a node.
-fn bindable(plan: &Plan) -> Result<(), Failure> {
+fn check_pinning(plan: &Plan) -> Result<(), Failure> {
     for node in &plan.nodes {
-        let refused = |NoProcessor { cpu, source }| NotBound {
+        let refused = |AffinityError { cpu, source }| PinError {
             scenario: plan.name.clone(),
             node: node.name.clone(),
             cpu,
@@ -102,16 +102,16 @@ fn bindable(plan: &Plan) -> Result<(), Failure> {
 ///
 /// # Errors
 /// They cannot fit.
-pub(super) fn admit(
+pub(super) fn check_memory(
     subject: &str,
     ram: &[u64],
     runs_linux: impl Fn(usize) -> bool,
 ) -> Result<(), Failure> {
-    room::check_memory(subject, ram, runs_linux).map_err(|error| match error {
+    host_memory::check_memory(subject, ram, runs_linux).map_err(|error| match error {
         MemoryRefused::TooLarge { .. } => Failure::new(Exit::HostCannot, error),
         MemoryRefused::Variable(_) => Failure::new(Exit::Usage, error),
     })?;
-    room::start_monitor(Hooks {
+    host_memory::start_monitor(MonitorHooks {
         print: say,
         exit: || {
             crate::artifact::end_programs();
@@ -126,27 +126,30 @@ pub(super) fn admit(
 ///
 /// # Errors
 /// The nodes ask for KVM, processors or memory that this host can't offer.
-pub(super) fn settle(plan: &mut Plan) -> Result<(), Failure> {
-    bindable(plan)?;
-    let open = plan.nodes.iter().any(|node| node.engine == Engine::Auto);
+pub(super) fn select_engines(plan: &mut Plan) -> Result<(), Failure> {
+    check_pinning(plan)?;
+    let has_auto = plan
+        .nodes
+        .iter()
+        .any(|node| node.engine == EngineSetting::Auto);
     // What is left as it is runs on the exact engine.
-    if open && doctor::auto()? == EngineKind::Kvm {
+    if has_auto && doctor::auto_engine()? == EngineKind::Kvm {
         for node in &mut plan.nodes {
-            if node.engine == Engine::Auto {
-                node.engine = Engine::Kvm;
+            if node.engine == EngineSetting::Auto {
+                node.engine = EngineSetting::Kvm;
             }
         }
     }
     // The kernels that chaosrun knows by name are all Linux; what is in a file is seen later.
-    check(plan, |_, node| node.kernel.name != KernelName::File)
+    check_host(plan, |_, node| node.kernel.name != KernelName::File)
 }
 
 /// Whether this host runs the kernels that the nodes of a plan boot.
 ///
 /// # Errors
 /// A node asks for KVM, which can't run its kernel here, or its kernel needs more memory than there is.
-pub(super) fn suit(plan: &Plan, images: &[NodeImage]) -> Result<(), Failure> {
-    check(plan, |index, _| {
+pub(super) fn check_images(plan: &Plan, images: &[NodeImage]) -> Result<(), Failure> {
+    check_host(plan, |index, _| {
         images
             .get(index)
             .is_some_and(|image| is_linux(&image.kernel))
@@ -154,23 +157,23 @@ pub(super) fn suit(plan: &Plan, images: &[NodeImage]) -> Result<(), Failure> {
 }
 
 /// Checks the memory of all nodes, and the kernels of those that are to run on KVM.
-fn check(plan: &Plan, runs_linux: impl Fn(usize, &Node) -> bool) -> Result<(), Failure> {
+fn check_host(plan: &Plan, runs_linux: impl Fn(usize, &NodeSpec) -> bool) -> Result<(), Failure> {
     let ram: Vec<u64> = plan.nodes.iter().map(|node| node.memory_bytes).collect();
     let subject = format!("scenario {:?}", plan.name);
-    admit(&subject, &ram, |index| {
+    check_memory(&subject, &ram, |index| {
         runs_linux(index, &plan.nodes[index])
     })?;
     for (index, node) in plan.nodes.iter().enumerate() {
-        if node.engine != Engine::Kvm {
+        if node.engine != EngineSetting::Kvm {
             continue;
         }
-        let (what, against) = if runs_linux(index, node) {
-            ("Linux", doctor::against_linux()?)
+        let (what, obstacle) = if runs_linux(index, node) {
+            ("Linux", doctor::kvm_linux_blocker()?)
         } else {
-            ("any guest", doctor::against_bare()?)
+            ("any guest", doctor::kvm_bare_blocker()?)
         };
-        if let Some(why) = against {
-            return Err(Refused {
+        if let Some(why) = obstacle {
+            return Err(KvmRefused {
                 scenario: plan.name.clone(),
                 node: node.name.clone(),
                 what,
@@ -193,30 +196,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn linux_is_told_by_its_banner_or_by_being_compressed() {
+    fn linux_is_recognized_by_its_banner_or_by_compression() {
         assert!(is_linux(b"MZ\0\0"));
         assert!(is_linux(b"\x7fELF....Linux version 6.12"));
         assert!(!is_linux(b"\x7fELF....hello"));
     }
 
     #[test]
-    fn a_guest_that_may_be_stopped_anywhere_is_stopped_soon() {
-        let strict = StoppingArgs::default().options();
-        let lax = StoppingArgs {
+    fn flags_map_to_engine_options() {
+        let strict = EngineArgs::default().options();
+        let lax = EngineArgs {
             allow_nondeterminism: true,
-            ..StoppingArgs::default()
+            ..EngineArgs::default()
         };
         assert!(!strict.allow_nondeterminism);
         assert!(lax.options().allow_nondeterminism);
         assert!(lax.options().patience_ms < strict.patience_ms);
-        let told = StoppingArgs {
+        let explicit = EngineArgs {
             patience: Some(7),
             ..lax
         };
-        assert_eq!(told.options().patience_ms, 7);
-        let interpreted = StoppingArgs {
+        assert_eq!(explicit.options().patience_ms, 7);
+        let interpreted = EngineArgs {
             interpret: true,
-            ..StoppingArgs::default()
+            ..EngineArgs::default()
         };
         assert_ne!(strict.compile_after, 0);
         assert_eq!(interpreted.options().compile_after, 0);

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use miette::{Diagnostic, Report};
 
 use super::guest::exit_of_engine;
-use crate::run::campaign::TaskError;
+use crate::run::batch::TaskError;
 
 /// The end of `chaosrun --help`.
 pub(super) const HELP: &str = "\

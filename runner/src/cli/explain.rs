@@ -10,7 +10,7 @@ use crate::scenario::suggest::nearest;
 
 /// Explain a message's code, e.g. `chaosrun::scenario::unknown_key`; without one, list all codes.
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(super) struct ExplainArgs {
     /// The code; its last part is enough.
     code: Option<String>,
 }
@@ -19,13 +19,13 @@ pub(super) struct Args {
 #[derive(Debug, Error, Diagnostic)]
 #[error("there is no code `{code}`")]
 #[diagnostic(code(chaosrun::cli::unknown_code))]
-struct Unknown {
+struct UnknownCode {
     code: String,
     #[help]
     help: String,
 }
 
-impl Args {
+impl ExplainArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let text = match self.code {
             None => ALL
@@ -44,12 +44,12 @@ impl Args {
     }
 }
 
-fn unknown(code: String) -> Unknown {
+fn unknown(code: String) -> UnknownCode {
     let last = |id: &'static str| id.rsplit("::").next().unwrap_or(id);
     let wanted = code.rsplit("::").next().unwrap_or(&code).to_owned();
     let help = match nearest(&wanted, ALL.iter().map(|c| last(c.id))) {
         Some(near) => format!("did you mean `{near}`?"),
         None => "`chaosrun explain` lists all codes".to_owned(),
     };
-    Unknown { code, help }
+    UnknownCode { code, help }
 }

@@ -8,40 +8,40 @@ use chaosrun_vmm::engine::{self, EngineOptions};
 use miette::Diagnostic;
 use thiserror::Error;
 
-use super::findings::Reporter;
+use super::findings::FindingReporter;
 use super::out::finding_dirs::FindingDirs;
 use super::progress::say;
 use super::resume;
-use super::run::Options;
-use super::searching::{Shown, Stopwatch};
-use super::sweep::{Sweep, Swept, interrupted};
+use super::run::CommonRunArgs;
+use super::searching::{SearchProgress, Stopwatch};
+use super::sweep::{Sweep, SweepResult, mark_interrupted};
 use super::units;
 use super::{Exit, Failure, OrExit, gaps, interrupt};
-use crate::explore::arm::Arm;
-use crate::explore::ground::{Ground, Source, Stop, Trouble};
-use crate::explore::saved::{self, Saved, hash_of};
-use crate::explore::search::{Search, Settings};
+use crate::explore::checkpoint::{self, SearchCheckpoint, plan_hash};
+use crate::explore::ground::{ClusterSpec, ExecutorError, Ground, StopCheck};
+use crate::explore::search::{Search, SearchSettings};
+use crate::explore::strategy::Strategy;
 use crate::explore::summary::summary;
-use crate::outcome::model::{ErrorCause, Report, ToolError};
+use crate::outcome::model::{ErrorCause, RunReport, ToolError};
 use crate::outcome::time::counted;
-use crate::plan::explore_by_default;
-use crate::plan::model::{Coverage, Engine, Explore, ExploreMode, Plan};
-use crate::run::End;
-use crate::run::campaign::TaskError;
-use crate::run::room::{is_shortage, memory_to_take};
+use crate::plan::default_explore;
+use crate::plan::model::{CoverageSource, EngineSetting, ExploreMode, ExploreSpec, Plan};
+use crate::run::RunEndReason;
+use crate::run::batch::TaskError;
+use crate::run::host_memory::{is_shortage, snapshot_budget};
 
 /// How often it is written down how far a search came, in nanoseconds of the host's clock.
-const KEEP_NS: u64 = 2_000_000_000;
+const CHECKPOINT_INTERVAL_NS: u64 = 2_000_000_000;
 
 /// Search other timelines of scenarios: fork the cluster at checkpoints, and change faults, inputs or the
 /// turns of vCPUs.
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(super) struct ExploreArgs {
     /// Scenario files, in KDL or TOML, and folders that are searched for them.
     #[arg(required = true)]
     files: Vec<PathBuf>,
     #[command(flatten)]
-    options: Options,
+    options: CommonRunArgs,
     /// How many rounds of forking and judging.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     rounds: Option<u64>,
@@ -50,10 +50,10 @@ pub(super) struct Args {
     branches: Option<u64>,
     /// What is changed.
     #[arg(long, value_enum, value_name = "MODE")]
-    mode: Option<Mode>,
+    mode: Option<ExploreModeArg>,
     /// Whether code that was not executed before counts as new ground.
     #[arg(long, value_enum, value_name = "OF")]
-    coverage: Option<Covered>,
+    coverage: Option<CoverageArg>,
     /// The seed of the search.
     #[arg(long, value_name = "SEED")]
     search_seed: Option<u64>,
@@ -70,7 +70,7 @@ pub(super) struct Args {
 
 /// [`ExploreMode`] on the command line.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
-enum Mode {
+enum ExploreModeArg {
     /// All of the below.
     Hybrid,
     /// Faults, and the weather on networks and disks.
@@ -83,21 +83,21 @@ enum Mode {
     Random,
 }
 
-impl From<Mode> for ExploreMode {
-    fn from(mode: Mode) -> Self {
+impl From<ExploreModeArg> for ExploreMode {
+    fn from(mode: ExploreModeArg) -> Self {
         match mode {
-            Mode::Hybrid => Self::Hybrid,
-            Mode::Faults => Self::Faults,
-            Mode::Inputs => Self::Inputs,
-            Mode::Schedule => Self::Schedule,
-            Mode::Random => Self::Random,
+            ExploreModeArg::Hybrid => Self::Hybrid,
+            ExploreModeArg::Faults => Self::Faults,
+            ExploreModeArg::Inputs => Self::Inputs,
+            ExploreModeArg::Schedule => Self::Schedule,
+            ExploreModeArg::Random => Self::Random,
         }
     }
 }
 
-/// [`Coverage`] on the command line.
+/// [`CoverageSource`] on the command line.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
-enum Covered {
+enum CoverageArg {
     /// Branches of all programs, as the processor sees them.
     Cpu,
     /// Those of kernels as well, but for handlers of interrupts.
@@ -110,21 +110,21 @@ enum Covered {
     None,
 }
 
-impl From<Covered> for Coverage {
-    fn from(covered: Covered) -> Self {
+impl From<CoverageArg> for CoverageSource {
+    fn from(covered: CoverageArg) -> Self {
         match covered {
-            Covered::Cpu => Self::Cpu,
-            Covered::Kernel => Self::Kernel,
-            Covered::Sancov => Self::Sancov,
-            Covered::Kcov => Self::Kcov,
-            Covered::None => Self::None,
+            CoverageArg::Cpu => Self::Cpu,
+            CoverageArg::Kernel => Self::Kernel,
+            CoverageArg::Sancov => Self::Sancov,
+            CoverageArg::Kcov => Self::Kcov,
+            CoverageArg::None => Self::None,
         }
     }
 }
 
 /// A scenario can't be explored.
 #[derive(Debug, Error, Diagnostic)]
-enum ExploreError {
+enum SearchError {
     /// Only the exact engine can go back.
     #[error("`{scenario}` has nodes on the host's KVM, whose runs can't be forked exactly")]
     #[diagnostic(
@@ -169,7 +169,7 @@ enum ExploreError {
     },
 }
 
-impl Args {
+impl ExploreArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let Some(mut selected) = self.options.select(&self.files)? else {
             return Ok(Exit::InvalidScenario);
@@ -179,15 +179,15 @@ impl Args {
             return Ok(Exit::NothingSelected);
         }
         for one in &mut selected {
-            self.settle(&mut one.compiled.plan);
+            self.apply_overrides(&mut one.compiled.plan);
         }
         self.options.search_all(&selected)
     }
 
     /// Writes into the plan what the command line says of the search.
-    fn settle(&self, plan: &mut Plan) {
-        let explore = plan.explore.get_or_insert_with(explore_by_default);
-        let set = |place: &mut u64, value: Option<u64>| *place = value.unwrap_or(*place);
+    fn apply_overrides(&self, plan: &mut Plan) {
+        let explore = plan.explore.get_or_insert_with(default_explore);
+        let set = |node: &mut u64, value: Option<u64>| *node = value.unwrap_or(*node);
         set(&mut explore.rounds, self.rounds);
         set(&mut explore.branches, self.branches);
         set(&mut explore.seed, self.search_seed);
@@ -206,20 +206,23 @@ impl Args {
 /// Searches, and reports what was found; if that is nothing, the run that the scenario itself says.
 pub(super) fn run(
     sweep: &Sweep<'_>,
-    explore: &Explore,
-    resumed: Option<&Saved>,
+    explore: &ExploreSpec,
+    resumed: Option<&SearchCheckpoint>,
     discard_findings: bool,
-) -> Result<Swept, Failure> {
-    let arms = arms(&sweep.selected.compiled.plan, explore)?;
+) -> Result<SweepResult, Failure> {
+    let arms = strategies(&sweep.selected.compiled.plan, explore)?;
     let findings = match resumed {
-        Some(_) => FindingDirs::open(sweep.places, discard_findings),
-        None => FindingDirs::for_new_search(sweep.places, discard_findings),
+        Some(_) => FindingDirs::open(sweep.out_dir, discard_findings),
+        None => FindingDirs::for_new_search(sweep.out_dir, discard_findings),
     };
     let findings = findings.or_exit(Exit::HostCannot)?;
     if sweep.selected.recorded.is_none() {
         resume::write_start(sweep);
     }
-    sweep.places.claim(saved::NAME).or_exit(Exit::HostCannot)?;
+    sweep
+        .out_dir
+        .claim(checkpoint::FILE_NAME)
+        .or_exit(Exit::HostCannot)?;
     let (searched, ended) = search(sweep, explore, arms, resumed, &findings)?;
     let cut = interrupt::is_set();
     let mut reports = match &searched {
@@ -228,14 +231,14 @@ pub(super) fn run(
                 0 => usize::MAX,
                 most => most as usize,
             };
-            Reporter::new(sweep, &findings).report_all(search, explore.minimize, most)?
+            FindingReporter::new(sweep, &findings).report_all(search, explore.minimize, most)?
         }
         None => Vec::new(),
     };
     if reports.is_empty() {
         let tally = searched.as_ref().map(|search| search.tally.clone());
         let plain = Sweep {
-            elsewhere: tally.unwrap_or_default(),
+            other_runs: tally.unwrap_or_default(),
             seeds: vec![sweep.seeds[0]],
             ..*sweep
         };
@@ -244,10 +247,10 @@ pub(super) fn run(
     let mut unwritten = None;
     if let (Some(search), Some(report)) = (&searched, reports.first_mut()) {
         report.exploration = Some(summary(search, explore, &ended));
-        unwritten = gaps::tell(search, sweep, report).err();
+        unwritten = gaps::add_to_report(search, sweep, report).err();
         if cut {
             let left = explore.rounds.saturating_sub(search.rounds.len() as u64);
-            interrupted(report, &format!("{left} of {} rounds", explore.rounds));
+            mark_interrupted(report, &format!("{left} of {} rounds", explore.rounds));
         }
         if is_shortage(&ended) {
             out_of_memory(report, &ended);
@@ -260,15 +263,15 @@ pub(super) fn run(
     if let Some(search) = &searched {
         let all = search.assertions.properties();
         let all: Vec<_> = all.iter().collect();
-        unwritten = unwritten.or(sweep.places.write_assertions(&all).err());
+        unwritten = unwritten.or(sweep.out_dir.write_assertions(&all).err());
     }
-    let written = sweep.places.write_documents(&reports);
+    let written = sweep.out_dir.write_documents(&reports);
     let unwritten = unwritten.or(written.err());
-    Ok(Swept { reports, unwritten })
+    Ok(SweepResult { reports, unwritten })
 }
 
 /// Keeps a search that ran out of memory from passing.
-fn out_of_memory(report: &mut Report, why: &str) {
+fn out_of_memory(report: &mut RunReport, why: &str) {
     report.errors.push(ToolError {
         cause: ErrorCause::Interrupted,
         code: "chaosrun::explore::out_of_memory".to_owned(),
@@ -279,7 +282,7 @@ fn out_of_memory(report: &mut Report, why: &str) {
 }
 
 /// Keeps the scenario's own run from passing for a search that had no branch.
-fn unexplored(report: &mut Report, why: &str) {
+fn unexplored(report: &mut RunReport, why: &str) {
     if report.totals.failed > 0 || !report.errors.is_empty() {
         return;
     }
@@ -293,16 +296,20 @@ fn unexplored(report: &mut Report, why: &str) {
 }
 
 /// What the search changes.
-fn arms(plan: &Plan, explore: &Explore) -> Result<Vec<Arm>, Failure> {
+fn strategies(plan: &Plan, explore: &ExploreSpec) -> Result<Vec<Strategy>, Failure> {
     let scenario = plan.name.clone();
-    if plan.nodes.iter().any(|node| node.engine == Engine::Kvm) {
-        return Err(ExploreError::Kvm { scenario }).or_exit(Exit::HostCannot);
+    if plan
+        .nodes
+        .iter()
+        .any(|node| node.engine == EngineSetting::Kvm)
+    {
+        return Err(SearchError::Kvm { scenario }).or_exit(Exit::HostCannot);
     }
     if !plan.run.forks.is_empty() {
-        return Err(ExploreError::Forked { scenario }).or_exit(Exit::InvalidScenario);
+        return Err(SearchError::Forked { scenario }).or_exit(Exit::InvalidScenario);
     }
-    let arms = Arm::of(explore.mode, plan);
-    if arms.is_empty() && explore.mode != ExploreMode::Random {
+    let strategies = Strategy::for_mode(explore.mode, plan);
+    if strategies.is_empty() && explore.mode != ExploreMode::Random {
         let help = match explore.mode {
             ExploreMode::Schedule => {
                 "give a node `vcpus 2` or more and `interleave \"races\"`, so that there are turns to draw"
@@ -310,28 +317,28 @@ fn arms(plan: &Plan, explore: &Explore) -> Result<Vec<Arm>, Failure> {
             _ => "add a `faults` block or a network, or explore by `hybrid` or `random`",
         };
         let mode = format!("{:?}", explore.mode).to_lowercase();
-        let error = ExploreError::Nothing {
+        let error = SearchError::Nothing {
             scenario,
             mode,
             help,
         };
         return Err(error).or_exit(Exit::InvalidScenario);
     }
-    if explore.branches == 1 && !arms.is_empty() {
+    if explore.branches == 1 && !strategies.is_empty() {
         say(
             "chaosrun: the only branch of each round is that of a fresh seed; forking takes two or more",
         );
     }
-    Ok(arms)
+    Ok(strategies)
 }
 
 /// Runs the search, and tells why it ended. There is none if the nodes were never ready, so that there was
 /// nothing to go on from.
 fn search(
     sweep: &Sweep<'_>,
-    explore: &Explore,
-    arms: Vec<Arm>,
-    resumed: Option<&Saved>,
+    explore: &ExploreSpec,
+    strategies: Vec<Strategy>,
+    resumed: Option<&SearchCheckpoint>,
     findings: &FindingDirs<'_>,
 ) -> Result<(Option<Search>, String), Failure> {
     let plan = &sweep.selected.compiled.plan;
@@ -347,7 +354,7 @@ fn search(
         })
     };
     let tape = crate::run::tape(plan, sweep.seeds[0]);
-    let source = Source {
+    let source = ClusterSpec {
         plan,
         images: sweep.images,
         tape: &tape,
@@ -357,44 +364,56 @@ fn search(
     };
     let broken = |source| {
         let scenario = plan.name.clone();
-        Failure::new(Exit::of(&source), ExploreError::Failed { scenario, source })
+        Failure::new(Exit::of(&source), SearchError::Failed { scenario, source })
     };
-    let mut saved = saved(sweep, explore, resumed);
+    let mut checkpoint = saved(sweep, explore, resumed);
     // Whatever ends it from now on, it can go on.
-    keep(&saved, sweep);
+    persist(&checkpoint, sweep);
     let mut ground = match ground(source, explore.coverage, sweep.jobs, &stop) {
         Ok(Ok(ground)) => ground,
         // The run that is reported says why.
         Ok(Err(_)) => return Ok((None, "the nodes were not ready".to_owned())),
-        Err(Trouble::Stopped(why)) => return Ok((saved.search, why)),
-        Err(Trouble::Failed(error)) => return Err(broken(error)),
+        Err(ExecutorError::Stopped(why)) => return Ok((checkpoint.search, why)),
+        Err(ExecutorError::Failed(error)) => return Err(broken(error)),
     };
-    let settings = settings(plan, explore, arms, ground.span_ns);
-    let new = || Search::new(settings, tape.later(), ground.span_ns.0, &ground.sights);
-    let search = saved.search.take().unwrap_or_else(new);
-    let ended = rounds(search, &mut saved, &mut ground, sweep, findings, &stop).map_err(broken)?;
-    Ok((saved.search, ended))
+    let settings = settings(plan, explore, strategies, ground.span_ns);
+    let new = || {
+        Search::new(
+            settings,
+            tape.without_boot_seed(),
+            ground.span_ns.0,
+            &ground.sights,
+        )
+    };
+    let search = checkpoint.search.take().unwrap_or_else(new);
+    let ended =
+        rounds(search, &mut checkpoint, &mut ground, sweep, findings, &stop).map_err(broken)?;
+    Ok((checkpoint.search, ended))
 }
 
 /// What is kept of a search that begins or goes on now.
-fn saved(sweep: &Sweep<'_>, explore: &Explore, resumed: Option<&Saved>) -> Saved {
+fn saved(
+    sweep: &Sweep<'_>,
+    explore: &ExploreSpec,
+    resumed: Option<&SearchCheckpoint>,
+) -> SearchCheckpoint {
     let compiled = &sweep.selected.compiled;
-    Saved {
+    SearchCheckpoint {
         file: sweep.selected.file.display().to_string(),
         folder: std::env::current_dir().unwrap_or_default(),
         texts: compiled.origins.texts.clone(),
         scenario: compiled.plan.name.clone(),
         variant: compiled.plan.variant.clone(),
-        plan: hash_of(&compiled.plan),
+        plan: plan_hash(&compiled.plan),
         seed: sweep.seeds[0],
         explore: explore.clone(),
-        search: resumed.and_then(|saved| saved.search.clone()),
+        search: resumed.and_then(|checkpoint| checkpoint.search.clone()),
     }
 }
 
 /// Writes beside the reports how far a search came.
-fn keep(saved: &Saved, sweep: &Sweep<'_>) {
-    if let Err(error) = saved.write(sweep.places.path()) {
+fn persist(checkpoint: &SearchCheckpoint, sweep: &Sweep<'_>) {
+    if let Err(error) = checkpoint.write(sweep.out_dir.path()) {
         say(&format!(
             "chaosrun: how far the search came was not written: {error}"
         ));
@@ -404,11 +423,11 @@ fn keep(saved: &Saved, sweep: &Sweep<'_>) {
 /// What a search does, given when nodes are ready and when runs end, in nanoseconds since power-on.
 fn settings(
     plan: &Plan,
-    explore: &Explore,
-    arms: Vec<Arm>,
+    explore: &ExploreSpec,
+    strategies: Vec<Strategy>,
     (ready_ns, end_ns): (u64, u64),
-) -> Settings {
-    Settings {
+) -> SearchSettings {
+    SearchSettings {
         branches: explore.branches,
         depth: explore.depth,
         stretch_ns: explore.checkpoint_every_ns,
@@ -419,55 +438,55 @@ fn settings(
             false => ready_ns.saturating_add(plan.faults.quiet_from_ns),
         },
         seed: explore.seed,
-        arms,
+        arms: strategies,
         goals: explore.goals.clone(),
     }
 }
 
 /// Machines whose coverage is noted. Where guests are to tell it and don't, the processor looks itself.
 fn ground<'a>(
-    source: Source<'a>,
-    coverage: Coverage,
+    source: ClusterSpec<'a>,
+    coverage: CoverageSource,
     jobs: usize,
-    stop: Stop<'_>,
-) -> Result<Result<Ground<'a>, End>, Trouble> {
+    stop: StopCheck<'_>,
+) -> Result<Result<Ground<'a>, RunEndReason>, ExecutorError> {
     let engine_options = EngineOptions {
         coverage: match coverage {
-            Coverage::None => engine::Covered::Nothing,
-            Coverage::Sancov | Coverage::Kcov => engine::Covered::Told,
-            Coverage::Cpu if source.plan.guests.values().any(|guest| guest.covered) => {
-                engine::Covered::Chosen
+            CoverageSource::None => engine::CoverageScope::Nothing,
+            CoverageSource::Sancov | CoverageSource::Kcov => engine::CoverageScope::Told,
+            CoverageSource::Cpu if source.plan.guests.values().any(|guest| guest.covered) => {
+                engine::CoverageScope::Chosen
             }
-            Coverage::Cpu => engine::Covered::Programs,
-            Coverage::Kernel => engine::Covered::Kernel,
+            CoverageSource::Cpu => engine::CoverageScope::Programs,
+            CoverageSource::Kernel => engine::CoverageScope::Kernel,
         },
         ..source.engine_options
     };
     // Whether guests tell their coverage is seen while they get ready.
-    let is_told = engine_options.coverage == engine::Covered::Told;
+    let is_told = engine_options.coverage == engine::CoverageScope::Told;
     let made = Ground::new(
-        Source {
+        ClusterSpec {
             engine_options,
             ready: source.ready.filter(|_| !is_told),
             ..source
         },
         jobs,
-        memory_to_take(),
+        snapshot_budget(),
         stop,
     )?;
     let lacks = |kind| {
         made.as_ref().is_ok_and(|made| {
-            let mut told = made.coverage.iter().filter_map(|gone| gone.told());
-            !told.any(|place| place & COVERAGE_KERNEL == kind)
+            let mut told = made.coverage.iter().filter_map(|gone| gone.guest_id());
+            !told.any(|node| node & COVERAGE_KERNEL == kind)
         })
     };
     let (instead, why) = match coverage {
-        Coverage::Sancov if lacks(0) => (
-            Coverage::Cpu,
+        CoverageSource::Sancov if lacks(0) => (
+            CoverageSource::Cpu,
             "no program is built with `sancov`, so coverage is `cpu`",
         ),
-        Coverage::Kcov if lacks(COVERAGE_KERNEL) => (
-            Coverage::Kernel,
+        CoverageSource::Kcov if lacks(COVERAGE_KERNEL) => (
+            CoverageSource::Kernel,
             "no node has the kernel `tiny-kcov`, so coverage is `kernel`",
         ),
         _ => return Ok(made),
@@ -478,7 +497,7 @@ fn ground<'a>(
 }
 
 /// Why a search that is between two rounds ends, if it does.
-fn end_of(search: &Search, explore: &Explore) -> Option<String> {
+fn stop_reason(search: &Search, explore: &ExploreSpec) -> Option<String> {
     if search.rounds.len() as u64 >= explore.rounds {
         return Some("all rounds were done".to_owned());
     }
@@ -496,37 +515,37 @@ fn end_of(search: &Search, explore: &Explore) -> Option<String> {
 /// so that it can go on from there whatever happens.
 fn rounds(
     mut search: Search,
-    saved: &mut Saved,
+    checkpoint: &mut SearchCheckpoint,
     ground: &mut Ground<'_>,
     sweep: &Sweep<'_>,
     findings: &FindingDirs<'_>,
-    stop: Stop<'_>,
+    stop: StopCheck<'_>,
 ) -> Result<String, TaskError> {
-    let explore = saved.explore.clone();
-    let shown = Shown::new(&sweep.selected.compiled.plan, &explore, &search);
-    let mut kept = Stopwatch::new(KEEP_NS);
-    let mut reporter = Reporter::continuing(sweep, findings);
+    let explore = checkpoint.explore.clone();
+    let summary = SearchProgress::new(&sweep.selected.compiled.plan, &explore, &search);
+    let mut kept = Stopwatch::new(CHECKPOINT_INTERVAL_NS);
+    let mut reporter = FindingReporter::continuing(sweep, findings);
     let mut between = |search: &Search| {
-        shown.round(search);
+        summary.round(search);
         if kept.is_over() {
-            saved.search = Some(search.clone());
-            keep(saved, sweep);
-            kept = Stopwatch::new(KEEP_NS);
+            checkpoint.search = Some(search.clone());
+            persist(checkpoint, sweep);
+            kept = Stopwatch::new(CHECKPOINT_INTERVAL_NS);
         }
-        let end = end_of(search, &explore);
+        let end = stop_reason(search, &explore);
         if end.is_none() {
-            reporter.tell_news(search);
+            reporter.report_new(search);
         }
         end
     };
     let ended = ground.search(&mut search, &mut between, stop);
-    saved.search = Some(search.clone());
-    keep(saved, sweep);
+    checkpoint.search = Some(search.clone());
+    persist(checkpoint, sweep);
     // To reduce takes its time, and after an error nothing more is reported.
     if ended.is_err() || explore.minimize && !interrupt::is_set() {
-        reporter.tell_news(&search);
+        reporter.report_new(&search);
     }
     let ended = ended?;
-    shown.finish(&search, &ended);
+    summary.finish(&search, &ended);
     Ok(ended)
 }

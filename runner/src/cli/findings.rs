@@ -6,23 +6,23 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use super::artifact::open_store;
-use super::inputs::{Bundler, store_for_stored_plans};
+use super::inputs::{ImageBundler, store_for_stored_plans};
 use super::out::finding_dirs::FindingDirs;
-use super::out::{Places, SCENARIO, writing};
+use super::out::{OutputDir, SCENARIO, writing};
 use super::progress::say;
-use super::recompile::derived;
-use super::sweep::{Replays, Selected, Sweep};
+use super::recompile::compile_derived;
+use super::sweep::{ReplayMode, SelectedScenario, Sweep};
 use super::{Exit, Failure, OrExit, interrupt};
 use crate::artifact::node_image::{NodeImage, node_images};
-use crate::explore::minimize::Smallest;
+use crate::explore::minimize::Minimized;
+use crate::explore::reproducer::{Reproducer, scenario_text};
 use crate::explore::search::{Search, Witness};
-use crate::explore::written::{Difference, scenario};
 use crate::outcome::Verdict;
-use crate::outcome::model::{ErrorCause, Report, ToolError};
+use crate::outcome::model::{ErrorCause, RunReport, ToolError};
 use crate::outcome::text::{shell_line, short_line};
-use crate::plan::Compiled;
-use crate::plan::model::{Fork, Redraw};
-use crate::property::Tally;
+use crate::plan::CompiledPlan;
+use crate::plan::model::{ForkSpec, RedrawSpec};
+use crate::property::ReachabilityTally;
 
 /// A finding is a scenario that includes the one that was searched.
 #[derive(Debug, thiserror::Error, miette::Diagnostic)]
@@ -31,10 +31,10 @@ use crate::property::Tally;
     code(chaosrun::explore::edited),
     help("put it back as it was; `chaosrun resume DIR` then reports what was found")
 )]
-struct Edited(PathBuf);
+struct ScenarioEdited(PathBuf);
 
 /// A violated property, and the way to it.
-pub(super) struct Finding<'a> {
+pub(super) struct FindingCandidate<'a> {
     /// The exploration's scenario, with what its nodes boot.
     pub sweep: &'a Sweep<'a>,
     /// Its number, from one.
@@ -42,11 +42,11 @@ pub(super) struct Finding<'a> {
     /// The property.
     pub property: String,
     /// From when on which seeds are others.
-    pub forks: Vec<Fork>,
+    pub forks: Vec<ForkSpec>,
     /// Which single decisions are others.
-    pub redraws: Vec<Redraw>,
+    pub redraws: Vec<RedrawSpec>,
     /// Who found it, as a sentence.
-    pub by: String,
+    pub provenance: String,
     /// In how many timelines it was seen.
     pub timelines: u64,
     /// Whether a search found it, so that earlier findings in the folder belong to the same search.
@@ -57,20 +57,20 @@ pub(super) struct Finding<'a> {
 }
 
 /// Reports what a search has found. What fails together with another one is told with it.
-pub(super) struct Reporter<'a> {
+pub(super) struct FindingReporter<'a> {
     sweep: &'a Sweep<'a>,
     findings: &'a FindingDirs<'a>,
-    told: BTreeSet<String>,
+    reported: BTreeSet<String>,
     count: usize,
 }
 
-impl<'a> Reporter<'a> {
+impl<'a> FindingReporter<'a> {
     /// One whose reports go into `findings`.
     pub fn new(sweep: &'a Sweep<'a>, findings: &'a FindingDirs<'a>) -> Self {
         Self {
             sweep,
             findings,
-            told: BTreeSet::new(),
+            reported: BTreeSet::new(),
             count: 0,
         }
     }
@@ -79,32 +79,38 @@ impl<'a> Reporter<'a> {
     pub fn continuing(sweep: &'a Sweep<'a>, findings: &'a FindingDirs<'a>) -> Self {
         let earlier = findings.earlier();
         Self {
-            told: earlier.values().flat_map(|it| it.failed.clone()).collect(),
+            reported: earlier.values().flat_map(|it| it.failed.clone()).collect(),
             count: earlier.keys().last().copied().unwrap_or(0),
             ..Self::new(sweep, findings)
         }
     }
 
     /// What was found that was not reported yet, in the order in which it was found.
-    fn next(&mut self, search: &Search) -> Option<(Finding<'a>, u64)> {
+    fn next(&mut self, search: &Search) -> Option<(FindingCandidate<'a>, u64)> {
         let new = search.found.iter();
-        let new = new.filter(|(property, _)| !self.told.contains(*property));
+        let new = new.filter(|(property, _)| !self.reported.contains(*property));
         let (property, found) =
             new.min_by_key(|(property, found)| (found.first.round, found.first.at_ns, *property))?;
-        self.told.insert(property.clone());
+        self.reported.insert(property.clone());
         self.count += 1;
         let finding = self.finding(self.count, property, &found.first, found.branches);
         Some((finding, found.first.round))
     }
 
-    fn finding(&self, number: usize, property: &str, by: &Witness, timelines: u64) -> Finding<'a> {
-        Finding {
+    fn finding(
+        &self,
+        number: usize,
+        property: &str,
+        by: &Witness,
+        timelines: u64,
+    ) -> FindingCandidate<'a> {
+        FindingCandidate {
             sweep: self.sweep,
             number,
             property: property.to_owned(),
             forks: by.forks.clone(),
             redraws: by.redraws.clone(),
-            by: format!("`chaosrun explore` found it in round {}.", by.round),
+            provenance: format!("`chaosrun explore` found it in round {}.", by.round),
             timelines,
             is_searched: true,
             keep: None,
@@ -113,17 +119,17 @@ impl<'a> Reporter<'a> {
 
     /// Reports what is new while the search goes on, as it was found, so that nobody has to wait for the end
     /// to look at it, and nothing is lost if there is none. What can't be written now is told at the end.
-    pub fn tell_news(&mut self, search: &Search) {
+    pub fn report_new(&mut self, search: &Search) {
         while let Some((finding, round)) = self.next(search) {
             if let Ok(report) = finding.report_early(self.findings) {
-                self.told.extend(failed(&report));
+                self.reported.extend(failed_properties(&report));
                 say(&format!(
                     "chaosrun: `{}` fails in round {round}; `{}` looks into it",
                     short_line(&finding.property),
                     shell_line(&[
                         "chaosrun",
                         "debug",
-                        &finding.folder(self.findings).to_string_lossy()
+                        &finding.directory(self.findings).to_string_lossy()
                     ]),
                 ));
             }
@@ -137,18 +143,18 @@ impl<'a> Reporter<'a> {
         mut self,
         search: &Search,
         minimize: bool,
-        most: usize,
-    ) -> Result<Vec<Report>, Failure> {
+        max: usize,
+    ) -> Result<Vec<RunReport>, Failure> {
         let (mut reports, mut reduced) = (Vec::new(), Vec::new());
         while let Some((finding, _)) = self.next(search) {
-            let smallest = match minimize {
-                true => finding.reduce(self.findings)?,
+            let minimized = match minimize {
+                true => finding.minimize(self.findings)?,
                 false => None,
             };
-            let report = finding.report(self.findings, smallest.as_ref())?;
-            self.told.extend(failed(&report));
+            let report = finding.report(self.findings, minimized.as_ref())?;
+            self.reported.extend(failed_properties(&report));
             reports.push(report);
-            let kinds = smallest.map(|smallest| smallest.kinds());
+            let kinds = minimized.map(|minimized| minimized.fault_kinds());
             reduced.extend(
                 kinds
                     .filter(|kinds| !kinds.is_empty())
@@ -159,12 +165,14 @@ impl<'a> Reporter<'a> {
             let found = &search.found[&property];
             for witness in &found.others {
                 let finding = self.finding(reports.len() + 1, &property, witness, found.branches);
-                if reports.len() < most
-                    && let Some(smallest) = finding.reduce(self.findings)?
-                    && !known.iter().any(|known| known.is_subset(&smallest.kinds()))
+                if reports.len() < max
+                    && let Some(minimized) = finding.minimize(self.findings)?
+                    && !known
+                        .iter()
+                        .any(|known| known.is_subset(&minimized.fault_kinds()))
                 {
-                    known.push(smallest.kinds());
-                    reports.push(finding.report(self.findings, Some(&smallest))?);
+                    known.push(minimized.fault_kinds());
+                    reports.push(finding.report(self.findings, Some(&minimized))?);
                 }
             }
         }
@@ -176,46 +184,49 @@ impl<'a> Reporter<'a> {
     }
 }
 
-impl Finding<'_> {
+impl FindingCandidate<'_> {
     /// Makes it smaller, if it can be and nobody interrupts that.
-    pub fn reduce(&self, findings: &FindingDirs<'_>) -> Result<Option<Smallest>, Failure> {
+    pub fn minimize(&self, findings: &FindingDirs<'_>) -> Result<Option<Minimized>, Failure> {
         if interrupt::is_set() {
             return Ok(None);
         }
-        let folder = findings.create(self.number).or_exit(Exit::HostCannot)?;
-        let mut smallest = self.smallest(&folder, &self.drawn());
-        if let Some(smallest) = &mut smallest {
-            self.leave_nodes_out(&folder, smallest);
+        let dir = findings.create(self.number).or_exit(Exit::HostCannot)?;
+        let mut minimized = self.minimize_faults(&dir, &self.drawn());
+        if let Some(minimized) = &mut minimized {
+            self.remove_nodes(&dir, minimized);
         }
-        Ok(smallest)
+        Ok(minimized)
     }
 
     /// Runs it as a scenario of its own, in a folder of its own, and reports it.
     pub fn report(
         &self,
         findings: &FindingDirs<'_>,
-        smallest: Option<&Smallest>,
-    ) -> Result<Report, Failure> {
+        minimized: Option<&Minimized>,
+    ) -> Result<RunReport, Failure> {
         let drawn = self.drawn();
-        let difference = smallest.map_or(&drawn, |smallest| &smallest.difference);
+        let reproducer = minimized.map_or(&drawn, |minimized| &minimized.difference);
         if let Some((file, original)) = self.keep {
-            let folder = file.parent().filter(|folder| *folder != Path::new(""));
-            let folder = folder.unwrap_or(Path::new("."));
-            writing(folder, || fs::create_dir_all(folder)).or_exit(Exit::HostCannot)?;
-            let text = self.text_including(original, folder, difference, smallest);
+            let dir = file.parent().filter(|dir| *dir != Path::new(""));
+            let dir = dir.unwrap_or(Path::new("."));
+            writing(dir, || fs::create_dir_all(dir)).or_exit(Exit::HostCannot)?;
+            let text = self.text_including(original, dir, reproducer, minimized);
             writing(file, || File::create_new(file)?.write_all(text.as_bytes()))
                 .or_exit(Exit::HostCannot)?;
             say(&format!("chaosrun: kept as {}", file.display()));
         }
-        let folder = findings.create(self.number).or_exit(Exit::HostCannot)?;
+        let dir = findings.create(self.number).or_exit(Exit::HostCannot)?;
         // If minimizing was interrupted this time, an earlier result is at least as good.
-        let earlier = smallest.is_none().then(|| self.earlier(findings)).flatten();
-        let new = || (self.text(&folder, difference, smallest), difference.seed);
+        let earlier = minimized
+            .is_none()
+            .then(|| self.earlier(findings))
+            .flatten();
+        let new = || (self.text(&dir, reproducer, minimized), reproducer.seed);
         let (text, seed) = earlier.unwrap_or_else(new);
         let places = findings
             .replace(self.number, &text)
             .or_exit(Exit::HostCannot)?;
-        self.run_in(&places, (&text, seed), smallest, false)
+        self.run_in(&places, (&text, seed), minimized, false)
     }
 
     /// The scenario and seed with which an earlier invocation showed this finding, if they still mean
@@ -223,16 +234,16 @@ impl Finding<'_> {
     fn earlier(&self, findings: &FindingDirs<'_>) -> Option<(String, u64)> {
         let earlier = findings.earlier().get(&self.number)?;
         let original = &self.sweep.selected.compiled;
-        let plan = derived(original, &self.folder(findings), &earlier.text)?.plan;
+        let plan = compile_derived(original, &self.directory(findings), &earlier.text)?.plan;
         let is_same = earlier.failed.contains(&self.property) && plan.hash() == earlier.plan;
         (self.is_searched && is_same).then(|| (earlier.text.clone(), earlier.seed))
     }
 
-    /// As [`Finding::report`], while something else is under way: as it was found, with a page of its own.
-    fn report_early(&self, findings: &FindingDirs<'_>) -> Result<Report, Failure> {
-        let folder = findings.create(self.number).or_exit(Exit::HostCannot)?;
+    /// As [`FindingCandidate::report`], while something else is under way: as it was found, with a page of its own.
+    fn report_early(&self, findings: &FindingDirs<'_>) -> Result<RunReport, Failure> {
+        let dir = findings.create(self.number).or_exit(Exit::HostCannot)?;
         let drawn = self.drawn();
-        let text = self.text(&folder, &drawn, None);
+        let text = self.text(&dir, &drawn, None);
         let places = findings
             .replace(self.number, &text)
             .or_exit(Exit::HostCannot)?;
@@ -243,48 +254,48 @@ impl Finding<'_> {
         Ok(report)
     }
 
-    fn folder(&self, findings: &FindingDirs<'_>) -> PathBuf {
+    fn directory(&self, findings: &FindingDirs<'_>) -> PathBuf {
         findings.path(self.number)
     }
 
     /// What makes the difference where it was found.
-    pub(super) fn drawn(&self) -> Difference {
+    pub(super) fn drawn(&self) -> Reproducer {
         let plan = &self.sweep.selected.compiled.plan;
-        Difference::drawn(plan, self.sweep.seeds[0], &self.forks, &self.redraws)
+        Reproducer::drawn(plan, self.sweep.seeds[0], &self.forks, &self.redraws)
     }
 
     fn run_in(
         &self,
-        places: &Places,
+        places: &OutputDir,
         (text, seed): (&str, u64),
-        smallest: Option<&Smallest>,
+        minimized: Option<&Minimized>,
         quiet: bool,
-    ) -> Result<Report, Failure> {
+    ) -> Result<RunReport, Failure> {
         let file = places
             .write_text(SCENARIO, text)
             .or_exit(Exit::HostCannot)?;
-        let edited = || Edited(self.sweep.selected.file.clone());
-        let compiled = derived(&self.sweep.selected.compiled, places.path(), text)
+        let edited = || ScenarioEdited(self.sweep.selected.file.clone());
+        let compiled = compile_derived(&self.sweep.selected.compiled, places.path(), text)
             .ok_or_else(edited)
             .or_exit(Exit::InvalidScenario)?;
-        let selected = Selected {
+        let selected = SelectedScenario {
             file,
             hash: blake3::hash(text.as_bytes()).to_hex().to_string(),
             compiled,
             recorded: None,
         };
         let images = self.images(&selected.compiled)?;
-        let own = Bundler::new(&selected, &images);
+        let own = ImageBundler::new(&selected, &images);
         let is_whole = images.len() == self.sweep.images.len();
         let sweep = Sweep {
             selected: &selected,
             images: &images,
             bundler: if is_whole { self.sweep.bundler } else { &own },
-            places,
+            out_dir: places,
             seeds: vec![seed],
-            elsewhere: Tally::default(),
+            other_runs: ReachabilityTally::default(),
             record: true,
-            replays: Replays::None,
+            replays: ReplayMode::None,
             quiet,
             // Else Ctrl-C would make a failure inconclusive, and take its recording.
             interruptible: false,
@@ -292,12 +303,12 @@ impl Finding<'_> {
         };
         let mut reports = sweep.reports()?;
         let mut report = reports.pop().expect("a run has a report");
-        self.settle(&mut report, smallest);
+        self.annotate(&mut report, minimized);
         Ok(report)
     }
 
     /// What the nodes of one of its scenarios boot. Each knows the others.
-    pub(super) fn images(&self, compiled: &Compiled) -> Result<Vec<NodeImage>, Failure> {
+    pub(super) fn images(&self, compiled: &CompiledPlan) -> Result<Vec<NodeImage>, Failure> {
         if compiled.plan.nodes.len() == self.sweep.images.len() {
             return Ok(self.sweep.images.to_vec());
         }
@@ -310,19 +321,19 @@ impl Finding<'_> {
 
     pub(super) fn text(
         &self,
-        folder: &Path,
-        difference: &Difference,
-        smallest: Option<&Smallest>,
+        dir: &Path,
+        reproducer: &Reproducer,
+        minimized: Option<&Minimized>,
     ) -> String {
-        self.text_including(&self.sweep.selected.file, folder, difference, smallest)
+        self.text_including(&self.sweep.selected.file, dir, reproducer, minimized)
     }
 
     fn text_including(
         &self,
         original: &Path,
-        folder: &Path,
-        difference: &Difference,
-        smallest: Option<&Smallest>,
+        dir: &Path,
+        reproducer: &Reproducer,
+        minimized: Option<&Minimized>,
     ) -> String {
         let plan = &self.sweep.selected.compiled.plan;
         let variant = match plan.variant.as_str() {
@@ -333,31 +344,35 @@ impl Finding<'_> {
             Some(name) => name.to_string_lossy().into_owned(),
             None => format!("{}{variant}-finding-{}", plan.name, self.number),
         };
-        let mut about = format!("`{}` fails here. {}\n", short_line(&self.property), self.by);
-        if let Some(smallest) = smallest.filter(|smallest| smallest.faults_before > 0) {
-            about.push_str(&format!("It {}.\n", smallest.claim()));
+        let mut about = format!(
+            "`{}` fails here. {}\n",
+            short_line(&self.property),
+            self.provenance
+        );
+        if let Some(minimized) = minimized.filter(|minimized| minimized.faults_before > 0) {
+            about.push_str(&format!("It {}.\n", minimized.claim()));
         }
         if self.keep.is_none() {
             about.push_str(
                 "To keep it as a test, copy it and fix the path of the file that it includes.",
             );
         }
-        scenario(&name, &about, plan, original, folder, difference)
+        scenario_text(&name, &about, plan, original, dir, reproducer)
     }
 
     /// Says in its report what the search knows besides; or that the finding did not show again, in which
     /// case a run is no function of its inputs.
-    fn settle(&self, report: &mut Report, smallest: Option<&Smallest>) {
+    fn annotate(&self, report: &mut RunReport, minimized: Option<&Minimized>) {
         let mut findings = report.findings.iter_mut();
         if let Some(finding) = findings.find(|finding| finding.property == self.property) {
             finding.seen_in_timelines = self.timelines;
-            if let Some(smallest) = smallest {
-                finding.faults.minimal = smallest.complete;
-                finding.faults.original_count = smallest.faults_before as u64;
-                if !smallest.complete {
+            if let Some(minimized) = minimized {
+                finding.faults.minimal = minimized.complete;
+                finding.faults.original_count = minimized.faults_before as u64;
+                if !minimized.complete {
                     report
                         .notes
-                        .push(format!("`{}` {}", self.property, smallest.claim()));
+                        .push(format!("`{}` {}", self.property, minimized.claim()));
                 }
             } else if interrupt::is_set() {
                 let note = "chaosrun was interrupted; the finding was not minimized this time";
@@ -385,7 +400,7 @@ impl Finding<'_> {
 }
 
 /// The properties that a report says are violated.
-pub(super) fn failed(report: &Report) -> impl Iterator<Item = String> {
+pub(super) fn failed_properties(report: &RunReport) -> impl Iterator<Item = String> {
     let failed = report
         .properties
         .iter()

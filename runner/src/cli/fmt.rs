@@ -5,18 +5,18 @@ use std::path::{Path, PathBuf};
 use miette::Diagnostic;
 use thiserror::Error;
 
-use super::diagnostics::{Checked, Messages};
+use super::diagnostics::{CheckedFile, MessageArgs};
 use super::progress::say;
 use super::{Exit, Failure, files};
 use crate::outcome::text::shell_line;
-use crate::scenario::diag::{Diags, Severity};
-use crate::scenario::source::{Language, Sources, read};
+use crate::scenario::diag::{DiagSeverity, Diags};
+use crate::scenario::source::{ScenarioSyntax, SourceMap, read};
 use crate::scenario::{codes, kdl, toml, toml_format};
 
 /// Tidy scenarios in place: indentation, blanks and empty lines; comments and numbers stay as they
 /// are written.
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(super) struct FmtArgs {
     /// Scenario files, in KDL or TOML, and folders that are searched for them.
     #[arg(required = true)]
     files: Vec<PathBuf>,
@@ -24,7 +24,7 @@ pub(super) struct Args {
     #[arg(long)]
     check: bool,
     #[command(flatten)]
-    messages: Messages,
+    messages: MessageArgs,
 }
 
 /// A tidied file could not be written.
@@ -34,18 +34,18 @@ pub(super) struct Args {
     code(chaosrun::cli::unwritable),
     help("the file is as it was; check its permissions and the space on its disk")
 )]
-struct Unwritable {
+struct FmtWriteError {
     path: PathBuf,
     #[source]
     source: std::io::Error,
 }
 
-impl Args {
+impl FmtArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let mut exit = Exit::Passed;
         for found in files::find(&self.files)? {
             let file = &found.path;
-            let (before, after) = match tidy(file) {
+            let (before, after) = match format_file(file) {
                 Ok(texts) => texts,
                 Err(checked) => {
                     exit = Exit::InvalidScenario;
@@ -68,7 +68,7 @@ impl Args {
                 replace(file, &after).map_err(|source| {
                     Failure::new(
                         Exit::HostCannot,
-                        Unwritable {
+                        FmtWriteError {
                             path: file.clone(),
                             source,
                         },
@@ -82,22 +82,22 @@ impl Args {
 }
 
 /// The text as it is and as it should be; a text with mistakes in its syntax is not touched.
-fn tidy(path: &Path) -> Result<(String, String), Box<Checked>> {
+fn format_file(path: &Path) -> Result<(String, String), Box<CheckedFile>> {
     let name = path.display().to_string();
     let mut diags = Diags::default();
-    let mut sources = Sources::default();
+    let mut sources = SourceMap::default();
     match read(path, &name, None) {
         Ok(source) => {
             let (text, language) = (source.text.clone(), source.language);
             let file = sources.add(source);
-            let tidied = match language {
-                Language::Kdl => {
+            let formatted = match language {
+                ScenarioSyntax::Kdl => {
                     kdl::parse(&text, file, &mut diags);
-                    let tidied = kdl::format(&text);
+                    let formatted = kdl::format(&text);
                     // A text that would come to mean something else is left alone.
-                    (diags.has_errors() || kdl::same(&text, &tidied)).then_some(tidied)
+                    (diags.has_errors() || kdl::same(&text, &formatted)).then_some(formatted)
                 }
-                Language::Toml => {
+                ScenarioSyntax::Toml => {
                     toml::parse(&text, file, &mut diags);
                     if diags.has_errors() {
                         None
@@ -106,11 +106,11 @@ fn tidy(path: &Path) -> Result<(String, String), Box<Checked>> {
                     }
                 }
             };
-            match tidied {
-                Some(tidied) if !diags.has_errors() => return Ok((text.to_string(), tidied)),
+            match formatted {
+                Some(formatted) if !diags.has_errors() => return Ok((text.to_string(), formatted)),
                 None if !diags.has_errors() => {
-                    let code = match Language::of_path(path) {
-                        Some(Language::Toml) => codes::TOML_SYNTAX,
+                    let code = match ScenarioSyntax::of_path(path) {
+                        Some(ScenarioSyntax::Toml) => codes::TOML_SYNTAX,
                         _ => codes::KDL_SYNTAX,
                     };
                     let message = format!("`{name}` can't be tidied");
@@ -124,9 +124,9 @@ fn tidy(path: &Path) -> Result<(String, String), Box<Checked>> {
     let diags = diags
         .into_sorted()
         .into_iter()
-        .filter(|d| d.severity == Severity::Error)
+        .filter(|d| d.severity == DiagSeverity::Error)
         .collect();
-    Err(Box::new(Checked::unplanned(path, sources, diags)))
+    Err(Box::new(CheckedFile::unplanned(path, sources, diags)))
 }
 
 /// Replaces a file's content at once, so that an interruption can't leave half of it. A symbolic
@@ -134,8 +134,8 @@ fn tidy(path: &Path) -> Result<(String, String), Box<Checked>> {
 fn replace(path: &Path, text: &str) -> std::io::Result<()> {
     use std::io::Write;
     let path = path.canonicalize()?;
-    let folder = path.parent().unwrap_or(Path::new("."));
-    let mut file = tempfile::NamedTempFile::new_in(folder)?;
+    let dir = path.parent().unwrap_or(Path::new("."));
+    let mut file = tempfile::NamedTempFile::new_in(dir)?;
     file.write_all(text.as_bytes())?;
     file.as_file()
         .set_permissions(std::fs::metadata(&path)?.permissions())?;

@@ -4,27 +4,27 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use chaosrun_vmm::affinity::{self, NoProcessor};
+use chaosrun_vmm::affinity::{self, AffinityError};
 use chaosrun_vmm::engine::{EngineError, EngineKind, EngineOptions};
 use chaosrun_vmm::machine::{Interleaving, Machine, MachineError};
 use chaosrun_vmm::model::MachineModel;
-use chaosrun_vmm::ram::{MemoryError, RAM_MAX};
+use chaosrun_vmm::ram::{GuestRamError, RAM_MAX};
 use miette::Diagnostic;
 use thiserror::Error;
 
 use super::artifact::{exit_of, open_store};
-use super::engines::{StoppingArgs, admit, is_linux};
+use super::engines::{EngineArgs, check_memory, is_linux};
 use super::{Exit, Failure, OrExit, doctor, units};
-use crate::artifact::Kernel;
+use crate::artifact::KernelArtifact;
 use crate::artifact::initrd::{Compression, Initrd, InitrdError};
-use crate::recording::Hardware;
+use crate::recording::MachineSpec;
 
 /// The largest initial RAM disk that is read, in bytes.
 const INITRD_LIMIT: u64 = 2 << 30;
 
 /// Options of a machine.
 #[derive(Debug, clap::Args)]
-pub(super) struct GuestArgs {
+pub(super) struct MachineArgs {
     /// The kernel: `debian`, `tiny`, `tiny-kcov`, `tiny-kvm`, another of Debian's such as
     /// `debian:suite=sid`, or the path of a vmlinux or bzImage.
     pub(super) kernel: String,
@@ -48,7 +48,7 @@ pub(super) struct GuestArgs {
     interleave: Interleaving,
     /// What executes the guest: the software CPU, the host's KVM, or what `chaosrun doctor` says.
     #[arg(long, value_name = "ENGINE", default_value = "exact", value_enum)]
-    engine: EngineChoice,
+    engine: MachineEngineArg,
     /// Bind the machine to one of the host's processors, which changes nothing but speed.
     #[arg(long, value_name = "CPU")]
     pin: Option<u32>,
@@ -57,25 +57,25 @@ pub(super) struct GuestArgs {
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     avx2: Option<bool>,
     /// The machine model; by default the newest. Model 1 gives the state hashes of chaosrun 678e370.
-    #[arg(long, value_name = "N", default_value_t = MachineModel::NEWEST, value_parser = model)]
+    #[arg(long, value_name = "N", default_value_t = MachineModel::NEWEST, value_parser = parse_model)]
     pub(super) model: MachineModel,
     #[command(flatten)]
-    stopping: StoppingArgs,
+    stopping: EngineArgs,
 }
 
-fn model(text: &str) -> Result<MachineModel, String> {
+fn parse_model(text: &str) -> Result<MachineModel, String> {
     let number: u32 = text.parse().map_err(|_| "write a number, such as 1")?;
     MachineModel::try_from(number).map_err(|error| error.to_string())
 }
 
-impl GuestArgs {
+impl MachineArgs {
     /// A machine of which nothing else is said.
     pub(super) fn of(kernel: String, initrd: Option<PathBuf>, seed: Option<u64>) -> Self {
         Self {
             kernel,
             initrd,
             seed,
-            ..super::by_default()
+            ..super::default_args()
         }
     }
 
@@ -87,7 +87,7 @@ impl GuestArgs {
 
 /// The engines as words.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum EngineChoice {
+enum MachineEngineArg {
     Auto,
     Exact,
     Kvm,
@@ -95,7 +95,7 @@ enum EngineChoice {
 
 /// A machine cannot be made, or cannot go on.
 #[derive(Debug, Error, Diagnostic)]
-pub(super) enum GuestError {
+pub(super) enum MachineSetupError {
     /// The configuration or a file is at fault.
     #[error("`{kernel}` cannot be booted")]
     #[diagnostic(
@@ -154,30 +154,30 @@ pub(super) enum GuestError {
 }
 
 /// Everything that a machine is made of, read into memory; machines made of it are equal.
-pub(super) struct Guest {
-    kernel: Kernel,
+pub(super) struct LoadedGuest {
+    kernel: KernelArtifact,
     kernel_bytes: Vec<u8>,
     initrd: Option<Vec<u8>>,
     engine: EngineKind,
-    args: GuestArgs,
+    args: MachineArgs,
 }
 
-impl Guest {
+impl LoadedGuest {
     /// Fetches or reads kernel and initial RAM disk.
-    pub(super) fn load(args: GuestArgs) -> Result<Self, Failure> {
+    pub(super) fn load(args: MachineArgs) -> Result<Self, Failure> {
         let initrd = args.initrd.as_deref().map(read_initrd).transpose()?;
         let store = open_store()?;
         let failed = |error| Failure::new(exit_of(&error), error);
         let kernel = store.kernel(&args.kernel).map_err(failed)?;
         let kernel_bytes = kernel.read().map_err(failed)?;
-        let engine = choose(args.engine, &kernel_bytes)?;
+        let engine = choose_engine(args.engine, &kernel_bytes)?;
         // An impossible size is a usage error, which making the machine reports.
         if args.memory <= RAM_MAX {
-            admit("the machine", &[args.memory], |_| is_linux(&kernel_bytes))?;
+            check_memory("the machine", &[args.memory], |_| is_linux(&kernel_bytes))?;
         }
         if let Some(cpu) = args.pin {
             affinity::pin_thread(cpu)
-                .map_err(|NoProcessor { cpu, source }| GuestError::Pin { cpu, source })
+                .map_err(|AffinityError { cpu, source }| MachineSetupError::Pin { cpu, source })
                 .or_exit(Exit::Usage)?;
         }
         Ok(Self {
@@ -190,9 +190,9 @@ impl Guest {
     }
 
     /// What machines of it are made of.
-    pub(super) fn hardware(&self) -> Hardware {
+    pub(super) fn hardware(&self) -> MachineSpec {
         let hash = |bytes| blake3::hash(bytes).to_hex().to_string();
-        Hardware {
+        MachineSpec {
             kernel: self.kernel.hash.clone(),
             initrd: self.initrd.as_deref().map(hash),
             cmdline: self.args.cmdline.clone(),
@@ -206,36 +206,38 @@ impl Guest {
     }
 
     /// A machine that has not executed anything yet.
-    pub(super) fn machine(&self, hardware: &Hardware) -> Result<Machine, Failure> {
+    pub(super) fn machine(&self, hardware: &MachineSpec) -> Result<Machine, Failure> {
         let options = self.args.engine_options();
         let initrd = self.initrd.as_deref();
         let config = hardware.config_for(self.args.model, options, &self.kernel_bytes, initrd);
-        Machine::new(&config).map_err(|source| refused(&self.args.kernel, source))
+        Machine::new(&config).map_err(|source| boot_refused(&self.args.kernel, source))
     }
 }
 
 /// A machine can't be made of what was asked for.
-pub(super) fn refused(kernel: &str, source: MachineError) -> Failure {
+pub(super) fn boot_refused(kernel: &str, source: MachineError) -> Failure {
     let exit = match source {
-        MachineError::Engine(_) | MachineError::Memory(MemoryError::Map { .. }) => Exit::HostCannot,
+        MachineError::Engine(_) | MachineError::Memory(GuestRamError::Map { .. }) => {
+            Exit::HostCannot
+        }
         _ => Exit::Usage,
     };
     let kernel = kernel.to_owned();
-    Failure::new(exit, GuestError::Refused { kernel, source })
+    Failure::new(exit, MachineSetupError::Refused { kernel, source })
 }
 
 /// The engine for a kernel.
 ///
 /// # Errors
 /// If the host's KVM is asked for and can't run it, in which case it is not even tried.
-fn choose(choice: EngineChoice, kernel: &[u8]) -> Result<EngineKind, Failure> {
+fn choose_engine(choice: MachineEngineArg, kernel: &[u8]) -> Result<EngineKind, Failure> {
     match choice {
-        EngineChoice::Exact => Ok(EngineKind::Exact),
-        EngineChoice::Auto => doctor::auto(),
-        EngineChoice::Kvm if !is_linux(kernel) => Ok(EngineKind::Kvm),
-        EngineChoice::Kvm => match doctor::against_linux()? {
+        MachineEngineArg::Exact => Ok(EngineKind::Exact),
+        MachineEngineArg::Auto => doctor::auto_engine(),
+        MachineEngineArg::Kvm if !is_linux(kernel) => Ok(EngineKind::Kvm),
+        MachineEngineArg::Kvm => match doctor::kvm_linux_blocker()? {
             None => Ok(EngineKind::Kvm),
-            Some(why) => Err(GuestError::NoLinux { why }).or_exit(Exit::HostCannot),
+            Some(why) => Err(MachineSetupError::NoLinux { why }).or_exit(Exit::HostCannot),
         },
     }
 }
@@ -269,8 +271,8 @@ fn read_initrd(path: &Path) -> Result<Vec<u8>, Failure> {
     let path = path.to_owned();
     match read() {
         Ok(Some(content)) => Ok(content),
-        Ok(None) => Err(GuestError::InitrdTooLarge { path }),
-        Err(source) => Err(GuestError::Initrd { path, source }),
+        Ok(None) => Err(MachineSetupError::InitrdTooLarge { path }),
+        Err(source) => Err(MachineSetupError::Initrd { path, source }),
     }
     .or_exit(Exit::Usage)
 }

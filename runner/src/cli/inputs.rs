@@ -10,14 +10,14 @@ use thiserror::Error;
 
 use super::artifact::open_store;
 use super::progress::say;
-use super::sweep::Selected;
+use super::sweep::SelectedScenario;
 use super::{Exit, Failure, engines, files};
 use crate::artifact::node_image::{NodeImage, node_images};
 use crate::artifact::provenance::{self, DebugProgram, Provenance};
-use crate::artifact::{ArtifactError, Store};
+use crate::artifact::{ArtifactError, ArtifactStore};
 use crate::outcome::text::shell_line;
-use crate::plan::Origins;
-use crate::recording::{self, Bundle, BundleError, Contents, Recording, Snapshot};
+use crate::plan::PlanOrigins;
+use crate::recording::{self, Bundle, BundleContents, BundleError, Recording, SnapshotFile};
 
 /// How many bytes the recordings of one scenario may embed together. Beyond it they share one copy.
 const EMBEDDED_MAX: u64 = 64 << 20;
@@ -27,7 +27,7 @@ const ALLOW_BUILD: &str = "CHAOSRUN_ALLOW_BUILD";
 
 /// The cache, for plans that come from a recording, snapshot or search. Such a file may be somebody else's,
 /// so neither `build` commands nor cargo run for it.
-pub(super) fn store_for_stored_plans() -> Result<Store, Failure> {
+pub(super) fn store_for_stored_plans() -> Result<ArtifactStore, Failure> {
     let store = open_store()?;
     let is_allowed = std::env::var_os(ALLOW_BUILD).is_some_and(|value| value == "1");
     Ok(match is_allowed && !files::no_build() {
@@ -37,7 +37,7 @@ pub(super) fn store_for_stored_plans() -> Result<Store, Failure> {
 }
 
 /// The restored inputs of a recorded run.
-pub(super) struct Inputs {
+pub(super) struct RecordedInputs {
     pub images: Vec<NodeImage>,
     /// The programs that the recording has, by guest.
     programs: BTreeMap<String, DebugProgram>,
@@ -48,14 +48,14 @@ pub(super) struct Inputs {
 /// The bytes that a recorded run booted are not available.
 #[derive(Debug, Error)]
 #[error("cannot restore what the nodes of `{path}` booted")]
-struct Unavailable {
+struct InputsUnavailable {
     path: String,
     is_snapshot: bool,
     advice: &'static str,
-    source: Missing,
+    source: MissingInput,
 }
 
-impl Diagnostic for Unavailable {
+impl Diagnostic for InputsUnavailable {
     fn code(&self) -> Option<Box<dyn Display + '_>> {
         Some(Box::new(match self.is_snapshot {
             true => "chaosrun::snapshot::other_artifacts",
@@ -73,7 +73,7 @@ impl Diagnostic for Unavailable {
 }
 
 #[derive(Debug, Error)]
-enum Missing {
+enum MissingInput {
     #[error(transparent)]
     Bundle(#[from] BundleError),
     #[error("`{0}` has changed since the run")]
@@ -87,10 +87,10 @@ enum Missing {
     #[error("{0} differs from the recorded one: init or a program was built by another toolchain")]
     Image(String),
     #[error(transparent)]
-    Packed(#[from] recording::FileError),
+    Packed(#[from] recording::RecordingFileError),
 }
 
-impl From<ArtifactError> for Missing {
+impl From<ArtifactError> for MissingInput {
     fn from(error: ArtifactError) -> Self {
         match error {
             ArtifactError::Changed { path } => Self::Changed(path.display().to_string()),
@@ -100,18 +100,18 @@ impl From<ArtifactError> for Missing {
     }
 }
 
-fn origins(recording: &Recording) -> Origins {
-    Origins {
+fn origins(recording: &Recording) -> PlanOrigins {
+    PlanOrigins {
         files: recording.files.clone(),
-        ..Origins::default()
+        ..PlanOrigins::default()
     }
 }
 
 /// The error for a recording at `path` whose inputs are missing.
-fn unavailable(path: &Path, recording: &Recording, source: Missing) -> Failure {
+fn unavailable(path: &Path, recording: &Recording, source: MissingInput) -> Failure {
     let advice = match source {
-        Missing::Bundle(_) | Missing::Packed(_) => "",
-        Missing::Artifact(ArtifactError::NotRun { .. }) if !recording.lacks_payload() => {
+        MissingInput::Bundle(_) | MissingInput::Packed(_) => "",
+        MissingInput::Artifact(ArtifactError::NotRun { .. }) if !recording.lacks_payload() => {
             "a recording may be somebody else's, so nothing is built for it. If you trust the project, \
              run its scenario once or set CHAOSRUN_ALLOW_BUILD=1. "
         }
@@ -121,32 +121,32 @@ fn unavailable(path: &Path, recording: &Recording, source: Missing) -> Failure {
         }
         _ => "it does not embed its programs, so it needs the project and the cache as they were. ",
     };
-    let error = Unavailable {
+    let error = InputsUnavailable {
         path: path.display().to_string(),
-        is_snapshot: Snapshot::is_one(path),
+        is_snapshot: SnapshotFile::has_magic(path),
         advice,
         source,
     };
     Failure::new(Exit::HostCannot, error)
 }
 
-impl Inputs {
+impl RecordedInputs {
     /// Restores the inputs of the recording at `path`: from the file if it has them, or else from the
     /// project.
     pub fn restore(path: &Path, recording: &Recording) -> Result<Self, Failure> {
         let store = store_for_stored_plans()?;
         let inputs = Self::find(&store, recording);
         let inputs = inputs.map_err(|missing| unavailable(path, recording, missing))?;
-        check(path, recording, &inputs.images)?;
-        engines::suit(&recording.plan, &inputs.images)?;
+        check_recorded_images(path, recording, &inputs.images)?;
+        engines::check_images(&recording.plan, &inputs.images)?;
         Ok(inputs)
     }
 
-    fn find(store: &Store, recording: &Recording) -> Result<Self, Missing> {
+    fn find(store: &ArtifactStore, recording: &Recording) -> Result<Self, MissingInput> {
         let bundle = recording.bundle();
-        let Contents { images, programs } = match &bundle {
+        let BundleContents { images, programs } = match &bundle {
             Some(bundle) => bundle.open(Some(store))?,
-            None => Contents {
+            None => BundleContents {
                 images: match recording.unpack()? {
                     Some(images) => images,
                     None => node_images(store, &recording.plan, &origins(recording))?,
@@ -202,28 +202,28 @@ impl Inputs {
 }
 
 /// Makes sure that `images` are what the recording at `path` booted.
-pub(super) fn check(
+pub(super) fn check_recorded_images(
     path: &Path,
     recording: &Recording,
     images: &[NodeImage],
 ) -> Result<(), Failure> {
-    match recording.other_image(images) {
+    match recording.image_mismatch(images) {
         None => Ok(()),
-        Some(what) => Err(unavailable(path, recording, Missing::Image(what))),
+        Some(what) => Err(unavailable(path, recording, MissingInput::Image(what))),
     }
 }
 
 /// Bundles the images of a scenario when its first recording is written.
-pub(super) struct Bundler<'a> {
-    pub selected: &'a Selected,
+pub(super) struct ImageBundler<'a> {
+    pub selected: &'a SelectedScenario,
     pub images: &'a [NodeImage],
     bundle: OnceLock<Option<Bundle>>,
     /// Whether the payload is in the object store.
     shared: OnceLock<bool>,
 }
 
-impl<'a> Bundler<'a> {
-    pub fn new(selected: &'a Selected, images: &'a [NodeImage]) -> Self {
+impl<'a> ImageBundler<'a> {
+    pub fn new(selected: &'a SelectedScenario, images: &'a [NodeImage]) -> Self {
         Self {
             selected,
             images,
@@ -257,7 +257,8 @@ impl<'a> Bundler<'a> {
                 return Some(bundle);
             }
             let compiled = &self.selected.compiled;
-            let known = |store: Store| Provenance::of(&store, &compiled.plan, &compiled.origins);
+            let known =
+                |store: ArtifactStore| Provenance::of(&store, &compiled.plan, &compiled.origins);
             let store = recorded.map_or_else(open_store, |_| store_for_stored_plans());
             let provenance = store.map(known).unwrap_or_default();
             let warn = |error: &BundleError| {

@@ -10,7 +10,7 @@ use crate::artifact::end_programs;
 
 /// A signal so soon after another one is the same request: `timeout` sends its signal to the process, and
 /// then to the process's group.
-const ECHO: Duration = Duration::from_millis(300);
+const DEBOUNCE: Duration = Duration::from_millis(300);
 
 static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 /// Whether something is under way that ends by itself when the flag is set.
@@ -19,13 +19,13 @@ static INSTALLED: OnceLock<()> = OnceLock::new();
 
 /// From now on, Ctrl-C ends the process with a word about it: what chaosrun prepares, such as kernels and
 /// programs, is made anew next time.
-pub(super) fn prepare() {
+pub(super) fn install() {
     INSTALLED.get_or_init(|| {
         let mut last: Option<Instant> = None;
         // Without a handler Ctrl-C still ends the process, if less politely.
         let _ = ctrlc::set_handler(move || {
-            if last.is_none_or(|last| last.elapsed() > ECHO) {
-                interrupted();
+            if last.is_none_or(|last| last.elapsed() > DEBOUNCE) {
+                on_signal();
                 last = Some(now());
             }
         });
@@ -36,7 +36,7 @@ pub(super) fn prepare() {
 /// Ctrl-C ends the process at once.
 pub(super) fn watch() -> &'static AtomicBool {
     WATCHED.store(true, Ordering::Relaxed);
-    prepare();
+    install();
     &INTERRUPTED
 }
 
@@ -50,7 +50,7 @@ pub(super) fn is_set() -> bool {
     INTERRUPTED.load(Ordering::Relaxed)
 }
 
-fn interrupted() {
+fn on_signal() {
     if !WATCHED.load(Ordering::Relaxed) {
         say("chaosrun: interrupted before anything was run");
     } else if INTERRUPTED.swap(true, Ordering::Relaxed) {

@@ -4,16 +4,16 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 
-use super::diagnostics::{Checked, check_all, write};
+use super::diagnostics::{CheckedFile, check_all, write};
 use super::{Exit, Failure, OrExit, files, print};
-use crate::filter::{Selection, Subject};
+use crate::filter::{FilterSubject, SelectionArgs};
 use crate::outcome::text;
 use crate::outcome::time::counted;
-use crate::scenario::diag::{Rendering, render};
+use crate::scenario::diag::{DiagFormat, render};
 
 /// How scenarios are listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum Format {
+enum ListFormat {
     /// By file, with what each scenario has.
     Human,
     /// One name a line, for scripts.
@@ -24,20 +24,20 @@ enum Format {
 
 /// List scenarios, without running them.
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(super) struct ListArgs {
     /// Scenario files, and folders that are searched for them.
     #[arg(default_value = "scenarios")]
     paths: Vec<PathBuf>,
     #[command(flatten)]
-    selection: Selection,
+    selection: SelectionArgs,
     /// How the list is written.
     #[arg(long, value_enum, default_value = "human", value_name = "FORMAT")]
-    message_format: Format,
+    message_format: ListFormat,
 }
 
 /// One scenario of the list.
 #[derive(Debug, Serialize)]
-struct Listed {
+struct ListedScenario {
     name: String,
     file: String,
     description: String,
@@ -52,19 +52,19 @@ struct Listed {
 struct ListDocument<'a> {
     schema_version: u32,
     total: usize,
-    scenarios: &'a [Listed],
+    scenarios: &'a [ListedScenario],
     /// Files that are no scenarios, but what scenarios include.
     fragments: &'a [String],
 }
 
-impl Args {
+impl ListArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let selector = self.selection.parse().or_exit(Exit::Usage)?;
-        files::exist(&self.paths)?;
+        files::check_exist(&self.paths)?;
         let (mut all, mut fragments) = (Vec::new(), Vec::new());
         let mut invalid = false;
         for checked in check_all(&files::find(&self.paths)?, true) {
-            invalid |= complain(&checked);
+            invalid |= print_diagnostics(&checked);
             if checked.fragment {
                 fragments.push(checked.path.display().to_string());
             }
@@ -72,23 +72,23 @@ impl Args {
             all.extend(plans.map(|compiled| (checked.path.clone(), compiled.plan)));
         }
         let total = all.len();
-        let chosen = selector.select_plans(all, |(_, plan)| plan);
-        let chosen: Vec<Listed> = chosen
+        let selected = selector.select_plans(all, |(_, plan)| plan);
+        let selected: Vec<ListedScenario> = selected
             .iter()
             .map(|(file, plan)| listed(file, plan))
             .collect();
-        print(&self.rendered(&chosen, total, &fragments));
-        Ok(match chosen.is_empty() {
+        print(&self.rendered(&selected, total, &fragments));
+        Ok(match selected.is_empty() {
             _ if invalid => Exit::InvalidScenario,
             true => Exit::NothingSelected,
             false => Exit::Passed,
         })
     }
 
-    fn rendered(&self, chosen: &[Listed], total: usize, fragments: &[String]) -> String {
+    fn rendered(&self, selected: &[ListedScenario], total: usize, fragments: &[String]) -> String {
         match self.message_format {
-            Format::Human => human(chosen, total) + &fragments_line(fragments),
-            Format::Oneline => chosen
+            ListFormat::Human => human(selected, total) + &fragments_line(fragments),
+            ListFormat::Oneline => selected
                 .iter()
                 .map(|one| {
                     format!(
@@ -98,11 +98,11 @@ impl Args {
                     )
                 })
                 .collect(),
-            Format::Json => {
+            ListFormat::Json => {
                 let document = ListDocument {
                     schema_version: 1,
                     total,
-                    scenarios: chosen,
+                    scenarios: selected,
                     fragments,
                 };
                 let json = serde_json::to_string_pretty(&document);
@@ -126,8 +126,8 @@ fn fragments_line(fragments: &[String]) -> String {
 }
 
 /// Shows what is wrong with a file on stderr, and tells whether it has errors.
-fn complain(checked: &Checked) -> bool {
-    let rendering = Rendering::Graphical {
+fn print_diagnostics(checked: &CheckedFile) -> bool {
+    let rendering = DiagFormat::Graphical {
         color: false,
         width: 100,
     };
@@ -135,12 +135,12 @@ fn complain(checked: &Checked) -> bool {
         std::io::stderr(),
         &render(&checked.sources, &checked.diags, rendering),
     );
-    checked.count(crate::scenario::diag::Severity::Error) > 0
+    checked.count(crate::scenario::diag::DiagSeverity::Error) > 0
 }
 
-fn listed(file: &Path, plan: &crate::plan::Plan) -> Listed {
-    let subject = Subject::of_plan(plan);
-    Listed {
+fn listed(file: &Path, plan: &crate::plan::Plan) -> ListedScenario {
+    let subject = FilterSubject::of_plan(plan);
+    ListedScenario {
         name: subject.scenario,
         file: file.display().to_string(),
         description: plan.description.clone(),
@@ -151,10 +151,10 @@ fn listed(file: &Path, plan: &crate::plan::Plan) -> Listed {
     }
 }
 
-fn human(chosen: &[Listed], total: usize) -> String {
+fn human(selected: &[ListedScenario], total: usize) -> String {
     let mut out = String::new();
     let mut file = "";
-    for one in chosen {
+    for one in selected {
         if one.file != file {
             file = &one.file;
             out.push_str(&format!("{}\n", text::short_line(file)));
@@ -177,7 +177,7 @@ fn human(chosen: &[Listed], total: usize) -> String {
             ));
         }
     }
-    let (shown, total) = (chosen.len() as u64, total as u64);
+    let (shown, total) = (selected.len() as u64, total as u64);
     let scenarios = counted(total, "scenario", "scenarios");
     match shown == total {
         true => out.push_str(&format!("{scenarios}\n")),

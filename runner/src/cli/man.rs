@@ -13,7 +13,7 @@ use super::{Cli, Exit, Failure, OrExit};
 ///
 /// For yourself: `chaosrun man ~/.local/share/man/man1`, and then `man chaosrun-run`
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(super) struct ManArgs {
     /// The folder for them, which is made if it is not there.
     folder: PathBuf,
 }
@@ -26,12 +26,15 @@ struct ManError {
     source: io::Error,
 }
 
-impl Args {
+impl ManArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
-        let Self { folder } = self;
-        std::fs::create_dir_all(&folder)
-            .and_then(|()| clap_mangen::generate_to(Cli::command(), &folder))
-            .map_err(|source| ManError { folder, source })
+        let Self { folder: dir } = self;
+        std::fs::create_dir_all(&dir)
+            .and_then(|()| clap_mangen::generate_to(Cli::command(), &dir))
+            .map_err(|source| ManError {
+                folder: dir,
+                source,
+            })
             .or_exit(Exit::Usage)?;
         Ok(Exit::Passed)
     }

@@ -5,17 +5,17 @@ use std::path::PathBuf;
 use miette::Diagnostic;
 use thiserror::Error;
 
-use super::edits::tell_edits;
+use super::edits::warn_about_edits;
 use super::progress::say;
 use super::reproduce;
-use super::run::Options;
-use super::sweep::Selected;
+use super::run::CommonRunArgs;
+use super::sweep::SelectedScenario;
 use super::{Exit, Failure, OrExit};
-use crate::plan::Origins;
+use crate::plan::PlanOrigins;
 
 /// Reduce a recorded failure to the faults that it needs, and write it as a scenario.
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(super) struct MinimizeArgs {
     /// A recording, or the folder of a run that has one.
     recording: PathBuf,
     /// Only this property; by default each that failed.
@@ -26,7 +26,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "FILE")]
     keep: Option<PathBuf>,
     #[command(flatten)]
-    options: Options,
+    options: CommonRunArgs,
 }
 
 /// Nothing that somebody wrote is overwritten.
@@ -36,7 +36,7 @@ pub(super) struct Args {
     code(chaosrun::minimize::exists),
     help("give another name to the scenario that is to be kept")
 )]
-struct Exists {
+struct KeepFileExists {
     file: PathBuf,
 }
 
@@ -49,15 +49,15 @@ struct Exists {
         "a recording made by `whatif` cannot be minimized; minimize the one that it was made from"
     )
 )]
-struct NoScenario {
+struct MissingScenarioText {
     recording: PathBuf,
 }
 
-impl Args {
+impl MinimizeArgs {
     pub(super) fn run(mut self) -> Result<Exit, Failure> {
         if let Some(file) = self.keep.as_ref().filter(|file| file.exists()) {
             let file = file.clone();
-            return Err(Exists { file }).or_exit(Exit::Usage);
+            return Err(KeepFileExists { file }).or_exit(Exit::Usage);
         }
         let recording = reproduce::read(&self.recording)?;
         let wanted = |name: &&str| {
@@ -72,21 +72,20 @@ impl Args {
             );
             return Ok(Exit::NothingSelected);
         }
-        tell_edits(&recording.folder, &recording.texts);
+        warn_about_edits(&recording.folder, &recording.texts);
         let Some(text) = recording.texts.get(&recording.file) else {
             let recording = self.recording;
-            return Err(NoScenario { recording }).or_exit(Exit::HostCannot);
+            return Err(MissingScenarioText { recording }).or_exit(Exit::HostCannot);
         };
         let hash = blake3::hash(text.as_bytes()).to_hex().to_string();
-        let origins = Origins {
+        let origins = PlanOrigins {
             files: recording.files.clone(),
             texts: recording.texts.clone(),
-            ..Origins::default()
+            ..PlanOrigins::default()
         };
-        let same = Selected::of_recording(&self.recording, &recording, origins, hash)?;
-        let folder = reproduce::beside(&self.recording, "minimal");
+        let same = SelectedScenario::from_recording(&self.recording, &recording, origins, hash)?;
+        let dir = reproduce::beside(&self.recording, "minimal");
         let keep = self.keep.as_deref();
-        self.options
-            .minimize(same, &recording, &failed, folder, keep)
+        self.options.minimize(same, &recording, &failed, dir, keep)
     }
 }

@@ -24,8 +24,8 @@ mod current;
 mod dashboard;
 mod debug;
 mod diagnostics;
-mod divergence;
 mod dlog;
+mod dlog_diff;
 mod doctor;
 mod edits;
 mod engines;
@@ -73,8 +73,8 @@ mod whatif;
 
 pub use exit::{Exit, Failure, OrExit};
 
-use crate::defect;
-use crate::scenario::source::Language;
+use crate::crash_report;
+use crate::scenario::source::ScenarioSyntax;
 use stdio::print;
 
 /// The version, with the commit in packages: `CHAOSRUN_COMMIT` is set where they are built.
@@ -88,46 +88,46 @@ static VERSION: LazyLock<String> = LazyLock::new(|| match option_env!("CHAOSRUN_
 #[command(name = "chaosrun", version = VERSION.as_str(), propagate_version = true, after_help = exit::HELP)]
 struct Cli {
     #[command(subcommand)]
-    command: Command,
+    command: CliCommand,
     #[command(flatten)]
-    trust: files::Trust,
+    trust: files::TrustArgs,
 }
 
 /// What chaosrun can be told to do.
 #[derive(Debug, Subcommand)]
-enum Command {
-    New(new::Args),
-    Run(run::Args),
-    Explore(explore::Args),
-    Resume(resume::Args),
-    Dashboard(dashboard::Args),
-    Minimize(minimize::Args),
-    Check(check::Args),
-    Plan(plan::Args),
-    Fmt(fmt::Args),
-    Explain(explain::Args),
-    List(list::Args),
-    Schema(schema::Args),
-    Completions(completions::Args),
-    Man(man::Args),
-    Boot(boot::Args),
-    Verify(verify::Args),
-    Reproduce(reproduce::Args),
-    Replay(replay::Args),
-    Debug(debug::Args),
-    Shell(shell::Args),
-    Triage(triage::Args),
-    Causes(causes::Args),
-    Whatif(whatif::Args),
+enum CliCommand {
+    New(new::NewArgs),
+    Run(run::RunArgs),
+    Explore(explore::ExploreArgs),
+    Resume(resume::ResumeArgs),
+    Dashboard(dashboard::DashboardArgs),
+    Minimize(minimize::MinimizeArgs),
+    Check(check::CheckArgs),
+    Plan(plan::PlanArgs),
+    Fmt(fmt::FmtArgs),
+    Explain(explain::ExplainArgs),
+    List(list::ListArgs),
+    Schema(schema::SchemaArgs),
+    Completions(completions::CompletionsArgs),
+    Man(man::ManArgs),
+    Boot(boot::BootArgs),
+    Verify(verify::VerifyArgs),
+    Reproduce(reproduce::ReproduceArgs),
+    Replay(replay::ReplayArgs),
+    Debug(debug::DebugArgs),
+    Shell(shell::ShellArgs),
+    Triage(triage::TriageArgs),
+    Causes(causes::CausesArgs),
+    Whatif(whatif::WhatIfArgs),
     Info(reproduce::InfoArgs),
-    Pack(pack::Args),
-    Snapshot(snapshot::Args),
-    Artifact(artifact::Args),
-    Dlog(dlog::Args),
-    Doctor(doctor::Args),
+    Pack(pack::PackArgs),
+    Snapshot(snapshot::SnapshotArgs),
+    Artifact(artifact::ArtifactArgs),
+    Dlog(dlog::DlogArgs),
+    Doctor(doctor::DoctorArgs),
 }
 
-impl Command {
+impl CliCommand {
     /// Hands over to the subcommand.
     fn run(self) -> Result<Exit, Failure> {
         match self {
@@ -167,8 +167,8 @@ impl Command {
 /// Parses `args` (with the program's name first), runs the subcommand and tells the process's exit
 /// code. Errors are shown on stderr; stdout has nothing but what the subcommand is asked for.
 pub fn main(args: Vec<OsString>) -> ExitCode {
-    defect::install(&args, progress::say, exit_at_once);
-    chaosrun_vmm::ram::survive_file_size_limit();
+    crash_report::install(&args, progress::say, exit_at_once);
+    chaosrun_vmm::ram::ignore_sigxfsz();
     let cli = match parse(with_implied_run(args)) {
         Ok(cli) => cli,
         Err(error) => {
@@ -189,7 +189,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
 /// it.
 pub(crate) fn guarded(run: impl FnOnce() -> Result<Exit, Failure>) -> Exit {
     match catch_unwind(AssertUnwindSafe(run)) {
-        Ok(Ok(Exit::Passed)) if defect::happened() => Exit::Internal,
+        Ok(Ok(Exit::Passed)) if crash_report::has_panicked() => Exit::Internal,
         Ok(Ok(exit)) => exit,
         Ok(Err(failure)) => {
             stdio::print_error(&failure.report);
@@ -200,7 +200,7 @@ pub(crate) fn guarded(run: impl FnOnce() -> Result<Exit, Failure>) -> Exit {
 }
 
 /// The arguments of a subcommand that is given one word and no option.
-fn by_default<A: clap::Args>() -> A {
+fn default_args<A: clap::Args>() -> A {
     let given = A::augment_args(clap::Command::new("")).get_matches_from(["", "-"]);
     A::from_arg_matches(&given).expect("it needs no more")
 }
@@ -219,8 +219,8 @@ fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
         && let Some(subcommand) = command.find_subcommand_mut(name)
     {
         match name {
-            "boot" => boot::suits(subcommand, given)?,
-            "verify" => verify::suits(subcommand, given)?,
+            "boot" => boot::check_options(subcommand, given)?,
+            "verify" => verify::check_options(subcommand, given)?,
             _ => {}
         }
     }
@@ -243,8 +243,8 @@ fn terminal_width() -> Option<usize> {
 /// name of a scenario file, or of a folder and of no subcommand.
 fn with_implied_run(mut args: Vec<OsString>) -> Vec<OsString> {
     let is_scenario = args.get(1).is_some_and(|first| {
-        Language::of_path(Path::new(first)).is_some()
-            || (files::is_folder(Path::new(first)) && !is_subcommand(first))
+        ScenarioSyntax::of_path(Path::new(first)).is_some()
+            || (files::is_directory(Path::new(first)) && !is_subcommand(first))
     });
     if is_scenario {
         args.insert(1, "run".into());
@@ -284,9 +284,9 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_as_first_argument_implies_run_unless_it_is_called_like_a_subcommand() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().display().to_string();
+    fn a_directory_as_first_argument_implies_run_unless_named_like_a_subcommand() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().display().to_string();
         assert_eq!(
             with_implied_run(words(&format!("chaosrun {path} --seed 1"))),
             words(&format!("chaosrun run {path} --seed 1"))

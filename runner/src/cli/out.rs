@@ -1,4 +1,4 @@
-//! The output folder of a run or a search. All writes go through its [`Manifest`].
+//! The output folder of a run or a search. All writes go through its [`OutputManifest`].
 
 mod adopt;
 pub(super) mod finding_dirs;
@@ -10,16 +10,16 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-pub(super) use manifest::Manifest;
-pub(super) use run_files::{Written, capture_names};
+pub(super) use manifest::OutputManifest;
+pub(super) use run_files::{WrittenFiles, capture_names};
 
 use super::{gaps, reproduce, resume};
-use crate::artifact::{IGNORES_ALL, REPORTS};
+use crate::artifact::{DEFAULT_OUTPUT_DIR, GITIGNORE_ALL};
 use crate::dashboard::runs;
-use crate::explore::saved;
-use crate::outcome::model::{Document, Report};
+use crate::explore::checkpoint;
+use crate::outcome::model::{ReportDocument, RunReport};
 use crate::plan::Plan;
-use crate::report::write::{Targets, WriteError, write_all};
+use crate::report::write::{ReportTargets, ReportWriteError, write_all};
 
 /// The reports about all runs of a folder.
 const DOCUMENTS: &[&str] = &[
@@ -27,17 +27,21 @@ const DOCUMENTS: &[&str] = &[
     "junit.xml",
     "report.html",
     "report.txt",
-    runs::NAME,
+    runs::PROGRESS_FILE,
 ];
 /// The files of every run that have fixed names.
 const RUN_FILES: &[&str] = &[
     "events.jsonl",
     "trace.json",
     "assertions.json",
-    reproduce::NAME,
+    reproduce::RECORDING_FILE,
 ];
 /// The state of a search.
-const SEARCH_FILES: &[&str] = &[saved::NAME, resume::START, gaps::NAME];
+const SEARCH_FILES: &[&str] = &[
+    checkpoint::FILE_NAME,
+    resume::START_SNAPSHOT,
+    gaps::FILE_NAME,
+];
 /// The scenario in a finding's folder.
 pub(super) const SCENARIO: &str = "scenario.kdl";
 /// The longest folder name that is made from a scenario's name, in bytes. File systems allow 255.
@@ -50,13 +54,13 @@ const NAME_MAX: usize = 200;
     code(chaosrun::run::unwritable),
     help("`--out DIR` names another folder for the reports")
 )]
-pub(super) struct Unwritable {
+pub(super) struct OutputError {
     path: PathBuf,
     why: io::Error,
 }
 
-impl From<WriteError> for Unwritable {
-    fn from(error: WriteError) -> Self {
+impl From<ReportWriteError> for OutputError {
+    fn from(error: ReportWriteError) -> Self {
         Self {
             path: error.path,
             why: error.source,
@@ -65,40 +69,40 @@ impl From<WriteError> for Unwritable {
 }
 
 /// An output folder.
-pub(super) struct Places {
+pub(super) struct OutputDir {
     folder: PathBuf,
-    manifest: Manifest,
+    manifest: OutputManifest,
     /// Where the documents are, to which the names of files are relative.
     root: PathBuf,
     /// The folder of the whole run or search, which has the object store.
     top: PathBuf,
 }
 
-impl Places {
+impl OutputDir {
     /// The folder of a scenario's reports.
     pub fn folder(out: Option<&Path>, plan: &Plan, several: bool) -> PathBuf {
-        let name = folder_name(&match plan.variant.as_str() {
+        let name = directory_name(&match plan.variant.as_str() {
             "" => plan.name.clone(),
             variant => format!("{}-{variant}", plan.name),
         });
         match out {
             Some(out) if several => out.join(name),
             Some(out) => out.to_owned(),
-            None => Path::new(REPORTS).join(name),
+            None => Path::new(DEFAULT_OUTPUT_DIR).join(name),
         }
     }
 
     /// The folders of several scenarios. Those with the same name are numbered.
-    pub fn folders(out: Option<&Path>, plans: &[&Plan]) -> Vec<PathBuf> {
+    pub fn paths_for(out: Option<&Path>, plans: &[&Plan]) -> Vec<PathBuf> {
         let mut taken = BTreeSet::new();
         let unique = |plan: &&Plan| {
-            let folder = Self::folder(out, plan, plans.len() > 1);
-            let (mut unique, mut number) = (folder.clone(), 1);
+            let dir = Self::folder(out, plan, plans.len() > 1);
+            let (mut unique, mut number) = (dir.clone(), 1);
             while !taken.insert(unique.clone()) {
                 number += 1;
-                let mut name = folder.file_name().unwrap_or_default().to_owned();
+                let mut name = dir.file_name().unwrap_or_default().to_owned();
                 name.push(format!("-{number}"));
-                unique = folder.with_file_name(name);
+                unique = dir.with_file_name(name);
             }
             unique
         };
@@ -109,39 +113,37 @@ impl Places {
     ///
     /// # Errors
     /// It is not writable, another chaosrun is using it, or the user has files where the reports go.
-    pub fn new(folder: &Path) -> Result<Self, Unwritable> {
-        let is_new = !folder.exists();
+    pub fn create(dir: &Path) -> Result<Self, OutputError> {
+        let is_new = !dir.exists();
         let busy = || io::Error::new(io::ErrorKind::ResourceBusy, "another chaosrun is using it");
-        let manifest = writing(folder, || Manifest::open_locked(folder)?.ok_or_else(busy))?;
-        let places = Self {
-            folder: folder.to_owned(),
+        let manifest = writing(dir, || OutputManifest::open_locked(dir)?.ok_or_else(busy))?;
+        let out_dir = Self {
+            folder: dir.to_owned(),
             manifest,
-            root: folder.to_owned(),
-            top: folder.to_owned(),
+            root: dir.to_owned(),
+            top: dir.to_owned(),
         };
         if is_new {
             // It may be in a project's folder. A folder that was there before may be the project's own.
-            let path = folder.join(".gitignore");
-            writing(&path, || fs::write(&path, IGNORES_ALL))?;
+            let path = dir.join(".gitignore");
+            writing(&path, || fs::write(&path, GITIGNORE_ALL))?;
         }
-        places.ensure_free(DOCUMENTS.iter().chain(RUN_FILES))?;
+        out_dir.ensure_free(DOCUMENTS.iter().chain(RUN_FILES))?;
         // Should this run be killed, an old report must not be taken for its own.
-        places.remove(DOCUMENTS)?;
-        Ok(places)
+        out_dir.remove(DOCUMENTS)?;
+        Ok(out_dir)
     }
 
     /// A subfolder for the files of one run.
-    pub fn subfolder(&self, name: &str) -> Result<Self, Unwritable> {
-        let folder = self.folder.join(name);
-        let mut between = folder
-            .ancestors()
-            .take(Path::new(name).components().count());
-        let manifest = writing(&folder, || match between.any(Path::is_symlink) {
+    pub fn subdirectory(&self, name: &str) -> Result<Self, OutputError> {
+        let dir = self.folder.join(name);
+        let mut between = dir.ancestors().take(Path::new(name).components().count());
+        let manifest = writing(&dir, || match between.any(Path::is_symlink) {
             true => Err(manifest::foreign()),
-            false => Manifest::open(&folder),
+            false => OutputManifest::open(&dir),
         })?;
         Ok(Self {
-            folder,
+            folder: dir,
             manifest,
             root: self.root.clone(),
             top: self.top.clone(),
@@ -168,7 +170,7 @@ impl Places {
     pub fn ensure_free(
         &self,
         names: impl IntoIterator<Item = impl AsRef<str>>,
-    ) -> Result<(), Unwritable> {
+    ) -> Result<(), OutputError> {
         let mut names = names.into_iter();
         match names.find(|name| self.manifest.is_foreign(name.as_ref())) {
             Some(name) => writing(
@@ -180,7 +182,7 @@ impl Places {
     }
 
     /// Records a file that the caller will write, and returns its path.
-    pub fn claim(&self, name: &str) -> Result<PathBuf, Unwritable> {
+    pub fn claim(&self, name: &str) -> Result<PathBuf, OutputError> {
         self.write(name, |_| Ok(()))
     }
 
@@ -188,30 +190,30 @@ impl Places {
         &self,
         name: &str,
         write: impl FnOnce(&Path) -> io::Result<()>,
-    ) -> Result<PathBuf, Unwritable> {
+    ) -> Result<PathBuf, OutputError> {
         let path = self.folder.join(name);
         writing(&path, || write(&self.manifest.claim(name)?))?;
         Ok(path)
     }
 
     /// Writes a text beside the reports, and returns where it is.
-    pub fn write_text(&self, name: &str, text: &str) -> Result<PathBuf, Unwritable> {
+    pub fn write_text(&self, name: &str, text: &str) -> Result<PathBuf, OutputError> {
         self.write(name, |path| fs::write(path, text))
     }
 
     /// Removes files of an earlier run, if chaosrun wrote them.
-    pub fn remove(&self, names: &[&str]) -> Result<(), Unwritable> {
+    pub fn remove(&self, names: &[&str]) -> Result<(), OutputError> {
         self.remove_where(|name| names.contains(&name))
     }
 
-    fn remove_where(&self, unwanted: impl Fn(&str) -> bool) -> Result<(), Unwritable> {
+    fn remove_where(&self, unwanted: impl Fn(&str) -> bool) -> Result<(), OutputError> {
         writing(&self.folder, || self.manifest.remove(unwanted))
     }
 
     /// Writes what is about all seeds.
-    pub fn write_documents(&self, reports: &[Report]) -> Result<(), Unwritable> {
-        let document = Document::new(env!("CARGO_PKG_VERSION"), reports.to_vec());
-        let targets = Targets::in_directory(&self.folder);
+    pub fn write_documents(&self, reports: &[RunReport]) -> Result<(), OutputError> {
+        let document = ReportDocument::new(env!("CARGO_PKG_VERSION"), reports.to_vec());
+        let targets = ReportTargets::in_directory(&self.folder);
         let paths = [&targets.json, &targets.junit, &targets.html, &targets.text];
         for name in paths.into_iter().flatten().filter_map(|it| it.file_name()) {
             self.claim(&name.to_string_lossy())?;
@@ -221,7 +223,7 @@ impl Places {
 }
 
 /// A scenario's name, which may be any text, as the name of a folder.
-fn folder_name(name: &str) -> String {
+fn directory_name(name: &str) -> String {
     let only_dots = name.chars().all(|c| c == '.');
     let safe = |c: char| match c.is_alphanumeric() || "-_.".contains(c) && !only_dots {
         true => c,
@@ -241,8 +243,8 @@ fn folder_name(name: &str) -> String {
 pub(super) fn writing<T>(
     path: &Path,
     write: impl FnOnce() -> io::Result<T>,
-) -> Result<T, Unwritable> {
-    write().map_err(|why| Unwritable {
+) -> Result<T, OutputError> {
+    write().map_err(|why| OutputError {
         path: path.to_owned(),
         why,
     })
@@ -262,10 +264,10 @@ mod tests {
 
         #[test]
         fn any_name_becomes_one_path_component(name in "[./]{0,3}|\\PC{0,300}") {
-            let folder = folder_name(&name);
-            let parts: Vec<_> = Path::new(&folder).components().collect();
-            prop_assert!(matches!(parts[..], [std::path::Component::Normal(_)]), "{folder}");
-            prop_assert!(folder.len() <= NAME_MAX);
+            let dir = directory_name(&name);
+            let parts: Vec<_> = Path::new(&dir).components().collect();
+            prop_assert!(matches!(parts[..], [std::path::Component::Normal(_)]), "{dir}");
+            prop_assert!(dir.len() <= NAME_MAX);
         }
     }
 
@@ -273,8 +275,8 @@ mod tests {
     fn long_names_stay_distinct() {
         let long = "a".repeat(300);
         assert_ne!(
-            folder_name(&format!("{long}1")),
-            folder_name(&format!("{long}2"))
+            directory_name(&format!("{long}1")),
+            directory_name(&format!("{long}2"))
         );
     }
 }

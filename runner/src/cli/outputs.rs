@@ -2,17 +2,17 @@
 
 use std::path::PathBuf;
 
-use chaosrun_judge::outcome::Document;
+use chaosrun_judge::outcome::ReportDocument;
 use chaosrun_judge::report::github;
-use chaosrun_judge::report::junit::{Flavour, Options, Undecided};
-use chaosrun_judge::report::terminal::Style;
-use chaosrun_judge::report::write::{Targets, WriteError, write_all};
+use chaosrun_judge::report::junit::{JunitFlavor, JunitInconclusive, JunitOptions};
+use chaosrun_judge::report::terminal::TerminalStyle;
+use chaosrun_judge::report::write::{ReportTargets, ReportWriteError, write_all};
 
 use super::color::ColorChoice;
 
 /// Where reports go.
 #[derive(Debug, Clone, Default, clap::Args)]
-pub struct Outputs {
+pub struct ReportArgs {
     /// Also write the JUnit report to this file.
     #[arg(long, value_name = "FILE")]
     pub junit: Option<PathBuf>,
@@ -30,14 +30,14 @@ pub struct Outputs {
     pub ctrf: Option<PathBuf>,
 }
 
-impl Outputs {
+impl ReportArgs {
     /// The files to write besides those of the output directory. `variable` looks up an environment
     /// variable: on GitHub the step summary is written, too.
-    pub fn targets(&self, variable: impl Fn(&str) -> Option<String>) -> Targets {
+    pub fn targets(&self, variable: impl Fn(&str) -> Option<String>) -> ReportTargets {
         let summary = on_github(&variable)
             .then(|| variable("GITHUB_STEP_SUMMARY"))
             .flatten();
-        Targets {
+        ReportTargets {
             json: self.json.clone(),
             junit: self.junit.clone(),
             junit_options: self.junit_options(),
@@ -49,17 +49,17 @@ impl Outputs {
     }
 
     /// How JUnit is written.
-    pub fn junit_options(&self) -> Options {
-        Options {
+    pub fn junit_options(&self) -> JunitOptions {
+        JunitOptions {
             flavour: if self.junit_strict {
-                Flavour::Strict
+                JunitFlavor::Strict
             } else {
-                Flavour::Lenient
+                JunitFlavor::Lenient
             },
             undecided: if self.junit_undecided_is_error {
-                Undecided::Error
+                JunitInconclusive::Error
             } else {
-                Undecided::Skipped
+                JunitInconclusive::Skipped
             },
         }
     }
@@ -71,9 +71,9 @@ impl Outputs {
     /// The first file that can't be written.
     pub fn publish(
         &self,
-        document: &Document,
+        document: &ReportDocument,
         variable: impl Fn(&str) -> Option<String>,
-    ) -> Result<String, WriteError> {
+    ) -> Result<String, ReportWriteError> {
         write_all(document, &self.targets(&variable))?;
         Ok(if on_github(&variable) {
             github::annotations(document)
@@ -92,8 +92,8 @@ pub fn style(
     color: ColorChoice,
     columns: Option<usize>,
     variable: impl Fn(&str) -> Option<String>,
-) -> Style {
-    Style {
+) -> TerminalStyle {
+    TerminalStyle {
         color: color.resolve(columns.is_some(), variable),
         width: columns,
     }
@@ -103,33 +103,33 @@ pub fn style(
 mod tests {
     use super::*;
     use chaosrun_judge::outcome::model::ErrorCause;
-    use chaosrun_judge::outcome::{Report, RunInfo, ToolError};
+    use chaosrun_judge::outcome::{RunInfo, RunReport, ToolError};
 
     /// A document of a scenario that could not be run.
-    fn document() -> Document {
-        let mut report = Report::new(RunInfo::default());
+    fn document() -> ReportDocument {
+        let mut report = RunReport::new(RunInfo::default());
         report.errors.push(ToolError {
             cause: ErrorCause::Host,
             code: "chaosrun::host::full".to_owned(),
             message: "a disk is full".to_owned(),
             help: None,
         });
-        Document::new("0.1.0", vec![report.finish()])
+        ReportDocument::new("0.1.0", vec![report.finish()])
     }
 
     #[test]
-    fn every_file_that_is_asked_for_is_written() {
-        let folder = tempfile::tempdir().expect("a folder can be made");
-        let path = |name: &str| folder.path().join("deep").join(name);
-        let outputs = Outputs {
+    fn every_requested_file_is_written() {
+        let dir = tempfile::tempdir().expect("a folder can be made");
+        let path = |name: &str| dir.path().join("deep").join(name);
+        let outputs = ReportArgs {
             junit: Some(path("junit.xml")),
             json: Some(path("report.json")),
             ctrf: Some(path("ctrf.json")),
-            ..Outputs::default()
+            ..ReportArgs::default()
         };
         let annotations = outputs.publish(&document(), |_| None);
         assert_eq!(annotations.expect("they can be written"), "");
-        let mut names: Vec<_> = std::fs::read_dir(folder.path().join("deep"))
+        let mut names: Vec<_> = std::fs::read_dir(dir.path().join("deep"))
             .expect("it was made")
             .map(|entry| entry.expect("it can be listed").file_name())
             .collect();
@@ -139,15 +139,15 @@ mod tests {
 
     #[test]
     fn on_github_the_summary_is_appended_and_annotations_are_returned() {
-        let folder = tempfile::tempdir().expect("a folder can be made");
-        let summary = folder.path().join("summary.md");
+        let dir = tempfile::tempdir().expect("a folder can be made");
+        let summary = dir.path().join("summary.md");
         std::fs::write(&summary, "before\n").expect("it can be written");
         let variable = |name: &str| match name {
             "GITHUB_ACTIONS" => Some("true".to_owned()),
             "GITHUB_STEP_SUMMARY" => summary.to_str().map(str::to_owned),
             _ => None,
         };
-        let annotations = Outputs::default().publish(&document(), variable);
+        let annotations = ReportArgs::default().publish(&document(), variable);
         assert!(
             annotations
                 .expect("it can be written")
@@ -158,13 +158,13 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_can_not_be_written_is_named() {
-        let folder = tempfile::tempdir().expect("a folder can be made");
-        std::fs::write(folder.path().join("file"), "").expect("it can be written");
-        let json = folder.path().join("file").join("report.json");
-        let outputs = Outputs {
+    fn an_unwritable_file_is_named() {
+        let dir = tempfile::tempdir().expect("a folder can be made");
+        std::fs::write(dir.path().join("file"), "").expect("it can be written");
+        let json = dir.path().join("file").join("report.json");
+        let outputs = ReportArgs {
             json: Some(json),
-            ..Outputs::default()
+            ..ReportArgs::default()
         };
         let error = outputs
             .publish(&document(), |_| None)

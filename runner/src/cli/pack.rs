@@ -5,15 +5,15 @@ use std::path::PathBuf;
 use miette::Diagnostic;
 use thiserror::Error;
 
-use super::recorded::Recorded;
+use super::recorded::RecordingArgs;
 use super::{Exit, Failure, OrExit, print};
-use crate::recording::{self, FileError};
+use crate::recording::{self, RecordingFileError};
 
 /// Write a recording as one file that also embeds Debian's kernels and packages, to replay it offline.
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(super) struct PackArgs {
     #[command(flatten)]
-    recorded: Recorded,
+    recorded: RecordingArgs,
     /// The packed recording, usable wherever a recording is accepted.
     #[arg(short, long, value_name = "FILE")]
     output: PathBuf,
@@ -22,22 +22,22 @@ pub(super) struct Args {
 #[derive(Debug, Error, Diagnostic)]
 #[error("can't write `{}`", path.display())]
 #[diagnostic(code(chaosrun::recording::unwritable))]
-struct Unwritable {
+struct PackWriteError {
     path: PathBuf,
-    source: FileError,
+    source: RecordingFileError,
 }
 
-impl Args {
+impl PackArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let mut opened = self.recorded.open()?;
         let path = self.output;
         let bundle = opened.inputs.pack(&opened.recording);
-        let written = bundle.map_err(FileError::from).and_then(|bundle| {
+        let written = bundle.map_err(RecordingFileError::from).and_then(|bundle| {
             opened.recording.embed(&bundle);
             recording::write(&path, &opened.recording)
         });
         written
-            .map_err(|source| Unwritable {
+            .map_err(|source| PackWriteError {
                 path: path.clone(),
                 source,
             })

@@ -5,59 +5,62 @@ use std::fmt;
 use miette::{Diagnostic, LabeledSpan, NamedSource, SourceCode, SourceOffset};
 
 use crate::artifact::ArtifactError;
-use crate::plan::{Location, Origins};
+use crate::plan::{PlanOrigins, ScenarioLocation};
 
 /// An error, with the place.
 #[derive(Debug)]
-pub(super) struct Placed {
+pub(super) struct SpannedArtifactError {
     error: ArtifactError,
     /// None if nobody has written what is missing.
-    place: Option<Place>,
+    label: Option<SourceLabel>,
 }
 
 #[derive(Debug)]
-struct Place {
+struct SourceLabel {
     source: NamedSource<String>,
     start: usize,
     length: usize,
 }
 
-impl Placed {
+impl SpannedArtifactError {
     /// The error with the place where these origins have what is missing.
-    pub(super) fn new(error: ArtifactError, origins: &Origins) -> Self {
+    pub(super) fn new(error: ArtifactError, origins: &PlanOrigins) -> Self {
         let package = error.missing_package();
         let place = package.and_then(|package| {
             let location = origins.packages.get(&package)?;
             let text = std::fs::read_to_string(&location.file).ok()?;
             Some(place(text, location, &package))
         });
-        Self { error, place }
+        Self {
+            error,
+            label: place,
+        }
     }
 }
 
 /// Where a word is, with the quotes that may be around it.
-fn place(text: String, location: &Location, word: &str) -> Place {
+fn place(text: String, location: &ScenarioLocation, word: &str) -> SourceLabel {
     let start = SourceOffset::from_location(&text, location.line, location.column).offset();
     let quotes = match text[start..].starts_with('"') {
         true => 2,
         false => 0,
     };
-    Place {
+    SourceLabel {
         length: (word.len() + quotes).min(text.len() - start),
         source: NamedSource::new(&location.file, text),
         start,
     }
 }
 
-impl fmt::Display for Placed {
+impl fmt::Display for SpannedArtifactError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.error.fmt(f)
     }
 }
 
-impl std::error::Error for Placed {}
+impl std::error::Error for SpannedArtifactError {}
 
-impl Diagnostic for Placed {
+impl Diagnostic for SpannedArtifactError {
     fn code<'a>(&'a self) -> Option<Box<dyn fmt::Display + 'a>> {
         self.error.code()
     }
@@ -67,12 +70,12 @@ impl Diagnostic for Placed {
     }
 
     fn source_code(&self) -> Option<&dyn SourceCode> {
-        let place = self.place.as_ref()?;
+        let place = self.label.as_ref()?;
         Some(&place.source)
     }
 
     fn labels(&self) -> Option<Box<dyn Iterator<Item = LabeledSpan> + '_>> {
-        let place = self.place.as_ref()?;
+        let place = self.label.as_ref()?;
         let label = LabeledSpan::new(Some("not there".to_owned()), place.start, place.length);
         Some(Box::new(std::iter::once(label)))
     }

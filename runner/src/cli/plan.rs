@@ -2,17 +2,17 @@
 
 use std::path::PathBuf;
 
-use super::diagnostics::{Checked, Messages, check_all, write};
+use super::diagnostics::{CheckedFile, MessageArgs, check_all, write};
 use super::progress::say;
 use super::stdio::write_exact;
 use super::{Exit, Failure, files};
 use crate::plan::canonical;
-use crate::scenario::diag::Severity;
+use crate::scenario::diag::DiagSeverity;
 
 /// Show what a scenario would do: names resolved, defaults explicit, files by hash. No guest is
 /// started.
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(super) struct PlanArgs {
     /// Scenario files, in KDL or TOML, and folders that are searched for them.
     #[arg(required = true)]
     files: Vec<PathBuf>,
@@ -24,17 +24,17 @@ pub(super) struct Args {
     #[arg(long, conflicts_with = "json")]
     hash: bool,
     #[command(flatten)]
-    messages: Messages,
+    messages: MessageArgs,
 }
 
-impl Args {
+impl PlanArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let mut exit = Exit::Passed;
         for checked in check_all(&files::find(&self.files)?, false) {
             if self.messages.show(&checked).is_err() {
                 return Ok(Exit::Internal);
             }
-            let is_valid = checked.count(Severity::Error) == 0;
+            let is_valid = checked.count(DiagSeverity::Error) == 0;
             // Output for programs stays as it is, so the list goes to stderr there.
             if !checked.host_access.is_empty() && (self.json || self.hash || !is_valid) {
                 say(&checked.host_access);
@@ -54,7 +54,7 @@ impl Args {
         Ok(exit)
     }
 
-    fn text(&self, checked: &Checked) -> Option<String> {
+    fn text(&self, checked: &CheckedFile) -> Option<String> {
         let mut out = String::new();
         for compiled in &checked.plans {
             if self.json {

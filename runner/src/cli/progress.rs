@@ -7,19 +7,19 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::outcome::model::{Verdict, WallClock};
+use crate::outcome::model::{HostTiming, Verdict};
 use crate::outcome::text::{inert, short_line};
 use crate::outcome::time::{counted, seconds_millis};
 use crate::plan::Plan;
-use crate::property::Judgement;
-use crate::run::campaign::{Board, Task, TaskError};
-use crate::run::{End, Outcome, Progress};
+use crate::property::CheckResult;
+use crate::run::batch::{BatchObserver, RunTask, TaskError};
+use crate::run::{RunEndReason, RunOutcome, RunProgress};
 
 /// How often a bar is redrawn at most.
 const REDRAW: Duration = Duration::from_millis(100);
 
 /// Host time of runs, in the order of the tasks.
-pub(super) type Walls = Vec<WallClock>;
+pub(super) type Walls = Vec<HostTiming>;
 
 /// The bars of one scenario's runs, and the clock of each.
 pub(super) struct Bars {
@@ -39,7 +39,7 @@ struct Seat {
     label: String,
     bar: Mutex<Option<ProgressBar>>,
     started: Mutex<Option<(Instant, u64)>>,
-    wall: Mutex<WallClock>,
+    wall: Mutex<HostTiming>,
     /// When it was drawn last, in milliseconds since it began.
     drawn: AtomicU64,
 }
@@ -104,7 +104,7 @@ fn count(all: &MultiProgress, runs: usize) -> Option<ProgressBar> {
 impl Bars {
     pub fn new(
         plan: &Plan,
-        tasks: &[Task<'_>],
+        tasks: &[RunTask<'_>],
         fail_fast: bool,
         interrupted: &'static AtomicBool,
     ) -> Self {
@@ -114,7 +114,7 @@ impl Bars {
     /// As [`Bars::new`]; if it is `quiet`, what others show stays as it is.
     pub fn shown(
         plan: &Plan,
-        tasks: &[Task<'_>],
+        tasks: &[RunTask<'_>],
         fail_fast: bool,
         interrupted: &'static AtomicBool,
         quiet: bool,
@@ -145,7 +145,7 @@ impl Bars {
                 label: format!("{name} seed {}{again}", task.tape.seed()),
                 bar: Mutex::new(None),
                 started: Mutex::new(None),
-                wall: Mutex::new(WallClock::default()),
+                wall: Mutex::new(HostTiming::default()),
                 drawn: AtomicU64::new(0),
             }
         });
@@ -173,7 +173,7 @@ impl Bars {
     }
 }
 
-impl Board for Bars {
+impl BatchObserver for Bars {
     fn begin(&self, task: usize) {
         let seat = &self.seats[task];
         if self.plain {
@@ -198,7 +198,7 @@ impl Board for Bars {
         }
     }
 
-    fn progress(&self, task: usize, progress: Progress) -> Option<String> {
+    fn progress(&self, task: usize, progress: RunProgress) -> Option<String> {
         if self.interrupted.load(Ordering::Relaxed) {
             return Some("interrupted".to_owned());
         }
@@ -234,14 +234,14 @@ impl Board for Bars {
         None
     }
 
-    fn end(&self, task: usize, outcome: &Result<Outcome, TaskError>) -> bool {
+    fn end(&self, task: usize, outcome: &Result<RunOutcome, TaskError>) -> bool {
         let seat = &self.seats[task];
         if let Ok(started) = seat.started.lock()
             && let Some((began, started_unix_ms)) = *started
             && let Ok(mut wall) = seat.wall.lock()
         {
             let duration_ns = u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX);
-            *wall = WallClock {
+            *wall = HostTiming {
                 started_unix_ms,
                 duration_ns,
             };
@@ -261,7 +261,7 @@ impl Board for Bars {
     }
 }
 
-fn message(progress: &Progress, elapsed: Duration) -> String {
+fn message(progress: &RunProgress, elapsed: Duration) -> String {
     let micros = elapsed.as_micros().max(1);
     let mips = u128::from(progress.instructions) / micros;
     match progress.ready_ns {
@@ -275,16 +275,16 @@ fn message(progress: &Progress, elapsed: Duration) -> String {
 }
 
 /// Whether nothing is known to have failed. What was not reached may be in another run.
-fn passed(outcome: &Result<Outcome, TaskError>) -> bool {
+fn passed(outcome: &Result<RunOutcome, TaskError>) -> bool {
     outcome.as_ref().is_ok_and(|outcome| {
         let mut judgements = outcome.judgements.iter();
-        let failed = judgements.any(Judgement::is_violated);
-        !failed && outcome.end.missing().is_empty()
+        let failed = judgements.any(CheckResult::is_violated);
+        !failed && outcome.end.unready_nodes().is_empty()
     })
 }
 
 /// How a run ended, as the end of a line about it.
-fn ending(outcome: &Result<Outcome, TaskError>) -> String {
+fn ending(outcome: &Result<RunOutcome, TaskError>) -> String {
     match outcome {
         Err(error) => format!("could not be run: {error}"),
         Ok(outcome) => {
@@ -294,10 +294,10 @@ fn ending(outcome: &Result<Outcome, TaskError>) -> String {
                 .filter(|j| j.verdict == Verdict::Fail)
                 .count();
             match &outcome.end {
-                End::NotReady(_) => "did not get ready".to_owned(),
-                End::NeverReady(_) => "could not become ready any more".to_owned(),
-                End::Stopped(why) => format!("was ended: {why}"),
-                End::Unimplemented(what) => format!("was ended: {what}"),
+                RunEndReason::NotReady(_) => "did not get ready".to_owned(),
+                RunEndReason::NeverReady(_) => "could not become ready any more".to_owned(),
+                RunEndReason::Stopped(why) => format!("was ended: {why}"),
+                RunEndReason::Unimplemented(what) => format!("was ended: {what}"),
                 _ if failed > 0 => {
                     let failed = counted(failed as u64, "property", "properties");
                     format!("ended, {failed} failed")

@@ -4,41 +4,41 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 
-use chaosrun_vmm::sealed::Kind;
+use chaosrun_vmm::envelope::EnvelopeFormat;
 
 use super::artifact::open_store;
 use super::progress::say;
 use super::{Exit, Failure, OrExit};
-use crate::artifact::Hoard;
-use crate::run::{Kept, ReadyRuns};
+use crate::artifact::DiskCache;
+use crate::run::{ReadyCache, StoredRun};
 
 /// What files have in front of their name, which stands for plan and seed, and of the run. The version
-/// changes with what a [`Kept`] has.
-const KIND: Kind = Kind {
+/// changes with what a [`StoredRun`] has.
+const HEADER: EnvelopeFormat = EnvelopeFormat {
     magic: *b"CRREADY\n",
     version: 2,
 };
 /// How many instructions getting ready has to take besides the boots, for being kept. They are about half a
 /// second, and to read or write a cluster of four nodes is a tenth. By the host's clock, its load would
 /// decide where the next run begins.
-const MANY: u64 = 50_000_000;
+const MIN_INSTRUCTIONS: u64 = 50_000_000;
 /// How many runs of one process are kept. More would only push each other out of the cache.
-const KEPT_MAX: usize = 50;
+const MAX_STORED: usize = 50;
 
 /// See the module.
-pub(super) struct StoredReady {
-    files: Arc<Hoard>,
+pub(super) struct DiskReadyCache {
+    files: Arc<DiskCache>,
     /// Runs that are being written while they go on.
     writers: Mutex<Vec<JoinHandle<()>>>,
 }
 
-impl StoredReady {
+impl DiskReadyCache {
     /// What is in the user's cache.
     ///
     /// # Errors
     /// There is none.
     pub fn open() -> Result<Self, Failure> {
-        let files = Hoard::of_ready(&open_store()?).or_exit(Exit::HostCannot)?;
+        let files = DiskCache::for_ready_snapshots(&open_store()?).or_exit(Exit::HostCannot)?;
         Ok(Self {
             files: Arc::new(files),
             writers: Mutex::default(),
@@ -46,10 +46,10 @@ impl StoredReady {
     }
 }
 
-impl ReadyRuns for StoredReady {
+impl ReadyCache for DiskReadyCache {
     fn find(&self, name: &str) -> Option<Vec<u8>> {
         let file = self.files.load(name)?;
-        let content = KIND.open(&file).map_err(|error| error.to_string());
+        let content = HEADER.decode(&file).map_err(|error| error.to_string());
         let run = content.and_then(|content| {
             let run = content.strip_prefix(name.as_bytes());
             run.ok_or_else(|| "it is of another plan or seed".to_owned())
@@ -60,14 +60,14 @@ impl ReadyRuns for StoredReady {
 
     fn wants(&self, executed: u64) -> bool {
         let writers = self.writers.lock().unwrap_or_else(PoisonError::into_inner);
-        writers.len() < KEPT_MAX && executed >= MANY
+        writers.len() < MAX_STORED && executed >= MIN_INSTRUCTIONS
     }
 
-    fn keep(&self, name: &str, run: Kept) {
+    fn keep(&self, name: &str, run: StoredRun) {
         let (files, name) = (Arc::clone(&self.files), name.to_owned());
         let write = move || {
             let named = run.to_bytes().map(|run| [name.as_bytes(), &run].concat());
-            let stored = named.and_then(|bytes| files.store(&name, &KIND.seal(&bytes)));
+            let stored = named.and_then(|bytes| files.store(&name, &HEADER.encode(&bytes)));
             if let Err(error) = stored {
                 let path = files.path(&name);
                 let path = path.display();
@@ -94,7 +94,7 @@ impl ReadyRuns for StoredReady {
     }
 }
 
-impl Drop for StoredReady {
+impl Drop for DiskReadyCache {
     fn drop(&mut self) {
         let writers = self
             .writers

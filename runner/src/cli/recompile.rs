@@ -8,27 +8,31 @@ use std::fs;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
-use super::edits::read_again;
-use super::out::{Manifest, writing};
+use super::edits::read_current;
+use super::out::{OutputManifest, writing};
 use super::progress::say;
-use super::sweep::Selected;
+use super::sweep::SelectedScenario;
 use super::{Exit, Failure, OrExit};
-use crate::plan::artifacts::{Package, Problem};
+use crate::plan::artifacts::{ArtifactLookupError, CargoPackage};
 use crate::plan::model::{Artifact, DiskSource};
-use crate::plan::{Artifacts, Compiled, NamesOnly, compile_all};
-use crate::recording::named_in;
-use crate::scenario::source::Language;
+use crate::plan::{ArtifactResolver, CompiledPlan, NameOnlyResolver, compile_all};
+use crate::recording::resolve_path;
+use crate::scenario::source::ScenarioSyntax;
 use crate::scenario::{load, load_text};
 
 /// The folder, below an output folder, for the scenario's files as they were recorded.
-const COPY: &str = "recorded-scenario";
+const COPY_DIR: &str = "recorded-scenario";
 
 /// Compiles `text`, a scenario in `folder` that includes the one of `original`. `None` if it is invalid.
-pub(super) fn derived(original: &Compiled, folder: &Path, text: &str) -> Option<Compiled> {
+pub(super) fn compile_derived(
+    original: &CompiledPlan,
+    dir: &Path,
+    text: &str,
+) -> Option<CompiledPlan> {
     // Reports name places in the included files relative to this.
-    let name = folder.join("scenario.kdl").display().to_string();
-    let mut loaded = load_text(text, Language::Kdl, &name, Path::new(""));
-    let mut compiled = compile_all(&mut loaded, &Recorded(original)).pop()?;
+    let name = dir.join("scenario.kdl").display().to_string();
+    let mut loaded = load_text(text, ScenarioSyntax::Kdl, &name, Path::new(""));
+    let mut compiled = compile_all(&mut loaded, &RecordedArtifacts(original)).pop()?;
     let plan = &mut compiled.plan;
     for (name, guest) in &mut plan.guests {
         guest.clone_from(original.plan.guests.get(name)?);
@@ -49,68 +53,73 @@ pub(super) fn derived(original: &Compiled, folder: &Path, text: &str) -> Option<
 }
 
 /// Stands in for the host's files. Only the sizes of disk images affect the rest of a plan.
-struct Recorded<'a>(&'a Compiled);
+struct RecordedArtifacts<'a>(&'a CompiledPlan);
 
-impl Artifacts for Recorded<'_> {
-    fn disk(&self, path: &Path) -> Result<Artifact, Problem> {
+impl ArtifactResolver for RecordedArtifacts<'_> {
+    fn disk(&self, path: &Path) -> Result<Artifact, ArtifactLookupError> {
         let disks = self.0.plan.nodes.iter().flat_map(|node| &node.disks);
         let images = disks.filter_map(|disk| match &disk.source {
             DiskSource::Image { file } | DiskSource::Base { file } => Some(file),
             DiskSource::Blank | DiskSource::Formatted { .. } => None,
         });
         // The scenario may be a copy in another folder, so paths are compared from their end.
-        let likeness = |image: &&Artifact| {
+        let common_suffix = |image: &&Artifact| {
             let own = self.0.origins.files.get(image.hash());
             let own = own.into_iter().flat_map(|own| own.components().rev());
             let pairs = own.zip(path.components().rev());
             pairs.take_while(|(a, b)| a == b).count()
         };
-        let image = images.max_by_key(likeness).cloned();
-        image.map_or_else(|| NamesOnly.file(path), Ok)
+        let image = images.max_by_key(common_suffix).cloned();
+        image.map_or_else(|| NameOnlyResolver.file(path), Ok)
     }
 
-    fn kernel(&self, name: &str) -> Result<Artifact, Problem> {
-        NamesOnly.kernel(name)
+    fn kernel(&self, name: &str) -> Result<Artifact, ArtifactLookupError> {
+        NameOnlyResolver.kernel(name)
     }
 
-    fn file(&self, path: &Path) -> Result<Artifact, Problem> {
-        NamesOnly.file(path)
+    fn file(&self, path: &Path) -> Result<Artifact, ArtifactLookupError> {
+        NameOnlyResolver.file(path)
     }
 
-    fn tree(&self, path: &Path) -> Result<Artifact, Problem> {
-        NamesOnly.tree(path)
+    fn tree(&self, path: &Path) -> Result<Artifact, ArtifactLookupError> {
+        NameOnlyResolver.tree(path)
     }
 
-    fn packages(&self, names: &[String]) -> Result<Artifact, Problem> {
-        NamesOnly.packages(names)
+    fn packages(&self, names: &[String]) -> Result<Artifact, ArtifactLookupError> {
+        NameOnlyResolver.packages(names)
     }
 
-    fn package(&self, path: &Path) -> Result<Package, Problem> {
-        NamesOnly.package(path)
+    fn package(&self, path: &Path) -> Result<CargoPackage, ArtifactLookupError> {
+        NameOnlyResolver.package(path)
     }
 }
 
 /// Points a recorded scenario at files that say what was recorded: the project's if they are unchanged, or
 /// else a copy below `out`. `folder` is where the run was started.
-pub(super) fn locate(selected: &mut Selected, folder: &Path, out: &Path) -> Result<(), Failure> {
+pub(super) fn locate(
+    selected: &mut SelectedScenario,
+    dir: &Path,
+    out: &Path,
+) -> Result<(), Failure> {
     let texts = &selected.compiled.origins.texts;
-    let is_unchanged =
-        |(name, then): (&String, &String)| read_again(folder, name).is_some_and(|now| now == *then);
+    let is_unchanged = |(name, recorded): (&String, &String)| {
+        read_current(dir, name).is_some_and(|now| now == *recorded)
+    };
     if texts.iter().all(is_unchanged) {
-        selected.file = named_in(folder, &selected.file);
-        return only_recorded(selected);
+        selected.file = resolve_path(dir, &selected.file);
+        return check_includes(selected);
     }
-    let root = out.join(COPY);
+    let root = out.join(COPY_DIR);
     let copy = || {
         if root.is_symlink() {
             return Err(io::Error::other("it is a symbolic link"));
         }
-        write_copy(texts, folder, &root)
+        write_copy(texts, dir, &root)
     };
     writing(&root, copy).or_exit(Exit::HostCannot)?;
-    selected.file = root.join(below(&folder.join(&selected.file)).0);
+    selected.file = root.join(confine(&dir.join(&selected.file)).0);
     say("chaosrun: the scenario has changed or is gone, so its recorded text is used");
-    only_recorded(selected)
+    check_includes(selected)
 }
 
 /// A recorded scenario includes a file of the host.
@@ -124,7 +133,7 @@ struct OtherInclude(String);
 
 /// Makes sure that a recorded scenario's includes lead to recorded texts only. Otherwise a forged
 /// recording could have a file of the host copied into the results.
-fn only_recorded(selected: &Selected) -> Result<(), Failure> {
+fn check_includes(selected: &SelectedScenario) -> Result<(), Failure> {
     let recorded = &selected.compiled.origins.texts;
     let loaded = load(&selected.file);
     let mut sources = loaded.sources.all().iter();
@@ -135,14 +144,14 @@ fn only_recorded(selected: &Selected) -> Result<(), Failure> {
 }
 
 /// Whether a scenario's file is such a copy, whose paths lead to no programs.
-pub(super) fn is_copy(selected: &Selected) -> bool {
-    selected.recorded.is_some() && selected.file.iter().any(|part| part == COPY)
+pub(super) fn is_copy(selected: &SelectedScenario) -> bool {
+    selected.recorded.is_some() && selected.file.iter().any(|part| part == COPY_DIR)
 }
 
-fn write_copy(texts: &BTreeMap<String, String>, folder: &Path, root: &Path) -> io::Result<()> {
-    let manifest = Manifest::open(root)?;
+fn write_copy(texts: &BTreeMap<String, String>, dir: &Path, root: &Path) -> io::Result<()> {
+    let manifest = OutputManifest::open(root)?;
     for (name, text) in texts {
-        let (file, detours) = below(&folder.join(name));
+        let (file, detours) = confine(&dir.join(name));
         for detour in detours {
             // Claiming a name creates its folder, without following links.
             manifest.claim(&detour.join(".keep").to_string_lossy())?;
@@ -156,7 +165,7 @@ fn write_copy(texts: &BTreeMap<String, String>, folder: &Path, root: &Path) -> i
 
 /// An absolute path as a relative one that cannot lead upwards, and the folders that it enters and leaves
 /// again with `..`. Those must exist, because includes pass through them.
-fn below(path: &Path) -> (PathBuf, Vec<PathBuf>) {
+fn confine(path: &Path) -> (PathBuf, Vec<PathBuf>) {
     let (mut inside, mut detours) = (PathBuf::new(), Vec::new());
     for component in path.components() {
         match component {

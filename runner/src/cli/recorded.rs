@@ -6,27 +6,27 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering;
 
-use chaosrun_vmm::world::Boots;
+use chaosrun_vmm::world::BootCache;
 use tempfile::TempDir;
 
 use super::boots::BootMode;
 use super::files::is_scenario;
-use super::inputs::Inputs;
+use super::inputs::RecordedInputs;
 use super::progress::say;
 use super::reproduce::{read, run_until};
 use super::run::record;
 use super::{Failure, cores, engines, interrupt};
-use crate::artifact::node_image::Symbols;
-use crate::explore::ground::Source;
+use crate::artifact::node_image::GuestSymbols;
+use crate::explore::ground::ClusterSpec;
 use crate::outcome::text::shell_line;
 use crate::plan::Plan;
 use crate::recording::Recording;
-use crate::run::campaign::{Board, Leg, Task, TaskError};
-use crate::run::{End, Outcome, Progress};
+use crate::run::batch::{BatchObserver, RunRange, RunTask, TaskError};
+use crate::run::{RunEndReason, RunOutcome, RunProgress};
 
 /// Which recording, and how it is run.
 #[derive(Debug, clap::Args)]
-pub(super) struct Recorded {
+pub(super) struct RecordingArgs {
     /// A recording, the folder of a run that has one, or a scenario, which is run first with its first seed.
     pub recording: PathBuf,
     /// How many threads to use; by default one per core. It has no effect on results.
@@ -38,29 +38,29 @@ pub(super) struct Recorded {
 }
 
 /// A recording that can be run.
-pub(super) struct Opened {
+pub(super) struct OpenRecording {
     path: PathBuf,
     jobs: Option<NonZeroUsize>,
     pub recording: Recording,
-    pub inputs: Inputs,
-    pub boots: Boots,
+    pub inputs: RecordedInputs,
+    pub boots: BootCache,
     /// The recorded programs as files, by guest, once a debugger has asked for one.
-    programs: OnceLock<Option<(TempDir, BTreeMap<String, Symbols>)>>,
+    programs: OnceLock<Option<(TempDir, BTreeMap<String, GuestSymbols>)>>,
 }
 
-impl Recorded {
+impl RecordingArgs {
     /// Reads it, and makes what its nodes boot.
-    pub fn open(&self) -> Result<Opened, Failure> {
+    pub fn open(&self) -> Result<OpenRecording, Failure> {
         let path = match is_scenario(&self.recording) {
             true => record(&self.recording, self.jobs, self.boot)?,
             false => self.recording.clone(),
         };
         let mut recording = read(&path)?;
-        engines::settle(&mut recording.plan)?;
-        Ok(Opened {
-            inputs: Inputs::restore(&path, &recording)?,
+        engines::select_engines(&mut recording.plan)?;
+        Ok(OpenRecording {
+            inputs: RecordedInputs::restore(&path, &recording)?,
             programs: OnceLock::new(),
-            boots: self.boot.boots()?,
+            boots: self.boot.boot_cache()?,
             path,
             jobs: self.jobs,
             recording,
@@ -68,46 +68,46 @@ impl Recorded {
     }
 }
 
-impl Opened {
+impl OpenRecording {
     /// How many threads there are.
     pub fn jobs(&self) -> usize {
         cores(self.jobs)
     }
 
     /// A run of a plan for the same nodes.
-    pub fn task<'a>(&'a self, plan: &'a Plan, tape: &'a chaosrun_vmm::tape::Tape) -> Task<'a> {
-        Task {
+    pub fn task<'a>(&'a self, plan: &'a Plan, tape: &'a chaosrun_vmm::tape::Tape) -> RunTask<'a> {
+        RunTask {
             plan,
             images: &self.inputs.images,
             tape,
-            engine_options: engines::StoppingArgs::default().options(),
+            engine_options: engines::EngineArgs::default().options(),
             captures: None,
             boots: &self.boots,
             jumps: None,
-            leg: Leg::Whole,
+            leg: RunRange::Whole,
         }
     }
 
     /// Runs it again, to a moment if there is one, in nanoseconds of virtual time since power-on.
-    pub fn again(&self, until_ns: Option<u64>) -> Result<Outcome, Failure> {
+    pub fn replay(&self, until_ns: Option<u64>) -> Result<RunOutcome, Failure> {
         let task = self.task(&self.recording.plan, &self.recording.tape);
         run_until(task, self.jobs, until_ns)
     }
 
     /// What more worlds of it are made of.
-    pub fn source(&self) -> Source<'_> {
-        Source {
+    pub fn source(&self) -> ClusterSpec<'_> {
+        ClusterSpec {
             plan: &self.recording.plan,
             images: &self.inputs.images,
             tape: &self.recording.tape,
-            engine_options: engines::StoppingArgs::default().options(),
+            engine_options: engines::EngineArgs::default().options(),
             boots: &self.boots,
             ready: None,
         }
     }
 
     /// The program of a node's first guest that has one, for debuggers.
-    pub fn symbols(&self, node: &str) -> Option<&Symbols> {
+    pub fn symbols(&self, node: &str) -> Option<&GuestSymbols> {
         let mut nodes = self.recording.plan.nodes.iter();
         let mut workloads = nodes.find(|own| own.name == node)?.workloads.iter();
         workloads.find_map(|workload| self.symbols_of(&workload.guest))
@@ -119,7 +119,7 @@ impl Opened {
     }
 
     /// The recorded program of a guest that is a crate or a binary.
-    fn symbols_of(&self, guest: &str) -> Option<&Symbols> {
+    fn symbols_of(&self, guest: &str) -> Option<&GuestSymbols> {
         let write = || {
             let warn = |error: &std::io::Error| {
                 say(&format!(
@@ -131,24 +131,24 @@ impl Opened {
         self.programs.get_or_init(write).as_ref()?.1.get(guest)
     }
 
-    fn write_programs(&self) -> std::io::Result<(TempDir, BTreeMap<String, Symbols>)> {
-        let folder = tempfile::Builder::new()
+    fn write_programs(&self) -> std::io::Result<(TempDir, BTreeMap<String, GuestSymbols>)> {
+        let dir = tempfile::Builder::new()
             .prefix("chaosrun-programs-")
             .tempdir()?;
         let mut files = BTreeMap::new();
         for (guest, program) in self.inputs.programs(&self.recording) {
             // The name comes from the recording, and must not lead out of the folder.
             let name = guest.replace(|c: char| !c.is_alphanumeric(), "_");
-            let path = folder.path().join(format!("{}-{name}", files.len()));
+            let path = dir.path().join(format!("{}-{name}", files.len()));
             std::fs::write(&path, &program.symbols)?;
-            let symbols = Symbols {
+            let symbols = GuestSymbols {
                 program: program.loaded,
                 path,
                 sources: program.sources.filter(|project| project.is_dir()),
             };
             files.insert(guest, symbols);
         }
-        Ok((folder, files))
+        Ok((dir, files))
     }
 
     /// A command about it, to be pasted.
@@ -166,8 +166,8 @@ impl Opened {
 }
 
 /// Whether a run was ended from outside, so that nothing follows from it. If so, that is told.
-pub(super) fn was_ended(outcome: &Outcome) -> bool {
-    let End::Stopped(why) = &outcome.end else {
+pub(super) fn was_stopped(outcome: &RunOutcome) -> bool {
+    let RunEndReason::Stopped(why) = &outcome.end else {
         return false;
     };
     say(&format!(
@@ -177,17 +177,17 @@ pub(super) fn was_ended(outcome: &Outcome) -> bool {
 }
 
 /// A board that shows nothing, and ends runs when the user says so.
-pub(super) struct Quiet;
+pub(super) struct SilentObserver;
 
-impl Board for Quiet {
+impl BatchObserver for SilentObserver {
     fn begin(&self, _: usize) {}
 
-    fn progress(&self, _: usize, _: Progress) -> Option<String> {
+    fn progress(&self, _: usize, _: RunProgress) -> Option<String> {
         let interrupted = interrupt::watch().load(Ordering::Relaxed);
         interrupted.then(|| "interrupted".to_owned())
     }
 
-    fn end(&self, _: usize, _: &Result<Outcome, TaskError>) -> bool {
+    fn end(&self, _: usize, _: &Result<RunOutcome, TaskError>) -> bool {
         !interrupt::is_set()
     }
 }

@@ -2,13 +2,13 @@
 
 use super::color::ColorChoice;
 use super::outputs::style;
-use super::recorded::Recorded;
-use super::reproduce::{followed, name};
+use super::recorded::RecordingArgs;
+use super::reproduce::{check_prefix, run_label};
 use super::{Exit, Failure, print, terminal_width};
-use crate::outcome::event::Event;
+use crate::outcome::event::RunEvent;
 use crate::report::terminal;
-use crate::run::End;
-use crate::run::room::is_shortage;
+use crate::run::RunEndReason;
+use crate::run::host_memory::is_shortage;
 use crate::scenario::scalar;
 
 /// Run a recording again, and show what happens in it.
@@ -16,14 +16,14 @@ use crate::scenario::scalar;
 /// Times are virtual and count from power-on, as in reports.
 #[derive(Debug, clap::Args)]
 #[command(visible_alias = "events")]
-pub(super) struct Args {
+pub(super) struct ReplayArgs {
     #[command(flatten)]
-    recorded: Recorded,
+    recorded: RecordingArgs,
     /// Show what happens from this moment on, as in `4.2s`.
-    #[arg(long, value_name = "TIME", value_parser = moment)]
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
     from: Option<u64>,
     /// End the run at this moment.
-    #[arg(long, value_name = "TIME", value_parser = moment)]
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
     until: Option<u64>,
     /// Show what happens on these nodes only.
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
@@ -43,19 +43,19 @@ pub(super) struct Args {
 }
 
 /// A moment as scenarios write it.
-pub(super) fn moment(text: &str) -> Result<u64, String> {
+pub(super) fn parse_time(text: &str) -> Result<u64, String> {
     scalar::duration(text).map_err(|wrong| format!("it {}; {}", wrong.why, wrong.help))
 }
 
-impl Args {
+impl ReplayArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let opened = self.recorded.open()?;
-        let outcome = opened.again(self.until)?;
+        let outcome = opened.replay(self.until)?;
         let span = self.from.unwrap_or(0)..=self.until.unwrap_or(u64::MAX);
         let grep = self.grep.unwrap_or_default().to_lowercase();
-        let is_shown = |event: &&Event| {
+        let is_shown = |event: &&RunEvent| {
             span.contains(&event.vtime_ns)
-                && (self.all || event.is_telling())
+                && (self.all || event.is_notable())
                 && (self.node.is_empty()
                     || event
                         .node
@@ -63,7 +63,7 @@ impl Args {
                         .is_some_and(|node| self.node.contains(node)))
                 && event.summary().to_lowercase().contains(&grep)
         };
-        let shown: Vec<&Event> = outcome.events.iter().filter(is_shown).collect();
+        let shown: Vec<&RunEvent> = outcome.events.iter().filter(is_shown).collect();
         if self.json {
             for event in shown {
                 let json = serde_json::to_string(event).unwrap_or_default();
@@ -74,10 +74,13 @@ impl Args {
             let style = style(self.color, terminal_width(), variable);
             super::stdio::print_colored(&terminal::events(&shown, style));
         }
-        let what = followed(&opened.recording, &outcome)?;
-        super::progress::say(&format!("chaosrun: {}: {what}", name(&opened.recording)));
+        let what = check_prefix(&opened.recording, &outcome)?;
+        super::progress::say(&format!(
+            "chaosrun: {}: {what}",
+            run_label(&opened.recording)
+        ));
         match &outcome.end {
-            End::Stopped(why) if is_shortage(why) => {
+            RunEndReason::Stopped(why) if is_shortage(why) => {
                 super::progress::say(&format!("chaosrun: the run was stopped early: {why}"));
                 Ok(Exit::Inconclusive)
             }

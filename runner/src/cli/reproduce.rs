@@ -8,25 +8,25 @@ use std::path::{Path, PathBuf};
 use miette::Diagnostic;
 use thiserror::Error;
 
-use super::edits::tell_edits;
+use super::edits::warn_about_edits;
 use super::progress::Bars;
-use super::recorded::Recorded;
+use super::recorded::RecordingArgs;
 use super::{Exit, Failure, OrExit, cores, current, interrupt, print};
 use crate::outcome::model::Verdict;
 use crate::outcome::text::{self, short_line};
 use crate::outcome::time::{counted, human_duration};
-use crate::recording::{self, FileError, Recording, Reproduced};
-use crate::run::campaign::{Board, Task, TaskError, campaign};
-use crate::run::{End, Outcome, Progress};
+use crate::recording::{self, Recording, RecordingFileError, ReproductionResult};
+use crate::run::batch::{BatchObserver, RunTask, TaskError, run_batch};
+use crate::run::{RunEndReason, RunOutcome, RunProgress};
 
 /// The name of a recording in the folder of a run's reports.
-pub(super) const NAME: &str = "recording.crr";
+pub(super) const RECORDING_FILE: &str = "recording.crr";
 
 /// Run a recording again, and compare what comes of it.
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(super) struct ReproduceArgs {
     #[command(flatten)]
-    recorded: Recorded,
+    recorded: RecordingArgs,
     /// Run the recorded faults against today's programs and scenario instead, to check a fix. FILE is the
     /// scenario, if it is no longer where it was. The exit code is that of a run.
     #[arg(long, value_name = "FILE", num_args = 0..=1, require_equals = true)]
@@ -64,7 +64,7 @@ enum ReproduceError {
         /// The file.
         path: PathBuf,
         /// Why.
-        source: FileError,
+        source: RecordingFileError,
     },
     /// It is the folder of a search, or of several runs.
     #[error("`{}` has no recording of its own", folder.display())]
@@ -117,7 +117,7 @@ enum ReproduceError {
 
 /// The error for a run that differs from its recording from `time_ns` on.
 fn diverged(recording: &Recording, time_ns: u64) -> Failure {
-    let (version, model) = (short_line(&recording.recorder()), recording.plan.model);
+    let (version, model) = (short_line(&recording.recorded_by()), recording.plan.model);
     match recording.model_may_differ() {
         true => Failure::new(
             Exit::HostCannot,
@@ -141,7 +141,7 @@ pub(super) fn beside(recording: &Path, name: &str) -> PathBuf {
 /// Reads a recording, or the one in a folder.
 pub(super) fn read(path: &Path) -> Result<Recording, Failure> {
     let path = match path.is_dir() {
-        true => in_folder(path).or_exit(Exit::Usage)?,
+        true => recording_in(path).or_exit(Exit::Usage)?,
         false => path.to_owned(),
     };
     recording::read(&path)
@@ -150,20 +150,22 @@ pub(super) fn read(path: &Path) -> Result<Recording, Failure> {
 }
 
 /// Where a folder has its recording, unless only its findings or its seeds have any.
-fn in_folder(folder: &Path) -> Result<PathBuf, ReproduceError> {
-    let own = folder.join(NAME);
+fn recording_in(dir: &Path) -> Result<PathBuf, ReproduceError> {
+    let own = dir.join(RECORDING_FILE);
     if own.exists() {
         return Ok(own);
     }
-    let parents = [folder.to_owned(), folder.join("findings")];
+    let parents = [dir.to_owned(), dir.join("findings")];
     let entries = parents.iter().flat_map(fs::read_dir).flatten().flatten();
     let inner = entries.map(|entry| entry.path());
-    let mut found: BTreeSet<_> = inner.filter(|inner| inner.join(NAME).exists()).collect();
+    let mut found: BTreeSet<_> = inner
+        .filter(|inner| inner.join(RECORDING_FILE).exists())
+        .collect();
     let Some(first) = found.pop_first() else {
         return Ok(own);
     };
     Err(ReproduceError::Elsewhere {
-        folder: folder.to_owned(),
+        folder: dir.to_owned(),
         first,
         others: match found.len() {
             0 => String::new(),
@@ -172,18 +174,18 @@ fn in_folder(folder: &Path) -> Result<PathBuf, ReproduceError> {
     })
 }
 
-impl Args {
+impl ReproduceArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         if let Some(file) = self.current {
             return current::run(&self.recorded, file);
         }
         let opened = self.recorded.open()?;
-        tell_edits(&opened.recording.folder, &opened.recording.texts);
-        let (recording, outcome) = (&opened.recording, opened.again(None)?);
-        if let End::Stopped(why) = &outcome.end {
+        warn_about_edits(&opened.recording.folder, &opened.recording.texts);
+        let (recording, outcome) = (&opened.recording, opened.replay(None)?);
+        if let RunEndReason::Stopped(why) = &outcome.end {
             print(&format!(
                 "{}: ended before its time: {why}\n",
-                name(recording)
+                run_label(recording)
             ));
             return Ok(Exit::Inconclusive);
         }
@@ -195,7 +197,10 @@ impl Args {
 ///
 /// # Errors
 /// It failed.
-pub(super) fn run_one(task: Task<'_>, jobs: Option<NonZeroUsize>) -> Result<Outcome, Failure> {
+pub(super) fn run_one(
+    task: RunTask<'_>,
+    jobs: Option<NonZeroUsize>,
+) -> Result<RunOutcome, Failure> {
     run_until(task, jobs, None)
 }
 
@@ -205,18 +210,18 @@ struct Until {
     until_ns: u64,
 }
 
-impl Board for Until {
+impl BatchObserver for Until {
     fn begin(&self, task: usize) {
         self.bars.begin(task);
     }
 
-    fn progress(&self, task: usize, progress: Progress) -> Option<String> {
+    fn progress(&self, task: usize, progress: RunProgress) -> Option<String> {
         let over = progress.now_ns >= self.until_ns;
         let over = over.then(|| "it has come as far as was asked for".to_owned());
         over.or_else(|| self.bars.progress(task, progress))
     }
 
-    fn end(&self, task: usize, outcome: &Result<Outcome, TaskError>) -> bool {
+    fn end(&self, task: usize, outcome: &Result<RunOutcome, TaskError>) -> bool {
         self.bars.end(task, outcome)
     }
 }
@@ -226,16 +231,16 @@ impl Board for Until {
 /// # Errors
 /// It failed.
 pub(super) fn run_until(
-    task: Task<'_>,
+    task: RunTask<'_>,
     jobs: Option<NonZeroUsize>,
     until_ns: Option<u64>,
-) -> Result<Outcome, Failure> {
+) -> Result<RunOutcome, Failure> {
     let tasks = [task];
     let board = Until {
         bars: Bars::new(task.plan, &tasks, true, interrupt::watch()),
         until_ns: until_ns.unwrap_or(u64::MAX),
     };
-    let mut outcomes = campaign(&tasks, cores(jobs), &board, &|_, outcome| outcome);
+    let mut outcomes = run_batch(&tasks, cores(jobs), &board, &|_, outcome| outcome);
     drop(board.bars.finish());
     let outcome = outcomes.pop().flatten();
     let outcome = outcome.expect("a campaign of one run begins it");
@@ -250,8 +255,8 @@ pub(super) fn run_until(
 ///
 /// # Errors
 /// It is another run.
-pub(super) fn followed(recording: &Recording, outcome: &Outcome) -> Result<String, Failure> {
-    match recording.follows(&outcome.chain) {
+pub(super) fn check_prefix(recording: &Recording, outcome: &RunOutcome) -> Result<String, Failure> {
+    match recording.matching_prefix(&outcome.chain) {
         Ok(equal) => {
             let hashes = counted(equal as u64, "state hash", "state hashes");
             let until = human_duration(outcome.end_ns);
@@ -262,12 +267,12 @@ pub(super) fn followed(recording: &Recording, outcome: &Outcome) -> Result<Strin
 }
 
 /// What a run of a recording came to, compared with what was recorded.
-fn compared(recording: &Recording, outcome: &Outcome) -> Result<Exit, Failure> {
-    if let Reproduced::Differs { time_ns } = recording.compare(&outcome.chain) {
+fn compared(recording: &Recording, outcome: &RunOutcome) -> Result<Exit, Failure> {
+    if let ReproductionResult::Differs { time_ns } = recording.compare(&outcome.chain) {
         return Err(diverged(recording, time_ns));
     }
     let hashes = counted(recording.chain.len() as u64, "state hash", "state hashes");
-    let same = format!("{}: the recorded run, {hashes} equal", name(recording));
+    let same = format!("{}: the recorded run, {hashes} equal", run_label(recording));
     let now = |name: &str| {
         let judged = outcome.judgements.iter().find(|j| j.name == name);
         judged.map(|j| j.verdict)
@@ -298,7 +303,7 @@ fn compared(recording: &Recording, outcome: &Outcome) -> Result<Exit, Failure> {
 }
 
 /// Which run it is.
-pub(super) fn name(recording: &Recording) -> String {
+pub(super) fn run_label(recording: &Recording) -> String {
     format!(
         "{} seed {}",
         short_line(&recording.plan.name),
@@ -333,7 +338,7 @@ impl InfoArgs {
             print(&lines.collect::<String>());
             return Ok(Exit::Passed);
         }
-        facts(&recording, "length");
+        print_facts(&recording, "length");
         print(&format!("{:<13} {}\n", "verdicts", verdicts(&recording)));
         for failed in recording.failed() {
             print(&format!("{:<13} {}\n", "fails", short_line(failed)));
@@ -343,13 +348,13 @@ impl InfoArgs {
 }
 
 /// Prints what was run and how far. `length` is what that is called.
-pub(super) fn facts(recording: &Recording, length: &str) {
+pub(super) fn print_facts(recording: &Recording, length: &str) {
     let last = recording.chain.last().map_or(0, |link| link.chain);
     let lines = [
-        ("run", name(recording)),
+        ("run", run_label(recording)),
         ("file", text::line(&recording.file, usize::MAX)),
         ("plan", recording.plan.hash()),
-        ("chaosrun", short_line(&recording.recorder())),
+        ("chaosrun", short_line(&recording.recorded_by())),
         ("model", recording.plan.model.to_string()),
         (length, human_duration(recording.end_ns)),
         ("instructions", recording.instructions.to_string()),
@@ -364,7 +369,7 @@ pub(super) fn facts(recording: &Recording, length: &str) {
         print(&format!("{what:<13} {value}\n"));
     }
     for image in &recording.images {
-        let (kernel, initrd) = (short(&image.kernel), short(&image.initrd));
+        let (kernel, initrd) = (short_hash(&image.kernel), short_hash(&image.initrd));
         print(&format!(
             "{:<13} {}: kernel {kernel}, initial RAM disk {initrd}\n",
             "node",
@@ -406,6 +411,6 @@ fn verdicts(recording: &Recording) -> String {
 }
 
 /// The beginning of a hash.
-fn short(hash: &str) -> &str {
+fn short_hash(hash: &str) -> &str {
     hash.get(..12).unwrap_or(hash)
 }

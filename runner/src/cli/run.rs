@@ -6,41 +6,41 @@ use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
-use chaosrun_vmm::world::Boots;
+use chaosrun_vmm::world::BootCache;
 
 use super::artifact::open_store;
 use super::boots::BootMode;
-use super::diagnostics::{Checked, Messages, check_all_with_model};
-use super::inputs::Bundler;
+use super::diagnostics::{CheckedFile, MessageArgs, check_all_with_model};
+use super::inputs::ImageBundler;
 use super::out::finding_dirs::FindingDirs;
-use super::out::{Places, Unwritable};
-use super::outputs::{Outputs, style};
-use super::placed::Placed;
+use super::out::{OutputDir, OutputError};
+use super::outputs::{ReportArgs, style};
+use super::placed::SpannedArtifactError;
 use super::progress::say;
-use super::recorded::Recorded;
+use super::recorded::RecordingArgs;
 use super::seeds::SeedsArg;
-use super::sweep::{Replays, Selected, Sweep, interrupted};
+use super::sweep::{ReplayMode, SelectedScenario, Sweep, mark_interrupted};
 use super::{
     Exit, Failure, OrExit, cores, dashboard, engines, explore, files, interrupt, print, reproduce,
 };
 use super::{snapshot, stdio};
 use crate::artifact::node_image::{NodeImage, node_images};
-use crate::artifact::{REPORTS, Store};
-use crate::explore::saved::Saved;
-use crate::filter::{Seeds, Selection};
-use crate::outcome::model::{Document, ExitStatus, Report};
+use crate::artifact::{ArtifactStore, DEFAULT_OUTPUT_DIR};
+use crate::explore::checkpoint::SearchCheckpoint;
+use crate::filter::{SeedRange, SelectionArgs};
+use crate::outcome::model::{ReportDocument, ReportExitStatus, RunReport};
 use crate::plan::Plan;
-use crate::plan::guest::Program;
+use crate::plan::guest::GuestSource;
 use crate::plan::model::Artifact;
-use crate::property::Tally;
-use crate::recording::Snapshot;
+use crate::property::ReachabilityTally;
+use crate::recording::SnapshotFile;
 use crate::report::terminal;
-use crate::scenario::diag::Severity;
+use crate::scenario::diag::DiagSeverity;
 use crate::scenario::vocab::NEWEST_MODEL;
 
 /// Run scenarios, judge them, and write reports.
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(super) struct RunArgs {
     /// Scenario files, in KDL or TOML, and folders that are searched for them.
     #[arg(required_unless_present = "from")]
     files: Vec<PathBuf>,
@@ -49,14 +49,14 @@ pub(super) struct Args {
           conflicts_with_all = ["files", "seed", "seeds", "filtersets", "partition"])]
     from: Option<PathBuf>,
     #[command(flatten)]
-    pub(super) options: Options,
+    pub(super) options: CommonRunArgs,
 }
 
 /// What the subcommands that run scenarios have in common.
 #[derive(Debug, clap::Args)]
-pub(super) struct Options {
+pub(super) struct CommonRunArgs {
     #[command(flatten)]
-    pub(super) selection: Selection,
+    pub(super) selection: SelectionArgs,
     /// The seed, instead of the scenario's.
     #[arg(long, value_name = "SEED", conflicts_with = "seeds")]
     seed: Option<u64>,
@@ -77,7 +77,7 @@ pub(super) struct Options {
     fail_fast: bool,
     /// Which runs are run a second time to prove that they are functions of their inputs.
     #[arg(long, value_enum, default_value = "first", value_name = "WHICH")]
-    replay: Replays,
+    replay: ReplayMode,
     /// Leave a recording of each run, for `chaosrun reproduce`; runs that don't pass always leave one.
     #[arg(long)]
     record: bool,
@@ -88,19 +88,19 @@ pub(super) struct Options {
     #[arg(long, value_name = "ADDRESS:PORT", num_args = 0..=1, require_equals = true)]
     dashboard: Option<Option<SocketAddr>>,
     #[command(flatten)]
-    stopping: engines::StoppingArgs,
+    stopping: engines::EngineArgs,
     #[command(flatten)]
-    outputs: Outputs,
+    outputs: ReportArgs,
     #[command(flatten)]
-    messages: Messages,
+    messages: MessageArgs,
     /// A search that goes on.
     #[arg(skip)]
-    resumed: Option<Box<Saved>>,
+    resumed: Option<Box<SearchCheckpoint>>,
 }
 
 /// Running was refused.
 #[derive(Debug, thiserror::Error, miette::Diagnostic)]
-enum Refused {
+enum RunUsageError {
     #[error("there are more than a million runs to do")]
     #[diagnostic(code(chaosrun::run::too_many), help("give fewer seeds"))]
     TooMany,
@@ -141,14 +141,14 @@ enum Refused {
     NotOne { file: PathBuf },
 }
 
-impl Args {
+impl RunArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         if let Some(path) = &self.from {
             let Some((snapshot, selected)) = snapshot::open(path, &self.options)? else {
                 return Ok(Exit::Inconclusive);
             };
             let seed = Some(snapshot.recording.tape.seed());
-            let options = Options {
+            let options = CommonRunArgs {
                 seed,
                 ..self.options
             };
@@ -165,12 +165,12 @@ impl Args {
     }
 }
 
-impl Options {
+impl CommonRunArgs {
     /// The options of `chaosrun verify`, which takes one seed and writes nothing.
     pub(super) fn of_verify(
         jobs: Option<NonZeroUsize>,
         seed: Option<u64>,
-        selection: Selection,
+        selection: SelectionArgs,
     ) -> Self {
         Self {
             selection,
@@ -180,58 +180,61 @@ impl Options {
             out: None,
             discard_findings: false,
             fail_fast: false,
-            replay: Replays::None,
+            replay: ReplayMode::None,
             record: false,
             boot: BootMode::default(),
             dashboard: None,
-            stopping: engines::StoppingArgs::default(),
-            outputs: Outputs::default(),
-            messages: Messages::default(),
+            stopping: engines::EngineArgs::default(),
+            outputs: ReportArgs::default(),
+            messages: MessageArgs::default(),
             resumed: None,
         }
     }
 
     /// Has a search go on, with its reports in `folder`.
-    pub(super) fn resume(&mut self, folder: PathBuf, saved: Saved) -> Result<(), Failure> {
+    pub(super) fn resume(&mut self, dir: PathBuf, saved: SearchCheckpoint) -> Result<(), Failure> {
         if self.seed.is_some() || self.out.is_some() {
-            return Err(Refused::Begun).or_exit(Exit::Usage);
+            return Err(RunUsageError::Begun).or_exit(Exit::Usage);
         }
         self.seed = Some(saved.seed);
-        self.out = Some(folder);
+        self.out = Some(dir);
         self.resumed = Some(Box::new(saved));
         Ok(())
     }
 
     /// The options of a subcommand that runs one scenario.
-    pub(super) fn of_one(jobs: Option<NonZeroUsize>, selection: Selection) -> Self {
+    pub(super) fn of_one(jobs: Option<NonZeroUsize>, selection: SelectionArgs) -> Self {
         Self::of_verify(jobs, None, selection)
     }
 
     /// The options of `chaosrun reproduce --current`.
-    pub(super) fn of_current(recorded: &Recorded, seed: u64, out: PathBuf) -> Self {
+    pub(super) fn of_current(recorded: &RecordingArgs, seed: u64, out: PathBuf) -> Self {
         Self {
             out: Some(out),
             boot: recorded.boot,
-            ..Self::of_verify(recorded.jobs, Some(seed), Selection::default())
+            ..Self::of_verify(recorded.jobs, Some(seed), SelectionArgs::default())
         }
     }
 
     /// Reads the files and selects plans. None if a scenario is invalid, which has been shown.
-    pub(super) fn select(&self, files: &[PathBuf]) -> Result<Option<Vec<Selected>>, Failure> {
+    pub(super) fn select(
+        &self,
+        files: &[PathBuf],
+    ) -> Result<Option<Vec<SelectedScenario>>, Failure> {
         self.select_with(files, NEWEST_MODEL, None)
     }
 
-    /// As [`Options::select`], for comparison with a stored plan: with its machine `model` as the default,
+    /// As [`CommonRunArgs::select`], for comparison with a stored plan: with its machine `model` as the default,
     /// and optionally with another store for what has to be fetched first.
     pub(super) fn select_with(
         &self,
         files: &[PathBuf],
         model: u32,
-        store: Option<&Store>,
-    ) -> Result<Option<Vec<Selected>>, Failure> {
+        store: Option<&ArtifactStore>,
+    ) -> Result<Option<Vec<SelectedScenario>>, Failure> {
         let selected = self.compile(files, model, false)?;
-        let lacks = |one: &&Selected| lacks_artifacts(&one.compiled.plan);
-        let lacking: Vec<&Selected> = selected.iter().flatten().filter(lacks).collect();
+        let lacks = |one: &&SelectedScenario| lacks_artifacts(&one.compiled.plan);
+        let lacking: Vec<&SelectedScenario> = selected.iter().flatten().filter(lacks).collect();
         if lacking.is_empty() {
             return Ok(selected);
         }
@@ -249,12 +252,12 @@ impl Options {
         files: &[PathBuf],
         model: u32,
         again: bool,
-    ) -> Result<Option<Vec<Selected>>, Failure> {
+    ) -> Result<Option<Vec<SelectedScenario>>, Failure> {
         let selector = self.selection.parse().or_exit(Exit::Usage)?;
         let mut all = Vec::new();
         let mut valid = true;
         for checked in check_all_with_model(&files::find(files)?, false, model) {
-            valid &= checked.count(Severity::Error) == 0;
+            valid &= checked.count(DiagSeverity::Error) == 0;
             if !(again && valid) && self.messages.show(&checked).is_err() {
                 return Ok(None);
             }
@@ -269,7 +272,7 @@ impl Options {
                 .map_or(true, |seeds| !seeds.is_empty())
         });
         for one in &mut selected {
-            engines::settle(&mut one.compiled.plan)?;
+            engines::select_engines(&mut one.compiled.plan)?;
         }
         Ok(Some(selected))
     }
@@ -281,15 +284,15 @@ impl Options {
     /// The seeds to run a plan with.
     fn seeds(&self, plan: &Plan) -> Result<Vec<u64>, Failure> {
         let seeds = match (self.seed, self.seeds) {
-            (Some(seed), _) => Seeds::one(seed),
+            (Some(seed), _) => SeedRange::one(seed),
             (None, Some(given)) => given.seeds,
-            (None, None) => Seeds::between(plan.run.seed_first, plan.run.seed_last),
+            (None, None) => SeedRange::between(plan.run.seed_first, plan.run.seed_last),
         };
         if seeds.count() > 1_000_000 {
-            return Err(Refused::TooMany).or_exit(Exit::Usage);
+            return Err(RunUsageError::TooMany).or_exit(Exit::Usage);
         }
         match seeds.iter().find(|seed| i64::try_from(*seed).is_err()) {
-            Some(seed) => Err(Refused::LargeSeed(seed)).or_exit(Exit::Usage),
+            Some(seed) => Err(RunUsageError::LargeSeed(seed)).or_exit(Exit::Usage),
             None => {
                 let is_ours = |seed: &u64| self.selection.has_seed(plan, *seed);
                 Ok(seeds.iter().filter(is_ours).collect())
@@ -297,20 +300,24 @@ impl Options {
         }
     }
 
-    /// As [`Options::run_all`], for subcommands that are nothing without a search.
-    pub(super) fn search_all(&self, selected: &[Selected]) -> Result<Exit, Failure> {
+    /// As [`CommonRunArgs::run_all`], for subcommands that are nothing without a search.
+    pub(super) fn search_all(&self, selected: &[SelectedScenario]) -> Result<Exit, Failure> {
         match self.seeds {
-            Some(_) => Err(Refused::Seeds).or_exit(Exit::Usage),
+            Some(_) => Err(RunUsageError::Seeds).or_exit(Exit::Usage),
             None => self.run_all(selected),
         }
     }
 
-    pub(super) fn run_all(&self, selected: &[Selected]) -> Result<Exit, Failure> {
+    pub(super) fn run_all(&self, selected: &[SelectedScenario]) -> Result<Exit, Failure> {
         self.run_from(selected, None)
     }
 
     /// Runs what is selected; from a snapshot of it, if there is one.
-    fn run_from(&self, selected: &[Selected], from: Option<&Snapshot>) -> Result<Exit, Failure> {
+    fn run_from(
+        &self,
+        selected: &[SelectedScenario],
+        from: Option<&SnapshotFile>,
+    ) -> Result<Exit, Failure> {
         if let Some(hint) = self.seeds.and_then(SeedsArg::hint) {
             say(&hint);
         }
@@ -318,26 +325,26 @@ impl Options {
         plans
             .iter()
             .try_for_each(|plan| self.seeds(plan).map(drop))?;
-        let folders = Places::folders(self.out.as_deref(), &plans);
+        let dirs = OutputDir::paths_for(self.out.as_deref(), &plans);
         // Fail before anything is built or run. Each lock is a file descriptor, so only the folder of
         // the scenario that runs next stays locked.
         let mut next = None;
-        for folder in folders.iter().rev() {
-            next = Some(Places::new(folder).or_exit(Exit::HostCannot)?);
+        for dir in dirs.iter().rev() {
+            next = Some(OutputDir::create(dir).or_exit(Exit::HostCannot)?);
         }
         let images = images(selected)?;
         // The process ends behind this, and to free boots page by page would take a tenth of a second.
-        let boots = std::mem::ManuallyDrop::new(self.boot.boots()?);
-        let ready = self.boot.ready()?;
-        let mut reports: Vec<Report> = Vec::new();
+        let boots = std::mem::ManuallyDrop::new(self.boot.boot_cache()?);
+        let ready = self.boot.ready_cache()?;
+        let mut reports: Vec<RunReport> = Vec::new();
         let mut unwritten = None;
         for (number, (one, images)) in selected.iter().zip(&images).enumerate() {
             let plan = &one.compiled.plan;
             let places = next
                 .take()
-                .map_or_else(|| Places::new(&folders[number]), Ok);
+                .map_or_else(|| OutputDir::create(&dirs[number]), Ok);
             let places = places.or_exit(Exit::HostCannot)?;
-            let bundler = Bundler::new(one, images);
+            let bundler = ImageBundler::new(one, images);
             let sweep = Sweep {
                 from,
                 ready: ready.as_ref().map(|ready| ready as _),
@@ -348,7 +355,7 @@ impl Options {
             let explore = plan.explore.as_ref().filter(|_| whole);
             match self.dashboard {
                 Some(address) if explore.is_some() || sweep.seeds.len() > 1 => {
-                    dashboard::beside(places.path(), address);
+                    dashboard::spawn(places.path(), address);
                 }
                 Some(_) => say(&format!(
                     "chaosrun: {} is one run, of which there is a report when it is over and no dashboard",
@@ -376,7 +383,7 @@ impl Options {
             let of = format!("{left} of {} scenarios", selected.len());
             match reports.last_mut().filter(|_| left > 0) {
                 Some(last) if interrupt::is_set() => {
-                    interrupted(last, &of);
+                    mark_interrupted(last, &of);
                     break;
                 }
                 Some(last) if self.fail_fast && failed => {
@@ -387,25 +394,25 @@ impl Options {
                 _ => {}
             }
         }
-        let document = Document::new(env!("CARGO_PKG_VERSION"), reports);
+        let document = ReportDocument::new(env!("CARGO_PKG_VERSION"), reports);
         self.publish(&document, selected, unwritten)
     }
 
     /// How a scenario is run.
     fn sweep<'a>(
         &self,
-        bundler: &'a Bundler<'a>,
-        places: &'a Places,
-        boots: &'a Boots,
+        bundler: &'a ImageBundler<'a>,
+        places: &'a OutputDir,
+        boots: &'a BootCache,
     ) -> Result<Sweep<'a>, Failure> {
         let (selected, images) = (bundler.selected, bundler.images);
         Ok(Sweep {
             selected,
             images,
             bundler,
-            places,
+            out_dir: places,
             seeds: self.seeds(&selected.compiled.plan)?,
-            elsewhere: Tally::default(),
+            other_runs: ReachabilityTally::default(),
             from: None,
             ready: None,
             jobs: self.jobs(),
@@ -423,14 +430,14 @@ impl Options {
     /// be written before.
     fn publish(
         &self,
-        document: &Document,
-        selected: &[Selected],
-        unwritten: Option<Unwritable>,
+        document: &ReportDocument,
+        selected: &[SelectedScenario],
+        unwritten: Option<OutputError>,
     ) -> Result<Exit, Failure> {
         let variable = |name: &str| std::env::var(name).ok();
         let (annotations, more) = match self.outputs.publish(document, variable) {
             Ok(annotations) => (annotations, None),
-            Err(error) => (String::new(), Some(Unwritable::from(error))),
+            Err(error) => (String::new(), Some(OutputError::from(error))),
         };
         let unwritten = unwritten.or(more);
         if self.messages.is_json() {
@@ -440,10 +447,10 @@ impl Options {
             let style = style(self.messages.color, super::terminal_width(), variable);
             // Each of several scenarios has a folder of its own.
             let page = match selected {
-                [one] => Places::folder(self.out.as_deref(), &one.compiled.plan, false)
+                [one] => OutputDir::folder(self.out.as_deref(), &one.compiled.plan, false)
                     .join("report.html"),
                 _ => {
-                    let out = self.out.as_deref().unwrap_or(Path::new(REPORTS));
+                    let out = self.out.as_deref().unwrap_or(Path::new(DEFAULT_OUTPUT_DIR));
                     out.join("*/report.html")
                 }
             };
@@ -469,38 +476,39 @@ pub(super) fn record(
     jobs: Option<NonZeroUsize>,
     boot: BootMode,
 ) -> Result<PathBuf, Failure> {
-    let mut options = Options {
+    let mut options = CommonRunArgs {
         record: true,
         boot,
-        ..Options::of_one(jobs, Selection::default())
+        ..CommonRunArgs::of_one(jobs, SelectionArgs::default())
     };
     let selected = options.select(&[file.to_owned()])?.unwrap_or_default();
     let [one] = &*selected else {
         let file = file.to_owned();
-        return Err(Refused::NotOne { file }).or_exit(Exit::Usage);
+        return Err(RunUsageError::NotOne { file }).or_exit(Exit::Usage);
     };
     let plan = &one.compiled.plan;
     options.seed = Some(plan.run.seed_first);
-    let places = Places::new(&Places::folder(None, plan, false)).or_exit(Exit::HostCannot)?;
+    let places =
+        OutputDir::create(&OutputDir::folder(None, plan, false)).or_exit(Exit::HostCannot)?;
     let images = images(&selected)?;
-    let boots = options.boot.boots()?;
+    let boots = options.boot.boot_cache()?;
     // Should this run leave none, that of an earlier one must not be taken for its own.
     places
-        .remove(&[reproduce::NAME])
+        .remove(&[reproduce::RECORDING_FILE])
         .or_exit(Exit::HostCannot)?;
-    let bundler = Bundler::new(one, &images[0]);
+    let bundler = ImageBundler::new(one, &images[0]);
     options.sweep(&bundler, &places, &boots)?.run()?;
     Ok(places.path().to_owned())
 }
 
-fn exit_of(document: &Document) -> Exit {
+fn exit_of(document: &ReportDocument) -> Exit {
     match document.exit_status() {
-        ExitStatus::Passed => Exit::Passed,
-        ExitStatus::PropertyFailed => Exit::PropertyFailed,
-        ExitStatus::Inconclusive => Exit::Inconclusive,
-        ExitStatus::Nondeterminism => Exit::Nondeterminism,
-        ExitStatus::HostCannot => Exit::HostCannot,
-        ExitStatus::Internal => Exit::Internal,
+        ReportExitStatus::Passed => Exit::Passed,
+        ReportExitStatus::PropertyFailed => Exit::PropertyFailed,
+        ReportExitStatus::Inconclusive => Exit::Inconclusive,
+        ReportExitStatus::Nondeterminism => Exit::Nondeterminism,
+        ReportExitStatus::HostCannot => Exit::HostCannot,
+        ReportExitStatus::Internal => Exit::Internal,
     }
 }
 
@@ -511,7 +519,7 @@ fn lacks_artifacts(plan: &Plan) -> bool {
         .guests
         .values()
         .filter_map(|guest| match &guest.program {
-            Program::Packages { tree, .. } => Some(tree),
+            GuestSource::Packages { tree, .. } => Some(tree),
             _ => None,
         });
     kernels
@@ -519,13 +527,13 @@ fn lacks_artifacts(plan: &Plan) -> bool {
         .any(|artifact| matches!(artifact, Artifact::Recipe { .. }))
 }
 
-fn plans_of(checked: Checked) -> Vec<Selected> {
+fn plans_of(checked: CheckedFile) -> Vec<SelectedScenario> {
     let file = checked.path;
     let text = std::fs::read(&file).unwrap_or_default();
     let hash = blake3::hash(&text).to_hex().to_string();
     let plans = checked.plans.into_iter();
     plans
-        .map(|compiled| Selected {
+        .map(|compiled| SelectedScenario {
             file: file.clone(),
             hash: hash.clone(),
             compiled,
@@ -535,23 +543,23 @@ fn plans_of(checked: Checked) -> Vec<Selected> {
 }
 
 /// Fetches and builds what the plans need, before anything runs.
-pub(super) fn images(selected: &[Selected]) -> Result<Vec<Vec<NodeImage>>, Failure> {
+pub(super) fn images(selected: &[SelectedScenario]) -> Result<Vec<Vec<NodeImage>>, Failure> {
     images_in(&open_store()?, selected)
 }
 
 /// As [`images`], with a given store.
 pub(super) fn images_in(
-    store: &Store,
-    selected: &[Selected],
+    store: &ArtifactStore,
+    selected: &[SelectedScenario],
 ) -> Result<Vec<Vec<NodeImage>>, Failure> {
-    let suited = |one: &Selected| {
+    let suited = |one: &SelectedScenario| {
         if let Some(recorded) = &one.recorded {
             return Ok(recorded.images.clone());
         }
         let images = node_images(store, &one.compiled.plan, &one.compiled.origins)
-            .map_err(|error| Placed::new(error, &one.compiled.origins))
+            .map_err(|error| SpannedArtifactError::new(error, &one.compiled.origins))
             .or_exit(Exit::HostCannot)?;
-        engines::suit(&one.compiled.plan, &images)?;
+        engines::check_images(&one.compiled.plan, &images)?;
         Ok(images)
     };
     selected.iter().map(suited).collect()

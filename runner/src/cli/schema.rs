@@ -14,7 +14,7 @@ use chaosrun_language::schema::SchemaFile;
 ///
 /// In a TOML scenario, the line `#:schema https://…/scenario.schema.json` gives editors completion.
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(super) struct SchemaArgs {
     /// The schema to print; without it, the schemas are listed.
     #[arg(conflicts_with = "write")]
     name: Option<String>,
@@ -24,7 +24,7 @@ pub(super) struct Args {
 }
 
 #[derive(Debug, Error, Diagnostic)]
-enum SchemaError {
+enum SchemaCommandError {
     #[error("there is no schema `{name}`")]
     #[diagnostic(code(chaosrun::schema::unknown), help("{help}"))]
     Unknown { name: String, help: String },
@@ -43,11 +43,11 @@ fn all() -> impl Iterator<Item = &'static SchemaFile> {
     OF_THE_LANGUAGE.iter().chain(OF_REPORTS)
 }
 
-impl Args {
+impl SchemaArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         match (&self.name, &self.write) {
-            (Some(name), _) => one(name).or_exit(Exit::Usage)?,
-            (None, Some(folder)) => write_all(folder).or_exit(Exit::Usage)?,
+            (Some(name), _) => print_schema(name).or_exit(Exit::Usage)?,
+            (None, Some(dir)) => write_all(dir).or_exit(Exit::Usage)?,
             (None, None) => list(),
         }
         Ok(Exit::Passed)
@@ -59,12 +59,12 @@ fn list() {
     print(&lines.collect::<String>());
 }
 
-fn one(name: &str) -> Result<(), SchemaError> {
+fn print_schema(name: &str) -> Result<(), SchemaCommandError> {
     let schema = all().find(|schema| schema.name == name);
     let schema = schema.ok_or_else(|| {
         let names = || all().map(|schema| schema.name);
         let help = suggest::did_you_mean(name, names());
-        SchemaError::Unknown {
+        SchemaCommandError::Unknown {
             name: clipped(name, 60),
             help: help.unwrap_or_else(|| format!("it is one of {}", suggest::one_of(names()))),
         }
@@ -73,12 +73,12 @@ fn one(name: &str) -> Result<(), SchemaError> {
     Ok(())
 }
 
-fn write_all(folder: &std::path::Path) -> Result<(), SchemaError> {
+fn write_all(dir: &std::path::Path) -> Result<(), SchemaCommandError> {
     for schema in all() {
-        let path = folder.join(schema.file);
+        let path = dir.join(schema.file);
         let written =
-            std::fs::create_dir_all(folder).and_then(|()| std::fs::write(&path, schema.text()));
-        written.map_err(|source| SchemaError::Write { path, source })?;
+            std::fs::create_dir_all(dir).and_then(|()| std::fs::write(&path, schema.text()));
+        written.map_err(|source| SchemaCommandError::Write { path, source })?;
     }
     Ok(())
 }
@@ -89,7 +89,7 @@ mod tests {
 
     use super::all;
 
-    fn folder() -> PathBuf {
+    fn schema_dir() -> PathBuf {
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../schemas")
     }
 
@@ -98,7 +98,7 @@ mod tests {
     fn checked_in_schemas_are_up_to_date() {
         let write = std::env::var_os("CHAOSRUN_WRITE_SCHEMAS").is_some();
         for schema in all() {
-            let path = folder().join(schema.file);
+            let path = schema_dir().join(schema.file);
             let text = schema.text();
             if write {
                 std::fs::write(&path, &text).expect("the folder of schemas can be written to");
@@ -113,8 +113,8 @@ mod tests {
     }
 
     #[test]
-    fn no_file_in_the_folder_is_unknown() {
-        let entries = std::fs::read_dir(folder()).expect("the folder of schemas is there");
+    fn the_schema_directory_has_no_unknown_file() {
+        let entries = std::fs::read_dir(schema_dir()).expect("the folder of schemas is there");
         for entry in entries {
             let name = entry.expect("it can be listed").file_name();
             let name = name.to_string_lossy();

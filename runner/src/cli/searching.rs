@@ -11,10 +11,10 @@ use crate::explore::search::Search;
 use crate::outcome::text::short_line;
 use crate::outcome::time::counted;
 use crate::plan::Plan;
-use crate::plan::model::Explore;
+use crate::plan::model::ExploreSpec;
 
 /// How often a line is printed where there is no terminal.
-const LINES: Duration = Duration::from_secs(15);
+const LINE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The host's clock, which may end a search.
 pub(super) struct Stopwatch {
@@ -36,7 +36,7 @@ impl Stopwatch {
 }
 
 /// The bar of a search, or its lines.
-pub(super) struct Shown {
+pub(super) struct SearchProgress {
     name: String,
     bar: Option<ProgressBar>,
     began: Instant,
@@ -45,8 +45,8 @@ pub(super) struct Shown {
     said: Cell<Duration>,
 }
 
-impl Shown {
-    pub fn new(plan: &Plan, explore: &Explore, search: &Search) -> Self {
+impl SearchProgress {
+    pub fn new(plan: &Plan, explore: &ExploreSpec, search: &Search) -> Self {
         let name = match plan.variant.as_str() {
             "" => plan.name.clone(),
             variant => format!("{}[{variant}]", plan.name),
@@ -87,7 +87,7 @@ impl Shown {
                 bar.set_position(search.rounds.len() as u64);
                 bar.set_message(line);
             }
-            None if elapsed >= self.said.get() + LINES => {
+            None if elapsed >= self.said.get() + LINE_INTERVAL => {
                 self.said.set(elapsed);
                 let rounds = counted(search.rounds.len() as u64, "round", "rounds");
                 say(&format!(
@@ -122,8 +122,8 @@ fn line(search: &Search, before: u64, elapsed: Duration) -> String {
     let best = search.arms.0.iter().max_by_key(|(_, tried)| {
         (tried.new + 10 * tried.failed) * 1_000_000 / tried.branches.max(1)
     });
-    let best = best.map_or(String::new(), |(arm, _)| {
-        format!(", best by {}", arm.name())
+    let best = best.map_or(String::new(), |(strategy, _)| {
+        format!(", best by {}", strategy.name())
     });
     format!(
         "{} ({}.{} a second), {} ({} % of ends are new), {}{best}",
@@ -131,7 +131,7 @@ fn line(search: &Search, before: u64, elapsed: Duration) -> String {
         speed / 10,
         speed % 10,
         counted(search.corpus.cells() as u64, "state", "states"),
-        search.corpus.news_per_mille().div_ceil(10),
+        search.corpus.novelty_per_mille().div_ceil(10),
         counted(search.found.len() as u64, "finding", "findings"),
     )
 }

@@ -4,21 +4,21 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use super::progress::say;
-use crate::filter::Seeds;
-use crate::outcome::model::Report;
+use crate::filter::SeedRange;
+use crate::outcome::model::RunReport;
 use crate::plan::Plan;
-use crate::plan::property::Check;
-use crate::run::{End, Outcome};
+use crate::plan::property::PropertyCheck;
+use crate::run::{RunEndReason, RunOutcome};
 
 /// The value of `--seeds`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SeedsArg {
-    pub seeds: Seeds,
+    pub seeds: SeedRange,
     is_range: bool,
 }
 
 impl FromStr for SeedsArg {
-    type Err = <Seeds as FromStr>::Err;
+    type Err = <SeedRange as FromStr>::Err;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let (seeds, is_range) = (text.parse()?, text.contains(".."));
@@ -42,8 +42,8 @@ impl SeedsArg {
 ///
 /// State hashes and exact times would not do. They differ as soon as a guest's kernel has other random
 /// bytes and lays out memory differently, even if no program behaves differently.
-pub(super) fn behaviour(plan: &Plan, outcome: &Outcome) -> Option<blake3::Hash> {
-    if matches!(outcome.end, End::Stopped(_)) {
+pub(super) fn behavior_digest(plan: &Plan, outcome: &RunOutcome) -> Option<blake3::Hash> {
+    if matches!(outcome.end, RunEndReason::Stopped(_)) {
         return None;
     }
     let mut hasher = blake3::Hasher::new();
@@ -60,7 +60,7 @@ pub(super) fn behaviour(plan: &Plan, outcome: &Outcome) -> Option<blake3::Hash> 
     let has_history = plan.properties.iter().any(|property| {
         matches!(
             property.check,
-            Check::Linearizable { .. } | Check::AppendList { .. }
+            PropertyCheck::Linearizable { .. } | PropertyCheck::AppendList { .. }
         )
     });
     if has_history || !outcome.events_dropped.is_empty() {
@@ -71,15 +71,15 @@ pub(super) fn behaviour(plan: &Plan, outcome: &Outcome) -> Option<blake3::Hash> 
 }
 
 /// Notes in each report that repeats an earlier one which seed that was, and warns once.
-/// `behaviours` has the result of [`behaviour`] for each report.
-pub(super) fn note_repeats(reports: &mut [Report], behaviours: &[Option<blake3::Hash>]) {
+/// `behaviours` has the result of [`behavior_digest`] for each report.
+pub(super) fn note_repeats(reports: &mut [RunReport], digests: &[Option<blake3::Hash>]) {
     let mut first_seeds = BTreeMap::new();
     let mut repeats = 0;
-    for (report, behaviour) in reports.iter_mut().zip(behaviours) {
-        let Some(behaviour) = behaviour else { continue };
+    for (report, digest) in reports.iter_mut().zip(digests) {
+        let Some(digest) = digest else { continue };
         let seed = &report.run.seed;
         let first = first_seeds
-            .entry(*behaviour.as_bytes())
+            .entry(*digest.as_bytes())
             .or_insert_with(|| seed.clone());
         if first != seed {
             repeats += 1;

@@ -9,58 +9,58 @@ use std::time::Duration;
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 use super::artifact::open_store;
-use super::findings::Finding;
+use super::findings::FindingCandidate;
 use super::interrupt;
 use super::progress::{say, show};
-use super::recompile::{derived, is_copy};
-use super::recorded::Quiet;
-use crate::artifact::Store;
-use crate::explore::burst::Burst;
-use crate::explore::ground::{Source, Trouble};
-use crate::explore::minimize::{First, Smallest, minimize};
-use crate::explore::trials::{Trial, Trials, is_inconclusive};
-use crate::explore::written::{Difference, Step};
+use super::recompile::{compile_derived, is_copy};
+use super::recorded::SilentObserver;
+use crate::artifact::ArtifactStore;
+use crate::explore::burst::CrashBurst;
+use crate::explore::ground::{ClusterSpec, ExecutorError};
+use crate::explore::minimize::{BatchOutcome, Minimized, minimize};
+use crate::explore::reproducer::{Reproducer, ScheduledFault};
+use crate::explore::trials::{TrialExecutor, TrialRequest, is_inconclusive};
 use crate::outcome::text::short_line;
 use crate::outcome::time::counted;
 use crate::plan::Plan;
 use crate::plan::kernel::KernelName;
-use crate::plan::model::Engine;
-use crate::property::Judgement;
-use crate::run::Outcome;
-use crate::run::campaign::{Leg, Task, campaign};
+use crate::plan::model::EngineSetting;
+use crate::property::CheckResult;
+use crate::run::RunOutcome;
+use crate::run::batch::{RunRange, RunTask, run_batch};
 
 /// A try may go on for so much longer after its last fault than the run in which the property failed, in
 /// nanoseconds.
-const LONGER_NS: u64 = 1_000_000_000;
+const EXTRA_TIME_NS: u64 = 1_000_000_000;
 /// How many instructions may be executed for trying, so that it ends within a minute. Where one run takes
-/// much of that, it is as many as `RUNS` of them take.
-const INSTRUCTIONS: u64 = 12_000_000_000;
-const RUNS: u64 = 60;
+/// much of that, it is as many as `BUDGET_RUNS` of them take.
+const INSTRUCTION_BUDGET: u64 = 12_000_000_000;
+const BUDGET_RUNS: u64 = 60;
 /// Without how many nodes it is tried at most, by up to two whole runs each.
-const NODES: usize = 8;
+const MAX_NODES_TRIED: usize = 8;
 
-impl Finding<'_> {
+impl FindingCandidate<'_> {
     /// The smallest difference that shows it; none if it is not shown by faults that are written out.
-    pub(super) fn smallest(&self, folder: &Path, drawn: &Difference) -> Option<Smallest> {
+    pub(super) fn minimize_faults(&self, dir: &Path, drawn: &Reproducer) -> Option<Minimized> {
         let plan = &self.sweep.selected.compiled.plan;
         let mut nodes = plan.nodes.iter();
-        if nodes.any(|node| node.engine == Engine::Kvm) {
+        if nodes.any(|node| node.engine == EngineSetting::Kvm) {
             self.say_left("runs with nodes on the host's KVM can't be forked exactly");
             return None;
         }
-        let (_, outcome) = self.outcome(folder, drawn)?;
-        let judgement = Judgement::violated(&outcome.judgements, &self.property)?;
-        let moment = judgement.moment.as_ref();
+        let (_, outcome) = self.outcome(dir, drawn)?;
+        let result = CheckResult::violated(&outcome.judgements, &self.property)?;
+        let node_id = result.moment.as_ref();
         let ready_ns = outcome.ready_ns?;
-        let at_ns = moment.map_or(outcome.end_ns, |moment| moment.vtime_ns);
+        let at_ns = node_id.map_or(outcome.end_ns, |node_id| node_id.vtime_ns);
         let at_ns = at_ns.checked_sub(ready_ns)?;
-        let mut steps = Step::of(&outcome);
+        let mut steps = ScheduledFault::from_outcome(&outcome);
         steps.retain(|step| step.at_ns <= at_ns);
         let last_ns = steps.last().map(|step| step.at_ns);
         // What fails when all is quiet may need all of the time until then, and behind it.
-        let behind_ns = last_ns
+        let tail_ns = last_ns
             .filter(|_| at_ns < plan.faults.quiet_from_ns)
-            .map(|last_ns| (at_ns - last_ns) + (at_ns - last_ns) / 4 + LONGER_NS);
+            .map(|last_ns| (at_ns - last_ns) + (at_ns - last_ns) / 4 + EXTRA_TIME_NS);
         let mut from = drawn.clone();
         if !steps.is_empty() {
             from.faults = Some(steps);
@@ -71,18 +71,18 @@ impl Finding<'_> {
         } else if from.decisions.is_empty() && from.redraws.is_empty() {
             return None;
         }
-        let burst = behind_ns.and_then(|_| Burst::of(from.faults.as_ref()?, at_ns));
-        let burst = burst.map(|burst| burst.among(&outcome.events, ready_ns));
-        let minimized = self.minimize(folder, from, at_ns, behind_ns, burst);
+        let burst = tail_ns.and_then(|_| CrashBurst::before_failure(from.faults.as_ref()?, at_ns));
+        let burst = burst.map(|burst| burst.with_events(&outcome.events, ready_ns));
+        let minimized = self.run_passes(dir, from, at_ns, tail_ns, burst);
         if interrupt::is_set() {
             // What was cut short shows nothing, and is no reason to believe that a fault is needed.
             return None;
         }
-        let smallest = minimized.unwrap_or_else(|trouble| {
-            self.say_left(&trouble.to_string());
+        let smallest = minimized.unwrap_or_else(|error| {
+            self.say_left(&error.to_string());
             None
         })?;
-        let changed = |one: &Difference| one.decisions.len() + one.redraws.len();
+        let changed = |one: &Reproducer| one.decisions.len() + one.redraws.len();
         let claim = match &smallest.difference.faults {
             Some(_) => smallest.claim(),
             None => {
@@ -110,20 +110,20 @@ impl Finding<'_> {
     }
 
     /// Does without the nodes that nothing names and the failure does not need.
-    pub(super) fn leave_nodes_out(&self, folder: &Path, smallest: &mut Smallest) {
+    pub(super) fn remove_nodes(&self, dir: &Path, minimized: &mut Minimized) {
         if !self.can_build_images() {
             return;
         }
-        let fails = |difference: &Difference| {
-            let (plan, outcome) = self.outcome(folder, difference)?;
+        let fails = |reproducer: &Reproducer| {
+            let (plan, outcome) = self.outcome(dir, reproducer)?;
             let is_decided = !is_inconclusive(&outcome.judgements, &self.property);
             (outcome.violates(&plan, &self.property)).filter(|_| is_decided)
         };
-        for node in self.sweep.images.iter().rev().take(NODES) {
-            let mut fewer = smallest.difference.clone();
+        for node in self.sweep.images.iter().rev().take(MAX_NODES_TRIED) {
+            let mut fewer = minimized.difference.clone();
             fewer.left_out.insert(0, node.node.clone());
             // What fails even so does since the node is missing, which is another failure.
-            let undisturbed = Difference {
+            let undisturbed = Reproducer {
                 faults: Some(Vec::new()),
                 decisions: Vec::new(),
                 redraws: Vec::new(),
@@ -138,19 +138,22 @@ impl Finding<'_> {
                     short_line(&self.property),
                     node.node
                 ));
-                smallest.difference = fewer;
+                minimized.difference = fewer;
             }
         }
-        if smallest.complete && !smallest.difference.left_out.is_empty() {
+        if minimized.complete && !minimized.difference.left_out.is_empty() {
             // The removals so far were tried on the whole cluster.
-            let Ok(()) = smallest.confirm::<Infallible>(|candidates| {
+            let Ok(()) = minimized.confirm::<Infallible>(|candidates| {
                 let mut in_doubt = false;
                 let found = candidates.iter().position(|candidate| {
                     let result = (!interrupt::is_set()).then(|| fails(candidate)).flatten();
                     in_doubt |= result.is_none();
                     result == Some(true)
                 });
-                Ok((found.map_or(First::None, First::Shows), in_doubt))
+                Ok((
+                    found.map_or(BatchOutcome::None, BatchOutcome::Shows),
+                    in_doubt,
+                ))
             });
         }
     }
@@ -159,7 +162,7 @@ impl Finding<'_> {
     /// takes the project, and kernels that need not be fetched.
     fn can_build_images(&self) -> bool {
         let selected = self.sweep.selected;
-        let has_kernels = |store: Store| {
+        let has_kernels = |store: ArtifactStore| {
             let mut kernels = selected.compiled.plan.nodes.iter().map(|node| &node.kernel);
             kernels.all(|kernel| {
                 let cached = store.cached_kernel(&kernel.artifact(), kernel.image.hash());
@@ -170,13 +173,13 @@ impl Finding<'_> {
     }
 
     /// Its plan, and what comes of a run of that from power-on; none if its scenario has mistakes.
-    fn outcome(&self, folder: &Path, difference: &Difference) -> Option<(Plan, Outcome)> {
-        let text = self.text(folder, difference, None);
-        let compiled = derived(&self.sweep.selected.compiled, folder, &text)?;
+    fn outcome(&self, dir: &Path, reproducer: &Reproducer) -> Option<(Plan, RunOutcome)> {
+        let text = self.text(dir, reproducer, None);
+        let compiled = compile_derived(&self.sweep.selected.compiled, dir, &text)?;
         let (images, mut plan) = (self.images(&compiled).ok()?, compiled.plan);
         plan.run.stop_on_failure = true;
-        let tape = crate::run::tape(&plan, difference.seed);
-        let task = Task {
+        let tape = crate::run::tape(&plan, reproducer.seed);
+        let task = RunTask {
             plan: &plan,
             images: &images,
             tape: &tape,
@@ -184,26 +187,28 @@ impl Finding<'_> {
             captures: None,
             boots: self.sweep.boots,
             jumps: None,
-            leg: Leg::Whole,
+            leg: RunRange::Whole,
         };
-        let outcomes = campaign(&[task], self.sweep.jobs, &Quiet, &|_, outcome| outcome);
+        let outcomes = run_batch(&[task], self.sweep.jobs, &SilentObserver, &|_, outcome| {
+            outcome
+        });
         let outcome = outcomes.into_iter().next()??.ok()?;
         Some((plan, outcome))
     }
 
-    fn minimize(
+    fn run_passes(
         &self,
-        folder: &Path,
-        from: Difference,
+        dir: &Path,
+        from: Reproducer,
         at_ns: u64,
-        behind_ns: Option<u64>,
-        burst: Option<Burst>,
-    ) -> Result<Option<Smallest>, Trouble> {
-        let Some(first) = self.trial(folder, &from, behind_ns) else {
+        tail_ns: Option<u64>,
+        burst: Option<CrashBurst>,
+    ) -> Result<Option<Minimized>, ExecutorError> {
+        let Some(first) = self.trial(dir, &from, tail_ns) else {
             self.say_left("the scenario or what its nodes boot has changed meanwhile");
             return Ok(None);
         };
-        let source = Source {
+        let source = ClusterSpec {
             plan: &first.plan,
             images: self.sweep.images,
             tape: &first.tape,
@@ -212,83 +217,84 @@ impl Finding<'_> {
             ready: self.sweep.ready,
         };
         let stop = || interrupt::is_set().then(|| "interrupted".to_owned());
-        let Ok(mut trials) = Trials::new(source, self.sweep.jobs, &stop)? else {
+        let Ok(mut trials) = TrialExecutor::new(source, self.sweep.jobs, &stop)? else {
             self.say_left("a run that ends at its first failure ends before all nodes are ready");
             return Ok(None);
         };
-        let reducing = Reducing::new(&self.property);
-        let (mut spent, mut tried, mut most) = (0, 0, 0);
-        let mut shows = |some: &[Difference], behind_ns, budgets: u64| -> Result<_, Trouble> {
-            if spent > budgets * most {
-                return Ok((First::Unknown, false));
-            }
-            reducing.try_with(some[0].faults.as_ref().map_or(0, Vec::len), tried);
-            let trials_of = some.iter().map(|one| self.trial(folder, one, behind_ns));
-            let first = trials.first(&trials_of.collect::<Vec<_>>(), &self.property, &stop)?;
-            if tried == 0 {
-                // This one has all of the faults.
-                most = INSTRUCTIONS.max(RUNS * first.instructions);
-            }
-            spent += first.instructions;
-            tried += some.len();
-            Ok((
-                first.found.map_or(First::None, First::Shows),
-                first.in_doubt,
-            ))
-        };
-        let mut smallest = minimize(from, behind_ns.is_some(), &mut |some| {
-            Ok::<_, Trouble>(shows(some, behind_ns, 1)?.0)
+        let reducing = MinimizeProgress::new(&self.property);
+        let (mut spent, mut tried, mut budget) = (0, 0, 0);
+        let mut reproduces =
+            |batch: &[Reproducer], tail_ns, budgets: u64| -> Result<_, ExecutorError> {
+                if spent > budgets * budget {
+                    return Ok((BatchOutcome::Unknown, false));
+                }
+                reducing.try_with(batch[0].faults.as_ref().map_or(0, Vec::len), tried);
+                let trials_of = batch.iter().map(|one| self.trial(dir, one, tail_ns));
+                let first = trials.first(&trials_of.collect::<Vec<_>>(), &self.property, &stop)?;
+                if tried == 0 {
+                    // This one has all of the faults.
+                    budget = INSTRUCTION_BUDGET.max(BUDGET_RUNS * first.instructions);
+                }
+                spent += first.instructions;
+                tried += batch.len();
+                Ok((
+                    first.found.map_or(BatchOutcome::None, BatchOutcome::Shows),
+                    first.in_doubt,
+                ))
+            };
+        let mut minimized = minimize(from, tail_ns.is_some(), &mut |batch| {
+            Ok::<_, ExecutorError>(reproduces(batch, tail_ns, 1)?.0)
         })?;
-        if let (Some(smallest), Some(burst)) = (&mut smallest, burst) {
-            let behind_ns = Some((at_ns - burst.last_ns()) * 3 / 2 + LONGER_NS / 10);
+        if let (Some(minimized), Some(burst)) = (&mut minimized, burst) {
+            let tail_ns = Some((at_ns - burst.last_ns()) * 3 / 2 + EXTRA_TIME_NS / 10);
             // It has as much again as what was tried so far.
-            burst.reduce(&self.drawn(), smallest, &mut |some| {
-                Ok::<_, Trouble>(shows(some, behind_ns, 2)?.0)
+            burst.reduce(&self.drawn(), minimized, &mut |batch| {
+                Ok::<_, ExecutorError>(reproduces(batch, tail_ns, 2)?.0)
             })?;
         }
-        if let Some(smallest) = &mut smallest {
+        if let Some(minimized) = &mut minimized {
             // These runs are not cut short, and have a budget of their own.
-            smallest.confirm(|some| shows(some, None, 3))?;
+            minimized.confirm(|batch| reproduces(batch, None, 3))?;
         }
         drop(reducing);
-        if smallest.is_none() && !interrupt::is_set() {
+        if minimized.is_none() && !interrupt::is_set() {
             self.say_left("one run with only these faults, at fixed times, did not fail");
         }
-        Ok(smallest)
+        Ok(minimized)
     }
 
     /// A scenario with a difference; none if it can't be run like the others.
     fn trial(
         &self,
-        folder: &Path,
-        difference: &Difference,
-        behind_ns: Option<u64>,
-    ) -> Option<Trial> {
+        dir: &Path,
+        reproducer: &Reproducer,
+        tail_ns: Option<u64>,
+    ) -> Option<TrialRequest> {
         let own = &self.sweep.selected.compiled.plan;
-        let text = self.text(folder, difference, None);
-        let mut plan = derived(&self.sweep.selected.compiled, folder, &text)?.plan;
+        let text = self.text(dir, reproducer, None);
+        let mut plan = compile_derived(&self.sweep.selected.compiled, dir, &text)?.plan;
         // They boot the same, so that nothing has to be built.
         if plan.nodes != own.nodes || plan.guests != own.guests {
             return None;
         }
         plan.run.stop_on_failure = true;
-        let last = difference.faults.as_ref().and_then(|steps| steps.last());
+        let last = reproducer.faults.as_ref().and_then(|steps| steps.last());
         // A cue may come later than it is expected.
         let last_ns = last.map_or(0, |step| {
             step.at_ns + step.cue.as_ref().map_or(0, |_| step.at_ns / 2)
         });
-        Some(Trial {
-            tape: crate::run::tape(&plan, difference.seed),
+        Some(TrialRequest {
+            tape: crate::run::tape(&plan, reproducer.seed),
             plan,
-            most_ns: behind_ns.map_or(u64::MAX, |behind_ns| behind_ns + last_ns),
+            most_ns: tail_ns.map_or(u64::MAX, |tail_ns| tail_ns + last_ns),
         })
     }
 }
 
 /// What is seen while faults are taken away.
-struct Reducing(Option<ProgressBar>);
+struct MinimizeProgress(Option<ProgressBar>);
 
-impl Reducing {
+impl MinimizeProgress {
     fn new(property: &str) -> Self {
         let title = format!("minimizing the faults of `{}`", short_line(property));
         let bar = std::io::stderr().is_terminal().then(|| {
@@ -320,7 +326,7 @@ impl Reducing {
     }
 }
 
-impl Drop for Reducing {
+impl Drop for MinimizeProgress {
     fn drop(&mut self) {
         if let Some(bar) = &self.0 {
             bar.finish_and_clear();

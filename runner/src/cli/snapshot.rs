@@ -9,33 +9,33 @@ use miette::Diagnostic;
 use thiserror::Error;
 
 use super::boots::BootMode;
-use super::guest::GuestArgs;
-use super::inputs::Bundler;
+use super::guest::MachineArgs;
+use super::inputs::ImageBundler;
 use super::progress::say;
-use super::recorded::was_ended;
-use super::reproduce::{facts, followed, run_one};
-use super::run::{Options, images};
-use super::sweep::Selected;
+use super::recorded::was_stopped;
+use super::reproduce::{check_prefix, print_facts, run_one};
+use super::run::{CommonRunArgs, images};
+use super::sweep::SelectedScenario;
 use super::{Exit, Failure, OrExit, boot, engines, files, print, units};
 use crate::artifact::node_image::NodeImage;
-use crate::filter::Selection;
+use crate::filter::SelectionArgs;
 use crate::outcome::text::shell_line;
 use crate::outcome::time::human_duration;
 use crate::plan::Plan;
-use crate::recording::{FileError, KeptMachine, Origin, Snapshot};
-use crate::run::campaign::{Leg, Task};
-use crate::run::{End, Halt, Kept, Outcome};
-use crate::scenario::source::Language;
+use crate::recording::{MachineSnapshot, RecordingFileError, RunInputs, SnapshotFile};
+use crate::run::batch::{RunRange, RunTask};
+use crate::run::{RunEndReason, RunOutcome, SnapshotRequest, StoredRun};
+use crate::scenario::source::ScenarioSyntax;
 
 /// Keep a run at a moment in a file, from which `chaosrun run --from` goes on.
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(super) struct SnapshotArgs {
     #[command(subcommand)]
-    action: Action,
+    action: SnapshotAction,
 }
 
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+enum SnapshotAction {
     Take(TakeArgs),
     /// Show what is in a snapshot.
     Info {
@@ -73,12 +73,12 @@ struct TakeArgs {
     #[arg(long, value_enum, default_value_t, value_name = "HOW")]
     boot: BootMode,
     #[command(flatten)]
-    selection: Selection,
+    selection: SelectionArgs,
 }
 
 /// There is no snapshot, or it can't be used.
 #[derive(Debug, Error, Diagnostic)]
-enum SnapshotError {
+enum SnapshotUseError {
     #[error("`{}` is a scenario, which says itself what its nodes boot", path.display())]
     #[diagnostic(
         code(chaosrun::snapshot::initrd),
@@ -111,7 +111,10 @@ enum SnapshotError {
     Over { end_ns: u64 },
     #[error("can't write `{}`", path.display())]
     #[diagnostic(code(chaosrun::snapshot::unwritable))]
-    Unwritable { path: PathBuf, source: FileError },
+    Unwritable {
+        path: PathBuf,
+        source: RecordingFileError,
+    },
     #[error("there is no room for the traffic of networks: {0}")]
     #[diagnostic(code(chaosrun::snapshot::traffic))]
     Traffic(std::io::Error),
@@ -120,7 +123,10 @@ enum SnapshotError {
         code(chaosrun::snapshot::unusable),
         help("`chaosrun snapshot take SCENARIO --at 5s -o FILE` makes one")
     )]
-    Unusable { path: PathBuf, source: FileError },
+    Unusable {
+        path: PathBuf,
+        source: RecordingFileError,
+    },
     #[error("`{}` was taken by another build of chaosrun, and its replay ends too early", path.display())]
     #[diagnostic(
         code(chaosrun::snapshot::other_build),
@@ -129,11 +135,11 @@ enum SnapshotError {
     OtherBuild { path: PathBuf },
 }
 
-impl Args {
+impl SnapshotArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         match self.action {
-            Action::Take(args) => args.run(),
-            Action::Info { file, json } => info(&file, json),
+            SnapshotAction::Take(args) => args.run(),
+            SnapshotAction::Info { file, json } => info(&file, json),
         }
     }
 }
@@ -141,21 +147,21 @@ impl Args {
 impl TakeArgs {
     fn run(self) -> Result<Exit, Failure> {
         let path = self.scenario.clone();
-        let is_scenario = Language::of_path(&path).is_some();
-        if !is_scenario && !files::is_folder(&path) {
+        let is_scenario = ScenarioSyntax::of_path(&path).is_some();
+        if !is_scenario && !files::is_directory(&path) {
             return self.take_machine();
         }
-        files::exist(std::slice::from_ref(&path))?;
+        files::check_exist(std::slice::from_ref(&path))?;
         if self.initrd.is_some() {
-            return Err(SnapshotError::Initrd { path }).or_exit(Exit::Usage);
+            return Err(SnapshotUseError::Initrd { path }).or_exit(Exit::Usage);
         }
-        let options = Options::of_one(self.jobs, self.selection.clone());
+        let options = CommonRunArgs::of_one(self.jobs, self.selection.clone());
         let Some(selected) = options.select(std::slice::from_ref(&path))? else {
             return Ok(Exit::InvalidScenario);
         };
         let [one] = &selected[..] else {
             let count = selected.len();
-            return Err(SnapshotError::Several { path, count }).or_exit(Exit::Usage);
+            return Err(SnapshotUseError::Several { path, count }).or_exit(Exit::Usage);
         };
         let images = images(&selected)?;
         self.take(one, &images[0])
@@ -164,28 +170,28 @@ impl TakeArgs {
     fn take_machine(self) -> Result<Exit, Failure> {
         let path = self.scenario;
         if self.selection.narrows() {
-            return Err(SnapshotError::NoScenario { path }).or_exit(Exit::Usage);
+            return Err(SnapshotUseError::NoScenario { path }).or_exit(Exit::Usage);
         }
-        if matches!(KeptMachine::is_one(&path), Ok(true)) {
-            return Err(SnapshotError::Machine { path }).or_exit(Exit::Usage);
+        if matches!(MachineSnapshot::has_magic(&path), Ok(true)) {
+            return Err(SnapshotUseError::Machine { path }).or_exit(Exit::Usage);
         }
-        let guest = GuestArgs::of(path.display().to_string(), self.initrd, self.seed);
-        boot::Args::keeping(guest, self.at, self.output, self.boot).run()
+        let guest = MachineArgs::of(path.display().to_string(), self.initrd, self.seed);
+        boot::BootArgs::for_snapshot(guest, self.at, self.output, self.boot).run()
     }
 
-    fn take(&self, one: &Selected, images: &[NodeImage]) -> Result<Exit, Failure> {
+    fn take(&self, one: &SelectedScenario, images: &[NodeImage]) -> Result<Exit, Failure> {
         let plan = &one.compiled.plan;
         let tape = crate::run::tape(plan, self.seed.unwrap_or(plan.run.seed_first));
         let (outcome, kept) = run_to(self.at, plan, images, &tape, self.jobs, self.boot)?;
         let Some(kept) = kept else {
-            if let End::Stopped(why) = outcome.end {
+            if let RunEndReason::Stopped(why) = outcome.end {
                 print(&format!("{}: ended before its time: {why}\n", plan.name));
                 return Ok(Exit::Inconclusive);
             }
             let end_ns = outcome.end_ns;
-            return Err(SnapshotError::Over { end_ns }).or_exit(Exit::Usage);
+            return Err(SnapshotUseError::Over { end_ns }).or_exit(Exit::Usage);
         };
-        let origin = Origin {
+        let origin = RunInputs {
             file: &one.file.display().to_string(),
             plan,
             origins: &one.compiled.origins,
@@ -193,11 +199,12 @@ impl TakeArgs {
             tape: &tape,
         };
         let path = &self.output;
-        let written = Snapshot::new(origin, &one.hash, &outcome, &kept).and_then(|mut snapshot| {
-            Bundler::new(one, images).embed(&mut snapshot.recording);
-            snapshot.write(path)
-        });
-        let failed = |source| SnapshotError::Unwritable {
+        let written =
+            SnapshotFile::new(origin, &one.hash, &outcome, &kept).and_then(|mut snapshot| {
+                ImageBundler::new(one, images).embed(&mut snapshot.recording);
+                snapshot.write(path)
+            });
+        let failed = |source| SnapshotUseError::Unwritable {
             path: path.clone(),
             source,
         };
@@ -217,44 +224,46 @@ fn run_to(
     tape: &Tape,
     jobs: Option<NonZeroUsize>,
     boot: BootMode,
-) -> Result<(Outcome, Option<Kept>), Failure> {
-    let boots = boot.boots()?;
-    let traffic = tempfile::tempdir().map_err(SnapshotError::Traffic);
+) -> Result<(RunOutcome, Option<StoredRun>), Failure> {
+    let boots = boot.boot_cache()?;
+    let traffic = tempfile::tempdir().map_err(SnapshotUseError::Traffic);
     let traffic = traffic.or_exit(Exit::HostCannot)?;
-    let halt = Halt {
+    let halt = SnapshotRequest {
         at_ns,
         kept: Mutex::new(None),
     };
-    let task = Task {
+    let task = RunTask {
         plan,
         images,
         tape,
-        engine_options: engines::StoppingArgs::default().options(),
+        engine_options: engines::EngineArgs::default().options(),
         captures: Some(traffic.path()),
         boots: &boots,
         jumps: None,
-        leg: Leg::To(&halt),
+        leg: RunRange::To(&halt),
     };
     let outcome = run_one(task, jobs)?;
     Ok((outcome, halt.kept.into_inner().unwrap_or_default()))
 }
 
-pub(super) fn read(path: &Path) -> Result<Snapshot, Failure> {
-    let unusable = |source| SnapshotError::Unusable {
+pub(super) fn read(path: &Path) -> Result<SnapshotFile, Failure> {
+    let unusable = |source| SnapshotUseError::Unusable {
         path: path.to_owned(),
         source,
     };
-    Snapshot::read(path).map_err(unusable).or_exit(Exit::Usage)
+    SnapshotFile::read(path)
+        .map_err(unusable)
+        .or_exit(Exit::Usage)
 }
 
 fn info(file: &Path, json: bool) -> Result<Exit, Failure> {
-    let unusable = |source| SnapshotError::Unusable {
+    let unusable = |source| SnapshotUseError::Unusable {
         path: file.to_owned(),
         source,
     };
-    let machine = KeptMachine::read(file).map_err(unusable);
+    let machine = MachineSnapshot::read(file).map_err(unusable);
     if let Some(kept) = machine.or_exit(Exit::Usage)? {
-        return Ok(info_of_machine(&kept, json));
+        return Ok(print_machine_info(&kept, json));
     }
     let snapshot = read(file)?;
     if json {
@@ -262,7 +271,7 @@ fn info(file: &Path, json: bool) -> Result<Exit, Failure> {
         print(&(json + "\n"));
         return Ok(Exit::Passed);
     }
-    facts(&snapshot.recording, "at");
+    print_facts(&snapshot.recording, "at");
     let usable = match snapshot.is_of_this_build() {
         true => "this one",
         false => "another one; the state is restored by replay",
@@ -277,7 +286,7 @@ fn info(file: &Path, json: bool) -> Result<Exit, Failure> {
 }
 
 /// Shows a single machine that `chaosrun boot` kept.
-fn info_of_machine(kept: &KeptMachine, json: bool) -> Exit {
+fn print_machine_info(kept: &MachineSnapshot, json: bool) -> Exit {
     if json {
         let json = serde_json::to_string_pretty(kept).unwrap_or_default();
         print(&(json + "\n"));
@@ -287,7 +296,7 @@ fn info_of_machine(kept: &KeptMachine, json: bool) -> Exit {
         ("machine", kept.hardware.title()),
         ("at", human_duration(kept.at_ns)),
         ("model", kept.model.to_string()),
-        ("build", build(kept).to_owned()),
+        ("build", describe_build(kept).to_owned()),
         ("state", format!("{} KiB", kept.size().div_ceil(1024))),
     ];
     for (what, value) in lines {
@@ -297,7 +306,7 @@ fn info_of_machine(kept: &KeptMachine, json: bool) -> Exit {
 }
 
 /// Which build saved a machine.
-fn build(kept: &KeptMachine) -> &'static str {
+fn describe_build(kept: &MachineSnapshot) -> &'static str {
     match (kept.is_of_this_build(), kept.can_resume()) {
         (true, _) => "this one",
         (false, true) => "another one",
@@ -312,14 +321,14 @@ fn build(kept: &KeptMachine) -> &'static str {
 /// It is no snapshot, what its nodes booted is not available, or the replay differs.
 pub(super) fn open(
     path: &Path,
-    options: &Options,
-) -> Result<Option<(Snapshot, Selected)>, Failure> {
+    options: &CommonRunArgs,
+) -> Result<Option<(SnapshotFile, SelectedScenario)>, Failure> {
     let owned = || path.to_owned();
-    if let Ok(true) = KeptMachine::is_one(path) {
-        return Err(SnapshotError::Machine { path: owned() }).or_exit(Exit::Usage);
+    if let Ok(true) = MachineSnapshot::has_magic(path) {
+        return Err(SnapshotUseError::Machine { path: owned() }).or_exit(Exit::Usage);
     }
     let mut snapshot = read(path)?;
-    let selected = Selected::of_snapshot(path, &snapshot)?;
+    let selected = SelectedScenario::from_snapshot(path, &snapshot)?;
     if snapshot.is_of_this_build() && !snapshot.kept.is_empty() {
         return Ok(Some((snapshot, selected)));
     }
@@ -338,14 +347,14 @@ pub(super) fn open(
         jobs,
         options.boot,
     )?;
-    followed(recording, &outcome)?;
+    check_prefix(recording, &outcome)?;
     let Some(kept) = kept else {
-        return match was_ended(&outcome) {
+        return match was_stopped(&outcome) {
             true => Ok(None),
-            false => Err(SnapshotError::OtherBuild { path: owned() }).or_exit(Exit::HostCannot),
+            false => Err(SnapshotUseError::OtherBuild { path: owned() }).or_exit(Exit::HostCannot),
         };
     };
-    let unusable = |error: std::io::Error| SnapshotError::Unusable {
+    let unusable = |error: std::io::Error| SnapshotUseError::Unusable {
         path: owned(),
         source: error.into(),
     };

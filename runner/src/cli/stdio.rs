@@ -46,12 +46,12 @@ fn stdout_is_interpreted() -> bool {
 
 /// Copies a guest's console to stdout: byte for byte, or escaped line by line
 /// [where it could act](stdout_is_interpreted).
-pub(super) struct Console {
+pub(super) struct ConsoleWriter {
     /// The unfinished line; `None` if nothing is escaped.
     pending: Option<Vec<u8>>,
 }
 
-impl Console {
+impl ConsoleWriter {
     /// Longer lines are broken, in bytes.
     const MAX_LINE: usize = 64 * 1024;
 

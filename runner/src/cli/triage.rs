@@ -3,37 +3,37 @@
 use std::fs::File;
 use std::io::BufWriter;
 
-use super::debug::begin;
-use super::recorded::{Recorded, was_ended};
+use super::debug::start_session;
+use super::recorded::{RecordingArgs, was_stopped};
 use super::{Exit, Failure, OrExit, print};
-use crate::debug::session::{Session, stack_told};
+use crate::debug::session::{DebugSession, format_stack};
 use crate::outcome::finding::Finding;
-use crate::outcome::model::{Document, Origin, Report, WallClock};
-use crate::outcome::summary::Attachment;
-use crate::plan::Origins;
+use crate::outcome::model::{HostTiming, PropertyOrigin, ReportDocument, RunReport};
+use crate::outcome::summary::ReportAttachment;
+use crate::plan::PlanOrigins;
 use crate::report::events::EventWriter;
 use crate::report::html;
-use crate::report::terminal::Style;
-use crate::report::triage::Triage;
-use crate::run::Outcome;
-use crate::run::report::{Context, report};
+use crate::report::terminal::TerminalStyle;
+use crate::report::triage::TriageReport;
+use crate::run::RunOutcome;
+use crate::run::report::{ReportContext, build_report};
 
 /// Write what is known of a recorded failure as the text of an issue.
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(super) struct TriageArgs {
     #[command(flatten)]
-    recorded: Recorded,
+    recorded: RecordingArgs,
     /// Which property; by default the first that failed.
     #[arg(long, value_name = "NAME")]
     property: Option<String>,
     /// What is written.
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
-    format: Format,
+    format: TriageFormat,
 }
 
 /// What a failure is written as.
 #[derive(Debug, Clone, Copy, Default, clap::ValueEnum)]
-enum Format {
+enum TriageFormat {
     /// For people, and for forges.
     #[default]
     Markdown,
@@ -47,29 +47,29 @@ enum Format {
 #[derive(Debug, thiserror::Error, miette::Diagnostic)]
 #[error("the page can't be written: {0}")]
 #[diagnostic(code(chaosrun::triage::unwritable))]
-struct Unwritable(#[from] std::io::Error);
+struct TriageWriteError(#[from] std::io::Error);
 
 /// Writes the page of a run to stdout. What happened is read from a file there, which is none that stays.
-fn page(mut report: Report, outcome: &Outcome) -> Result<(), Unwritable> {
-    let place = tempfile::tempdir()?;
+fn write_page(mut report: RunReport, outcome: &RunOutcome) -> Result<(), TriageWriteError> {
+    let scratch = tempfile::tempdir()?;
     let name = "events.jsonl";
-    let mut events = EventWriter::new(BufWriter::new(File::create(place.path().join(name))?));
+    let mut events = EventWriter::new(BufWriter::new(File::create(scratch.path().join(name))?));
     outcome
         .events
         .iter()
         .try_for_each(|event| events.write(event))?;
     events.finish()?;
-    report.attachments = vec![Attachment {
+    report.attachments = vec![ReportAttachment {
         name: "events".to_owned(),
         path: name.to_owned(),
         content_type: "application/jsonl".to_owned(),
     }];
-    let document = Document::new(env!("CARGO_PKG_VERSION"), vec![report]);
-    html::write(&document, place.path(), std::io::stdout().lock())?;
+    let document = ReportDocument::new(env!("CARGO_PKG_VERSION"), vec![report]);
+    html::write(&document, scratch.path(), std::io::stdout().lock())?;
     Ok(())
 }
 
-impl Args {
+impl TriageArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let opened = self.recorded.open()?;
         let Some(property) = opened.property(self.property.as_deref()) else {
@@ -77,24 +77,24 @@ impl Args {
             return Ok(Exit::NothingSelected);
         };
         let programs = |guest: &str| opened.program(guest);
-        let mut session = begin(&opened, Style::PLAIN, &programs)?;
+        let mut session = start_session(&opened, TerminalStyle::PLAIN, &programs)?;
         let (recording, seed) = (&opened.recording, opened.recording.tape.seed());
         let reproduce = opened.command("reproduce", &[]);
-        let context = Context {
+        let context = ReportContext {
             scenario_file: recording.file.clone(),
             scenario_hash: String::new(),
             seed,
             command: reproduce.clone(),
-            wall: WallClock::default(),
+            wall: HostTiming::default(),
             replay: Err("the recording was run again instead".to_owned()),
         };
         let outcome = session.outcome();
-        if was_ended(outcome) {
+        if was_stopped(outcome) {
             return Ok(Exit::Inconclusive);
         }
-        let report = report(&recording.plan, &Origins::default(), outcome, &context);
-        if matches!(self.format, Format::Html) {
-            page(report, outcome).or_exit(Exit::HostCannot)?;
+        let report = build_report(&recording.plan, &PlanOrigins::default(), outcome, &context);
+        if matches!(self.format, TriageFormat::Html) {
+            write_page(report, outcome).or_exit(Exit::HostCannot)?;
             return Ok(Exit::Passed);
         }
         let commands = [
@@ -111,10 +111,11 @@ impl Args {
         let finding = findings.find(|finding| finding.property == property);
         let stack = finding.and_then(|finding| stack(&mut session, &report, finding));
         let stack = stack.as_deref();
-        let triage = finding.and_then(|finding| Triage::new(&report, finding, stack, &commands));
+        let triage =
+            finding.and_then(|finding| TriageReport::new(&report, finding, stack, &commands));
         let triage = triage.expect("what failed in a run has a finding in its report");
         match self.format {
-            Format::Json => {
+            TriageFormat::Json => {
                 let json = serde_json::to_string_pretty(&triage).unwrap_or_default();
                 print(&(json + "\n"));
             }
@@ -125,11 +126,16 @@ impl Args {
 }
 
 /// The functions that a program was in when it told of a failure itself.
-fn stack(session: &mut Session<'_>, report: &Report, finding: &Finding) -> Option<String> {
+fn stack(session: &mut DebugSession<'_>, report: &RunReport, finding: &Finding) -> Option<String> {
     let mut properties = report.properties.iter();
-    let told = properties.any(|own| own.name == finding.property && own.origin == Origin::Sdk);
-    let node = finding.moment.node.as_deref().filter(|_| told)?;
-    session.go(finding.moment.vtime_ns).ok()?;
+    let is_sdk_assertion =
+        properties.any(|own| own.name == finding.property && own.origin == PropertyOrigin::Sdk);
+    let node = finding
+        .moment
+        .node
+        .as_deref()
+        .filter(|_| is_sdk_assertion)?;
+    session.seek_to(finding.moment.vtime_ns).ok()?;
     let frames = session.stack(node, None).ok()?;
-    Some(stack_told(&frames))
+    Some(format_stack(&frames))
 }

@@ -108,8 +108,8 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_meaning_is_refused_with_advice() {
-        for (text, said) in [
+    fn invalid_quantities_are_refused_with_advice() {
+        for (text, expected) in [
             ("100", "the unit is missing"),
             ("100kb", "not one of the units ns, us, ms, s, m"),
             ("", "a whole number"),
@@ -120,7 +120,7 @@ mod tests {
             ("0s", "longer than nothing"),
         ] {
             let error = duration(text).unwrap_err();
-            assert!(error.contains(said), "{text}: {error}");
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
 
-use chaosrun_vmm::dlog::{self, Ignore, Reader};
+use chaosrun_vmm::dlog::{self, DlogIgnore, DlogReader};
 use chaosrun_vmm::machine::StateHash;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
@@ -12,24 +12,24 @@ use clap::{Arg, ArgMatches, Command};
 use miette::Diagnostic;
 use thiserror::Error;
 
-use super::boot::{BootError, described, start_log};
+use super::boot::{BootError, describe_end, start_log};
 use super::boots::BootMode;
-use super::divergence;
-use super::files::is_folder;
-use super::guest::{Guest, GuestArgs, exit_of_engine};
-use super::session::{self, End, Limits, Listener, Summary};
+use super::dlog_diff;
+use super::files::is_directory;
+use super::guest::{LoadedGuest, MachineArgs, exit_of_engine};
+use super::session::{self, MachineEnd, MachineLimits, MachineListener, MachineSummary};
 use super::{Exit, Failure, OrExit, interrupt, units, verify_scenario};
-use crate::filter::Selection;
+use crate::filter::SelectionArgs;
 use crate::plan::artifacts::KERNELS;
-use crate::run::compare::{Boot, Difference};
+use crate::run::compare::{MachineRun, MachineRunDifference};
 use crate::run::compare::{push_link, same_link};
-use crate::scenario::source::Language;
+use crate::scenario::source::ScenarioSyntax;
 
 /// Run a scenario, or boot one machine, several times and compare the chains of state hashes.
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(super) struct VerifyArgs {
     #[command(flatten)]
-    guest: GuestArgs,
+    guest: MachineArgs,
     /// How often the machine is booted.
     #[arg(short = 'n', long = "runs", value_name = "N", default_value_t = 10,
           value_parser = clap::value_parser!(u32).range(2..=1_000_000))]
@@ -53,11 +53,11 @@ pub(super) struct Args {
     #[arg(long)]
     restore: bool,
     #[command(flatten)]
-    selection: Selection,
+    selection: SelectionArgs,
 }
 
 /// What can be said of a scenario; all else it says itself.
-const OF_A_SCENARIO: [&str; 12] = [
+const SCENARIO_OPTIONS: [&str; 12] = [
     "no_build",
     "kernel",
     "seed",
@@ -72,26 +72,26 @@ const OF_A_SCENARIO: [&str; 12] = [
     "partition",
 ];
 /// What a single machine has no use for.
-const NOT_OF_A_MACHINE: [&str; 5] = ["jobs", "boot", "restore", "filtersets", "partition"];
+const SCENARIO_ONLY_OPTIONS: [&str; 5] = ["jobs", "boot", "restore", "filtersets", "partition"];
 
 /// Makes sure that no option was given that would have no effect on what is verified.
 ///
 /// # Errors
 /// One was.
-pub(super) fn suits(command: &mut Command, given: &ArgMatches) -> Result<(), clap::Error> {
+pub(super) fn check_options(command: &mut Command, given: &ArgMatches) -> Result<(), clap::Error> {
     let scenario = given
         .get_one::<String>("kernel")
         .is_some_and(|file| is_scenario(Path::new(file)));
-    let is_idle = |option: &&Arg| {
+    let is_unused = |option: &&Arg| {
         let name = option.get_id().as_str();
-        let idle = if scenario {
-            !OF_A_SCENARIO.contains(&name)
+        let unused = if scenario {
+            !SCENARIO_OPTIONS.contains(&name)
         } else {
-            NOT_OF_A_MACHINE.contains(&name)
+            SCENARIO_ONLY_OPTIONS.contains(&name)
         };
-        idle && given.value_source(name) == Some(ValueSource::CommandLine)
+        unused && given.value_source(name) == Some(ValueSource::CommandLine)
     };
-    let Some(option) = command.get_arguments().find(is_idle) else {
+    let Some(option) = command.get_arguments().find(is_unused) else {
         return Ok(());
     };
     let message = if scenario {
@@ -106,12 +106,12 @@ pub(super) fn suits(command: &mut Command, given: &ArgMatches) -> Result<(), cla
 /// wins over a folder of the same name.
 fn is_scenario(file: &Path) -> bool {
     let kernel = file.to_str().is_some_and(|name| KERNELS.contains(&name));
-    Language::of_path(file).is_some() || (!kernel && is_folder(file))
+    ScenarioSyntax::of_path(file).is_some() || (!kernel && is_directory(file))
 }
 
 /// The runs cannot be compared, or differ.
 #[derive(Debug, Error, Diagnostic)]
-enum VerifyError {
+enum VerifyKernelError {
     /// Two runs differ.
     #[error("run {run} is not the same as run 1: {difference}")]
     #[diagnostic(
@@ -137,16 +137,16 @@ enum VerifyError {
 }
 
 /// The run of a machine.
-type Run = Boot<Summary>;
+type KernelRun = MachineRun<MachineSummary>;
 
 /// Collects the hashes of a run, and ends it at the first one that differs from the reference.
-struct Collector<'a> {
-    reference: Option<&'a Run>,
+struct HashCollector<'a> {
+    reference: Option<&'a KernelRun>,
     hashes: Vec<StateHash>,
     console: blake3::Hasher,
 }
 
-impl Listener for Collector<'_> {
+impl MachineListener for HashCollector<'_> {
     fn console(&mut self, bytes: &[u8]) {
         self.console.update(bytes);
     }
@@ -160,7 +160,7 @@ impl Listener for Collector<'_> {
     }
 }
 
-impl Args {
+impl VerifyArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let file = Path::new(&self.guest.kernel);
         if is_scenario(file) {
@@ -174,62 +174,65 @@ impl Args {
             };
             return verify_scenario::verify(file, self.selection, &how);
         }
-        let guest = Guest::load(self.guest)?;
-        let limits = Limits {
+        let guest = LoadedGuest::load(self.guest)?;
+        let limits = MachineLimits {
             until: self.until,
             end: Some(self.limit),
             hash_every: Some(self.hash_every),
         };
         let logs = tempfile::tempdir()
-            .map_err(|source| VerifyError::Temporary { source })
+            .map_err(|source| VerifyKernelError::Temporary { source })
             .or_exit(Exit::HostCannot)?;
         let (first_log, log) = (logs.path().join("first"), logs.path().join("other"));
-        let first = one_run(&guest, &limits, None, &first_log)?;
-        super::print(&line(1, &first));
+        let first = boot_once(&guest, &limits, None, &first_log)?;
+        super::print(&summary_line(1, &first));
         if first.interrupted {
             return Ok(Exit::Inconclusive);
         }
         for number in 2..=self.runs {
-            let run = one_run(&guest, &limits, Some(&first), &log)?;
+            let run = boot_once(&guest, &limits, Some(&first), &log)?;
             if let Some(difference) = first.difference(&run) {
                 // A run that was interrupted is shorter, but so far it was the same.
-                if difference == Difference::Interrupted {
+                if difference == MachineRunDifference::Interrupted {
                     return Ok(Exit::Inconclusive);
                 }
-                let clause = difference.clause(|summary| described(&summary.end));
-                let difference = format!("{clause}{}", detail(&first_log, &log));
-                let error = VerifyError::Differs {
+                let clause = difference.describe(|summary| describe_end(&summary.end));
+                let difference = format!("{clause}{}", log_difference(&first_log, &log));
+                let error = VerifyKernelError::Differs {
                     run: number,
                     difference,
                 };
                 return Err(Failure::new(Exit::Nondeterminism, error));
             }
-            super::print(&line(number, &run));
+            super::print(&summary_line(number, &run));
         }
         super::print(&format!(
             "{} runs are identical in every state hash\n",
             self.runs
         ));
         match first.end.end {
-            End::Stopped(stop @ chaosrun_vmm::machine::Stop::Unimplemented(_)) => Err(
-                Failure::new(Exit::Internal, BootError::Unimplemented { stop }),
-            ),
+            MachineEnd::Stopped(stop @ chaosrun_vmm::machine::MachineStop::Unimplemented(_)) => {
+                Err(Failure::new(
+                    Exit::Internal,
+                    BootError::Unimplemented { stop },
+                ))
+            }
             _ => Ok(Exit::Passed),
         }
     }
 }
 
 /// Boots the guest once, with a determinism log.
-fn one_run(
-    guest: &Guest,
-    limits: &Limits,
-    reference: Option<&Run>,
+fn boot_once(
+    guest: &LoadedGuest,
+    limits: &MachineLimits,
+    reference: Option<&KernelRun>,
     log: &Path,
-) -> Result<Run, Failure> {
+) -> Result<KernelRun, Failure> {
     let hardware = guest.hardware();
     let mut machine = guest.machine(&hardware)?;
     start_log(&mut machine, log, &hardware.title()).or_exit(Exit::HostCannot)?;
-    let mut collector = Collector {
+    let mut collector = HashCollector {
         reference,
         hashes: Vec::new(),
         console: blake3::Hasher::new(),
@@ -238,29 +241,29 @@ fn one_run(
         .map_err(|source| Failure::new(exit_of_engine(&source), BootError::Engine { source }))?;
     // The log only gives detail about a divergence; if it is incomplete, that detail is missing.
     let _ = machine.finish_log();
-    Ok(Run {
+    Ok(KernelRun {
         hashes: collector.hashes,
         console: collector.console.finalize(),
         retired: machine.retired(),
-        interrupted: summary.end == End::Interrupted,
+        interrupted: summary.end == MachineEnd::Interrupted,
         end: summary,
     })
 }
 
 /// The first record in which the logs of two runs differ, if they can be read.
-fn detail(first: &Path, other: &Path) -> String {
-    let open = |path| Reader::new(BufReader::new(File::open(path).ok()?)).ok();
+fn log_difference(first: &Path, other: &Path) -> String {
+    let open = |path| DlogReader::new(BufReader::new(File::open(path).ok()?)).ok();
     let (Some(first), Some(other)) = (open(first), open(other)) else {
         return String::new();
     };
-    match dlog::diff(first, other, Ignore::default()) {
-        Ok(Some(found)) => format!("\n{}", divergence::describe(&found)),
+    match dlog::diff(first, other, DlogIgnore::default()) {
+        Ok(Some(found)) => format!("\n{}", dlog_diff::describe(&found)),
         Ok(None) | Err(_) => String::new(),
     }
 }
 
-fn line(number: u32, run: &Run) -> String {
-    let Run {
+fn summary_line(number: u32, run: &KernelRun) -> String {
+    let KernelRun {
         hashes,
         end,
         retired,
@@ -271,7 +274,7 @@ fn line(number: u32, run: &Run) -> String {
         .map_or((0, 0), |hash| (hash.time.as_nanos(), hash.chain));
     format!(
         "run {number}: {} at {time} ns, {retired} instructions, {} state hashes, chain {chain:032x}\n",
-        described(&end.end),
+        describe_end(&end.end),
         hashes.len(),
     )
 }

@@ -10,18 +10,18 @@ use thiserror::Error;
 use super::boots::BootMode;
 use super::guest::exit_of_engine;
 use super::progress::{Bars, say};
-use super::run::{Options, images};
-use super::sweep::Selected;
+use super::run::{CommonRunArgs, images};
+use super::sweep::SelectedScenario;
 use super::{Exit, Failure, OrExit, interrupt, print};
-use crate::filter::Selection;
+use crate::filter::SelectionArgs;
 use crate::outcome::time::human_duration;
-use crate::run::campaign::{Leg, Task, TaskError, campaign};
+use crate::run::batch::{RunRange, RunTask, TaskError, run_batch};
 use crate::run::compare::difference;
-use crate::run::{End, Outcome};
+use crate::run::{RunEndReason, RunOutcome};
 
 /// The runs can't be compared, or differ.
 #[derive(Debug, Error, Diagnostic)]
-enum VerifyError {
+enum VerifyScenarioError {
     /// Two runs differ.
     #[error("run {run} of `{scenario}` is not the same as run 1: {difference}")]
     #[diagnostic(
@@ -64,8 +64,8 @@ pub(super) struct How {
 }
 
 /// Runs the scenarios of a file or folder that are selected several times each and compares.
-pub(super) fn verify(file: &Path, selection: Selection, how: &How) -> Result<Exit, Failure> {
-    let options = Options::of_verify(how.jobs, how.seed, selection);
+pub(super) fn verify(file: &Path, selection: SelectionArgs, how: &How) -> Result<Exit, Failure> {
+    let options = CommonRunArgs::of_verify(how.jobs, how.seed, selection);
     let Some(selected) = options.select(&[PathBuf::from(file)])? else {
         return Ok(Exit::InvalidScenario);
     };
@@ -74,13 +74,13 @@ pub(super) fn verify(file: &Path, selection: Selection, how: &How) -> Result<Exi
         return Ok(Exit::NothingSelected);
     }
     let images = images(&selected)?;
-    let boots = how.boot.boots()?;
+    let boots = how.boot.boot_cache()?;
     let mut exit = Exit::Passed;
     for (one, images) in selected.iter().zip(&images) {
         let plan = &one.compiled.plan;
         let seed = how.seed.unwrap_or(plan.run.seed_first);
         let tape = crate::run::tape(plan, seed);
-        let task = Task {
+        let task = RunTask {
             plan,
             images,
             tape: &tape,
@@ -88,16 +88,16 @@ pub(super) fn verify(file: &Path, selection: Selection, how: &How) -> Result<Exi
             captures: None,
             boots: &boots,
             jumps: None,
-            leg: Leg::Whole,
+            leg: RunRange::Whole,
         };
         let jumps = |run: u32| Some(run.into()).filter(|_| how.restore && run > 0);
-        let tasks = (0..how.runs).map(|run| Task {
+        let tasks = (0..how.runs).map(|run| RunTask {
             jumps: jumps(run),
             ..task
         });
-        let tasks: Vec<Task<'_>> = tasks.collect();
+        let tasks: Vec<RunTask<'_>> = tasks.collect();
         let bars = Bars::new(plan, &tasks, false, interrupt::watch());
-        let outcomes = campaign(&tasks, options.jobs(), &bars, &|_, outcome| outcome);
+        let outcomes = run_batch(&tasks, options.jobs(), &bars, &|_, outcome| outcome);
         drop(bars.finish());
         let same = compared(one, outcomes)?;
         if same != Exit::Passed {
@@ -109,11 +109,11 @@ pub(super) fn verify(file: &Path, selection: Selection, how: &How) -> Result<Exi
 
 /// Compares all outcomes with the first one.
 fn compared(
-    one: &Selected,
-    outcomes: Vec<Option<Result<Outcome, TaskError>>>,
+    one: &SelectedScenario,
+    outcomes: Vec<Option<Result<RunOutcome, TaskError>>>,
 ) -> Result<Exit, Failure> {
     let scenario = one.compiled.plan.name.clone();
-    let mut first: Option<Outcome> = None;
+    let mut first: Option<RunOutcome> = None;
     for (index, outcome) in outcomes.into_iter().enumerate() {
         let Some(outcome) = outcome else {
             return Ok(Exit::Inconclusive);
@@ -121,9 +121,9 @@ fn compared(
         let outcome = outcome.map_err(|source| {
             let exit = source.engine().map_or(Exit::HostCannot, exit_of_engine);
             let scenario = scenario.clone();
-            Failure::new(exit, VerifyError::Failed { scenario, source })
+            Failure::new(exit, VerifyScenarioError::Failed { scenario, source })
         })?;
-        if matches!(outcome.end, End::Stopped(_)) {
+        if matches!(outcome.end, RunEndReason::Stopped(_)) {
             return Ok(Exit::Inconclusive);
         }
         print(&line(&scenario, index + 1, &outcome));
@@ -133,7 +133,7 @@ fn compared(
         };
         if let Some(difference) = difference(first, &outcome) {
             let run = index + 1;
-            return Err(VerifyError::Differs {
+            return Err(VerifyScenarioError::Differs {
                 scenario,
                 run,
                 difference,
@@ -144,7 +144,7 @@ fn compared(
     Ok(Exit::Passed)
 }
 
-fn line(scenario: &str, number: usize, outcome: &Outcome) -> String {
+fn line(scenario: &str, number: usize, outcome: &RunOutcome) -> String {
     let chain = outcome.chain.last().map_or(0, |hash| hash.chain);
     format!(
         "{scenario} run {number}: {chain:032x} after {} state hashes, {}, {} instructions, {} events\n",

@@ -5,47 +5,47 @@ use std::path::{Path, PathBuf};
 use miette::Diagnostic;
 use thiserror::Error;
 
-use super::diagnostics::{Checked, Messages};
-use super::inputs::Bundler;
-use super::recorded::{Recorded, was_ended};
-use super::replay::moment;
-use super::reproduce::{followed, run_until};
-use super::run::{Options, images};
-use super::sweep::Selected;
+use super::diagnostics::{CheckedFile, MessageArgs};
+use super::inputs::ImageBundler;
+use super::recorded::{RecordingArgs, was_stopped};
+use super::replay::parse_time;
+use super::reproduce::{check_prefix, run_until};
+use super::run::{CommonRunArgs, images};
+use super::sweep::SelectedScenario;
 use super::{Exit, Failure, OrExit, print, terminal_width};
 use crate::artifact::node_image::NodeImage;
-use crate::debug::faults::{Happened, NAME, put_in};
-use crate::debug::parting::Parting;
-use crate::filter::Selection;
+use crate::debug::divergence::EventDivergence;
+use crate::debug::faults::{RecordedFault, SOURCE_NAME, add_fault};
+use crate::filter::SelectionArgs;
 use crate::outcome::time::{seconds_micros, seconds_millis};
-use crate::plan::model::Fork;
-use crate::plan::{Origins, Plan};
-use crate::recording::{self, Origin, Recording};
-use crate::run::Outcome;
-use crate::run::campaign::Task;
-use crate::run::director::kdl;
+use crate::plan::model::ForkSpec;
+use crate::plan::{Plan, PlanOrigins};
+use crate::recording::{self, Recording, RunInputs};
+use crate::run::RunOutcome;
+use crate::run::batch::RunTask;
+use crate::run::injector::fault_to_kdl;
 
 /// The most lines of the two runs that are shown.
-const LINES: usize = 40;
+const MAX_LINES: usize = 40;
 /// The columns where there is no terminal.
-const WIDTH: usize = 150;
+const DEFAULT_WIDTH: usize = 150;
 
 /// Run a recording again with a difference, and show where the two runs part.
 ///
 /// Without a difference, the run's faults are listed with their numbers.
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(super) struct WhatIfArgs {
     #[command(flatten)]
-    recorded: Recorded,
+    recorded: RecordingArgs,
     /// Leave out the fault with this number; all else is decided as it was.
     #[arg(long, value_name = "NUMBER", value_delimiter = ',')]
     without_fault: Vec<usize>,
     /// Put in a fault: when, in virtual time since power-on, and what, as scenarios write it. For instance
     /// `4.2s kill "n1" restart-after="1s"`.
-    #[arg(long, value_name = "TIME FAULT", value_parser = new_fault)]
+    #[arg(long, value_name = "TIME FAULT", value_parser = parse_timed_fault)]
     with_fault: Vec<(u64, String)>,
     /// From this moment on, have another seed decide. It is virtual time since power-on, as in `4.2s`.
-    #[arg(long, value_name = "TIME", value_parser = moment, requires = "seed")]
+    #[arg(long, value_name = "TIME", value_parser = parse_time, requires = "seed")]
     at: Option<u64>,
     /// The other seed.
     #[arg(long, value_name = "SEED", requires = "at")]
@@ -58,13 +58,13 @@ pub(super) struct Args {
         value_name = "WHAT",
         requires = "seed"
     )]
-    decides: Decides,
+    decides: ReseedScope,
     /// Run this scenario instead, with the same seeds: an edited copy of the one that was recorded.
     #[arg(long, value_name = "FILE")]
     scenario: Option<PathBuf>,
     /// Have a decision be another one: the name of its stream, its number from 0, and the value. For instance
     /// `net/lan/n1->n2/loss:3=0`; docs/DETERMINISM.md says what streams there are.
-    #[arg(long, value_name = "STREAM:NUMBER=VALUE", value_parser = decision)]
+    #[arg(long, value_name = "STREAM:NUMBER=VALUE", value_parser = parse_override)]
     set: Vec<(String, u64, u64)>,
     /// Leave a recording of the other run in this new file.
     #[arg(long, value_name = "FILE")]
@@ -73,7 +73,7 @@ pub(super) struct Args {
 
 /// What another seed decides.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum Decides {
+enum ReseedScope {
     /// All of the below.
     All,
     /// Faults, and the weather on networks and disks.
@@ -113,25 +113,25 @@ enum WhatIfError {
     #[diagnostic(code(chaosrun::whatif::unwritable))]
     Unwritable {
         path: PathBuf,
-        source: recording::FileError,
+        source: recording::RecordingFileError,
     },
 }
 
-impl Args {
+impl WhatIfArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let opened = self.recorded.open()?;
-        let was = opened.again(None)?;
-        followed(&opened.recording, &was)?;
-        if was_ended(&was) {
+        let original = opened.replay(None)?;
+        check_prefix(&opened.recording, &original)?;
+        if was_stopped(&original) {
             return Ok(Exit::Inconclusive);
         }
-        let faults = Happened::all(&was, &opened.recording.tape);
-        if !self.differs() {
-            list(&faults);
+        let faults = RecordedFault::all(&original, &opened.recording.tape);
+        if !self.has_change() {
+            list_faults(&faults);
             return Ok(Exit::Passed);
         }
         let edited = match &self.scenario {
-            Some(file) => match edited(file, &opened.recording.plan)? {
+            Some(file) => match load_edited(file, &opened.recording.plan)? {
                 Some(edited) => Some(edited),
                 None => return Ok(Exit::InvalidScenario),
             },
@@ -147,33 +147,33 @@ impl Args {
                 images.expect("there are images for each scenario")
             }
         };
-        let mut changed = self.change(&base, &was, &faults)?;
+        let mut changed = self.change(&base, &original, &faults)?;
         for (at_ns, fault) in &self.with_fault {
-            let since_ns = since_ready(&was, *at_ns)?;
-            if let Err(wrong) = put_in(&mut changed.plan, since_ns, fault) {
+            let since_ns = since_ready(&original, *at_ns)?;
+            if let Err(wrong) = add_fault(&mut changed.plan, since_ns, fault) {
                 let (sources, diags) = (wrong.sources, wrong.diags.into_sorted());
-                let checked = Checked::unplanned(Path::new(NAME), sources, diags);
-                return Ok(match Messages::default().show(&checked) {
+                let checked = CheckedFile::unplanned(Path::new(SOURCE_NAME), sources, diags);
+                return Ok(match MessageArgs::default().show(&checked) {
                     Ok(()) => Exit::Usage,
                     Err(_) => Exit::Internal,
                 });
             }
         }
         let jobs = std::num::NonZeroUsize::new(opened.jobs());
-        let task = Task {
+        let task = RunTask {
             images: &images,
             ..opened.task(&changed.plan, &changed.tape)
         };
-        let now = run_until(task, jobs, None)?;
-        if was_ended(&now) {
+        let modified = run_until(task, jobs, None)?;
+        if was_stopped(&modified) {
             return Ok(Exit::Inconclusive);
         }
-        self.tell(&was, &now);
+        self.print_comparison(&original, &modified);
         if let Some(path) = &self.record {
-            let mut recording = recorded(&images, &changed, &now);
+            let mut recording = recorded(&images, &changed, &modified);
             let bundled = match &edited {
                 Some(edited) => {
-                    Bundler::new(edited, &images).embed(&mut recording);
+                    ImageBundler::new(edited, &images).embed(&mut recording);
                     Ok(())
                 }
                 None => (opened.inputs.bundle(&changed)).map(|bundle| recording.embed(&bundle)),
@@ -185,7 +185,7 @@ impl Args {
             (written.map_err(|source| WhatIfError::Unwritable { path, source }))
                 .or_exit(Exit::HostCannot)?;
         }
-        if let Some(why) = now.unjudged(&changed.plan) {
+        if let Some(why) = modified.inconclusive_reason(&changed.plan) {
             print(&format!(
                 "but with the difference not all was judged: {why}\n"
             ));
@@ -194,7 +194,7 @@ impl Args {
         Ok(Exit::Passed)
     }
 
-    fn differs(&self) -> bool {
+    fn has_change(&self) -> bool {
         let faults = !self.without_fault.is_empty() || !self.with_fault.is_empty();
         faults || !self.set.is_empty() || self.at.is_some() || self.scenario.is_some()
     }
@@ -203,72 +203,76 @@ impl Args {
     fn change(
         &self,
         recording: &Recording,
-        was: &Outcome,
-        faults: &[Happened],
+        original: &RunOutcome,
+        faults: &[RecordedFault],
     ) -> Result<Recording, Failure> {
         let mut changed = recording.clone();
         for &number in &self.without_fault {
             let Some(fault) = number.checked_sub(1).and_then(|index| faults.get(index)) else {
                 return Err(WhatIfError::NoSuchFault { number }).or_exit(Exit::Usage);
             };
-            fault.leave_out(&mut changed.tape);
+            fault.suppress(&mut changed.tape);
         }
         for (stream, number, value) in &self.set {
             changed.tape.set(stream, *number, *value);
         }
         if let Some(at_ns) = self.at {
-            let since_ns = since_ready(was, at_ns)?;
+            let since_ns = since_ready(original, at_ns)?;
             let decides = |what| {
                 self.seed
-                    .filter(|_| [Decides::All, what].contains(&self.decides))
+                    .filter(|_| [ReseedScope::All, what].contains(&self.decides))
             };
             let forks = &mut changed.plan.run.forks;
             // What the run itself decides anew later would take the difference back.
             forks.retain(|fork| fork.at_ns < since_ns);
-            forks.push(Fork {
+            forks.push(ForkSpec {
                 at_ns: since_ns,
-                faults: decides(Decides::Faults),
-                inputs: decides(Decides::Inputs),
-                schedule: decides(Decides::Schedule),
-                ..Fork::default()
+                faults: decides(ReseedScope::Faults),
+                inputs: decides(ReseedScope::Inputs),
+                schedule: decides(ReseedScope::Schedule),
+                ..ForkSpec::default()
             });
         }
         Ok(changed)
     }
 
-    fn tell(&self, was: &Outcome, now: &Outcome) {
-        let parting = Parting::new(&was.events, &now.events);
-        match parting.at_ns() {
+    fn print_comparison(&self, original: &RunOutcome, modified: &RunOutcome) {
+        let divergence = EventDivergence::new(&original.events, &modified.events);
+        match divergence.at_ns() {
             None if !self.set.is_empty() => {
                 print("nothing else happens: there is no such decision, or that is how it was\n");
             }
             None => print("nothing else happens\n"),
             Some(at) => {
                 print(&format!("the runs part at {} s\n\n", seconds_micros(at)));
-                let width = terminal_width().unwrap_or(WIDTH);
-                print(&parting.render(["as it was", "with the difference"], width, LINES));
+                let width = terminal_width().unwrap_or(DEFAULT_WIDTH);
+                print(&divergence.render(["as it was", "with the difference"], width, MAX_LINES));
             }
         }
         print("\n");
         let mut same = true;
-        for before in &was.judgements {
-            let after = now
+        for before in &original.judgements {
+            let after = modified
                 .judgements
                 .iter()
                 .find(|after| after.name == before.name);
-            let after = after.map_or("not judged", |after| after.verdict.word());
-            if after != before.verdict.word() {
+            let after = after.map_or("not judged", |after| after.verdict.as_str());
+            if after != before.verdict.as_str() {
                 print(&format!(
                     "{}: {}, now {after}\n",
                     before.name,
-                    before.verdict.word()
+                    before.verdict.as_str()
                 ));
                 same = false;
             }
         }
         // Assertions that no property names are only judged where they are violated.
-        for after in now.judgements.iter().filter(|after| after.is_violated()) {
-            if was
+        for after in modified
+            .judgements
+            .iter()
+            .filter(|after| after.is_violated())
+        {
+            if original
                 .judgements
                 .iter()
                 .all(|before| before.name != after.name)
@@ -284,8 +288,8 @@ impl Args {
 }
 
 /// The scenario in a file that stands for the one of a plan; none if it has mistakes, which have been shown.
-fn edited(file: &Path, plan: &Plan) -> Result<Option<Selected>, Failure> {
-    let options = Options::of_one(None, Selection::default());
+fn load_edited(file: &Path, plan: &Plan) -> Result<Option<SelectedScenario>, Failure> {
+    let options = CommonRunArgs::of_one(None, SelectionArgs::default());
     let Some(mut all) = options.select_with(&[file.to_owned()], plan.model, None)? else {
         return Ok(None);
     };
@@ -308,7 +312,7 @@ fn edited(file: &Path, plan: &Plan) -> Result<Option<Selected>, Failure> {
 }
 
 /// A decision and its value.
-fn decision(text: &str) -> Result<(String, u64, u64), String> {
+fn parse_override(text: &str) -> Result<(String, u64, u64), String> {
     let form = "write it like `net/lan/n1->n2/loss:3=0`";
     let (place, value) = text.rsplit_once('=').ok_or(form)?;
     let (stream, number) = place.rsplit_once(':').ok_or(form)?;
@@ -317,16 +321,16 @@ fn decision(text: &str) -> Result<(String, u64, u64), String> {
 }
 
 /// A moment and a fault.
-fn new_fault(text: &str) -> Result<(u64, String), String> {
+fn parse_timed_fault(text: &str) -> Result<(u64, String), String> {
     let (at, fault) = text
         .split_once(' ')
         .ok_or("there is nothing behind the moment; write it like `4.2s kill \"n1\"`")?;
-    Ok((moment(at)?, fault.to_owned()))
+    Ok((parse_time(at)?, fault.to_owned()))
 }
 
 /// A moment, counted from when all nodes were ready.
-fn since_ready(was: &Outcome, at_ns: u64) -> Result<u64, Failure> {
-    let ready_ns = was.ready_ns.unwrap_or(was.end_ns);
+fn since_ready(original: &RunOutcome, at_ns: u64) -> Result<u64, Failure> {
+    let ready_ns = original.ready_ns.unwrap_or(original.end_ns);
     at_ns
         .checked_sub(ready_ns)
         .ok_or(WhatIfError::TooEarly { at_ns, ready_ns })
@@ -334,23 +338,23 @@ fn since_ready(was: &Outcome, at_ns: u64) -> Result<u64, Failure> {
 }
 
 /// Lists the faults of a run.
-fn list(faults: &[Happened]) {
+fn list_faults(faults: &[RecordedFault]) {
     for (number, fault) in (1..).zip(faults) {
         let when = seconds_micros(fault.at_ns);
         print(&format!(
             "{number:>4} {when:>14} s  {}\n",
-            kdl(&fault.step.fault)
+            fault_to_kdl(&fault.step.fault)
         ));
     }
     super::progress::say("chaosrun: say what is to be different, as in `--without-fault 1`");
 }
 
-fn recorded(images: &[NodeImage], changed: &Recording, outcome: &Outcome) -> Recording {
-    let origins = Origins {
+fn recorded(images: &[NodeImage], changed: &Recording, outcome: &RunOutcome) -> Recording {
+    let origins = PlanOrigins {
         files: changed.files.clone(),
-        ..Origins::default()
+        ..PlanOrigins::default()
     };
-    let origin = Origin {
+    let origin = RunInputs {
         file: &changed.file,
         plan: &changed.plan,
         origins: &origins,

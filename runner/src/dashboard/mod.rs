@@ -3,9 +3,9 @@
 //! A server reads what they write into their folder, so that it does not matter who runs them, and that it
 //! costs them nothing. Whoever looks gets all there is to know, whenever it is another.
 
-mod news;
 pub mod runs;
 mod server;
+mod status;
 
-pub use news::Folder;
-pub use server::{Server, ServerError};
+pub use server::{DashboardError, DashboardServer};
+pub use status::WatchedDir;

@@ -10,11 +10,11 @@ use serde::{Deserialize, Serialize};
 use crate::outcome::Verdict;
 
 /// The name of the file in the folder of a scenario's reports.
-pub const NAME: &str = "progress.jsonl";
+pub const PROGRESS_FILE: &str = "progress.jsonl";
 
 /// What is run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct About {
+pub struct SweepHeader {
     /// The scenario's name, with that of its variant.
     pub name: String,
     /// Its file, as it was given.
@@ -25,7 +25,7 @@ pub struct About {
 
 /// A run that has ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ended {
+pub struct SweepEntry {
     /// Its seed, a 64-bit number in decimal.
     pub seed: String,
     /// Its folder.
@@ -37,18 +37,18 @@ pub struct Ended {
 }
 
 /// Writes of runs when they end, from any thread.
-pub struct Runs(File);
+pub struct SweepProgressWriter(File);
 
-impl Runs {
+impl SweepProgressWriter {
     /// Begins the file anew.
     ///
     /// # Errors
     /// It can't be written.
-    pub fn begin(folder: &Path, about: &About) -> io::Result<Self> {
-        let path = folder.join(NAME);
+    pub fn create(dir: &Path, header: &SweepHeader) -> io::Result<Self> {
+        let path = dir.join(PROGRESS_FILE);
         fs::write(&path, "")?;
         let runs = Self(File::options().append(true).open(path)?);
-        runs.write(about)?;
+        runs.write(header)?;
         Ok(runs)
     }
 
@@ -56,8 +56,8 @@ impl Runs {
     ///
     /// # Errors
     /// It can't be written.
-    pub fn add(&self, ended: &Ended) -> io::Result<()> {
-        self.write(ended)
+    pub fn add(&self, finished: &SweepEntry) -> io::Result<()> {
+        self.write(finished)
     }
 
     fn write(&self, line: &impl Serialize) -> io::Result<()> {
@@ -68,14 +68,14 @@ impl Runs {
 }
 
 /// What a folder tells of runs; none if it has none. A line that is not complete yet is left out.
-pub(super) fn read(folder: &Path) -> Option<(About, Vec<Ended>)> {
-    let text = fs::read_to_string(folder.join(NAME)).ok()?;
-    let (about, ended) = text.split_once('\n')?;
-    let about = serde_json::from_str(about).ok()?;
-    let ended = ended
+pub(super) fn read(dir: &Path) -> Option<(SweepHeader, Vec<SweepEntry>)> {
+    let text = fs::read_to_string(dir.join(PROGRESS_FILE)).ok()?;
+    let (header, finished) = text.split_once('\n')?;
+    let header = serde_json::from_str(header).ok()?;
+    let finished = finished
         .lines()
         .filter_map(|line| serde_json::from_str(line).ok());
-    Some((about, ended.collect()))
+    Some((header, finished.collect()))
 }
 
 #[cfg(test)]
@@ -83,31 +83,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_written_is_read_up_to_the_last_whole_line() {
-        let folder = tempfile::tempdir().unwrap();
-        assert_eq!(read(folder.path()), None);
-        let about = About {
+    fn reading_stops_at_the_last_complete_line() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(read(dir.path()), None);
+        let header = SweepHeader {
             name: "a[b]".to_owned(),
             file: "a.kdl".to_owned(),
             runs: 2,
         };
-        let ended = |seed: u64| Ended {
+        let finished = |seed: u64| SweepEntry {
             seed: seed.to_string(),
             folder: format!("seed-{seed}"),
             verdict: Verdict::Fail,
             trouble: Some(("a property".to_owned(), "a\nreason".to_owned())),
         };
-        let runs = Runs::begin(folder.path(), &about).unwrap();
-        runs.add(&ended(1)).unwrap();
-        runs.add(&ended(2)).unwrap();
-        let both = vec![ended(1), ended(2)];
-        assert_eq!(read(folder.path()), Some((about.clone(), both)));
-        let path = folder.path().join(NAME);
+        let runs = SweepProgressWriter::create(dir.path(), &header).unwrap();
+        runs.add(&finished(1)).unwrap();
+        runs.add(&finished(2)).unwrap();
+        let both = vec![finished(1), finished(2)];
+        assert_eq!(read(dir.path()), Some((header.clone(), both)));
+        let path = dir.path().join(PROGRESS_FILE);
         let text = fs::read_to_string(&path).unwrap();
         fs::write(&path, &text[..text.len() - 5]).unwrap();
-        assert_eq!(read(folder.path()), Some((about.clone(), vec![ended(1)])));
+        assert_eq!(read(dir.path()), Some((header.clone(), vec![finished(1)])));
         // Another sweep in the same folder begins anew.
-        Runs::begin(folder.path(), &about).unwrap();
-        assert_eq!(read(folder.path()), Some((about, Vec::new())));
+        SweepProgressWriter::create(dir.path(), &header).unwrap();
+        assert_eq!(read(dir.path()), Some((header, Vec::new())));
     }
 }

@@ -18,11 +18,11 @@ use tokio::sync::watch;
 use tokio_stream::wrappers::WatchStream;
 use tokio_stream::{Stream, StreamExt};
 
-use super::news::Folder;
+use super::status::WatchedDir;
 use crate::report::html::live;
 
 /// How often it is looked for news.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The content security policy of files: a browser runs nothing in them and loads nothing for them.
 const INERT_POLICY: &str = "sandbox; default-src 'none'";
@@ -32,7 +32,7 @@ const REPORT_POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; sty
 
 /// Why there is no server.
 #[derive(Debug, thiserror::Error)]
-pub enum ServerError {
+pub enum DashboardError {
     /// The address can't be listened at.
     #[error("{address} can't be listened at: {source}")]
     Address {
@@ -47,36 +47,36 @@ pub enum ServerError {
 }
 
 /// A server that listens, and does not answer yet.
-pub struct Server {
+pub struct DashboardServer {
     listener: TcpListener,
-    folder: Folder,
+    dir: WatchedDir,
     /// What addresses begin with, for those who may read.
     prefix: String,
 }
 
 #[derive(Clone)]
-struct Shared {
-    news: watch::Receiver<String>,
-    folder: Arc<Path>,
+struct DashboardState {
+    status: watch::Receiver<String>,
+    dir: Arc<Path>,
 }
 
-impl Server {
+impl DashboardServer {
     /// Listens at an address. At one that others can reach, only those get something who know the address of
     /// the page.
     ///
     /// # Errors
     /// The address is taken, or is none of this host.
-    pub fn new(folder: Folder, address: SocketAddr) -> Result<Self, ServerError> {
+    pub fn new(dir: WatchedDir, address: SocketAddr) -> Result<Self, DashboardError> {
         let listener = TcpListener::bind(address);
-        let listener = listener.map_err(|source| ServerError::Address { address, source })?;
+        let listener = listener.map_err(|source| DashboardError::Address { address, source })?;
         listener.set_nonblocking(true)?;
         let prefix = match address.ip().is_loopback() {
             true => String::new(),
-            false => format!("/{}", secret()?),
+            false => format!("/{}", random_token()?),
         };
         Ok(Self {
             listener,
-            folder,
+            dir,
             prefix,
         })
     }
@@ -97,39 +97,39 @@ impl Server {
     ///
     /// # Errors
     /// The host does not give what is needed.
-    pub fn run(self, goes_on: &dyn Fn() -> bool) -> Result<(), ServerError> {
+    pub fn run(self, keep_running: &dyn Fn() -> bool) -> Result<(), DashboardError> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        runtime.block_on(self.serve(goes_on))
+        runtime.block_on(self.serve(keep_running))
     }
 
-    async fn serve(self, goes_on: &dyn Fn() -> bool) -> Result<(), ServerError> {
+    async fn serve(self, keep_running: &dyn Fn() -> bool) -> Result<(), DashboardError> {
         let local = self.listener.local_addr()?.ip().is_loopback();
         let listener = tokio::net::TcpListener::from_std(self.listener)?;
-        let (sender, receiver) = watch::channel(live::news(self.folder.news()));
-        let shared = Shared {
-            news: receiver,
-            folder: self.folder.path().into(),
+        let (sender, receiver) = watch::channel(live::encode_update(self.dir.status()));
+        let shared = DashboardState {
+            status: receiver,
+            dir: self.dir.path().into(),
         };
         let at = |path: &str| format!("{}{path}", self.prefix);
         let mut app = Router::new()
             .route(&at("/"), get(page))
             .route(&at("/events"), get(events))
             .route(&at("/files/{*path}"), get(file))
-            .layer(middleware::map_response(restrict))
+            .layer(middleware::map_response(add_security_headers))
             .with_state(shared);
         if local {
-            app = app.layer(middleware::from_fn(from_here));
+            app = app.layer(middleware::from_fn(require_loopback_host));
         }
         let server = tokio::spawn(async move { axum::serve(listener, app).await });
-        let mut seen = self.folder.stamps();
-        while goes_on() && !server.is_finished() {
-            tokio::time::sleep(LOOK).await;
-            let now = self.folder.stamps();
+        let mut seen = self.dir.versions();
+        while keep_running() && !server.is_finished() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let now = self.dir.versions();
             if now != seen {
                 seen = now;
-                sender.send_replace(live::news(self.folder.news()));
+                sender.send_replace(live::encode_update(self.dir.status()));
             }
         }
         server.abort();
@@ -138,14 +138,14 @@ impl Server {
 }
 
 /// A word that nobody guesses.
-fn secret() -> io::Result<String> {
+fn random_token() -> io::Result<String> {
     let mut bytes = [0; 16];
     io::Read::read_exact(&mut std::fs::File::open("/dev/urandom")?, &mut bytes)?;
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
 /// Refuses requests for other hosts: a web page can point its own name at this address (DNS rebinding).
-async fn from_here(request: Request, next: Next) -> Response {
+async fn require_loopback_host(request: Request, next: Next) -> Response {
     let host = request.headers().get(header::HOST);
     match host.and_then(|host| host.to_str().ok()) {
         Some(host) if is_loopback(host) => next.run(request).await,
@@ -170,7 +170,7 @@ fn is_loopback(host: &str) -> bool {
 }
 
 /// Keeps browsers from guessing content types, and other sites from embedding a response.
-async fn restrict(mut response: Response) -> Response {
+async fn add_security_headers(mut response: Response) -> Response {
     for (name, value) in [
         ("x-content-type-options", "nosniff"),
         ("cross-origin-resource-policy", "same-origin"),
@@ -188,21 +188,21 @@ async fn page() -> Html<String> {
 }
 
 async fn events(
-    State(shared): State<Shared>,
+    State(shared): State<DashboardState>,
 ) -> Sse<impl Stream<Item = Result<Event, Infallible>>> {
-    let news = WatchStream::new(shared.news);
-    let events = news.map(|text| Ok(Event::default().data(text)));
+    let updates = WatchStream::new(shared.status);
+    let events = updates.map(|text| Ok(Event::default().data(text)));
     Sse::new(events).keep_alive(KeepAlive::default())
 }
 
 async fn file(
-    State(shared): State<Shared>,
+    State(shared): State<DashboardState>,
     extract::Path(path): extract::Path<String>,
 ) -> Response {
     let found = tokio::task::spawn_blocking(move || {
-        let folder = shared.folder.canonicalize().ok()?;
-        let path = within(&folder, &path)?;
-        let bytes = std::fs::read(folder.join(&path)).ok()?;
+        let dir = shared.dir.canonicalize().ok()?;
+        let path = resolve_within(&dir, &path)?;
+        let bytes = std::fs::read(dir.join(&path)).ok()?;
         Some((file_headers(&path), bytes))
     });
     match found.await {
@@ -213,9 +213,9 @@ async fn file(
 
 /// Where `path` leads after links and dots, relative to the canonical `folder`. `None` unless that is a
 /// regular file inside it.
-fn within(folder: &Path, path: &str) -> Option<PathBuf> {
-    let path = folder.join(path).canonicalize().ok()?;
-    let relative = path.strip_prefix(folder).ok()?;
+fn resolve_within(dir: &Path, path: &str) -> Option<PathBuf> {
+    let path = dir.join(path).canonicalize().ok()?;
+    let relative = path.strip_prefix(dir).ok()?;
     path.is_file().then(|| relative.to_owned())
 }
 
@@ -271,7 +271,7 @@ mod tests {
     ];
 
     /// Asks for a path, and returns what comes until the connection ends or is quiet.
-    fn ask(address: &str, path: &str, host: &str) -> String {
+    fn request(address: &str, path: &str, host: &str) -> String {
         let mut stream = TcpStream::connect(address).expect("it listens");
         stream
             .set_read_timeout(Some(Duration::from_millis(500)))
@@ -281,54 +281,54 @@ mod tests {
             "GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n"
         )
         .unwrap();
-        let (mut answer, mut part) = (Vec::new(), [0; 4096]);
+        let (mut response, mut part) = (Vec::new(), [0; 4096]);
         while let Ok(length @ 1..) = stream.read(&mut part) {
-            answer.extend(&part[..length]);
+            response.extend(&part[..length]);
         }
-        String::from_utf8_lossy(&answer).into_owned()
+        String::from_utf8_lossy(&response).into_owned()
     }
 
-    fn served(address: &str, test: impl FnOnce(&str, &str)) {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::create_dir(folder.path().join("out")).unwrap();
-        std::fs::write(folder.path().join("out/report.txt"), "all is well").unwrap();
-        std::fs::write(folder.path().join("secret.txt"), "nobody's business").unwrap();
-        let out = folder.path().join("out");
+    fn with_server(address: &str, test: impl FnOnce(&str, &str)) {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("out")).unwrap();
+        std::fs::write(dir.path().join("out/report.txt"), "all is well").unwrap();
+        std::fs::write(dir.path().join("secret.txt"), "nobody's business").unwrap();
+        let out = dir.path().join("out");
         std::fs::create_dir_all(out.join("seed-1/files/n1")).unwrap();
         for name in ACTIVE.iter().chain(&["seed-1/report.html"]) {
             std::fs::write(out.join(name), "<script></script>").unwrap();
         }
         std::os::unix::fs::symlink("../secret.txt", out.join("link.txt")).unwrap();
         std::os::unix::fs::symlink(ACTIVE[0], out.join("report.html")).unwrap();
-        let server = Server::new(
-            Folder::new(&folder.path().join("out")),
+        let server = DashboardServer::new(
+            WatchedDir::new(&dir.path().join("out")),
             address.parse().unwrap(),
         );
         let server = server.expect("a port is free");
         let url = server.url().unwrap();
         let rest = url.strip_prefix("http://").unwrap();
         let (address, path) = rest.split_once('/').unwrap();
-        let over = AtomicBool::new(false);
+        let done = AtomicBool::new(false);
         std::thread::scope(|scope| {
-            scope.spawn(|| server.run(&|| !over.load(Ordering::Relaxed)).unwrap());
+            scope.spawn(|| server.run(&|| !done.load(Ordering::Relaxed)).unwrap());
             let tested =
                 std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| test(address, path)));
-            over.store(true, Ordering::Relaxed);
+            done.store(true, Ordering::Relaxed);
             tested.unwrap();
         });
     }
 
     #[test]
-    fn the_page_the_news_and_the_files_are_there_and_nothing_else() {
-        served("127.0.0.1:0", |address, path| {
+    fn only_the_page_the_event_stream_and_the_files_are_served() {
+        with_server("127.0.0.1:0", |address, path| {
             assert_eq!(path, "");
-            assert!(ask(address, "/", address).contains("Waiting for news"));
-            let news = ask(address, "/events", "localhost:8080");
+            assert!(request(address, "/", address).contains("Waiting for news"));
+            let updates = request(address, "/events", "localhost:8080");
             assert!(
-                news.contains("text/event-stream") && news.contains("\"findings\":[]"),
-                "{news}"
+                updates.contains("text/event-stream") && updates.contains("\"findings\":[]"),
+                "{updates}"
             );
-            assert!(ask(address, "/files/report.txt", address).ends_with("all is well"));
+            assert!(request(address, "/files/report.txt", address).ends_with("all is well"));
             for path in [
                 "/files/../secret.txt",
                 "/files/%2e%2e/secret.txt",
@@ -338,10 +338,10 @@ mod tests {
                 "/files/none",
                 "/x",
             ] {
-                let answer = ask(address, path, address);
-                assert!(answer.starts_with("HTTP/1.1 404"), "{path}: {answer}");
+                let response = request(address, path, address);
+                assert!(response.starts_with("HTTP/1.1 404"), "{path}: {response}");
             }
-            let elsewhere = ask(address, "/", "127.0.0.1.other.example");
+            let elsewhere = request(address, "/", "127.0.0.1.other.example");
             assert!(elsewhere.starts_with("HTTP/1.1 421"), "{elsewhere}");
         });
     }
@@ -375,32 +375,32 @@ mod tests {
 
     #[test]
     fn files_from_guests_are_downloads_and_only_reports_are_pages() {
-        served("127.0.0.1:0", |address, _| {
+        with_server("127.0.0.1:0", |address, _| {
             // `report.html` is a link to a collected file.
             for name in ACTIVE.iter().chain(&["report.html"]) {
-                let answer = ask(address, &format!("/files/{name}"), address);
+                let response = request(address, &format!("/files/{name}"), address);
                 for header in [
                     "content-type: application/octet-stream",
                     "content-disposition: attachment",
                     "content-security-policy: sandbox;",
                     "x-content-type-options: nosniff",
                 ] {
-                    assert!(answer.contains(header), "{name}: {answer}");
+                    assert!(response.contains(header), "{name}: {response}");
                 }
             }
-            let report = ask(address, "/files/seed-1/report.html", address);
+            let report = request(address, "/files/seed-1/report.html", address);
             assert!(report.contains("content-type: text/html"), "{report}");
             assert!(report.contains("content-disposition: inline"), "{report}");
         });
     }
 
     #[test]
-    fn whoever_does_not_know_the_address_gets_nothing_where_others_can_ask() {
-        served("0.0.0.0:0", |address, path| {
+    fn a_public_address_requires_the_secret_path() {
+        with_server("0.0.0.0:0", |address, path| {
             let here = address.replace("0.0.0.0", "127.0.0.1");
             assert_eq!(path.len(), 33, "{path}");
-            assert!(ask(&here, "/", "a.host").starts_with("HTTP/1.1 404"));
-            assert!(ask(&here, &format!("/{path}"), "a.host").contains("Waiting for news"));
+            assert!(request(&here, "/", "a.host").starts_with("HTTP/1.1 404"));
+            assert!(request(&here, &format!("/{path}"), "a.host").contains("Waiting for news"));
         });
     }
 }

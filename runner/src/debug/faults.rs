@@ -4,49 +4,52 @@ use std::path::Path;
 
 use chaosrun_vmm::tape::Tape;
 
-use crate::explore::written::Step;
-use crate::kdl_writer::Node;
-use crate::outcome::event::EventKind;
-use crate::plan::fault::Faults;
-use crate::plan::{NamesOnly, Plan, compile};
-use crate::run::Outcome;
-use crate::run::director::happens;
+use crate::explore::reproducer::ScheduledFault;
+use crate::kdl_writer::NodeBuilder;
+use crate::outcome::event::RunEventKind;
+use crate::plan::fault::FaultPlan;
+use crate::plan::{NameOnlyResolver, Plan, compile};
+use crate::run::RunOutcome;
+use crate::run::injector::occurrence_stream;
 use crate::scenario::diag::Diags;
 use crate::scenario::units::{duration, size};
-use crate::scenario::{Loaded, kdl, load_text, source::Language};
+use crate::scenario::{LoadedFile, kdl, load_text, source::ScenarioSyntax};
 
 /// What a fault that is put in is called in messages.
-pub const NAME: &str = "the fault";
+pub const SOURCE_NAME: &str = "the fault";
 
 /// A fault that happened.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Happened {
+pub struct RecordedFault {
     /// The fault, with everything that was drawn.
-    pub step: Step,
+    pub step: ScheduledFault,
     /// When it began, in nanoseconds of virtual time since power-on.
     pub at_ns: u64,
     /// The stream and the number of the decision that it happens.
     decision: (String, u64),
 }
 
-impl Happened {
+impl RecordedFault {
     /// The faults of a run with this tape, in order.
     #[must_use]
-    pub fn all(outcome: &Outcome, tape: &Tape) -> Vec<Self> {
-        let begun = outcome.events.iter().filter_map(|event| match &event.kind {
-            EventKind::Fault(record) if record.fault.begins() => Some((event.vtime_ns, record)),
+    pub fn all(outcome: &RunOutcome, tape: &Tape) -> Vec<Self> {
+        let started = outcome.events.iter().filter_map(|event| match &event.kind {
+            RunEventKind::Fault(record) if record.fault.is_start() => {
+                Some((event.vtime_ns, record))
+            }
             _ => None,
         });
         let mut all: Vec<Self> = Vec::new();
-        for ((at_ns, record), step) in begun.zip(Step::of(outcome)) {
+        for ((at_ns, record), step) in started.zip(ScheduledFault::from_outcome(outcome)) {
             let source = record.fault.details.named.get("source");
-            let stream = happens(source.and_then(|name| name.as_str()).unwrap_or_default());
+            let stream =
+                occurrence_stream(source.and_then(|name| name.as_str()).unwrap_or_default());
             let mut before = all.iter().rev().map(|earlier| &earlier.decision);
             let next = before
                 .find(|(name, _)| *name == stream)
                 .map_or(0, |(_, number)| number + 1);
             // Those that did not happen left no trace but their number.
-            let number = (next..).find(|number| tape.decided(&stream, *number) != Some(0));
+            let number = (next..).find(|number| tape.override_at(&stream, *number) != Some(0));
             let decision = (stream, number.unwrap_or(next));
             all.push(Self {
                 step,
@@ -58,7 +61,7 @@ impl Happened {
     }
 
     /// Decides that it does not happen; all else that was drawn for it stays drawn.
-    pub fn leave_out(&self, tape: &mut Tape) {
+    pub fn suppress(&self, tape: &mut Tape) {
         let (stream, number) = &self.decision;
         tape.set(stream, *number, 0);
     }
@@ -68,21 +71,25 @@ impl Happened {
 ///
 /// # Errors
 /// What is wrong with it, as with any scenario.
-pub fn put_in(plan: &mut Plan, at_ns: u64, fault: &str) -> Result<(), Box<Loaded>> {
+pub fn add_fault(plan: &mut Plan, at_ns: u64, fault: &str) -> Result<(), Box<LoadedFile>> {
     // Unbalanced braces would reach out of the fault's block, so its syntax is checked by itself first.
     let mut syntax = Diags::default();
     kdl::parse(fault, 0, &mut syntax);
     if syntax.has_errors() {
-        let mut loaded = load_text(fault, Language::Kdl, NAME, Path::new(""));
+        let mut loaded = load_text(fault, ScenarioSyntax::Kdl, SOURCE_NAME, Path::new(""));
         loaded.diags = syntax;
         return Err(Box::new(loaded));
     }
-    let text = stage(plan, at_ns, fault);
-    let mut loaded = load_text(&text, Language::Kdl, NAME, Path::new(""));
-    let compiled = loaded
-        .scenarios
-        .first()
-        .map(|scenario| compile(scenario, &loaded.sources, &NamesOnly, &mut loaded.diags));
+    let text = stub_scenario(plan, at_ns, fault);
+    let mut loaded = load_text(&text, ScenarioSyntax::Kdl, SOURCE_NAME, Path::new(""));
+    let compiled = loaded.scenarios.first().map(|scenario| {
+        compile(
+            scenario,
+            &loaded.sources,
+            &NameOnlyResolver,
+            &mut loaded.diags,
+        )
+    });
     let Some(new) = compiled.filter(|_| !loaded.diags.has_errors()) else {
         return Err(Box::new(loaded));
     };
@@ -103,7 +110,7 @@ pub fn put_in(plan: &mut Plan, at_ns: u64, fault: &str) -> Result<(), Box<Loaded
     Ok(())
 }
 
-fn is_taken(faults: &Faults, name: &str) -> bool {
+fn is_taken(faults: &FaultPlan, name: &str) -> bool {
     faults
         .schedule
         .iter()
@@ -112,22 +119,22 @@ fn is_taken(faults: &Faults, name: &str) -> bool {
 
 /// A scenario with the nodes, networks and disks of a plan, as far as faults can be about them, and with one
 /// fault.
-fn stage(plan: &Plan, at_ns: u64, fault: &str) -> String {
+fn stub_scenario(plan: &Plan, at_ns: u64, fault: &str) -> String {
     let run_ns = plan.run.duration_ns;
     let quiet = duration(run_ns.saturating_sub(plan.faults.quiet_from_ns));
-    let faults = Node::new("faults")
+    let faults = NodeBuilder::new("faults")
         .child(
-            Node::new("at")
+            NodeBuilder::new("at")
                 .arg(duration(at_ns))
                 .verbatim_children(fault),
         )
-        .child(Node::new("quiet").arg(quiet));
-    let named = |key: &str, name: &String| Node::new(key).arg(name.as_str());
+        .child(NodeBuilder::new("quiet").arg(quiet));
+    let named = |key: &str, name: &String| NodeBuilder::new(key).arg(name.as_str());
     let guest = |name| named("guest", name).prop("binary", "program");
     let nodes = plan.nodes.iter().map(|node| {
         let disks = node.disks.iter();
         named("node", &node.name)
-            .child(Node::new("memory").arg(size(node.memory_bytes)))
+            .child(NodeBuilder::new("memory").arg(size(node.memory_bytes)))
             .children(node.workloads.iter().map(|one| named("guest", &one.guest)))
             .children(node.nics.iter().map(|nic| named("network", &nic.network)))
             .children(node.tags.iter().map(|tag| named("tag", tag)))
@@ -136,11 +143,11 @@ fn stage(plan: &Plan, at_ns: u64, fault: &str) -> String {
                 disks.map(|disk| named("disk", &disk.name).prop("size", size(disk.size_bytes))),
             )
     });
-    Node::new("scenario")
+    NodeBuilder::new("scenario")
         .arg("what if")
         .prop("schema", 1)
         .child(faults)
-        .child(Node::new("run").prop("duration", duration(run_ns)))
+        .child(NodeBuilder::new("run").prop("duration", duration(run_ns)))
         .children(
             plan.networks
                 .iter()
@@ -164,15 +171,21 @@ mod tests {
             faults { at "1s" { kill "n1" }; quiet "2s" }
             run duration="10s"
         }"#;
-        let mut loaded = load_text(text, Language::Kdl, "s.kdl", Path::new(""));
+        let mut loaded = load_text(text, ScenarioSyntax::Kdl, "s.kdl", Path::new(""));
         let scenario = loaded.scenarios.first().expect("it has a scenario").clone();
-        let plan = compile(&scenario, &loaded.sources, &NamesOnly, &mut loaded.diags).plan;
+        let plan = compile(
+            &scenario,
+            &loaded.sources,
+            &NameOnlyResolver,
+            &mut loaded.diags,
+        )
+        .plan;
         assert!(!loaded.diags.has_errors(), "{:?}", loaded.diags);
         plan
     }
 
     #[test]
-    fn a_fault_of_any_family_is_put_in_as_a_scenario_has_it() {
+    fn faults_of_every_family_can_be_added_in_scenario_syntax() {
         for fault in [
             "kill \"n1\"",
             "power-loss tag=\"server\" any=1 restart-after=\"500ms\"",
@@ -182,7 +195,7 @@ mod tests {
             "pause role=\"asks\" for=\"1s\"",
         ] {
             let mut changed = plan();
-            let result = put_in(&mut changed, 3_000_000_000, fault);
+            let result = add_fault(&mut changed, 3_000_000_000, fault);
             assert!(result.is_ok(), "{fault}: {:?}", result.unwrap_err().diags);
             assert_eq!(changed.faults.schedule.len(), 2, "{fault}");
             for (name, members) in &plan().node_sets {
@@ -192,10 +205,10 @@ mod tests {
     }
 
     #[test]
-    fn two_faults_that_are_alike_have_luck_of_their_own() {
+    fn identical_faults_get_separate_random_streams() {
         let mut changed = plan();
         for _ in 0..2 {
-            put_in(&mut changed, 1_000_000_000, "kill \"n1\"").expect("it is a fault");
+            add_fault(&mut changed, 1_000_000_000, "kill \"n1\"").expect("it is a fault");
         }
         let mut names: Vec<_> = changed
             .faults
@@ -208,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_fault_of_this_run_is_refused() {
+    fn faults_that_are_invalid_for_the_plan_are_refused() {
         for (at_ns, fault) in [
             (0, "kill \"n9\""),
             (0, "partition \"wan\""),
@@ -219,7 +232,7 @@ mod tests {
             (9_000_000_000, "kill \"n1\""),
         ] {
             let mut changed = plan();
-            assert!(put_in(&mut changed, at_ns, fault).is_err(), "{fault}");
+            assert!(add_fault(&mut changed, at_ns, fault).is_err(), "{fault}");
             assert_eq!(changed, plan(), "{fault}");
         }
     }

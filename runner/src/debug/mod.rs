@@ -2,7 +2,7 @@
 //! changed.
 
 pub mod causes;
-pub mod decisive;
+pub mod divergence;
 pub mod faults;
-pub mod parting;
+pub mod root_cause;
 pub mod session;

@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::outcome::model::{Counts, FileLocation, Origin, Property, PropertyKind, Verdict};
+use crate::outcome::model::{
+    EvaluationCounts, FileLocation, PropertyKind, PropertyOrigin, PropertyResult, Verdict,
+};
 use crate::outcome::time::{counted, thousands};
-use crate::property::Judgement;
+use crate::property::CheckResult;
 
 /// An assertion in several timelines.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Assertion {
+struct AssertionCount {
     name: String,
     kind: PropertyKind,
     place: Option<FileLocation>,
@@ -22,26 +24,26 @@ struct Assertion {
 
 /// See the module.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Assertions {
+pub struct AssertionCounts {
     timelines: u64,
-    /// By their [identities](Judgement::identity).
-    known: BTreeMap<String, Assertion>,
+    /// By their [identities](CheckResult::identity).
+    known: BTreeMap<String, AssertionCount>,
 }
 
-impl Assertions {
+impl AssertionCounts {
     /// Those of one timeline, of which this was judged.
     #[must_use]
-    pub fn of(judgements: &[Judgement]) -> Self {
-        let own = judgements.iter().filter(|j| j.origin == Origin::Sdk);
-        let known = own.map(|judgement| {
-            let assertion = Assertion {
-                name: judgement.name.clone(),
-                kind: judgement.kind,
-                place: judgement.guest_location.clone(),
-                held: u64::from(judgement.counts.passed > 0),
-                not: u64::from(judgement.counts.failed > 0),
+    pub fn from_results(results: &[CheckResult]) -> Self {
+        let own = results.iter().filter(|j| j.origin == PropertyOrigin::Sdk);
+        let known = own.map(|result| {
+            let assertion = AssertionCount {
+                name: result.name.clone(),
+                kind: result.kind,
+                place: result.guest_location.clone(),
+                held: u64::from(result.counts.passed > 0),
+                not: u64::from(result.counts.failed > 0),
             };
-            (judgement.identity(), assertion)
+            (result.identity(), assertion)
         });
         Self {
             timelines: 1,
@@ -68,13 +70,13 @@ impl Assertions {
     /// The same as properties, whose counts are timelines. What was never reached is not decided: a search
     /// goes on from moments, and few of its timelines come to the end.
     #[must_use]
-    pub fn properties(&self) -> Vec<Property> {
+    pub fn properties(&self) -> Vec<PropertyResult> {
         let all = counted(self.timelines, "timeline", "timelines");
-        let property = |assertion: &Assertion| {
-            let Assertion {
+        let property = |assertion: &AssertionCount| {
+            let AssertionCount {
                 name,
                 kind,
-                place,
+                place: location,
                 held,
                 not,
             } = assertion;
@@ -86,15 +88,15 @@ impl Assertions {
                     thousands(*not)
                 ),
             };
-            Property {
-                origin: Origin::Sdk,
+            PropertyResult {
+                origin: PropertyOrigin::Sdk,
                 reason,
-                guest_location: place.clone(),
-                counts: Counts {
+                guest_location: location.clone(),
+                counts: EvaluationCounts {
                     passed: *held,
                     failed: *not,
                 },
-                ..Property::new(name, *kind, verdict(*kind, *held, *not))
+                ..PropertyResult::new(name, *kind, verdict(*kind, *held, *not))
             }
         };
         self.known.values().map(property).collect()
@@ -117,15 +119,15 @@ fn verdict(kind: PropertyKind, held: u64, not: u64) -> Verdict {
 mod tests {
     use super::*;
 
-    fn timeline(kind: PropertyKind, passed: u64, failed: u64) -> Assertions {
-        let mut judgement = Judgement::pass("it", kind, "").counted(passed, failed);
-        judgement.origin = Origin::Sdk;
-        let other = Judgement::pass("of the scenario", kind, "");
-        Assertions::of(&[judgement, other])
+    fn timeline(kind: PropertyKind, passed: u64, failed: u64) -> AssertionCounts {
+        let mut result = CheckResult::pass("it", kind, "").with_counts(passed, failed);
+        result.origin = PropertyOrigin::Sdk;
+        let other = CheckResult::pass("of the scenario", kind, "");
+        AssertionCounts::from_results(&[result, other])
     }
 
     fn verdict_of(kind: PropertyKind, timelines: &[(u64, u64)]) -> (Verdict, String) {
-        let mut all = Assertions::default();
+        let mut all = AssertionCounts::default();
         for (passed, failed) in timelines {
             all.merge(&timeline(kind, *passed, *failed));
         }
@@ -137,21 +139,21 @@ mod tests {
     }
 
     #[test]
-    fn one_timeline_in_which_it_was_false_is_enough() {
+    fn always_fails_if_false_in_any_timeline() {
         let (verdict, reason) = verdict_of(PropertyKind::Always, &[(5, 0), (3, 1), (0, 0)]);
         assert_eq!(verdict, Verdict::Fail);
         assert_eq!(reason, "true in 2 and false in 1 of 3 timelines");
     }
 
     #[test]
-    fn one_timeline_in_which_it_was_true_is_enough_for_what_may_be_false() {
+    fn sometimes_passes_if_true_in_any_timeline() {
         let sometimes = |timelines| verdict_of(PropertyKind::Sometimes, timelines).0;
         assert_eq!(sometimes(&[(0, 9), (1, 4)]), Verdict::Pass);
         assert_eq!(sometimes(&[(0, 9), (0, 4)]), Verdict::Inconclusive);
     }
 
     #[test]
-    fn what_was_never_reached_is_no_pass_unless_it_must_not_be_reached() {
+    fn an_unreached_assertion_passes_only_if_it_must_be_unreachable() {
         let never = [(0, 0), (0, 0)];
         let (verdict, reason) = verdict_of(PropertyKind::Always, &never);
         assert_eq!(verdict, Verdict::Inconclusive);

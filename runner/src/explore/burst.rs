@@ -9,51 +9,53 @@ use std::collections::BTreeSet;
 
 use chaosrun_vmm::tape::Tape;
 
-use super::minimize::{AT_ONCE, First, Shows, Smallest};
-use super::tries::Try;
-use super::written::{Cue, Difference, Step};
+use super::minimize::{BATCH_SIZE, BatchOutcome, CandidateTester, Minimized};
+use super::minimize_stats::MinimizePass;
+use super::reproducer::{Reproducer, ReproducerTrigger, ScheduledFault};
 use crate::kdl_writer::entry_text;
-use crate::outcome::event::{Event, EventKind};
-use crate::plan::model::Fork;
-use crate::run::OWN_EVENTS;
-use crate::run::director::is_crash;
+use crate::outcome::event::{RunEvent, RunEventKind};
+use crate::plan::model::ForkSpec;
+use crate::run::BUILT_IN_EVENTS;
+use crate::run::injector::is_crash;
 use crate::scenario::vocab::FaultKind;
 
 /// The most crashes of a burst.
-const CRASHES: usize = 3;
+const MAX_CRASHES: usize = 3;
 /// In how many ways it is tried at most.
-const WAYS: usize = 1024;
+const MAX_CANDIDATES: usize = 1024;
 /// How long before the failure they are at most, in nanoseconds.
-const BEFORE_NS: u64 = 3_000_000_000;
+const LOOKBACK_NS: u64 = 3_000_000_000;
 /// The first one is tried up to so many microseconds after all nodes are ready.
-const LATEST_US: u64 = 300_000;
+const MAX_START_US: u64 = 300_000;
 /// How far from a crash what it waits for was told at most, in nanoseconds.
-const NEAR_NS: u64 = 10_000_000;
+const TRIGGER_WINDOW_NS: u64 = 10_000_000;
 /// How many cues are tried at most: the last ones.
-const CUES: usize = 4;
+const MAX_TRIGGERS: usize = 4;
 
 /// The last crashes before a failure.
-pub struct Burst {
-    crashes: Vec<Step>,
+pub struct CrashBurst {
+    crashes: Vec<ScheduledFault>,
     /// All nodes that ever crashed, any of which may have another's role at the beginning of a run.
     nodes: Vec<String>,
     /// What those told between the first crash and the last one, and shortly before that.
-    told: Vec<Told>,
+    triggers: Vec<TriggerCandidate>,
 }
 
-/// What could be a [`Cue`].
-struct Told {
+/// What could be a [`ReproducerTrigger`].
+struct TriggerCandidate {
     at_ns: u64,
     node: String,
-    what: String,
+    signal: String,
 }
 
-impl Told {
-    fn of(event: &Event, ready_ns: u64) -> Option<Self> {
+impl TriggerCandidate {
+    fn from_event(event: &RunEvent, ready_ns: u64) -> Option<Self> {
         let what = match &event.kind {
-            EventKind::Guest { name, .. } if OWN_EVENTS.contains(&name.as_str()) => return None,
-            EventKind::Guest { name, .. } if is_plain(name) => entry_text(None, name),
-            EventKind::Console { line } if is_plain(line) => {
+            RunEventKind::Guest { name, .. } if BUILT_IN_EVENTS.contains(&name.as_str()) => {
+                return None;
+            }
+            RunEventKind::Guest { name, .. } if is_readable(name) => entry_text(None, name),
+            RunEventKind::Console { line } if is_readable(line) => {
                 // Its numbers are others in another run.
                 let parts = line.split(|letter: char| letter.is_ascii_digit());
                 let parts: Vec<_> = parts
@@ -67,13 +69,13 @@ impl Told {
         Some(Self {
             at_ns: event.vtime_ns.checked_sub(ready_ns)?,
             node: event.node.clone()?,
-            what,
+            signal: what,
         })
     }
 }
 
 /// Whether a guest's text is fit for a scenario that people read.
-fn is_plain(text: &str) -> bool {
+fn is_readable(text: &str) -> bool {
     text.len() <= 200
         && text
             .bytes()
@@ -81,10 +83,10 @@ fn is_plain(text: &str) -> bool {
         && text.bytes().any(|byte| byte.is_ascii_alphabetic())
 }
 
-impl Burst {
+impl CrashBurst {
     /// Of the faults before a failure at `at_ns` since all nodes were ready; none if there were none lately.
     #[must_use]
-    pub fn of(steps: &[Step], at_ns: u64) -> Option<Self> {
+    pub fn before_failure(steps: &[ScheduledFault], at_ns: u64) -> Option<Self> {
         let all = steps
             .iter()
             .filter(|step| FaultKind::from_name(&step.fault.name).is_some_and(is_crash));
@@ -92,34 +94,38 @@ impl Burst {
             .clone()
             .flat_map(|step| step.fault.affected_nodes.clone())
             .collect();
-        let mut crashes: Vec<Step> = all
-            .filter(|step| step.at_ns + BEFORE_NS >= at_ns)
+        let mut crashes: Vec<ScheduledFault> = all
+            .filter(|step| step.at_ns + LOOKBACK_NS >= at_ns)
             .cloned()
             .collect();
-        crashes.drain(..crashes.len().saturating_sub(CRASHES));
+        crashes.drain(..crashes.len().saturating_sub(MAX_CRASHES));
         let nodes = nodes.into_iter().collect();
         (!crashes.is_empty()).then_some(Self {
             crashes,
             nodes,
-            told: Vec::new(),
+            triggers: Vec::new(),
         })
     }
 
     /// With the events of its run, in which all nodes were ready at `ready_ns` since power-on.
     #[must_use]
-    pub fn among(mut self, events: &[Event], ready_ns: u64) -> Self {
+    pub fn with_events(mut self, events: &[RunEvent], ready_ns: u64) -> Self {
         let (first_ns, last_ns) = (self.crashes[0].at_ns, self.last_ns());
-        let span = ready_ns + first_ns.saturating_sub(LATEST_US * 1_000)..=ready_ns + last_ns;
-        let lately = events.iter().filter(|event| span.contains(&event.vtime_ns));
+        let span = ready_ns + first_ns.saturating_sub(MAX_START_US * 1_000)..=ready_ns + last_ns;
+        let recent = events.iter().filter(|event| span.contains(&event.vtime_ns));
         // A fault waits for the first time, which of what is told again and again would be too soon.
         let mut known = BTreeSet::new();
-        let told = lately.filter_map(|event| Told::of(event, ready_ns));
-        let new = told.filter(|told| known.insert((told.node.clone(), told.what.clone())));
-        let near = new.filter(|told| told.at_ns > first_ns && told.at_ns + NEAR_NS >= last_ns);
-        self.told = near
-            .filter(|told| self.nodes.contains(&told.node))
+        let trigger = recent.filter_map(|event| TriggerCandidate::from_event(event, ready_ns));
+        let new =
+            trigger.filter(|trigger| known.insert((trigger.node.clone(), trigger.signal.clone())));
+        let near = new.filter(|trigger| {
+            trigger.at_ns > first_ns && trigger.at_ns + TRIGGER_WINDOW_NS >= last_ns
+        });
+        self.triggers = near
+            .filter(|trigger| self.nodes.contains(&trigger.node))
             .collect();
-        self.told.drain(..self.told.len().saturating_sub(CUES));
+        self.triggers
+            .drain(..self.triggers.len().saturating_sub(MAX_TRIGGERS));
         self
     }
 
@@ -136,24 +142,24 @@ impl Burst {
     /// As `shows`.
     pub fn reduce<E>(
         &self,
-        like: &Difference,
-        smallest: &mut Smallest,
-        shows: Shows<'_, E>,
+        template: &Reproducer,
+        minimized: &mut Minimized,
+        reproduces: CandidateTester<'_, E>,
     ) -> Result<(), E> {
-        if smallest.difference.faults.iter().flatten().count() <= CRASHES {
+        if minimized.difference.faults.iter().flatten().count() <= MAX_CRASHES {
             return Ok(());
         }
-        let ways: Vec<Difference> = self.ways(like).take(WAYS).collect();
-        for some in ways.chunks(AT_ONCE) {
-            match shows(some)? {
-                First::None => smallest.tried.add(Try::Burst, some.len()),
-                First::Unknown => {
-                    smallest.tried.out_of_budget = true;
+        let candidates: Vec<Reproducer> = self.candidates(template).take(MAX_CANDIDATES).collect();
+        for batch in candidates.chunks(BATCH_SIZE) {
+            match reproduces(batch)? {
+                BatchOutcome::None => minimized.tried.add(MinimizePass::Burst, batch.len()),
+                BatchOutcome::Unknown => {
+                    minimized.tried.out_of_budget = true;
                     break;
                 }
-                First::Shows(found) => {
-                    smallest.tried.add(Try::Burst, found + 1);
-                    (smallest.difference, smallest.complete) = (some[found].clone(), false);
+                BatchOutcome::Shows(found) => {
+                    minimized.tried.add(MinimizePass::Burst, found + 1);
+                    (minimized.difference, minimized.complete) = (batch[found].clone(), false);
                     break;
                 }
             }
@@ -162,23 +168,25 @@ impl Burst {
     }
 
     /// Endlessly many runs like `of` that have nothing but these crashes.
-    fn ways(&self, of: &Difference) -> impl Iterator<Item = Difference> {
+    fn candidates(&self, of: &Reproducer) -> impl Iterator<Item = Reproducer> {
         let mut draws = Tape::new(0).stream("burst");
         std::iter::repeat_with(move || {
-            let (first_ns, mut roles) = (draws.range(1, LATEST_US) * 1_000, self.nodes.clone());
+            let (first_ns, mut roles) = (draws.range(1, MAX_START_US) * 1_000, self.nodes.clone());
             for last in 1..roles.len() {
                 roles.swap(last, draws.range(0, last as u64) as usize);
             }
             let mut steps = self.crashes.clone();
-            let cue = draws.below(2 * self.told.len() as u64) as usize;
-            if let Some(told) = self.told.get(cue) {
-                let near = |step: &&mut Step| step.at_ns.abs_diff(told.at_ns) <= NEAR_NS;
+            let cue = draws.below(2 * self.triggers.len() as u64) as usize;
+            if let Some(trigger) = self.triggers.get(cue) {
+                let near = |step: &&mut ScheduledFault| {
+                    step.at_ns.abs_diff(trigger.at_ns) <= TRIGGER_WINDOW_NS
+                };
                 for step in steps.iter_mut().skip(1).filter(near) {
                     // Too soon is more often in time than too late.
                     let delay_ns =
-                        draws.range(0, step.at_ns.saturating_sub(told.at_ns) / 1_000) * 1_000;
-                    let (what, node) = (told.what.clone(), told.node.clone());
-                    step.cue = Some(Cue {
+                        draws.range(0, step.at_ns.saturating_sub(trigger.at_ns) / 1_000) * 1_000;
+                    let (what, node) = (trigger.signal.clone(), trigger.node.clone());
+                    step.cue = Some(ReproducerTrigger {
                         what,
                         node,
                         delay_ns,
@@ -187,24 +195,24 @@ impl Burst {
             }
             for step in &mut steps {
                 step.at_ns = step.at_ns - self.crashes[0].at_ns + first_ns;
-                let teller = step.cue.as_mut().map(|cue| &mut cue.node);
-                for node in step.fault.affected_nodes.iter_mut().chain(teller) {
+                let trigger_node = step.cue.as_mut().map(|cue| &mut cue.node);
+                for node in step.fault.affected_nodes.iter_mut().chain(trigger_node) {
                     node.clone_from(
                         &roles[self.nodes.binary_search(node).expect("it has crashed")],
                     );
                 }
             }
             // What a loss of power tears is drawn, too.
-            let fork = Fork {
+            let fork = ForkSpec {
                 faults: Some(draws.below(1_000)),
-                ..Fork::default()
+                ..ForkSpec::default()
             };
-            Difference {
+            Reproducer {
                 faults: Some(steps),
                 seed: of.seed,
                 forks: vec![fork],
                 duration_ns: of.duration_ns,
-                ..Difference::default()
+                ..Reproducer::default()
             }
         })
     }
@@ -213,49 +221,56 @@ impl Burst {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::outcome::event::Fault;
-    use crate::plan::fault::{Signal, Trigger};
-    use crate::plan::model::Pattern;
-    use crate::plan::{NamesOnly, compile_all};
+    use crate::outcome::event::InjectedFault;
+    use crate::plan::fault::{FaultTrigger, TriggerSignal};
+    use crate::plan::model::ConsolePattern;
+    use crate::plan::{NameOnlyResolver, compile_all};
     use crate::scenario::load_text;
-    use crate::scenario::source::Language;
+    use crate::scenario::source::ScenarioSyntax;
 
     #[test]
-    fn many_faults_give_way_to_a_burst_that_hits_a_rare_moment() {
-        let kill =
-            |second: u64| Step::at(second * 1_000_000_000, Fault::new("kill", "node", &["a"]));
+    fn a_burst_that_hits_a_narrow_window_replaces_many_faults() {
+        let kill = |second: u64| {
+            ScheduledFault::at(
+                second * 1_000_000_000,
+                InjectedFault::new("kill", "node", &["a"]),
+            )
+        };
         let steps = [1, 2, 3, 9].map(kill).to_vec();
-        let burst = Burst::of(&steps, steps[3].at_ns).unwrap();
+        let burst = CrashBurst::before_failure(&steps, steps[3].at_ns).unwrap();
         let left = |window: std::ops::Range<u64>| {
-            let difference = Difference {
+            let reproducer = Reproducer {
                 faults: Some(steps.clone()),
-                ..Difference::default()
+                ..Reproducer::default()
             };
-            let mut smallest = Smallest {
-                difference,
+            let mut minimized = Minimized {
+                difference: reproducer,
                 faults_before: 4,
                 tried: Default::default(),
                 complete: true,
             };
-            let hits = |one: &Difference| {
+            let hits = |one: &Reproducer| {
                 one.faults
                     .iter()
                     .flatten()
                     .any(|step| window.contains(&step.at_ns))
             };
-            let mut shows = |some: &[Difference]| {
-                Ok(some.iter().position(hits).map_or(First::None, First::Shows))
+            let mut reproduces = |batch: &[Reproducer]| {
+                Ok(batch
+                    .iter()
+                    .position(hits)
+                    .map_or(BatchOutcome::None, BatchOutcome::Shows))
             };
             burst
-                .reduce::<()>(&Difference::default(), &mut smallest, &mut shows)
+                .reduce::<()>(&Reproducer::default(), &mut minimized, &mut reproduces)
                 .unwrap();
-            smallest.difference.faults.unwrap().len()
+            minimized.difference.faults.unwrap().len()
         };
         assert_eq!((left(50_000_000..53_000_000), left(0..0)), (1, 4));
     }
 
     #[test]
-    fn the_last_crashes_stay_as_far_apart_and_hit_nodes_in_every_role() {
+    fn candidates_keep_the_spacing_and_permute_the_nodes() {
         const MS: u64 = 1_000_000;
         let steps = [
             (1, "kill", "a"),
@@ -263,12 +278,17 @@ mod tests {
             (9_004, "pause", "d"),
             (9_007, "power-loss", "c"),
         ];
-        let steps =
-            steps.map(|(ms, kind, node)| Step::at(ms * MS, Fault::new(kind, "node", &[node])));
-        assert!(Burst::of(&steps, 20_000 * MS).is_none());
-        let (burst, mut pairs) = (Burst::of(&steps, 9_500 * MS).unwrap(), BTreeSet::new());
-        for way in burst.ways(&Difference::default()).take(100) {
-            let [first, second] = <[Step; 2]>::try_from(way.faults.unwrap()).unwrap();
+        let steps = steps.map(|(ms, kind, node)| {
+            ScheduledFault::at(ms * MS, InjectedFault::new(kind, "node", &[node]))
+        });
+        assert!(CrashBurst::before_failure(&steps, 20_000 * MS).is_none());
+        let (burst, mut pairs) = (
+            CrashBurst::before_failure(&steps, 9_500 * MS).unwrap(),
+            BTreeSet::new(),
+        );
+        for candidate in burst.candidates(&Reproducer::default()).take(100) {
+            let [first, second] =
+                <[ScheduledFault; 2]>::try_from(candidate.faults.unwrap()).unwrap();
             assert!(first.at_ns < 1_000 * MS && second.at_ns - first.at_ns == 7 * MS);
             pairs.insert(
                 [first, second]
@@ -280,17 +300,19 @@ mod tests {
     }
 
     #[test]
-    fn later_crashes_wait_for_what_was_told_beside_them_by_whoever_has_that_role() {
+    fn later_crashes_are_triggered_by_nearby_output_of_the_permuted_node() {
         const MS: u64 = 1_000_000;
         let steps = [(100, "a"), (297, "b"), (303, "c")];
-        let steps = steps.map(|(ms, node)| Step::at(ms * MS, Fault::new("kill", "node", &[node])));
-        let shown = |(ms, node, line): (u64, &str, &str)| {
+        let steps = steps.map(|(ms, node)| {
+            ScheduledFault::at(ms * MS, InjectedFault::new("kill", "node", &[node]))
+        });
+        let console_event = |(ms, node, line): (u64, &str, &str)| {
             let line = line.to_owned();
-            Event::new(
+            RunEvent::new(
                 0,
                 (1_000 + ms) * MS,
                 Some(node),
-                EventKind::Console { line },
+                RunEventKind::Console { line },
             )
         };
         let events = [
@@ -302,16 +324,18 @@ mod tests {
             (301, "client", "never crashed"),
             (304, "c", "too late"),
         ];
-        let burst = Burst::of(&steps, 500 * MS)
+        let burst = CrashBurst::before_failure(&steps, 500 * MS)
             .unwrap()
-            .among(&events.map(shown), 1_000 * MS);
+            .with_events(&events.map(console_event), 1_000 * MS);
         let mut cued = 0;
-        for way in burst.ways(&Difference::default()).take(100) {
-            let [first, second, third] = <[Step; 3]>::try_from(way.faults.unwrap()).unwrap();
+        for candidate in burst.candidates(&Reproducer::default()).take(100) {
+            let [first, second, third] =
+                <[ScheduledFault; 3]>::try_from(candidate.faults.unwrap()).unwrap();
             assert_eq!(first.cue, None);
             if let (Some(early), Some(late)) = (&second.cue, &third.cue) {
                 assert!(
-                    wakes(&third, r#"n1 leads ("a/b\#", term 2)"#) && !wakes(&third, "n1 leads")
+                    is_triggered_by(&third, r#"n1 leads ("a/b\#", term 2)"#)
+                        && !is_triggered_by(&third, "n1 leads")
                 );
                 assert_eq!([&*late.node], *third.fault.affected_nodes);
                 assert!(early.delay_ns == 0 && late.delay_ns <= 3 * MS);
@@ -322,7 +346,7 @@ mod tests {
     }
 
     /// Whether a step as it is written happens after a line.
-    fn wakes(step: &Step, line: &str) -> bool {
+    fn is_triggered_by(step: &ScheduledFault, line: &str) -> bool {
         let text = format!(
             r#"scenario "s" schema=1 {{
                 guest "g" binary="g"; node "a" "b" "c" {{ guest "g" }}
@@ -330,13 +354,13 @@ mod tests {
             }}"#,
             step.to_kdl()
         );
-        let mut loaded = load_text(&text, Language::Kdl, "s.kdl", "".as_ref());
-        let plan = compile_all(&mut loaded, &NamesOnly).remove(0).plan;
+        let mut loaded = load_text(&text, ScenarioSyntax::Kdl, "s.kdl", "".as_ref());
+        let plan = compile_all(&mut loaded, &NameOnlyResolver).remove(0).plan;
         match &plan.faults.schedule[0].trigger {
-            Trigger::After {
+            FaultTrigger::After {
                 signal:
-                    Signal::Console {
-                        pattern: Pattern::Regex(pattern),
+                    TriggerSignal::Console {
+                        pattern: ConsolePattern::Regex(pattern),
                     },
                 ..
             } => regex::Regex::new(pattern).unwrap().is_match(line),

@@ -9,39 +9,39 @@ use std::fmt::Write;
 
 use serde::{Deserialize, Serialize};
 
-use crate::run::sights::{Sights, Value};
+use crate::run::observed::{ObservedState, ObservedValue};
 
 /// How many values of a name are told apart at first.
-const VALUES: usize = 64;
+const MAX_DISTINCT_VALUES: usize = 64;
 
 /// All moments that count as the same one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Cell(u64);
+pub struct CellId(u64);
 
 /// How moments are told apart, which gets coarser as more is seen.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Scheme {
+pub struct CellMapper {
     /// By name, the values so far; none once there were too many.
-    names: BTreeMap<String, Option<BTreeSet<Value>>>,
+    names: BTreeMap<String, Option<BTreeSet<ObservedValue>>>,
     /// How many values of a name are told apart.
     most: usize,
 }
 
-impl Default for Scheme {
+impl Default for CellMapper {
     fn default() -> Self {
         Self {
             names: BTreeMap::new(),
-            most: VALUES,
+            most: MAX_DISTINCT_VALUES,
         }
     }
 }
 
-impl Scheme {
+impl CellMapper {
     /// Takes notice of what was seen. True if other moments count as the same from now on.
-    pub fn learn(&mut self, sights: &Sights) -> bool {
+    pub fn learn(&mut self, observed: &ObservedState) -> bool {
         let mut coarser = false;
-        for (name, by_node) in &sights.values {
+        for (name, by_node) in &observed.values {
             let known = match self.names.get_mut(name) {
                 Some(known) => known,
                 None => self
@@ -76,9 +76,9 @@ impl Scheme {
 
     /// The cell of a moment.
     #[must_use]
-    pub fn cell(&self, sights: &Sights) -> Cell {
-        let mut text = format!("{:?}", sights.down);
-        for (name, by_node) in &sights.values {
+    pub fn cell(&self, observed: &ObservedState) -> CellId {
+        let mut text = format!("{:?}", observed.down);
+        for (name, by_node) in &observed.values {
             let exact = matches!(self.names.get(name), Some(Some(_)));
             let _ = write!(text, ";{name:?}");
             for (node, value) in by_node {
@@ -96,25 +96,25 @@ impl Scheme {
             .as_bytes()
             .split_first_chunk()
             .expect("a hash has 32 bytes");
-        Cell(u64::from_le_bytes(*first))
+        CellId(u64::from_le_bytes(*first))
     }
 }
 
 /// How many nodes have a smaller value.
-fn rank(value: Value, by_node: &BTreeMap<usize, Value>) -> usize {
+fn rank(value: ObservedValue, by_node: &BTreeMap<usize, ObservedValue>) -> usize {
     by_node.values().filter(|other| **other < value).count()
 }
 
 /// Whether numbers are equal, next to each other, close or far apart.
-fn spread(by_node: &BTreeMap<usize, Value>) -> u32 {
+fn spread(by_node: &BTreeMap<usize, ObservedValue>) -> u32 {
     let numbers = by_node.values().filter_map(|value| match value {
-        Value::Number(number) => Some(*number),
-        Value::Text(_) => None,
+        ObservedValue::Number(number) => Some(*number),
+        ObservedValue::Text(_) => None,
     });
-    let (least, most) = numbers.fold((i64::MAX, i64::MIN), |(least, most), number| {
-        (least.min(number), most.max(number))
+    let (min, max) = numbers.fold((i64::MAX, i64::MIN), |(min, max), number| {
+        (min.min(number), max.max(number))
     });
-    match most.saturating_sub(least) {
+    match max.saturating_sub(min) {
         ..=0 => 0,
         1 => 1,
         2..=8 => 2,
@@ -126,45 +126,45 @@ fn spread(by_node: &BTreeMap<usize, Value>) -> u32 {
 mod tests {
     use super::*;
 
-    fn sights(values: &[(&str, usize, i64)]) -> Sights {
-        let mut sights = Sights::default();
+    fn observed(values: &[(&str, usize, i64)]) -> ObservedState {
+        let mut observed = ObservedState::default();
         for (name, node, value) in values {
-            let by_node = sights.values.entry((*name).to_owned()).or_default();
-            by_node.insert(*node, Value::Number(*value));
+            let by_node = observed.values.entry((*name).to_owned()).or_default();
+            by_node.insert(*node, ObservedValue::Number(*value));
         }
-        sights
+        observed
     }
 
     #[test]
-    fn few_values_are_told_apart_and_many_only_by_their_order() {
-        let mut scheme = Scheme::default();
-        let at = |a, b| sights(&[("index", 0, a), ("index", 1, b)]);
-        assert!(!scheme.learn(&at(1, 2)));
-        assert_ne!(scheme.cell(&at(1, 2)), scheme.cell(&at(2, 3)));
-        let coarser = (0..100).any(|n| scheme.learn(&at(n, n + 1)));
+    fn few_values_are_distinguished_exactly_and_many_only_by_rank() {
+        let mut mapper = CellMapper::default();
+        let at = |a, b| observed(&[("index", 0, a), ("index", 1, b)]);
+        assert!(!mapper.learn(&at(1, 2)));
+        assert_ne!(mapper.cell(&at(1, 2)), mapper.cell(&at(2, 3)));
+        let coarser = (0..100).any(|n| mapper.learn(&at(n, n + 1)));
         assert!(coarser);
-        assert_eq!(scheme.cell(&at(1, 2)), scheme.cell(&at(2, 3)));
+        assert_eq!(mapper.cell(&at(1, 2)), mapper.cell(&at(2, 3)));
         let orders = [at(1, 2), at(2, 1), at(5, 5), at(1, 100)];
-        let cells: BTreeSet<Cell> = orders.iter().map(|sights| scheme.cell(sights)).collect();
+        let cells: BTreeSet<CellId> = orders.iter().map(|sights| mapper.cell(sights)).collect();
         assert_eq!(cells.len(), 4);
     }
 
     #[test]
     fn a_node_that_is_down_makes_another_cell() {
-        let scheme = Scheme::default();
-        let up = sights(&[("term", 0, 1)]);
+        let mapper = CellMapper::default();
+        let up = observed(&[("term", 0, 1)]);
         let mut down = up.clone();
         down.down.insert(0);
-        assert_ne!(scheme.cell(&up), scheme.cell(&down));
+        assert_ne!(mapper.cell(&up), mapper.cell(&down));
     }
 
     #[test]
-    fn a_scheme_gets_coarser_until_nothing_but_orders_is_left() {
-        let mut scheme = Scheme::default();
-        let one = sights(&[("x", 0, 1)]);
-        let other = sights(&[("x", 0, 2)]);
-        scheme.learn(&one);
-        while scheme.coarsen() {}
-        assert_eq!(scheme.cell(&one), scheme.cell(&other));
+    fn coarsening_ends_with_ranks_only() {
+        let mut mapper = CellMapper::default();
+        let one = observed(&[("x", 0, 1)]);
+        let other = observed(&[("x", 0, 2)]);
+        mapper.learn(&one);
+        while mapper.coarsen() {}
+        assert_eq!(mapper.cell(&one), mapper.cell(&other));
     }
 }

@@ -5,29 +5,30 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Sender};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use chaosrun_vmm::engine::{EngineOptions, Gone};
+use chaosrun_vmm::engine::{EdgeHit, EngineOptions};
 use chaosrun_vmm::tape::Tape;
-use chaosrun_vmm::world::{Boots, Checkpoint, Crew, World};
+use chaosrun_vmm::world::{BootCache, ThreadPool, World, WorldSnapshot};
 
-use super::assertions::Assertions;
-use super::kept::Kept;
-use super::search::{Branch, Search, Shown};
-use super::tree::{MomentId, Place};
+use super::assertions::AssertionCounts;
+use super::search::{BranchSummary, PlannedBranch, Search};
+use super::snapshot_cache::SnapshotCache;
+use super::tree::{TreeNode, TreeNodeId};
 use crate::artifact::node_image::NodeImage;
 use crate::outcome::{PropertyKind, Verdict};
 use crate::plan::Plan;
-use crate::property::Tally;
-use crate::run::campaign::{TaskError, guarded};
-use crate::run::cluster::{self, Means};
-use crate::run::room::{concurrent_runs, resident, shortage};
-use crate::run::sights::Sights;
+use crate::property::ReachabilityTally;
+use crate::run::batch::{TaskError, catch_panic};
+use crate::run::cluster::{self, HostResources};
+use crate::run::host_memory::{concurrent_runs, resident_bytes, shortage};
+use crate::run::observed::ObservedState;
 use crate::run::{
-    End, Moment, Progress, ReadyRuns, RunError, Setup, Start, Walked, Walker, Watch, kept_start,
+    BranchOutcome, BranchRunner, BranchSnapshot, ReadyCache, ReadySnapshot, RunEndReason, RunError,
+    RunObserver, RunProgress, RunSetup, load_ready_snapshot,
 };
 
 /// What machines are made of.
 #[derive(Clone, Copy)]
-pub struct Source<'a> {
+pub struct ClusterSpec<'a> {
     /// The plan.
     pub plan: &'a Plan,
     /// What its nodes boot.
@@ -37,40 +38,52 @@ pub struct Source<'a> {
     /// What the nodes' engines are told.
     pub engine_options: EngineOptions,
     /// The boots that need not be executed again.
-    pub boots: &'a Boots,
+    pub boots: &'a BootCache,
     /// Where a run may have been kept when all nodes were ready.
-    pub ready: Option<&'a dyn ReadyRuns>,
+    pub ready: Option<&'a dyn ReadyCache>,
 }
 
-impl Source<'_> {
+impl ClusterSpec<'_> {
     /// Its cluster at power-on.
     pub(super) fn world(&self) -> Result<World, TaskError> {
         Ok(cluster::world(
             self.plan,
             self.images,
             self.tape,
-            self.means(),
+            self.host_resources(),
         )?)
     }
 
     /// Its cluster when all nodes were ready, if a run was kept there.
-    pub(super) fn kept(&self) -> Option<(World, Start)> {
-        kept_start(self.ready?, self.plan, self.images, self.tape, self.means())
+    pub(super) fn cached_ready_snapshot(&self) -> Option<(World, ReadySnapshot)> {
+        load_ready_snapshot(
+            self.ready?,
+            self.plan,
+            self.images,
+            self.tape,
+            self.host_resources(),
+        )
     }
 
     /// Another one at a moment of its cluster.
-    pub(super) fn fork(&self, from: &Checkpoint) -> Result<World, TaskError> {
+    pub(super) fn fork(&self, from: &WorldSnapshot) -> Result<World, TaskError> {
         let Self {
             plan, images, tape, ..
         } = *self;
-        Ok(cluster::fork(plan, images, tape, self.means(), from)?)
+        Ok(cluster::fork(
+            plan,
+            images,
+            tape,
+            self.host_resources(),
+            from,
+        )?)
     }
 
-    fn means(&self) -> Means<'static> {
-        Means {
+    fn host_resources(&self) -> HostResources<'static> {
+        HostResources {
             engine_options: self.engine_options,
             captures: None,
-            crew: Crew::default(),
+            crew: ThreadPool::default(),
             boots: self.boots.clone(),
         }
     }
@@ -78,7 +91,7 @@ impl Source<'_> {
 
 /// Why work was not done to its end.
 #[derive(Debug, thiserror::Error)]
-pub enum Trouble {
+pub enum ExecutorError {
     /// Whoever watches ended it, and why.
     #[error("{0}")]
     Stopped(String),
@@ -87,7 +100,7 @@ pub enum Trouble {
     Failed(#[from] TaskError),
 }
 
-impl From<RunError> for Trouble {
+impl From<RunError> for ExecutorError {
     fn from(error: RunError) -> Self {
         Self::Failed(error.into())
     }
@@ -95,13 +108,13 @@ impl From<RunError> for Trouble {
 
 /// Asked again and again whether to go on; a text ends the work and says why. It is called from several
 /// threads.
-pub type Stop<'a> = &'a (dyn Fn() -> Option<String> + Sync);
+pub type StopCheck<'a> = &'a (dyn Fn() -> Option<String> + Sync);
 
 /// Asks whoever watches a search.
-pub(crate) struct Asked<'a>(pub Stop<'a>);
+pub(crate) struct Asked<'a>(pub StopCheck<'a>);
 
-impl Watch for Asked<'_> {
-    fn look(&mut self, _: Progress) -> Option<String> {
+impl RunObserver for Asked<'_> {
+    fn look(&mut self, _: RunProgress) -> Option<String> {
         (self.0)().or_else(shortage)
     }
 }
@@ -109,34 +122,42 @@ impl Watch for Asked<'_> {
 /// A branch for a worker.
 struct Job<'a> {
     /// The last moment on the way to its beginning that is in memory, and those that follow.
-    nearest: Arc<Moment<'a>>,
-    way: Vec<(MomentId, Place)>,
-    branch: Branch,
-    answer: Sender<Result<Done<'a>, Trouble>>,
+    nearest: Arc<BranchSnapshot<'a>>,
+    way: Vec<(TreeNodeId, TreeNode)>,
+    branch: PlannedBranch,
+    answer: Sender<Result<Done<'a>, ExecutorError>>,
 }
 
 /// What came of a [`Job`].
 struct Done<'a> {
     /// The moments of its way: a search that is resumed has none, and would go each way from the root.
-    passed: Vec<(MomentId, Arc<Moment<'a>>)>,
-    end: Arc<Moment<'a>>,
-    shown: Shown,
+    passed: Vec<(TreeNodeId, Arc<BranchSnapshot<'a>>)>,
+    end: Arc<BranchSnapshot<'a>>,
+    shown: BranchSummary,
 }
 
 impl<'a> Job<'a> {
-    fn run(&self, walker: &mut Walker<'a>, stop: Stop<'_>) -> Result<Done<'a>, Trouble> {
+    fn run(
+        &self,
+        walker: &mut BranchRunner<'a>,
+        stop: StopCheck<'_>,
+    ) -> Result<Done<'a>, ExecutorError> {
         if let Some(why) = stop() {
-            return Err(Trouble::Stopped(why));
+            return Err(ExecutorError::Stopped(why));
         }
         let (mut here, mut passed) = (Arc::clone(&self.nearest), Vec::new());
-        for (id, place) in &self.way {
-            here = Arc::new(go(walker, &here, &place.tape, place.at_ns, stop)?.moment);
-            assert_eq!(here.at_ns(), place.at_ns, "a way leads to one moment");
+        for (id, node) in &self.way {
+            here = Arc::new(go(walker, &here, &node.tape, node.at_ns, stop)?.moment);
+            assert_eq!(here.at_ns(), node.at_ns, "a way leads to one moment");
             passed.push((*id, Arc::clone(&here)));
         }
-        let Branch { tape, until_ns, .. } = &self.branch;
-        let (end, shown) = show(go(walker, &here, tape, *until_ns, stop)?);
-        Ok(Done { passed, end, shown })
+        let PlannedBranch { tape, until_ns, .. } = &self.branch;
+        let (end, summary) = show(go(walker, &here, tape, *until_ns, stop)?);
+        Ok(Done {
+            passed,
+            end,
+            shown: summary,
+        })
     }
 }
 
@@ -145,14 +166,14 @@ pub type Between<'a> = &'a mut dyn FnMut(&Search) -> Option<String>;
 
 /// See the module.
 pub struct Ground<'a> {
-    walkers: Vec<Walker<'a>>,
-    kept: Kept<Arc<Moment<'a>>>,
+    walkers: Vec<BranchRunner<'a>>,
+    kept: SnapshotCache<Arc<BranchSnapshot<'a>>>,
     /// When all nodes were ready, and when runs end, in nanoseconds of virtual time since power-on.
     pub span_ns: (u64, u64),
     /// What guests had shown when all were ready.
-    pub sights: Sights,
+    pub sights: ObservedState,
     /// Which ways their code had gone, unless they began where a run was kept.
-    pub coverage: Vec<Gone>,
+    pub coverage: Vec<EdgeHit>,
 }
 
 impl<'a> Ground<'a> {
@@ -163,20 +184,20 @@ impl<'a> Ground<'a> {
     /// # Errors
     /// If a world can't be made or fails.
     pub fn new(
-        source: Source<'a>,
+        source: ClusterSpec<'a>,
         jobs: usize,
         memory: u64,
-        stop: Stop<'_>,
-    ) -> Result<Result<Self, End>, Trouble> {
+        stop: StopCheck<'_>,
+    ) -> Result<Result<Self, RunEndReason>, ExecutorError> {
         let (mut walkers, root) = match begin(source, jobs, stop)? {
             Ok(begun) => begun,
             Err(end) => return Ok(Err(end)),
         };
         Ok(Ok(Self {
             span_ns: (root.at_ns(), walkers[0].end_ns()),
-            sights: walkers[0].sights(),
+            sights: walkers[0].observed_state(),
             coverage: walkers[0].take_coverage(),
-            kept: Kept::new(Arc::new(root), memory),
+            kept: SnapshotCache::new(Arc::new(root), memory),
             walkers,
         }))
     }
@@ -196,7 +217,7 @@ impl<'a> Ground<'a> {
         &mut self,
         search: &mut Search,
         between: Between<'_>,
-        stop: Stop<'_>,
+        stop: StopCheck<'_>,
     ) -> Result<String, TaskError> {
         let is_over = AtomicBool::new(false);
         let stop = || stop().or_else(|| is_over.load(Ordering::Relaxed).then(String::new));
@@ -210,8 +231,8 @@ impl<'a> Ground<'a> {
                 // What the host does not give is done without.
                 let _ = thread.spawn_scoped(scope, move || {
                     while let Some(job) = next() {
-                        let done = guarded(|| job.run(walker, &stop));
-                        let is_broken = matches!(done, Err(Trouble::Failed(_)));
+                        let done = catch_panic(|| job.run(walker, &stop));
+                        let is_broken = matches!(done, Err(ExecutorError::Failed(_)));
                         // Nobody waits for it any more if the search is over.
                         let _ = job.answer.send(done);
                         if is_broken {
@@ -232,7 +253,7 @@ impl<'a> Ground<'a> {
 /// Hands out the branches of a search, and shows it what came of them in their order.
 fn lead<'a>(
     search: &mut Search,
-    kept: &mut Kept<Arc<Moment<'a>>>,
+    kept: &mut SnapshotCache<Arc<BranchSnapshot<'a>>>,
     jobs: &Sender<Job<'a>>,
     between: Between<'_>,
 ) -> Result<String, TaskError> {
@@ -255,29 +276,32 @@ fn lead<'a>(
         }
         if search.is_between_rounds() {
             let active = search.planned().iter().map(|branch| branch.from);
-            kept.tidy(&search.tree, &search.in_use(), active, resident());
+            kept.tidy(&search.tree, &search.in_use(), active, resident_bytes());
             if let Some(why) = between(search) {
                 return Ok(why);
             }
         }
-        let Done { passed, end, shown } =
-            match awaited.pop_front().and_then(|first| first.recv().ok()) {
-                Some(Ok(done)) => done,
-                Some(Err(Trouble::Stopped(why))) => return Ok(why),
-                Some(Err(Trouble::Failed(error))) => return Err(error),
-                None => return Err(RunError::NoThread.into()),
-            };
-        for (id, moment) in passed
+        let Done {
+            passed,
+            end,
+            shown: summary,
+        } = match awaited.pop_front().and_then(|first| first.recv().ok()) {
+            Some(Ok(done)) => done,
+            Some(Err(ExecutorError::Stopped(why))) => return Ok(why),
+            Some(Err(ExecutorError::Failed(error))) => return Err(error),
+            None => return Err(RunError::NoThread.into()),
+        };
+        for (id, node_id) in passed
             .into_iter()
-            .chain(search.admit(&shown).zip(Some(end)))
+            .chain(search.admit(&summary).zip(Some(end)))
         {
-            kept.add(id, moment);
+            kept.add(id, node_id);
         }
     }
 }
 
 /// What runs begin with: walkers, and the moment from which they go on.
-pub(crate) type Begun<'a> = (Vec<Walker<'a>>, Moment<'a>);
+pub(crate) type Begun<'a> = (Vec<BranchRunner<'a>>, BranchSnapshot<'a>);
 
 /// Runs a cluster until all nodes are ready, and makes `jobs` walkers, or as many as fit in memory. How the
 /// run ended if they never are.
@@ -285,18 +309,18 @@ pub(crate) type Begun<'a> = (Vec<Walker<'a>>, Moment<'a>);
 /// # Errors
 /// If a world can't be made or fails.
 pub(crate) fn begin<'a>(
-    source: Source<'a>,
+    source: ClusterSpec<'a>,
     jobs: usize,
-    stop: Stop<'_>,
-) -> Result<Result<Begun<'a>, End>, Trouble> {
+    stop: StopCheck<'_>,
+) -> Result<Result<Begun<'a>, RunEndReason>, ExecutorError> {
     // Nobody is asked on the way to a moment that was kept, and the cache is to make no difference.
     if let Some(why) = stop() {
-        return Err(Trouble::Stopped(why));
+        return Err(ExecutorError::Stopped(why));
     }
-    let Source { plan, tape, .. } = source;
-    let walker = |world| Walker::new(Setup { plan, tape, world });
+    let ClusterSpec { plan, tape, .. } = source;
+    let walker = |world| BranchRunner::new(RunSetup { plan, tape, world });
     // A property that is new may end the run before. That shows on the way from power-on.
-    let kept = source.kept().and_then(|(world, start)| {
+    let kept = source.cached_ready_snapshot().and_then(|(world, start)| {
         let mut first = walker(world);
         let root = first.start_at(&start).ok()?;
         Some((first, root))
@@ -307,7 +331,7 @@ pub(crate) fn begin<'a>(
             let mut first = walker(source.world()?);
             match first.start(&mut Asked(stop))? {
                 Ok(root) => (first, root),
-                Err(End::Stopped(why)) => return Err(Trouble::Stopped(why)),
+                Err(RunEndReason::Stopped(why)) => return Err(ExecutorError::Stopped(why)),
                 Err(end) => return Ok(Err(end)),
             }
         }
@@ -329,16 +353,16 @@ pub(crate) fn begin<'a>(
 pub(crate) fn each<R: Send, W: Sync, T: Send>(
     walkers: &mut [R],
     works: &[W],
-    go: &(dyn Fn(&mut R, &W) -> Result<T, Trouble> + Sync),
-) -> Result<Vec<T>, Trouble> {
+    go: &(dyn Fn(&mut R, &W) -> Result<T, ExecutorError> + Sync),
+) -> Result<Vec<T>, ExecutorError> {
     let next = AtomicUsize::new(0);
-    let results: Vec<Mutex<Option<Result<T, Trouble>>>> =
+    let results: Vec<Mutex<Option<Result<T, ExecutorError>>>> =
         works.iter().map(|_| Mutex::new(None)).collect();
     let work = |walker: &mut R| {
         while let number = next.fetch_add(1, Ordering::Relaxed)
             && let Some(work) = works.get(number)
         {
-            let done = guarded(|| go(walker, work));
+            let done = catch_panic(|| go(walker, work));
             let failed = done.is_err();
             if let Ok(mut slot) = results[number].lock() {
                 *slot = Some(done);
@@ -372,54 +396,59 @@ pub(crate) fn each<R: Send, W: Sync, T: Send>(
 
 /// Goes on from a moment by other decisions.
 pub(crate) fn go<'a>(
-    walker: &mut Walker<'a>,
-    from: &Moment<'a>,
+    walker: &mut BranchRunner<'a>,
+    from: &BranchSnapshot<'a>,
     tape: &Tape,
     until_ns: u64,
-    stop: Stop<'_>,
-) -> Result<Walked<'a>, Trouble> {
-    unless_stopped(walker.walk(from, tape, until_ns, &mut Asked(stop))?)
+    stop: StopCheck<'_>,
+) -> Result<BranchOutcome<'a>, ExecutorError> {
+    unless_stopped(walker.run_branch(from, tape, until_ns, &mut Asked(stop))?)
 }
 
 /// What came of going on, unless whoever watches ended it.
-pub(crate) fn unless_stopped(walked: Walked<'_>) -> Result<Walked<'_>, Trouble> {
+pub(crate) fn unless_stopped(
+    walked: BranchOutcome<'_>,
+) -> Result<BranchOutcome<'_>, ExecutorError> {
     match walked.end {
-        Some(End::Stopped(why)) => Err(Trouble::Stopped(why)),
+        Some(RunEndReason::Stopped(why)) => Err(ExecutorError::Stopped(why)),
         _ => Ok(walked),
     }
 }
 
 /// What a search is told of a branch, and its end.
-fn show(walked: Walked<'_>) -> (Arc<Moment<'_>>, Shown) {
-    let Walked {
+fn show(walked: BranchOutcome<'_>) -> (Arc<BranchSnapshot<'_>>, BranchSummary) {
+    let BranchOutcome {
         end,
-        moment,
+        moment: node_id,
         verdicts,
         unjudged,
         drawn,
         crashes,
-        sights,
+        sights: observed,
         coverage,
         traffic,
         faults,
         instructions,
         steps,
     } = walked;
-    let at_ns = moment.at_ns();
+    let at_ns = node_id.at_ns();
     let failures = verdicts
         .iter()
         .filter(|one| one.is_violated())
-        .map(|judgement| {
-            let moment = judgement.moment.as_ref();
+        .map(|result| {
+            let node_id = result.moment.as_ref();
             (
-                judgement.name.clone(),
-                moment.map_or(at_ns, |moment| moment.vtime_ns),
+                result.name.clone(),
+                node_id.map_or(at_ns, |node_id| node_id.vtime_ns),
             )
         });
-    let (complete, mut tally) = (end == Some(End::Complete), Tally::default());
+    let (complete, mut tally) = (
+        end == Some(RunEndReason::Complete),
+        ReachabilityTally::default(),
+    );
     match complete {
         true => tally.add(&verdicts),
-        false => tally.add_part(&verdicts),
+        false => tally.add_branch(&verdicts),
     }
     // What was not reached may be in another branch, which the tally knows.
     let undecided = verdicts
@@ -435,7 +464,7 @@ fn show(walked: Walked<'_>) -> (Arc<Moment<'_>>, Shown) {
             )
         })
         .map(|one| format!("`{}` could not be decided: {}", one.name, one.reason));
-    let shown = Shown {
+    let summary = BranchSummary {
         at_ns,
         unjudged: unjudged.or(unchecked_history),
         undecided: undecided.map(|one| one.name.clone()).collect(),
@@ -444,16 +473,16 @@ fn show(walked: Walked<'_>) -> (Arc<Moment<'_>>, Shown) {
         tally,
         drawn,
         crashes,
-        assertions: Assertions::of(&verdicts),
+        assertions: AssertionCounts::from_results(&verdicts),
         failures: failures.collect(),
-        sights,
+        sights: observed,
         coverage,
         traffic,
         faults,
         instructions,
         steps,
     };
-    (Arc::new(moment), shown)
+    (Arc::new(node_id), summary)
 }
 
 #[cfg(test)]

@@ -11,50 +11,50 @@ use std::collections::BTreeSet;
 
 use chaosrun_vmm::tape::{Stream, Tape};
 
-use super::simpler::simpler;
-use super::tries::{Tries, Try};
-use super::written::{Difference, Step};
+use super::minimize_stats::{MinimizePass, MinimizeStats};
+use super::reproducer::{Reproducer, ScheduledFault};
+use super::shrink::shrink;
 use crate::outcome::time::counted;
-use crate::plan::model::Fork;
+use crate::plan::model::ForkSpec;
 
 /// Few faults are some of so many that came last.
-const LAST: usize = 10;
+const SAMPLE_WINDOW: usize = 10;
 /// How many few faults are, and in how many ways they are tried. Most failures need two or three, but these
 /// are found sooner among twice as many, of which some are taken away then, than by guessing them.
-const FEW: [(usize, usize); 3] = [(0, 4), (1, 32), (6, 64)];
+const SAMPLES: [(usize, usize); 3] = [(0, 4), (1, 32), (6, 64)];
 /// In how many ways it is tried to do without some of the faults, and without forks.
-const WITHOUT: usize = 16;
+const RETIMINGS: usize = 16;
 /// How many other seeds continue a run from the time of a removed fault.
 const RESEEDS: u64 = 8;
 /// So many are tried at once.
-pub(super) const AT_ONCE: usize = 16;
+pub(super) const BATCH_SIZE: usize = 16;
 /// Moments and durations are rounded down to these, in nanoseconds, as long as that does no harm.
 const ROUNDINGS: [u64; 3] = [1_000_000, 10_000_000, 100_000_000];
 /// The shortest and the longest time between two faults that are moved, in nanoseconds.
-const APART_NS: (u64, u64) = (30_000_000, 3_000_000_000);
+const GAP_RANGE_NS: (u64, u64) = (30_000_000, 3_000_000_000);
 /// Runs take whole seconds, where they can.
 const SECOND_NS: u64 = 1_000_000_000;
 /// Seeds are below this, so that people can read them.
-const SEEDS: u64 = 1_000;
+const SEED_LIMIT: u64 = 1_000;
 
 /// What is left.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Smallest {
+pub struct Minimized {
     /// What makes the difference.
-    pub difference: Difference,
+    pub difference: Reproducer,
     /// How many faults there were.
     pub faults_before: usize,
     /// The runs that it took.
-    pub tried: Tries,
+    pub tried: MinimizeStats,
     /// Whether it was tried to do without each of the faults that are left. Else there was too much to try,
     /// or a try could not be judged.
     pub complete: bool,
 }
 
-impl Smallest {
+impl Minimized {
     /// The kinds of the faults that are left.
     #[must_use]
-    pub fn kinds(&self) -> BTreeSet<String> {
+    pub fn fault_kinds(&self) -> BTreeSet<String> {
         let steps = self.difference.faults.iter().flatten();
         steps.map(|step| step.fault.name.clone()).collect()
     }
@@ -67,7 +67,7 @@ impl Smallest {
 
     /// The same for `left` of `all`, which are faults or changed decisions.
     pub(crate) fn claim_about(&self, left: usize, all: &str) -> String {
-        let doubt = match &self.tried {
+        let caveat = match &self.tried {
             _ if left == 0 => return format!("needs 0 of {all}: it also fails without any"),
             tried if self.complete => {
                 let rest = match tried.out_of_budget {
@@ -81,7 +81,7 @@ impl Smallest {
             tried if tried.inconclusive => "a run with one of them removed was inconclusive",
             _ => "the budget ran out before removing each of them was tried",
         };
-        format!("needs at most {left} of {all}: {doubt}")
+        format!("needs at most {left} of {all}: {caveat}")
     }
 
     /// Runs the final result without each of its faults in turn, or without each changed decision if the
@@ -91,21 +91,21 @@ impl Smallest {
     /// `shows` also says whether one of the candidates gave no verdict.
     pub(crate) fn confirm<E>(
         &mut self,
-        mut shows: impl FnMut(&[Difference]) -> Result<(First, bool), E>,
+        mut reproduces: impl FnMut(&[Reproducer]) -> Result<(BatchOutcome, bool), E>,
     ) -> Result<(), E> {
         self.complete = false;
         'smaller: loop {
             self.tried.inconclusive = false;
-            for candidates in without_each(&self.difference).chunks(AT_ONCE) {
-                let (first, in_doubt) = shows(candidates)?;
+            for candidates in without_each(&self.difference).chunks(BATCH_SIZE) {
+                let (first, in_doubt) = reproduces(candidates)?;
                 match first {
-                    First::Shows(found) => {
-                        self.tried.add(Try::Confirm, found + 1);
+                    BatchOutcome::Shows(found) => {
+                        self.tried.add(MinimizePass::Confirm, found + 1);
                         self.difference = candidates[found].clone();
                         continue 'smaller;
                     }
-                    First::None => self.tried.add(Try::Confirm, candidates.len()),
-                    First::Unknown => {
+                    BatchOutcome::None => self.tried.add(MinimizePass::Confirm, candidates.len()),
+                    BatchOutcome::Unknown => {
                         self.tried.out_of_budget = true;
                         return Ok(());
                     }
@@ -120,7 +120,7 @@ impl Smallest {
 
 /// Which of several differences is the first one that shows the finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum First {
+pub enum BatchOutcome {
     /// The one with this number.
     Shows(usize),
     /// None.
@@ -130,7 +130,7 @@ pub enum First {
 }
 
 /// Tells which of several differences is the first one that shows the finding.
-pub type Shows<'a, E> = &'a mut dyn FnMut(&[Difference]) -> Result<First, E>;
+pub type CandidateTester<'a, E> = &'a mut dyn FnMut(&[Reproducer]) -> Result<BatchOutcome, E>;
 
 /// Makes a difference with faults that are written out smaller. None if it does not show the finding itself.
 /// `may_move` is whether faults may happen at other moments and the run may be shorter: what is judged long
@@ -139,62 +139,66 @@ pub type Shows<'a, E> = &'a mut dyn FnMut(&[Difference]) -> Result<First, E>;
 /// # Errors
 /// As `shows`.
 pub fn minimize<E>(
-    from: Difference,
+    from: Reproducer,
     may_move: bool,
-    shows: Shows<'_, E>,
-) -> Result<Option<Smallest>, E> {
+    reproduces: CandidateTester<'_, E>,
+) -> Result<Option<Minimized>, E> {
     let faults_before = from.faults.as_ref().map_or(0, Vec::len);
     let last_ns = last_ns(from.faults.as_deref().unwrap_or_default());
-    let mut search = Attempts {
-        behind_ns: from.duration_ns.saturating_sub(last_ns),
-        shows,
+    let mut minimizer = Minimizer {
+        tail_ns: from.duration_ns.saturating_sub(last_ns),
+        test: reproduces,
         may_move,
         draws: Tape::new(0).stream("minimize"),
-        tried: Tries::default(),
+        stats: MinimizeStats::default(),
     };
-    if search
-        .first(Try::All, std::slice::from_ref(&from))?
+    if minimizer
+        .first_failing(MinimizePass::Original, std::slice::from_ref(&from))?
         .is_none()
     {
         return Ok(None);
     }
-    let few = search.few(&from)?;
-    let mut best = search.fewer(few.unwrap_or(from))?;
-    let complete = !search.tried.out_of_budget;
-    best = search.without_forks(best)?;
-    while let Some(plainer) = search.first(Try::Milder, &simpler(&best))? {
-        best = plainer;
+    let few = minimizer.sample_last_faults(&from)?;
+    let mut best = minimizer.remove_faults(few.unwrap_or(from))?;
+    let complete = !minimizer.stats.out_of_budget;
+    best = minimizer.remove_forks(best)?;
+    while let Some(simpler) = minimizer.first_failing(MinimizePass::Shrink, &shrink(&best))? {
+        best = simpler;
     }
-    best = search.rounder(best)?;
-    Ok(Some(Smallest {
+    best = minimizer.round_times(best)?;
+    Ok(Some(Minimized {
         difference: best,
         faults_before,
-        tried: search.tried,
+        tried: minimizer.stats,
         complete,
     }))
 }
 
-struct Attempts<'a, E> {
-    shows: Shows<'a, E>,
+struct Minimizer<'a, E> {
+    test: CandidateTester<'a, E>,
     may_move: bool,
     /// How long it runs behind the last fault.
-    behind_ns: u64,
+    tail_ns: u64,
     draws: Stream,
-    tried: Tries,
+    stats: MinimizeStats,
 }
 
-impl<E> Attempts<'_, E> {
+impl<E> Minimizer<'_, E> {
     /// The first of several that shows the finding.
-    fn first(&mut self, what: Try, all: &[Difference]) -> Result<Option<Difference>, E> {
-        for some in all.chunks(AT_ONCE) {
-            match (self.shows)(some)? {
-                First::Shows(found) => {
-                    self.tried.add(what, found + 1);
-                    return Ok(Some(some[found].clone()));
+    fn first_failing(
+        &mut self,
+        pass: MinimizePass,
+        all: &[Reproducer],
+    ) -> Result<Option<Reproducer>, E> {
+        for batch in all.chunks(BATCH_SIZE) {
+            match (self.test)(batch)? {
+                BatchOutcome::Shows(found) => {
+                    self.stats.add(pass, found + 1);
+                    return Ok(Some(batch[found].clone()));
                 }
-                First::None => self.tried.add(what, some.len()),
-                First::Unknown => {
-                    self.tried.out_of_budget = true;
+                BatchOutcome::None => self.stats.add(pass, batch.len()),
+                BatchOutcome::Unknown => {
+                    self.stats.out_of_budget = true;
                     break;
                 }
             }
@@ -203,21 +207,21 @@ impl<E> Attempts<'_, E> {
     }
 
     /// Few of the last faults that show it in one of many ways.
-    fn few(&mut self, from: &Difference) -> Result<Option<Difference>, E> {
+    fn sample_last_faults(&mut self, from: &Reproducer) -> Result<Option<Reproducer>, E> {
         if !self.may_move {
             return Ok(None);
         }
         let steps = from.faults.clone().unwrap_or_default();
-        for (count, ways) in FEW {
+        for (count, attempts) in SAMPLES {
             if count >= steps.len() {
                 break;
             }
-            let some = |_| {
-                let chosen = self.choose(&steps, count);
-                self.vary(from, chosen, true)
+            let batch = |_| {
+                let chosen = self.choose_faults(&steps, count);
+                self.retime(from, chosen, true)
             };
-            let some: Vec<Difference> = (0..ways).map(some).collect();
-            if let Some(found) = self.first(Try::Few, &some)? {
+            let batch: Vec<Reproducer> = (0..attempts).map(batch).collect();
+            if let Some(found) = self.first_failing(MinimizePass::Sample, &batch)? {
                 return Ok(Some(found));
             }
         }
@@ -225,8 +229,8 @@ impl<E> Attempts<'_, E> {
     }
 
     /// Some of the last faults, in their order: the later, the likelier.
-    fn choose(&mut self, steps: &[Step], count: usize) -> Vec<Step> {
-        let mut chosen = steps[steps.len().saturating_sub(LAST)..].to_vec();
+    fn choose_faults(&mut self, steps: &[ScheduledFault], count: usize) -> Vec<ScheduledFault> {
+        let mut chosen = steps[steps.len().saturating_sub(SAMPLE_WINDOW)..].to_vec();
         while chosen.len() > count {
             let mut draw = || self.draws.below(chosen.len() as u64) as usize;
             let earlier = draw().min(draw());
@@ -236,37 +240,42 @@ impl<E> Attempts<'_, E> {
     }
 
     /// The same with these faults at moments of their own. Its seed decides, or another one if it may.
-    fn vary(&mut self, of: &Difference, mut steps: Vec<Step>, may_fork: bool) -> Difference {
-        let (mut was_ns, mut now_ns) = (0, 0);
+    fn retime(
+        &mut self,
+        base: &Reproducer,
+        mut steps: Vec<ScheduledFault>,
+        may_fork: bool,
+    ) -> Reproducer {
+        let (mut original_ns, mut now_ns) = (0, 0);
         for step in &mut steps {
-            let apart_ns = step.at_ns - was_ns;
-            was_ns = step.at_ns;
+            let gap_ns = step.at_ns - original_ns;
+            original_ns = step.at_ns;
             now_ns += match self.draws.below(2) {
-                0 => self.apart(apart_ns),
-                _ => apart_ns.min(APART_NS.1),
+                0 => self.draw_gap(gap_ns),
+                _ => gap_ns.min(GAP_RANGE_NS.1),
             };
             step.at_ns = now_ns;
         }
-        let duration_ns = (last_ns(&steps) + self.behind_ns).next_multiple_of(SECOND_NS);
-        let seed = (may_fork && self.draws.below(2) == 0).then(|| self.draws.below(SEEDS));
-        let fork = seed.map(|_| Fork {
+        let duration_ns = (last_ns(&steps) + self.tail_ns).next_multiple_of(SECOND_NS);
+        let seed = (may_fork && self.draws.below(2) == 0).then(|| self.draws.below(SEED_LIMIT));
+        let fork = seed.map(|_| ForkSpec {
             at_ns: 0,
             faults: seed,
             inputs: seed,
             schedule: seed,
-            ..Fork::default()
+            ..ForkSpec::default()
         });
-        Difference {
+        Reproducer {
             faults: Some(steps),
             forks: fork.into_iter().collect(),
-            duration_ns: duration_ns.min(of.duration_ns),
-            ..of.clone()
+            duration_ns: duration_ns.min(base.duration_ns),
+            ..base.clone()
         }
     }
 
     /// A time between two faults that were `most_ns` apart, short ones as likely as long ones.
-    fn apart(&mut self, most_ns: u64) -> u64 {
-        let (least, most) = APART_NS;
+    fn draw_gap(&mut self, most_ns: u64) -> u64 {
+        let (least, most) = GAP_RANGE_NS;
         let most = most.min(most_ns).max(least);
         let doublings = (most / least).ilog2();
         let least = least << self.draws.range(0, u64::from(doublings));
@@ -274,7 +283,7 @@ impl<E> Attempts<'_, E> {
     }
 
     /// Takes faults away until each that is left is needed.
-    fn fewer(&mut self, from: Difference) -> Result<Difference, E> {
+    fn remove_faults(&mut self, from: Reproducer) -> Result<Reproducer, E> {
         let mut best = from;
         let mut parts = 2;
         loop {
@@ -289,17 +298,17 @@ impl<E> Attempts<'_, E> {
                 let left = left.filter(|(index, _)| index / size != part);
                 left.map(|(_, step)| step.clone()).collect()
             });
-            let without: Vec<Vec<Step>> = without.collect();
-            let mut some = with_faults(&best, without.iter().cloned());
-            if steps.len() <= LAST && self.may_move {
-                for part in without.iter().cycle().take(WITHOUT * without.len()) {
-                    some.push(self.vary(&best, part.clone(), true));
+            let without: Vec<Vec<ScheduledFault>> = without.collect();
+            let mut batch = with_faults(&best, without.iter().cloned());
+            if steps.len() <= SAMPLE_WINDOW && self.may_move {
+                for part in without.iter().cycle().take(RETIMINGS * without.len()) {
+                    batch.push(self.retime(&best, part.clone(), true));
                 }
             }
-            if steps.len() <= LAST && size == 1 {
-                some.extend((1..=RESEEDS).flat_map(|seed| reseeded_without_each(&best, seed)));
+            if steps.len() <= SAMPLE_WINDOW && size == 1 {
+                batch.extend((1..=RESEEDS).flat_map(|seed| reseeded_without_each(&best, seed)));
             }
-            match self.first(Try::Fewer, &some)? {
+            match self.first_failing(MinimizePass::Remove, &batch)? {
                 Some(smaller) => {
                     best = smaller;
                     parts = parts.saturating_sub(1).max(2);
@@ -311,26 +320,31 @@ impl<E> Attempts<'_, E> {
     }
 
     /// The same faults without forks, if there is a way: what has them does the same with each seed.
-    fn without_forks(&mut self, from: Difference) -> Result<Difference, E> {
+    fn remove_forks(&mut self, from: Reproducer) -> Result<Reproducer, E> {
         let steps = from.faults.clone().unwrap_or_default();
         if from.forks.is_empty() || !self.may_move {
             return Ok(from);
         }
-        let plain = (0..WITHOUT).map(|_| self.vary(&from, steps.clone(), false));
-        let plain: Vec<Difference> = plain.collect();
-        Ok(self.first(Try::Unforked, &plain)?.unwrap_or(from))
+        let plain = (0..RETIMINGS).map(|_| self.retime(&from, steps.clone(), false));
+        let plain: Vec<Reproducer> = plain.collect();
+        Ok(self
+            .first_failing(MinimizePass::RemoveForks, &plain)?
+            .unwrap_or(from))
     }
 
     /// Rounds moments and durations, as far as that goes.
-    fn rounder(&mut self, from: Difference) -> Result<Difference, E> {
+    fn round_times(&mut self, from: Reproducer) -> Result<Reproducer, E> {
         let mut best = from;
         for to in ROUNDINGS {
             let steps = best.faults.iter().flatten();
-            let rounded: Vec<Step> = steps.map(|step| step.rounded(to)).collect();
+            let rounded: Vec<ScheduledFault> = steps.map(|step| step.rounded(to)).collect();
             if rounded == best.faults.as_deref().unwrap_or_default() {
                 continue;
             }
-            match self.first(Try::Rounder, &with_faults(&best, std::iter::once(rounded)))? {
+            match self.first_failing(
+                MinimizePass::Round,
+                &with_faults(&best, std::iter::once(rounded)),
+            )? {
                 Some(simpler) => best = simpler,
                 None => break,
             }
@@ -340,18 +354,18 @@ impl<E> Attempts<'_, E> {
 }
 
 /// The difference without each of its faults, or without each changed decision if the faults are drawn.
-fn without_each(of: &Difference) -> Vec<Difference> {
+fn without_each(base: &Reproducer) -> Vec<Reproducer> {
     let without = |index: usize| {
-        let mut fewer = of.clone();
-        match (&mut fewer.faults, index.checked_sub(of.decisions.len())) {
+        let mut fewer = base.clone();
+        match (&mut fewer.faults, index.checked_sub(base.decisions.len())) {
             (Some(steps), _) => drop(steps.remove(index)),
             (None, None) => drop(fewer.decisions.remove(index)),
             (None, Some(index)) => drop(fewer.redraws.remove(index)),
         }
         fewer
     };
-    let decisions = of.decisions.len() + of.redraws.len();
-    (0..of.faults.as_ref().map_or(decisions, Vec::len))
+    let decisions = base.decisions.len() + base.redraws.len();
+    (0..base.faults.as_ref().map_or(decisions, Vec::len))
         .map(without)
         .collect()
 }
@@ -360,20 +374,20 @@ fn without_each(of: &Difference) -> Vec<Difference> {
 ///
 /// A fault that comes after the damage can still decide by chance whether a client notices it. These runs
 /// repeat everything up to that fault exactly, and give the rest another chance.
-fn reseeded_without_each(of: &Difference, seed: u64) -> Vec<Difference> {
-    let reseed = |(mut fewer, removed): (Difference, &Step)| {
+fn reseeded_without_each(base: &Reproducer, seed: u64) -> Vec<Reproducer> {
+    let reseed = |(mut fewer, removed): (Reproducer, &ScheduledFault)| {
         fewer.forks.retain(|fork| fork.at_ns < removed.at_ns);
-        fewer.forks.push(Fork {
+        fewer.forks.push(ForkSpec {
             at_ns: removed.at_ns,
             faults: Some(seed),
             inputs: Some(seed),
             schedule: Some(seed),
-            ..Fork::default()
+            ..ForkSpec::default()
         });
         fewer
     };
-    let removed = of.faults.iter().flatten();
-    without_each(of)
+    let removed = base.faults.iter().flatten();
+    without_each(base)
         .into_iter()
         .zip(removed)
         .map(reseed)
@@ -381,14 +395,17 @@ fn reseeded_without_each(of: &Difference, seed: u64) -> Vec<Difference> {
 }
 
 /// When the last of some faults begins.
-fn last_ns(steps: &[Step]) -> u64 {
+fn last_ns(steps: &[ScheduledFault]) -> u64 {
     steps.last().map_or(0, |step| step.at_ns)
 }
 
-fn with_faults(of: &Difference, faults: impl Iterator<Item = Vec<Step>>) -> Vec<Difference> {
-    let with = |faults| Difference {
+fn with_faults(
+    base: &Reproducer,
+    faults: impl Iterator<Item = Vec<ScheduledFault>>,
+) -> Vec<Reproducer> {
+    let with = |faults| Reproducer {
         faults: Some(faults),
-        ..of.clone()
+        ..base.clone()
     };
     faults.map(with).collect()
 }
@@ -398,64 +415,64 @@ mod tests {
     use std::convert::Infallible;
 
     use super::*;
-    use crate::outcome::event::Fault;
-    use crate::plan::model::Redraw;
+    use crate::outcome::event::InjectedFault;
+    use crate::plan::model::RedrawSpec;
 
-    fn steps(count: u64) -> Vec<Step> {
+    fn steps(count: u64) -> Vec<ScheduledFault> {
         let step = |number: u64| {
-            let fault = Fault::new("kill", "node", &[&format!("n{number}")]);
-            Step::at(1_234_567_891 * (number + 1), fault)
+            let fault = InjectedFault::new("kill", "node", &[&format!("n{number}")]);
+            ScheduledFault::at(1_234_567_891 * (number + 1), fault)
         };
         (0..count).map(step).collect()
     }
 
-    fn difference(faults: Vec<Step>) -> Difference {
-        Difference {
+    fn reproducer(faults: Vec<ScheduledFault>) -> Reproducer {
+        Reproducer {
             faults: Some(faults),
             seed: 5,
-            forks: vec![Fork {
+            forks: vec![ForkSpec {
                 at_ns: 7,
                 faults: Some(1),
                 inputs: None,
                 schedule: None,
-                ..Fork::default()
+                ..ForkSpec::default()
             }],
             duration_ns: 60_000_000_000,
-            ..Difference::default()
+            ..Reproducer::default()
         }
     }
 
-    fn nodes(difference: &Difference) -> Vec<&str> {
-        let steps = difference.faults.iter().flatten();
+    fn nodes(reproducer: &Reproducer) -> Vec<&str> {
+        let steps = reproducer.faults.iter().flatten();
         steps
             .map(|step| step.fault.affected_nodes[0].as_str())
             .collect()
     }
 
-    fn smallest(count: u64, shows: impl Fn(&Difference) -> bool) -> Option<Smallest> {
-        smallest_by(count, true, shows)
+    fn minimized(count: u64, reproduces: impl Fn(&Reproducer) -> bool) -> Option<Minimized> {
+        minimized_with(count, true, reproduces)
     }
 
-    fn smallest_by(
+    fn minimized_with(
         count: u64,
         may_move: bool,
-        shows: impl Fn(&Difference) -> bool,
-    ) -> Option<Smallest> {
-        let mut first = |some: &[Difference]| -> Result<First, Infallible> {
-            Ok(some
+        reproduces: impl Fn(&Reproducer) -> bool,
+    ) -> Option<Minimized> {
+        let mut first = |batch: &[Reproducer]| -> Result<BatchOutcome, Infallible> {
+            Ok(batch
                 .iter()
-                .position(&shows)
-                .map_or(First::None, First::Shows))
+                .position(&reproduces)
+                .map_or(BatchOutcome::None, BatchOutcome::Shows))
         };
-        let Ok(found) = minimize(difference(steps(count)), may_move, &mut first);
+        let Ok(found) = minimize(reproducer(steps(count)), may_move, &mut first);
         found
     }
 
     #[test]
-    fn what_is_needed_is_left_and_nothing_else() {
+    fn exactly_the_required_faults_remain() {
         for needed in [&["n3"][..], &["n0", "n17"], &["n2", "n9", "n10"]] {
-            let shows = |one: &Difference| needed.iter().all(|node| nodes(one).contains(node));
-            let found = smallest(20, shows).expect("it shows with all");
+            let reproduces = |one: &Reproducer| needed.iter().all(|node| nodes(one).contains(node));
+            let found = minimized(20, reproduces).expect("it shows with all");
             assert_eq!(nodes(&found.difference), needed);
             assert!(found.complete);
             assert_eq!(found.faults_before, 20);
@@ -463,17 +480,19 @@ mod tests {
     }
 
     #[test]
-    fn what_needs_luck_besides_is_found_among_few_faults() {
+    fn a_timing_dependent_failure_is_minimized_by_sampling() {
         // Whatever is changed, only one run in eight shows it, if it has what is needed at all.
-        let all = difference(steps(20));
+        let all = reproducer(steps(20));
         let is_exact = |luck: &u32| {
-            let shows = |one: &Difference| {
+            let reproduces = |one: &Reproducer| {
                 let lucky = blake3::hash(format!("{luck}{one:?}").as_bytes()).as_bytes()[0] < 32;
                 let needed = ["n16", "n18"].iter().all(|node| nodes(one).contains(node));
                 *one == all || (needed && lucky)
             };
-            let found = smallest(20, shows).expect("it shows with all").difference;
-            assert!(shows(&found), "what is left shows it");
+            let found = minimized(20, reproduces)
+                .expect("it shows with all")
+                .difference;
+            assert!(reproduces(&found), "what is left shows it");
             nodes(&found) == ["n16", "n18"]
         };
         // One try would pass or fail by how a difference happens to be printed.
@@ -482,29 +501,31 @@ mod tests {
     }
 
     #[test]
-    fn forks_and_exact_moments_stay_where_they_are_needed() {
+    fn required_forks_and_exact_times_remain() {
         let exact = steps(4)[1].at_ns;
-        let shows = |one: &Difference| {
+        let reproduces = |one: &Reproducer| {
             let mut steps = one.faults.iter().flatten();
-            steps.any(|step| step.at_ns == exact) && one.forks == difference(Vec::new()).forks
+            steps.any(|step| step.at_ns == exact) && one.forks == reproducer(Vec::new()).forks
         };
-        let found = smallest(4, shows).expect("it shows with all").difference;
-        assert_eq!(found, difference(vec![steps(4)[1].clone()]));
+        let found = minimized(4, reproduces)
+            .expect("it shows with all")
+            .difference;
+        assert_eq!(found, reproducer(vec![steps(4)[1].clone()]));
     }
 
     #[test]
-    fn moments_are_rounded_where_that_does_no_harm() {
-        let found = smallest(3, |one| nodes(one) == ["n0"] || nodes(one).len() == 3);
+    fn times_are_rounded_if_the_failure_survives() {
+        let found = minimized(3, |one| nodes(one) == ["n0"] || nodes(one).len() == 3);
         let steps = found.and_then(|found| found.difference.faults);
         let at_ns = steps.expect("it shows with all")[0].at_ns;
         assert!(at_ns.is_multiple_of(100_000_000), "{at_ns}");
     }
 
     #[test]
-    fn decisions_targets_and_time_that_are_not_needed_go() {
-        let fault = Fault::new("pause", "node", &["a", "b", "c"]).lasting(64 * SECOND_NS);
-        let mut from = difference(vec![Step::at(0, fault)]);
-        let redraw = |number| Redraw {
+    fn unneeded_redraws_targets_and_duration_are_removed() {
+        let fault = InjectedFault::new("pause", "node", &["a", "b", "c"]).lasting(64 * SECOND_NS);
+        let mut from = reproducer(vec![ScheduledFault::at(0, fault)]);
+        let redraw = |number| RedrawSpec {
             stream: "s".to_owned(),
             number,
             count: 1,
@@ -512,34 +533,34 @@ mod tests {
         };
         from.redraws = (0..11).map(redraw).collect();
         let needed = [redraw(2), redraw(10)];
-        let hits = |Step { fault, .. }: &Step| {
+        let hits = |ScheduledFault { fault, .. }: &ScheduledFault| {
             fault.affected_nodes.contains(&"b".to_owned())
                 && fault.max_duration_ns > Some(3 * SECOND_NS)
         };
-        let shows = |one: &Difference| {
+        let reproduces = |one: &Reproducer| {
             needed.iter().all(|it| one.redraws.contains(it))
                 && one.faults.iter().flatten().any(hits)
         };
-        let Ok(found) = minimize::<Infallible>(from, false, &mut |some| {
-            Ok(some
+        let Ok(found) = minimize::<Infallible>(from, false, &mut |batch| {
+            Ok(batch
                 .iter()
-                .position(shows)
-                .map_or(First::None, First::Shows))
+                .position(reproduces)
+                .map_or(BatchOutcome::None, BatchOutcome::Shows))
         });
         let found = found.expect("it shows with all").difference;
         assert_eq!(found.redraws, needed);
-        let fault = Fault::new("pause", "node", &["b"]).lasting(4 * SECOND_NS);
-        assert_eq!(found.faults, Some(vec![Step::at(0, fault)]));
+        let fault = InjectedFault::new("pause", "node", &["b"]).lasting(4 * SECOND_NS);
+        assert_eq!(found.faults, Some(vec![ScheduledFault::at(0, fault)]));
     }
 
     #[test]
-    fn what_does_not_show_by_itself_is_not_made_smaller() {
-        assert_eq!(smallest(3, |_| false), None);
+    fn an_input_that_does_not_fail_is_not_minimized() {
+        assert_eq!(minimized(3, |_| false), None);
     }
 
     #[test]
     fn no_fault_is_left_where_none_is_needed() {
-        let found = smallest(9, |_| true).expect("it shows with all");
+        let found = minimized(9, |_| true).expect("it shows with all");
         assert_eq!(found.difference.faults, Some(Vec::new()));
         assert!(
             found
@@ -550,33 +571,35 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_behind_the_last_fault_takes_as_long_as_it_did() {
-        let found = smallest(9, |one| nodes(one).contains(&"n8")).expect("it shows with all");
+    fn the_time_after_the_last_fault_is_preserved() {
+        let found = minimized(9, |one| nodes(one).contains(&"n8")).expect("it shows with all");
         let (all, last) = (
             steps(9),
             found.difference.faults.expect("they are written out"),
         );
-        let behind = |steps: &[Step], duration_ns| duration_ns - steps[steps.len() - 1].at_ns;
-        let was = behind(&all, difference(Vec::new()).duration_ns);
+        let tail =
+            |steps: &[ScheduledFault], duration_ns| duration_ns - steps[steps.len() - 1].at_ns;
+        let was = tail(&all, reproducer(Vec::new()).duration_ns);
         // Rounding moves faults a little.
-        let moved = behind(&last, found.difference.duration_ns) - was;
+        let moved = tail(&last, found.difference.duration_ns) - was;
         assert!(moved < ROUNDINGS[2] + SECOND_NS, "{moved}");
         assert!(found.difference.duration_ns < 55_000_000_000);
     }
 
     #[test]
-    fn what_may_need_its_time_is_given_it() {
-        let was_ns = difference(Vec::new()).duration_ns;
-        let shows = |one: &Difference| one.duration_ns < was_ns || nodes(one).contains(&"n2");
-        let found = smallest_by(9, false, shows).expect("it shows with all");
+    fn the_run_is_not_shortened_if_faults_may_not_move() {
+        let original_ns = reproducer(Vec::new()).duration_ns;
+        let reproduces =
+            |one: &Reproducer| one.duration_ns < original_ns || nodes(one).contains(&"n2");
+        let found = minimized_with(9, false, reproduces).expect("it shows with all");
         assert_eq!(nodes(&found.difference), ["n2"]);
-        assert_eq!(found.difference.duration_ns, was_ns);
+        assert_eq!(found.difference.duration_ns, original_ns);
     }
 
     #[test]
     fn a_crash_after_the_damage_is_dropped_even_if_it_helped_to_notice_it() {
-        let (all, was) = (steps(3), difference(Vec::new()).forks);
-        let shows = |one: &Difference| {
+        let (all, was) = (steps(3), reproducer(Vec::new()).forks);
+        let reproduces = |one: &Reproducer| {
             let faults = one.faults.as_deref().unwrap_or_default();
             let (early, late): (Vec<_>, Vec<_>) =
                 (one.forks.iter().cloned()).partition(|fork| fork.at_ns < all[2].at_ns);
@@ -584,36 +607,39 @@ mod tests {
             is_damaged && (faults == all || late.iter().any(|fork| fork.inputs == Some(5)))
         };
         for may_move in [false, true] {
-            let found = smallest_by(3, may_move, shows).unwrap();
+            let found = minimized_with(3, may_move, reproduces).unwrap();
             assert_eq!(nodes(&found.difference), ["n0", "n1"]);
         }
     }
 
     #[test]
     fn the_claim_is_only_what_the_final_runs_have_shown() {
-        let claim = |shows: &dyn Fn(&[Difference]) -> (First, bool)| {
-            let mut smallest = Smallest {
-                difference: difference(steps(3)),
+        let claim = |reproduces: &dyn Fn(&[Reproducer]) -> (BatchOutcome, bool)| {
+            let mut minimized = Minimized {
+                difference: reproducer(steps(3)),
                 faults_before: 5,
-                tried: Tries::default(),
+                tried: MinimizeStats::default(),
                 complete: true,
             };
-            let Ok(()) = smallest.confirm::<Infallible>(|some| Ok(shows(some)));
-            (smallest.complete, smallest.claim())
+            let Ok(()) = minimized.confirm::<Infallible>(|batch| Ok(reproduces(batch)));
+            (minimized.complete, minimized.claim())
         };
-        let only_n1 = |some: &[Difference]| {
-            let found = some.iter().position(|one| nodes(one).contains(&"n1"));
-            (found.map_or(First::None, First::Shows), false)
+        let only_n1 = |batch: &[Reproducer]| {
+            let found = batch.iter().position(|one| nodes(one).contains(&"n1"));
+            (found.map_or(BatchOutcome::None, BatchOutcome::Shows), false)
         };
         for ((complete, claim), expected) in [
             (claim(&only_n1), "needs 1 of 5 faults in this run"),
-            (claim(&|_| (First::Shows(0), true)), "needs 0 of 5 faults"),
             (
-                claim(&|_| (First::Unknown, false)),
+                claim(&|_| (BatchOutcome::Shows(0), true)),
+                "needs 0 of 5 faults",
+            ),
+            (
+                claim(&|_| (BatchOutcome::Unknown, false)),
                 "needs at most 3 of 5 faults: the budget",
             ),
             (
-                claim(&|_| (First::None, true)),
+                claim(&|_| (BatchOutcome::None, true)),
                 "needs at most 3 of 5 faults: a run with",
             ),
         ] {
@@ -623,17 +649,17 @@ mod tests {
     }
 
     #[test]
-    fn what_ends_early_does_not_claim_that_all_faults_are_needed() {
+    fn an_exhausted_budget_leaves_the_result_incomplete() {
         let mut left = 3;
-        let mut shows = |some: &[Difference]| -> Result<First, Infallible> {
+        let mut reproduces = |batch: &[Reproducer]| -> Result<BatchOutcome, Infallible> {
             left -= 1;
-            let all = some.iter().position(|one| nodes(one).len() == 5);
+            let all = batch.iter().position(|one| nodes(one).len() == 5);
             Ok(match left {
-                0 => First::Unknown,
-                _ => all.map_or(First::None, First::Shows),
+                0 => BatchOutcome::Unknown,
+                _ => all.map_or(BatchOutcome::None, BatchOutcome::Shows),
             })
         };
-        let Ok(found) = minimize(difference(steps(5)), true, &mut shows);
+        let Ok(found) = minimize(reproducer(steps(5)), true, &mut reproduces);
         let found = found.expect("it shows with all");
         assert_eq!((nodes(&found.difference).len(), found.complete), (5, false));
     }

@@ -4,20 +4,20 @@
 //! its end is kept if it shows something new. `search` decides all that and knows no machines, `ground` has
 //! them. What is found is written as a scenario of its own, which anyone can run again.
 
-pub mod arm;
 pub mod assertions;
+mod budget;
 pub mod burst;
 mod cell;
+pub mod checkpoint;
+mod goal;
 pub mod ground;
-mod kept;
 pub mod minimize;
-pub mod saved;
+pub mod minimize_stats;
+pub mod reproducer;
 pub mod search;
-mod shares;
-mod simpler;
+mod shrink;
+mod snapshot_cache;
+pub mod strategy;
 pub mod summary;
-mod toward;
 pub mod tree;
 pub mod trials;
-pub mod tries;
-pub mod written;

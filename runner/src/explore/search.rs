@@ -6,42 +6,42 @@
 //! is random about it is drawn from a stream of the search's own seed.
 
 mod corpus;
-mod gaps;
+mod inconclusive;
 mod recent;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use chaosrun_vmm::engine::Gone;
+use chaosrun_vmm::engine::EdgeHit;
 use chaosrun_vmm::tape::{Stream, StreamState, Tape};
 use serde::{Deserialize, Serialize};
 
-use super::arm::{Arm, Arms, by_weight};
-use super::assertions::Assertions;
-use super::shares::{STRIDE, Shares, Split};
-use super::toward::Part;
-use super::tree::{MomentId, ROOT, Tree};
+use super::assertions::AssertionCounts;
+use super::budget::{BudgetSplit, LONG_BRANCH_FACTOR, RoundSplit};
+use super::goal::TimeLeft;
+use super::strategy::{Strategy, StrategyBandit, weighted_index};
+use super::tree::{ROOT, SearchTree, TreeNodeId};
 use crate::outcome::summary::NetworkSummary;
-use crate::plan::model::{Fork, Goal, Redraw};
-use crate::property::Tally;
-use crate::run::Drawn;
-use crate::run::sights::Sights;
+use crate::plan::model::{ForkSpec, RedrawSpec, SearchGoal};
+use crate::property::ReachabilityTally;
+use crate::run::DrawRanges;
+use crate::run::observed::ObservedState;
 pub use corpus::Corpus;
-use corpus::News;
-pub use gaps::Gaps;
-use recent::Recent;
+use corpus::Novelty;
+pub use inconclusive::InconclusiveBranches;
+use recent::RecentBranches;
 
 /// The most timelines that are kept of those that violate one property.
-const WITNESSES: usize = 3;
+const MAX_WITNESSES: usize = 3;
 /// One of so many ambushes is gone on from after each of its branches. Its crashes are spent by then.
-const AFTERMATH: u64 = 4;
+const AMBUSH_CONTINUE_ODDS: u64 = 4;
 /// One of so many runs from moments of the tree goes on through the time without faults, as all of fresh
 /// seeds do, and moments in it are gone on from so much less often. A sound cluster executes most, and
 /// shows least.
-const CALM: u64 = 8;
+const QUIET_ODDS: u64 = 8;
 
 /// What a search does.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Settings {
+pub struct SearchSettings {
     /// Branches in a round.
     pub branches: u64,
     /// How many forks deep a moment may be to be forked.
@@ -58,30 +58,30 @@ pub struct Settings {
     /// The seed of the search.
     pub seed: u64,
     /// What is changed, besides trying fresh seeds.
-    pub arms: Vec<Arm>,
+    pub arms: Vec<Strategy>,
     /// Where published values are to go.
     #[serde(default)]
-    pub goals: Vec<Goal>,
+    pub goals: Vec<SearchGoal>,
 }
 
 /// A branch to run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Branch {
+pub struct PlannedBranch {
     /// From where.
-    pub from: MomentId,
+    pub from: TreeNodeId,
     /// By which decisions.
     pub tape: Tape,
     /// Up to which moment, in nanoseconds of virtual time since power-on.
     pub until_ns: u64,
     /// What was changed.
-    pub arm: Arm,
+    pub arm: Strategy,
     /// Which of the runs that go on to the end it belongs to.
     runner: Option<u64>,
 }
 
 /// What a branch showed.
 #[derive(Debug, Clone, Default)]
-pub struct Shown {
+pub struct BranchSummary {
     /// When it ended or paused, in nanoseconds of virtual time since power-on.
     pub at_ns: u64,
     /// Whether the run is over there.
@@ -89,21 +89,21 @@ pub struct Shown {
     /// Whether it has had all of its time then.
     pub complete: bool,
     /// What of all that has to happen in some run has happened in it.
-    pub tally: Tally,
+    pub tally: ReachabilityTally,
     /// The guests' assertions on the way from power-on.
-    pub assertions: Assertions,
+    pub assertions: AssertionCounts,
     /// The properties that are certainly violated, each with the moment.
     pub failures: BTreeMap<String, u64>,
-    /// Why not all of it was judged, if it was not: see [`Walked::unjudged`](crate::run::Walked::unjudged).
+    /// Why not all of it was judged, if it was not: see [`BranchOutcome::unjudged`](crate::run::Walked::unjudged).
     pub unjudged: Option<String>,
     /// The properties that could not be decided, if it went on to the end.
     pub undecided: Vec<String>,
     /// What guests have shown of their state.
-    pub sights: Sights,
+    pub sights: ObservedState,
     /// Which ways branches of their programs went, if that is looked at.
-    pub coverage: Vec<Gone>,
+    pub coverage: Vec<EdgeHit>,
     /// What was decided in the branch.
-    pub drawn: Drawn,
+    pub drawn: DrawRanges,
     /// How many crashes an ambush could bring about from its end.
     pub crashes: u64,
     /// What networks carried in the branch.
@@ -118,7 +118,7 @@ pub struct Shown {
 
 /// A property that was violated.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Found {
+pub struct PropertyViolations {
     /// The timeline that violated it first.
     pub first: Witness,
     /// A few that did later and have no fork in common, which may have other causes.
@@ -131,23 +131,23 @@ pub struct Found {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Witness {
     /// The moment from which its last branch went on.
-    pub from: MomentId,
+    pub from: TreeNodeId,
     /// From when on which seeds are others.
-    pub forks: Vec<Fork>,
+    pub forks: Vec<ForkSpec>,
     /// Which single decisions are others.
-    pub redraws: Vec<Redraw>,
+    pub redraws: Vec<RedrawSpec>,
     /// When it was, in nanoseconds of virtual time since power-on.
     pub at_ns: u64,
     /// In which round, from one.
     pub round: u64,
     /// What was changed in its last branch.
-    pub arm: Arm,
+    pub arm: Strategy,
 }
 
 impl Witness {
     /// The timeline of a branch from a moment of `tree`.
-    fn of(branch: &Branch, tree: &Tree, at_ns: u64, round: u64) -> Self {
-        let redraws = branch.tape.redraws().iter().map(|redraw| Redraw {
+    fn from_branch(branch: &PlannedBranch, tree: &SearchTree, at_ns: u64, round: u64) -> Self {
+        let redraws = branch.tape.redraws().iter().map(|redraw| RedrawSpec {
             stream: redraw.stream.clone(),
             number: redraw.numbers.start,
             count: redraw.numbers.end - redraw.numbers.start,
@@ -167,16 +167,16 @@ impl Witness {
 /// A run that goes on to the end, whether it shows anything new or not: many bugs need more time than a
 /// branch has, in which nothing is seen of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-struct Runner {
+struct LongRun {
     /// Where it is.
-    at: MomentId,
+    at: TreeNodeId,
     /// What was changed when it began.
-    arm: Arm,
+    arm: Strategy,
 }
 
 /// What a round brought.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Round {
+pub struct RoundStats {
     /// Cells that nobody had come to before.
     pub new_cells: u64,
     /// Outcomes of assertions that nobody had seen before.
@@ -199,60 +199,65 @@ pub struct Round {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Search {
     /// What it does.
-    pub settings: Settings,
+    pub settings: SearchSettings,
     /// The moments that were worth going on from.
-    pub tree: Tree,
+    pub tree: SearchTree,
     /// The rounds so far.
-    pub rounds: Vec<Round>,
+    pub rounds: Vec<RoundStats>,
     /// What each arm was good for.
-    pub arms: Arms,
+    pub arms: StrategyBandit,
     /// The properties that were violated, by name.
-    pub found: BTreeMap<String, Found>,
+    pub found: BTreeMap<String, PropertyViolations>,
     /// What branches left open.
-    pub gaps: Gaps,
+    pub gaps: InconclusiveBranches,
     /// What of all that has to happen in some run has happened in branches.
-    pub tally: Tally,
+    pub tally: ReachabilityTally,
     /// The guests' assertions in all branches.
-    pub assertions: Assertions,
+    pub assertions: AssertionCounts,
     /// What networks carried in all branches.
     pub traffic: Vec<NetworkSummary>,
     /// How many branches were run.
     pub branches: u64,
     /// What was seen, and where.
     pub corpus: Corpus,
-    recent: Recent,
+    recent: RecentBranches,
     /// The branches that are to be run, in order.
-    planned: VecDeque<Branch>,
+    planned: VecDeque<PlannedBranch>,
     /// The round that is not over yet.
-    round: Round,
+    round: RoundStats,
     /// The runs that are under way. Those of fresh seeds have numbers below that of a round's branches.
-    runners: BTreeMap<u64, Runner>,
-    shares: Shares,
+    runners: BTreeMap<u64, LongRun>,
+    shares: BudgetSplit,
     draws: StreamState,
 }
 
 impl Search {
     /// A search that begins when all nodes are ready, where `sights` is what they have shown.
     #[must_use]
-    pub fn new(settings: Settings, tape: Tape, ready_ns: u64, sights: &Sights) -> Self {
+    pub fn new(
+        settings: SearchSettings,
+        tape: Tape,
+        ready_ns: u64,
+        observed: &ObservedState,
+    ) -> Self {
         let draws = Tape::new(settings.seed).stream("search").state().clone();
         let mut search = Self {
-            corpus: Corpus::new(&settings.goals, ready_ns, sights),
+            corpus: Corpus::new(&settings.goals, ready_ns, observed),
             settings,
-            tree: Tree::new(tape, ready_ns),
+            tree: SearchTree::new(tape, ready_ns),
             rounds: Vec::new(),
-            arms: Arms::default(),
+            arms: StrategyBandit::default(),
             found: BTreeMap::new(),
-            gaps: Gaps::default(),
-            tally: Tally::default(),
-            assertions: Assertions::default(),
+            gaps: InconclusiveBranches::default(),
+            tally: ReachabilityTally::default(),
+            assertions: AssertionCounts::default(),
             traffic: Vec::new(),
             branches: 0,
-            recent: Recent::default(),
+            recent: RecentBranches::default(),
             planned: VecDeque::new(),
-            round: Round::default(),
+            round: RoundStats::default(),
             runners: BTreeMap::new(),
-            shares: Shares::default(),
+            shares: BudgetSplit::default(),
             draws,
         };
         (0..search.settings.branches).for_each(|slot| search.plan(slot));
@@ -261,7 +266,7 @@ impl Search {
 
     /// The branches that are to be run, as many as a round has.
     #[must_use]
-    pub fn planned(&self) -> &VecDeque<Branch> {
+    pub fn planned(&self) -> &VecDeque<PlannedBranch> {
         &self.planned
     }
 
@@ -285,95 +290,108 @@ impl Search {
     fn plan(&mut self, slot: u64) {
         let mut draws = Tape::new(self.settings.seed).resume(&self.draws);
         let all = self.settings.branches;
-        let Split { fresh, long } = match self.settings.arms.is_empty() {
-            true => Split {
+        let RoundSplit { fresh, long } = match self.settings.arms.is_empty() {
+            true => RoundSplit {
                 fresh: all,
                 long: 0,
             },
             false => self.shares.split(all),
         };
-        let runner = match slot < fresh {
+        let long_run = match slot < fresh {
             true => Some(slot),
             false => (slot < fresh + long).then_some(all + slot),
         };
-        let branch = self.next(runner, &mut draws);
+        let branch = self.next_branch(long_run, &mut draws);
         self.planned.push_back(branch);
         self.draws = draws.state().clone();
     }
 
     /// The next branch of a run, which may begin with it, or a short one.
-    fn next(&mut self, runner: Option<u64>, draws: &mut Stream) -> Branch {
-        if let Some(Runner { at, arm }) = runner.and_then(|number| self.runners.remove(&number)) {
-            let place = self.tree.get(at);
-            let is_calm = |at_ns| at_ns > self.settings.quiet_ns;
-            let got_calm = is_calm(place.at_ns) && !is_calm(self.tree.get(place.parent).at_ns);
-            let one_of = match arm {
-                Arm::Fresh => 1,
-                Arm::Ambushes => AFTERMATH,
-                _ if got_calm => CALM,
+    fn next_branch(&mut self, long_run: Option<u64>, draws: &mut Stream) -> PlannedBranch {
+        if let Some(LongRun { at, arm: strategy }) =
+            long_run.and_then(|number| self.runners.remove(&number))
+        {
+            let node = self.tree.get(at);
+            let is_quiet = |at_ns| at_ns > self.settings.quiet_ns;
+            let entered_quiet = is_quiet(node.at_ns) && !is_quiet(self.tree.get(node.parent).at_ns);
+            let odds = match strategy {
+                Strategy::Fresh => 1,
+                Strategy::Ambushes => AMBUSH_CONTINUE_ODDS,
+                _ if entered_quiet => QUIET_ODDS,
                 _ => 1,
             };
-            if draws.below(one_of) == 0 {
-                return self.branch(at, place.tape.clone(), arm, runner);
+            if draws.below(odds) == 0 {
+                return self.branch(at, node.tape.clone(), strategy, long_run);
             }
         }
-        match runner {
-            Some(number) if number < self.settings.branches => self.fresh(number, draws),
-            _ => self.fork(runner, draws),
+        match long_run {
+            Some(number) if number < self.settings.branches => self.fresh_branch(number, draws),
+            _ => self.mutated_branch(long_run, draws),
         }
     }
 
     /// The beginning of a run of a fresh seed.
-    fn fresh(&self, runner: u64, draws: &mut Stream) -> Branch {
+    fn fresh_branch(&self, long_run: u64, draws: &mut Stream) -> PlannedBranch {
         let tape = &self.tree.get(ROOT).tape;
         // The very first one is the run that the scenario itself says.
-        let tape = match self.branches == 0 && runner == 0 {
+        let tape = match self.branches == 0 && long_run == 0 {
             true => tape.clone(),
-            false => Arm::Fresh.change(tape, draws),
+            false => Strategy::Fresh.mutate(tape, draws),
         };
-        self.branch(ROOT, tape, Arm::Fresh, Some(runner))
+        self.branch(ROOT, tape, Strategy::Fresh, Some(long_run))
     }
 
     /// A branch that changes something from a moment on.
-    fn fork(&mut self, runner: Option<u64>, draws: &mut Stream) -> Branch {
-        let arms = &self.settings.arms;
-        let mut arm = self.arms.draw(arms, draws).unwrap_or(Arm::Everything);
-        if arm == Arm::Decisions {
-            match self.recent.mutant(draws) {
-                Some(mutant) => return Branch { runner, ..mutant },
-                None => arm = arms[0],
+    fn mutated_branch(&mut self, long_run: Option<u64>, draws: &mut Stream) -> PlannedBranch {
+        let strategies = &self.settings.arms;
+        let mut strategy = self
+            .arms
+            .draw(strategies, draws)
+            .unwrap_or(Strategy::Everything);
+        if strategy == Strategy::Decisions {
+            match self.recent.draw_mutant(draws) {
+                Some(mutant) => {
+                    return PlannedBranch {
+                        runner: long_run,
+                        ..mutant
+                    };
+                }
+                None => strategy = strategies[0],
             }
         }
-        let counted = (arm == Arm::Pct)
-            .then(|| self.recent.counted(draws))
+        let pct_pass = (strategy == Strategy::Pct)
+            .then(|| self.recent.draw_pct_pass(draws))
             .flatten();
-        let own = match arm {
-            Arm::Pct => counted.map(|(from, _)| from),
-            Arm::Ambushes => self.recent.lair(draws),
-            Arm::Storms if runner.is_some() && draws.below(4) != 0 => Some(self.ordinary()),
+        let preferred = match strategy {
+            Strategy::Pct => pct_pass.map(|(from, _)| from),
+            Strategy::Ambushes => self.recent.draw_crash_candidate(draws),
+            Strategy::Storms if long_run.is_some() && draws.below(4) != 0 => {
+                Some(self.healthy_start())
+            }
             _ => None,
         };
-        let from = own.unwrap_or_else(|| self.corpus.choose(&self.tree, &self.settings, draws));
+        let from =
+            preferred.unwrap_or_else(|| self.corpus.choose(&self.tree, &self.settings, draws));
         let mut tape = self.tree.get(from).tape.clone();
-        if from == ROOT && arm == Arm::Storms {
+        if from == ROOT && strategy == Strategy::Storms {
             // Else all of these would meet a cluster that has drawn the same, as its first leader.
-            tape = Arm::Fresh.change(&tape, draws);
+            tape = Strategy::Fresh.mutate(&tape, draws);
         }
-        let mut tape = arm.change(&tape, draws);
-        if arm == Arm::Pct {
-            tape.set_steps(counted.map_or(0, |(_, steps)| steps));
+        let mut tape = strategy.mutate(&tape, draws);
+        if strategy == Strategy::Pct {
+            tape.set_steps(pct_pass.map_or(0, |(_, steps)| steps));
         }
-        self.branch(from, tape, arm, runner)
+        self.branch(from, tape, strategy, long_run)
     }
 
     /// An early moment of a fresh seed's run. Those of the corpus descend from few timelines, and were kept
     /// for being odd; many bugs need a cluster that is sound when the storm breaks.
-    fn ordinary(&self) -> MomentId {
+    fn healthy_start(&self) -> TreeNodeId {
         let half_ns = self.tree.get(ROOT).at_ns.midpoint(self.settings.quiet_ns);
         let fresh = self
             .planned
             .iter()
-            .filter(|branch| branch.arm == Arm::Fresh);
+            .filter(|branch| branch.arm == Strategy::Fresh);
         fresh
             .map(|branch| branch.from)
             .filter(|at| self.tree.get(*at).depth < self.settings.depth)
@@ -381,113 +399,133 @@ impl Search {
             .unwrap_or(ROOT)
     }
 
-    fn branch(&self, from: MomentId, tape: Tape, arm: Arm, runner: Option<u64>) -> Branch {
-        let strides = match (arm, runner) {
-            (Arm::Ambushes, _) => STRIDE / 2,
-            (_, Some(_)) => STRIDE,
+    fn branch(
+        &self,
+        from: TreeNodeId,
+        tape: Tape,
+        strategy: Strategy,
+        long_run: Option<u64>,
+    ) -> PlannedBranch {
+        let strides = match (strategy, long_run) {
+            (Strategy::Ambushes, _) => LONG_BRANCH_FACTOR / 2,
+            (_, Some(_)) => LONG_BRANCH_FACTOR,
             (_, None) => 1,
         };
         let until = self.tree.get(from).at_ns + strides * self.settings.stretch_ns;
         let until = until.next_multiple_of(self.settings.grid_ns);
-        Branch {
+        PlannedBranch {
             from,
             tape,
             until_ns: until.min(self.settings.end_ns),
-            arm,
-            runner,
+            arm: strategy,
+            runner: long_run,
         }
     }
 
     /// Takes what the first of the planned branches showed, and plans another one. The moment as which its
     /// end is kept, if it is.
-    pub fn admit(&mut self, shown: &Shown) -> Option<MomentId> {
+    pub fn admit(&mut self, summary: &BranchSummary) -> Option<TreeNodeId> {
         let branch = self.planned.pop_front().expect("a round has a branch");
         let slot = self.branches % self.settings.branches;
-        let mut news = self.corpus.notice(shown);
-        self.note_failures(&branch, shown);
+        let mut novelty = self.corpus.record_coverage(summary);
+        self.record_failures(&branch, summary);
         let turns = branch.tape.turns();
         if turns.1.is_some() && turns != self.tree.get(branch.from).tape.turns() {
-            self.recent.add_counted(branch.from, shown.steps);
+            self.recent.add_pct_pass(branch.from, summary.steps);
         }
-        let goes_on = shown.failures.is_empty() && !shown.over;
-        let kept = goes_on
-            .then(|| self.keep(&branch, shown, &mut news))
+        let can_continue = summary.failures.is_empty() && !summary.over;
+        let node_id = can_continue
+            .then(|| self.add_to_corpus(&branch, summary, &mut novelty))
             .flatten();
-        self.count(&branch, shown, news);
+        self.record_stats(&branch, summary, novelty);
         if self.is_between_rounds() {
             self.round.cells = self.corpus.cells() as u64;
             self.rounds.push(std::mem::take(&mut self.round));
         }
         self.plan(slot);
-        kept
+        node_id
     }
 
     /// Keeps the end of a branch if it is worth going on from, or belongs to a run.
-    fn keep(&mut self, branch: &Branch, shown: &Shown, news: &mut News) -> Option<MomentId> {
+    fn add_to_corpus(
+        &mut self,
+        branch: &PlannedBranch,
+        summary: &BranchSummary,
+        novelty: &mut Novelty,
+    ) -> Option<TreeNodeId> {
         let (begins, ends) = (self.tree.get(ROOT).at_ns, self.settings.end_ns);
-        let left = Part {
-            ns: ends.saturating_sub(shown.at_ns),
-            of_ns: ends.saturating_sub(begins),
+        let left = TimeLeft {
+            ns: ends.saturating_sub(summary.at_ns),
+            total_ns: ends.saturating_sub(begins),
         };
-        let mut add = || self.tree.add(branch.from, branch.tape.clone(), shown.at_ns);
-        let kept = self.corpus.offer(shown, news, left, &mut add);
-        let at = kept.or_else(|| branch.runner.map(|_| add()))?;
-        if let Some(runner) = branch.runner {
-            let arm = branch.arm;
-            self.runners.insert(runner, Runner { at, arm });
+        let mut add = || {
+            self.tree
+                .add(branch.from, branch.tape.clone(), summary.at_ns)
+        };
+        let node_id = self.corpus.offer(summary, novelty, left, &mut add);
+        let at = node_id.or_else(|| branch.runner.map(|_| add()))?;
+        if let Some(long_run) = branch.runner {
+            let strategy = branch.arm;
+            self.runners.insert(long_run, LongRun { at, arm: strategy });
         }
         if self.tree.get(at).depth < self.settings.depth {
-            self.recent.add_lair(at, shown.crashes);
+            self.recent.add_crash_candidate(at, summary.crashes);
         }
-        if news.count() > 0 {
+        if novelty.count() > 0 {
             self.recent
-                .add_fruitful(branch, &shown.drawn, &self.settings.arms);
+                .add_interesting(branch, &summary.drawn, &self.settings.arms);
         }
         Some(at)
     }
 
     /// Adds a branch to all sums.
-    fn count(&mut self, branch: &Branch, shown: &Shown, news: News) {
-        let (round, failed) = (&mut self.round, !shown.failures.is_empty());
+    fn record_stats(&mut self, branch: &PlannedBranch, summary: &BranchSummary, novelty: Novelty) {
+        let (round, failed) = (&mut self.round, !summary.failures.is_empty());
         self.branches += 1;
-        round.instructions += shown.instructions;
-        round.virtual_ns += shown.at_ns.saturating_sub(self.tree.get(branch.from).at_ns);
-        round.new_ways += news.ways;
-        round.new_cells += u64::from(news.cell);
-        round.new_outcomes += news.outcomes;
-        round.fruitful += u64::from(news.count() > 0);
+        round.instructions += summary.instructions;
+        round.virtual_ns += summary
+            .at_ns
+            .saturating_sub(self.tree.get(branch.from).at_ns);
+        round.new_ways += novelty.edges;
+        round.new_cells += u64::from(novelty.cell);
+        round.new_outcomes += novelty.outcomes;
+        round.fruitful += u64::from(novelty.count() > 0);
         round.failed += u64::from(failed);
-        self.tally.merge(&shown.tally);
-        self.assertions.merge(&shown.assertions);
+        self.tally.merge(&summary.tally);
+        self.assertions.merge(&summary.assertions);
         if self.traffic.is_empty() {
-            self.traffic.clone_from(&shown.traffic);
+            self.traffic.clone_from(&summary.traffic);
         } else {
-            let both = self.traffic.iter_mut().zip(&shown.traffic);
-            both.for_each(|(all, own)| all.add(own));
+            let both = self.traffic.iter_mut().zip(&summary.traffic);
+            both.for_each(|(all, preferred)| all.add(preferred));
         }
-        if branch.arm != Arm::Fresh {
-            self.shares.count(branch.runner.is_some(), news.count() > 0);
+        if branch.arm != Strategy::Fresh {
+            self.shares
+                .record(branch.runner.is_some(), novelty.count() > 0);
         }
         self.arms
-            .count(branch.arm, shown.instructions, news.count(), failed);
+            .record(branch.arm, summary.instructions, novelty.count(), failed);
     }
 
-    fn note_failures(&mut self, branch: &Branch, shown: &Shown) {
+    fn record_failures(&mut self, branch: &PlannedBranch, summary: &BranchSummary) {
         let (tree, round) = (&self.tree, self.rounds.len() as u64 + 1);
-        let witness = |at_ns| Witness::of(branch, tree, at_ns, round);
-        self.gaps.count(shown, || witness(shown.at_ns));
-        for (property, at_ns) in &shown.failures {
+        let witness = |at_ns| Witness::from_branch(branch, tree, at_ns, round);
+        self.gaps.record(summary, || witness(summary.at_ns));
+        for (property, at_ns) in &summary.failures {
             let witness = witness(*at_ns);
-            let found = self.found.entry(property.clone()).or_insert_with(|| Found {
-                first: witness.clone(),
-                others: Vec::new(),
-                branches: 0,
-            });
+            let found = self
+                .found
+                .entry(property.clone())
+                .or_insert_with(|| PropertyViolations {
+                    first: witness.clone(),
+                    others: Vec::new(),
+                    branches: 0,
+                });
             found.branches += 1;
-            let is_kin = |known: &Witness| known.forks.first() == witness.forks.first();
-            if found.others.len() + 1 < WITNESSES
-                && !is_kin(&found.first)
-                && !found.others.iter().any(is_kin)
+            let is_related = |known: &Witness| known.forks.first() == witness.forks.first();
+            if found.others.len() + 1 < MAX_WITNESSES
+                && !is_related(&found.first)
+                && !found.others.iter().any(is_related)
             {
                 found.others.push(witness);
             }
@@ -496,11 +534,15 @@ impl Search {
 
     /// The moments that may be gone on from.
     #[must_use]
-    pub fn in_use(&self) -> BTreeSet<MomentId> {
-        let kept = self.corpus.moments().chain(self.recent.moments());
-        let runners = self.runners.values().map(|runner| runner.at);
+    pub fn in_use(&self) -> BTreeSet<TreeNodeId> {
+        let node_id = self.corpus.node_ids().chain(self.recent.node_ids());
+        let long_runs = self.runners.values().map(|long_run| long_run.at);
         let planned = self.planned.iter().map(|branch| branch.from);
-        kept.chain(runners).chain(planned).chain([ROOT]).collect()
+        node_id
+            .chain(long_runs)
+            .chain(planned)
+            .chain([ROOT])
+            .collect()
     }
 }
 

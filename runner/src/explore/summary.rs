@@ -3,26 +3,27 @@
 use chaosrun_protocol::{HIGHEST, LOWEST};
 
 use super::search::Search;
-use super::tree::{MomentId, Tree};
+use super::tree::{SearchTree, TreeNodeId};
 use crate::outcome::summary::{
-    ArmSummary, Exploration, GoalSummary, MomentSummary, RoundSummary, ViolationSummary,
+    ExplorationSummary, GoalSummary, RoundSummary, SnapshotSummary, StrategySummary,
+    ViolationSummary,
 };
-use crate::plan::model::{Explore, Way};
+use crate::plan::model::{ExploreSpec, GoalDirection};
 
 /// The most moments that reports list.
-const MOMENTS_MAX: usize = 4_000;
+const MAX_LISTED_NODES: usize = 4_000;
 
 /// What there is to know of a search. `ended` says why it ended, and nothing while it goes on.
 #[must_use]
-pub fn summary(search: &Search, explore: &Explore, ended: &str) -> Exploration {
-    let arms = search.arms.0.iter().map(|(arm, tried)| {
-        let tried = ArmSummary {
-            branches: tried.branches,
-            instructions: tried.instructions,
-            new: tried.new,
-            failed: tried.failed,
+pub fn summary(search: &Search, explore: &ExploreSpec, ended: &str) -> ExplorationSummary {
+    let strategies = search.arms.0.iter().map(|(strategy, stats)| {
+        let stats = StrategySummary {
+            branches: stats.branches,
+            instructions: stats.instructions,
+            new: stats.new,
+            failed: stats.failed,
         };
-        (arm.name().to_owned(), tried)
+        (strategy.name().to_owned(), stats)
     });
     let mut coverage = 0;
     let rounds = search.rounds.iter().map(|round| RoundSummary {
@@ -34,11 +35,11 @@ pub fn summary(search: &Search, explore: &Explore, ended: &str) -> Exploration {
         new: round.new_cells + round.new_outcomes,
         failed: round.failed,
     });
-    let moments = (0..search.tree.count().min(MOMENTS_MAX)).map(|id| {
-        let place = search.tree.get(id);
-        MomentSummary {
-            from: place.parent as u64,
-            at_ns: place.at_ns,
+    let moments = (0..search.tree.count().min(MAX_LISTED_NODES)).map(|id| {
+        let node = search.tree.get(id);
+        SnapshotSummary {
+            from: node.parent as u64,
+            at_ns: node.at_ns,
         }
     });
     let violations = search
@@ -46,29 +47,36 @@ pub fn summary(search: &Search, explore: &Explore, ended: &str) -> Exploration {
         .iter()
         .map(|(property, found)| ViolationSummary {
             property: property.clone(),
-            from: listed(&search.tree, found.first.from) as u64,
+            from: listed_ancestor(&search.tree, found.first.from) as u64,
             at_ns: found.first.at_ns,
         });
-    let goals = search.corpus.furthest().map(|(goal, value)| GoalSummary {
-        goal: match goal.way {
-            Way::Highest => format!("highest {}", goal.value.trim_start_matches(HIGHEST)),
-            Way::Lowest => format!("lowest {}", goal.value.trim_start_matches(LOWEST)),
-        },
-        value,
-    });
-    Exploration {
+    let goals = search
+        .corpus
+        .goal_progress()
+        .map(|(goal, value)| GoalSummary {
+            goal: match goal.way {
+                GoalDirection::Highest => {
+                    format!("highest {}", goal.value.trim_start_matches(HIGHEST))
+                }
+                GoalDirection::Lowest => {
+                    format!("lowest {}", goal.value.trim_start_matches(LOWEST))
+                }
+            },
+            value,
+        });
+    ExplorationSummary {
         goals: goals.collect(),
         mode: format!("{:?}", explore.mode).to_lowercase(),
         seed: explore.seed.to_string(),
         branches: search.branches,
         checkpoints: search.tree.count() as u64,
         cells: search.corpus.cells() as u64,
-        coverage: search.corpus.ways() as u64,
+        coverage: search.corpus.edge_count() as u64,
         virtual_time_ns: search.rounds.iter().map(|round| round.virtual_ns).sum(),
         instructions: search.rounds.iter().map(|round| round.instructions).sum(),
-        news_per_mille: search.corpus.news_per_mille(),
+        news_per_mille: search.corpus.novelty_per_mille(),
         networks: search.traffic.clone(),
-        arms: arms.collect(),
+        arms: strategies.collect(),
         rounds: rounds.collect(),
         moments: moments.collect(),
         violations: violations.collect(),
@@ -77,8 +85,8 @@ pub fn summary(search: &Search, explore: &Explore, ended: &str) -> Exploration {
 }
 
 /// The last moment on the way to this one that reports list.
-fn listed(tree: &Tree, mut id: MomentId) -> MomentId {
-    while id >= MOMENTS_MAX {
+fn listed_ancestor(tree: &SearchTree, mut id: TreeNodeId) -> TreeNodeId {
+    while id >= MAX_LISTED_NODES {
         id = tree.get(id).parent;
     }
     id

@@ -1,21 +1,21 @@
 //! The genealogy of moments: each was reached from an earlier one by a tape.
 
-use chaosrun_vmm::tape::{Tape, Topic};
+use chaosrun_vmm::tape::{StreamTopic, Tape};
 use serde::{Deserialize, Serialize};
 
-use crate::plan::model::Fork;
+use crate::plan::model::ForkSpec;
 
 /// The number of a moment in its tree.
-pub type MomentId = usize;
+pub type TreeNodeId = usize;
 
 /// The moment at which all nodes are ready, from which all others come.
-pub const ROOT: MomentId = 0;
+pub const ROOT: TreeNodeId = 0;
 
 /// A moment, as the way that leads there.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct TreeNode {
     /// The moment before it; the root's is the root.
-    pub parent: MomentId,
+    pub parent: TreeNodeId,
     /// By which decisions it was reached from there; the root from power-on.
     pub tape: Tape,
     /// When it is, in nanoseconds of virtual time since power-on.
@@ -26,15 +26,15 @@ pub struct Place {
 
 /// All moments that were worth going on from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tree {
-    places: Vec<Place>,
+pub struct SearchTree {
+    places: Vec<TreeNode>,
 }
 
-impl Tree {
+impl SearchTree {
     /// A tree of its root alone.
     #[must_use]
     pub fn new(tape: Tape, ready_ns: u64) -> Self {
-        let root = Place {
+        let root = TreeNode {
             parent: ROOT,
             tape,
             at_ns: ready_ns,
@@ -44,10 +44,10 @@ impl Tree {
     }
 
     /// Adds a moment that was reached from `parent` by `tape`.
-    pub fn add(&mut self, parent: MomentId, tape: Tape, at_ns: u64) -> MomentId {
+    pub fn add(&mut self, parent: TreeNodeId, tape: Tape, at_ns: u64) -> TreeNodeId {
         let depth = self.get(parent).depth + 1;
         assert!(self.get(parent).at_ns <= at_ns, "time goes on");
-        self.places.push(Place {
+        self.places.push(TreeNode {
             parent,
             tape,
             at_ns,
@@ -58,7 +58,7 @@ impl Tree {
 
     /// A moment.
     #[must_use]
-    pub fn get(&self, id: MomentId) -> &Place {
+    pub fn get(&self, id: TreeNodeId) -> &TreeNode {
         &self.places[id]
     }
 
@@ -70,36 +70,36 @@ impl Tree {
 
     /// From when on which seeds are others on the way to a moment, and on from there by `tape`.
     #[must_use]
-    pub fn forks(&self, id: MomentId, tape: &Tape) -> Vec<Fork> {
+    pub fn forks(&self, id: TreeNodeId, tape: &Tape) -> Vec<ForkSpec> {
         let mut forks = vec![self.fork(id, tape)];
         let mut at = id;
         while at != ROOT {
-            let place = self.get(at);
-            forks.push(self.fork(place.parent, &place.tape));
-            at = place.parent;
+            let node = self.get(at);
+            forks.push(self.fork(node.parent, &node.tape));
+            at = node.parent;
         }
         forks.reverse();
         forks.into_iter().flatten().collect()
     }
 
     /// What is other from a moment on if it goes on by `tape`; none if nothing is.
-    fn fork(&self, from: MomentId, tape: &Tape) -> Option<Fork> {
-        let place = self.get(from);
+    fn fork(&self, from: TreeNodeId, tape: &Tape) -> Option<ForkSpec> {
+        let node = self.get(from);
         let other = |topic| {
             let seed = tape.seed_of(topic);
-            (seed != place.tape.seed_of(topic)).then_some(seed)
+            (seed != node.tape.seed_of(topic)).then_some(seed)
         };
-        let turns = Some(tape.turns()).filter(|now| *now != place.tape.turns());
-        let fork = Fork {
-            at_ns: place.at_ns - self.get(ROOT).at_ns,
-            faults: other(Topic::Faults),
-            inputs: other(Topic::Inputs),
+        let turns = Some(tape.turns()).filter(|now| *now != node.tape.turns());
+        let fork = ForkSpec {
+            at_ns: node.at_ns - self.get(ROOT).at_ns,
+            faults: other(StreamTopic::Faults),
+            inputs: other(StreamTopic::Inputs),
             schedule: turns.map(|(seed, _)| seed),
             steps: turns.and_then(|(_, steps)| steps),
-            storms: Some(tape.has_storms()).filter(|storms| *storms != place.tape.has_storms()),
-            ambushes: Some(tape.has_ambushes()).filter(|now| *now != place.tape.has_ambushes()),
+            storms: Some(tape.has_storms()).filter(|storms| *storms != node.tape.has_storms()),
+            ambushes: Some(tape.has_ambushes()).filter(|now| *now != node.tape.has_ambushes()),
         };
-        (Fork { at_ns: 0, ..fork } != Fork::default()).then_some(fork)
+        (ForkSpec { at_ns: 0, ..fork } != ForkSpec::default()).then_some(fork)
     }
 }
 
@@ -107,28 +107,28 @@ impl Tree {
 mod tests {
     use super::*;
 
-    fn sown(tape: &Tape, topic: Topic, seed: u64) -> Tape {
+    fn reseeded(tape: &Tape, topic: StreamTopic, seed: u64) -> Tape {
         let mut tape = tape.clone();
         tape.sow(topic, seed);
         tape
     }
 
     #[test]
-    fn a_way_has_each_moment_at_which_seeds_change_in_order() {
+    fn forks_list_every_seed_change_on_the_path_in_order() {
         let first = Tape::new(1);
-        let mut tree = Tree::new(first.clone(), 100);
-        let faults = sown(&first, Topic::Faults, 2);
+        let mut tree = SearchTree::new(first.clone(), 100);
+        let faults = reseeded(&first, StreamTopic::Faults, 2);
         let a = tree.add(ROOT, faults.clone(), 200);
-        tree.add(ROOT, sown(&first, Topic::Faults, 9), 250);
+        tree.add(ROOT, reseeded(&first, StreamTopic::Faults, 9), 250);
         let b = tree.add(a, faults.clone(), 300);
-        let forks = tree.forks(b, &sown(&faults, Topic::Inputs, 4));
-        let none = Fork::default();
+        let forks = tree.forks(b, &reseeded(&faults, StreamTopic::Inputs, 4));
+        let none = ForkSpec::default();
         let expected = [
-            Fork {
+            ForkSpec {
                 faults: Some(2),
                 ..none
             },
-            Fork {
+            ForkSpec {
                 at_ns: 200,
                 inputs: Some(4),
                 ..none

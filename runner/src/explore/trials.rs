@@ -8,14 +8,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::World;
 
-use super::ground::{Source, Stop, Trouble, each};
+use super::ground::{ClusterSpec, ExecutorError, StopCheck, each};
 use crate::outcome::Verdict;
 use crate::plan::Plan;
-use crate::property::Judgement;
-use crate::run::{End, Progress, Setup, Start, Walker, Watch};
+use crate::property::CheckResult;
+use crate::run::{BranchRunner, ReadySnapshot, RunEndReason, RunObserver, RunProgress, RunSetup};
 
 /// A plan to try.
-pub struct Trial {
+pub struct TrialRequest {
     /// The plan, whose nodes are those of all others.
     pub plan: Plan,
     /// What decides.
@@ -26,12 +26,12 @@ pub struct Trial {
 
 /// What came of several trials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Tried {
+pub struct TrialBatchResult {
     /// The number of the first one that violates the property.
     pub found: Option<usize>,
     /// The instructions of the trials up to that one, or of all.
     pub instructions: u64,
-    /// Whether an earlier one could not be run, was [not judged in full](crate::run::Walked::unjudged) or
+    /// Whether an earlier one could not be run, was [not judged in full](crate::run::BranchOutcome::unjudged) or
     /// left the property inconclusive.
     pub in_doubt: bool,
 }
@@ -45,32 +45,32 @@ struct Ran {
 }
 
 /// See the module.
-pub struct Trials {
+pub struct TrialExecutor {
     /// Each thread's world; none if it failed.
     worlds: Vec<Option<World>>,
-    start: Start,
+    start: ReadySnapshot,
 }
 
-impl Trials {
+impl TrialExecutor {
     /// Runs a cluster until all nodes are ready, and makes `jobs` worlds that go on from there. How the run
     /// ended if they never are.
     ///
     /// # Errors
     /// If a world can't be made or fails, or `stop` said so.
     pub fn new(
-        source: Source<'_>,
+        source: ClusterSpec<'_>,
         jobs: usize,
-        stop: Stop<'_>,
-    ) -> Result<Result<Self, End>, Trouble> {
-        let Source { plan, tape, .. } = source;
-        let (world, start) = match source.kept() {
+        stop: StopCheck<'_>,
+    ) -> Result<Result<Self, RunEndReason>, ExecutorError> {
+        let ClusterSpec { plan, tape, .. } = source;
+        let (world, start) = match source.cached_ready_snapshot() {
             Some(kept) => kept,
             None => {
                 let (world, unless) = (source.world()?, &|| false);
-                let mut first = Walker::new(Setup { plan, tape, world });
-                match first.start_for_others(&mut Asked { stop, unless })? {
+                let mut first = BranchRunner::new(RunSetup { plan, tape, world });
+                match first.start_shared(&mut Asked { stop, unless })? {
                     Ok(start) => (first.into_world(), start),
-                    Err(End::Stopped(why)) => return Err(Trouble::Stopped(why)),
+                    Err(RunEndReason::Stopped(why)) => return Err(ExecutorError::Stopped(why)),
                     Err(end) => return Ok(Err(end)),
                 }
             }
@@ -89,10 +89,10 @@ impl Trials {
     /// If a world failed, or `stop` said so.
     pub fn first(
         &mut self,
-        trials: &[Option<Trial>],
+        trials: &[Option<TrialRequest>],
         property: &str,
-        stop: Stop<'_>,
-    ) -> Result<Tried, Trouble> {
+        stop: StopCheck<'_>,
+    ) -> Result<TrialBatchResult, ExecutorError> {
         let found = AtomicUsize::new(trials.len());
         let numbers: Vec<usize> = (0..trials.len()).collect();
         let start = &self.start;
@@ -109,16 +109,16 @@ impl Trials {
                 stop,
                 unless: &late,
             };
-            let shown = trial.run(world, start, property, watch)?;
-            if shown.violates {
+            let summary = trial.run(world, start, property, watch)?;
+            if summary.violates {
                 found.fetch_min(*number, Ordering::Relaxed);
             }
-            Ok(shown)
+            Ok(summary)
         };
-        let shown = each(&mut self.worlds, &numbers, &go)?;
-        let found = shown.iter().position(|ran| ran.violates);
-        let tried = &shown[..found.map_or(shown.len(), |found| found + 1)];
-        Ok(Tried {
+        let summary = each(&mut self.worlds, &numbers, &go)?;
+        let found = summary.iter().position(|ran| ran.violates);
+        let tried = &summary[..found.map_or(summary.len(), |found| found + 1)];
+        Ok(TrialBatchResult {
             found,
             instructions: tried.iter().map(|ran| ran.instructions).sum(),
             in_doubt: tried.iter().any(|ran| ran.in_doubt),
@@ -126,31 +126,31 @@ impl Trials {
     }
 }
 
-impl Trial {
+impl TrialRequest {
     fn run(
         &self,
         slot: &mut Option<World>,
-        start: &Start,
+        start: &ReadySnapshot,
         property: &str,
         watch: &mut Asked<'_>,
-    ) -> Result<Ran, Trouble> {
+    ) -> Result<Ran, ExecutorError> {
         let Self {
             plan,
             tape,
             most_ns,
         } = self;
         let world = slot.take().expect("after a failure no more is tried");
-        let mut walker = Walker::new(Setup { plan, tape, world });
+        let mut walker = BranchRunner::new(RunSetup { plan, tape, world });
         let from = walker.start_at(start)?;
         let until_ns = from.at_ns().saturating_add(*most_ns).min(walker.end_ns());
-        let walked = walker.walk_as_planned(&from, tape, until_ns, watch)?;
+        let walked = walker.run_branch_with_forks(&from, tape, until_ns, watch)?;
         *slot = Some(walker.into_world());
         let violates = walked.violates(property);
         let is_undecided = is_inconclusive(&walked.verdicts, property);
-        if let Some(End::Stopped(why)) = walked.end
+        if let Some(RunEndReason::Stopped(why)) = walked.end
             && !(watch.unless)()
         {
-            return Err(Trouble::Stopped(why));
+            return Err(ExecutorError::Stopped(why));
         }
         Ok(Ran {
             violates: violates == Some(true),
@@ -161,19 +161,19 @@ impl Trial {
 }
 
 /// Whether `property` was checked and could not be decided.
-pub(crate) fn is_inconclusive(results: &[Judgement], property: &str) -> bool {
+pub(crate) fn is_inconclusive(results: &[CheckResult], property: &str) -> bool {
     (results.iter())
         .any(|result| result.name == property && result.verdict == Verdict::Inconclusive)
 }
 
 /// Asks whoever watches, and whether what is run still makes a difference.
 struct Asked<'a> {
-    stop: Stop<'a>,
+    stop: StopCheck<'a>,
     unless: &'a dyn Fn() -> bool,
 }
 
-impl Watch for Asked<'_> {
-    fn look(&mut self, _: Progress) -> Option<String> {
+impl RunObserver for Asked<'_> {
+    fn look(&mut self, _: RunProgress) -> Option<String> {
         let late = (self.unless)().then(|| "another one was found".to_owned());
         late.or_else(|| (self.stop)())
     }

@@ -8,11 +8,11 @@ use thiserror::Error;
 /// A filterset that is not valid.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{}", .0.message)]
-pub struct FilterError(pub(super) Box<Mistake>);
+pub struct FilterError(pub(super) Box<FilterErrorDetails>);
 
 /// What is wrong; boxed, so that a result is small.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Mistake {
+pub(super) struct FilterErrorDetails {
     pub(super) code: &'static str,
     pub(super) message: String,
     pub(super) label: String,

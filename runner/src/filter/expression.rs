@@ -1,10 +1,10 @@
 //! The meaning of a filterset.
 
-use super::matcher::{Matcher, Operator};
+use super::matcher::{MatchOperator, NameMatcher};
 
 /// What a filterset looks at.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Subject {
+pub struct FilterSubject {
     /// The scenario's name.
     pub scenario: String,
     /// Its tags, and those of its nodes.
@@ -19,7 +19,7 @@ pub struct Subject {
 
 /// What a predicate compares.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Predicate {
+pub enum FilterPredicate {
     /// `scenario(…)`: the scenario's name.
     Scenario,
     /// `tag(…)`: one of its tags.
@@ -32,7 +32,7 @@ pub enum Predicate {
     Node,
 }
 
-impl Predicate {
+impl FilterPredicate {
     /// All predicates.
     pub const ALL: [Self; 5] = [
         Self::Scenario,
@@ -55,15 +55,15 @@ impl Predicate {
 
     /// How it compares if the filterset doesn't say. Names are sentences and are searched in; tags
     /// and faults are single words and are compared whole; nodes come in numbered families.
-    pub(super) const fn default_operator(self) -> Operator {
+    pub(super) const fn default_operator(self) -> MatchOperator {
         match self {
-            Self::Scenario | Self::Property => Operator::Contains,
-            Self::Tag | Self::Fault => Operator::Equals,
-            Self::Node => Operator::Glob,
+            Self::Scenario | Self::Property => MatchOperator::Contains,
+            Self::Tag | Self::Fault => MatchOperator::Equals,
+            Self::Node => MatchOperator::Glob,
         }
     }
 
-    fn values(self, subject: &Subject) -> &[String] {
+    fn values(self, subject: &FilterSubject) -> &[String] {
         match self {
             Self::Scenario => std::slice::from_ref(&subject.scenario),
             Self::Tag => &subject.tags,
@@ -77,17 +77,17 @@ impl Predicate {
 /// One node of an expression. Chains of one operator are flat, so that only parentheses and `not`
 /// nest, whose depth the parser bounds.
 #[derive(Debug, Clone)]
-pub(super) enum Expression {
+pub(super) enum FilterExpr {
     All,
     None,
     Any(Vec<Self>),
     Every(Vec<Self>),
     Not(Box<Self>),
-    Test(Predicate, Matcher),
+    Test(FilterPredicate, NameMatcher),
 }
 
-impl Expression {
-    fn matches(&self, subject: &Subject) -> bool {
+impl FilterExpr {
+    fn matches(&self, subject: &FilterSubject) -> bool {
         match self {
             Self::All => true,
             Self::None => false,
@@ -104,13 +104,13 @@ impl Expression {
 
 /// A parsed filterset.
 #[derive(Debug, Clone)]
-pub struct Filter {
-    pub(super) root: Expression,
+pub struct Filterset {
+    pub(super) root: FilterExpr,
 }
 
-impl Filter {
+impl Filterset {
     /// Whether the filterset selects a subject.
-    pub fn matches(&self, subject: &Subject) -> bool {
+    pub fn matches(&self, subject: &FilterSubject) -> bool {
         self.root.matches(subject)
     }
 }
@@ -119,9 +119,9 @@ impl Filter {
 mod tests {
     use super::*;
 
-    fn raft() -> Subject {
+    fn raft() -> FilterSubject {
         let list = |words: &[&str]| words.iter().map(|&word| word.to_owned()).collect();
-        Subject {
+        FilterSubject {
             scenario: "raft-partition".to_owned(),
             tags: list(&["slow", "network"]),
             properties: list(&["election safety", "kv is linearizable"]),
@@ -131,7 +131,7 @@ mod tests {
     }
 
     fn selects(filter: &str) -> bool {
-        Filter::parse(filter).expect(filter).matches(&raft())
+        Filterset::parse(filter).expect(filter).matches(&raft())
     }
 
     #[test]
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn words_and_signs_mean_the_same() {
+    fn keywords_and_symbols_are_equivalent() {
         for or in ["or", "|", "+"] {
             assert!(selects(&format!("tag(fast) {or} tag(slow)")), "{or}");
         }
@@ -174,11 +174,11 @@ mod tests {
 
     #[test]
     fn a_parenthesis_can_be_escaped() {
-        let subject = Subject {
+        let subject = FilterSubject {
             scenario: "a(b)c".to_owned(),
-            ..Subject::default()
+            ..FilterSubject::default()
         };
-        let filter = Filter::parse(r"scenario(=a\(b\)c)").expect("it is escaped");
+        let filter = Filterset::parse(r"scenario(=a\(b\)c)").expect("it is escaped");
         assert!(filter.matches(&subject));
     }
 }

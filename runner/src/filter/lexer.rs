@@ -4,7 +4,7 @@ use std::ops::Range;
 
 /// A word or a sign.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Token<'a> {
+pub(super) enum FilterToken<'a> {
     Word(&'a str),
     And,
     Or,
@@ -18,43 +18,43 @@ pub(super) enum Token<'a> {
 
 /// Reads tokens one by one; the argument of a predicate is read raw, since it has its own rules.
 #[derive(Debug, Clone)]
-pub(super) struct Lexer<'a> {
+pub(super) struct FilterLexer<'a> {
     text: &'a str,
     position: usize,
 }
 
-impl<'a> Lexer<'a> {
+impl<'a> FilterLexer<'a> {
     pub(super) const fn new(text: &'a str) -> Self {
         Self { text, position: 0 }
     }
 
     /// The next token without taking it.
-    pub(super) fn peek(&self) -> (Token<'a>, Range<usize>) {
+    pub(super) fn peek(&self) -> (FilterToken<'a>, Range<usize>) {
         self.clone().next()
     }
 
     /// Takes the next token. A sign may be doubled (`&&`, `||`), as habit from other languages has it.
-    pub(super) fn next(&mut self) -> (Token<'a>, Range<usize>) {
+    pub(super) fn next(&mut self) -> (FilterToken<'a>, Range<usize>) {
         let rest = &self.text[self.position..];
         let start = self.position + (rest.len() - rest.trim_start().len());
         let rest = &self.text[start..];
         let Some(first) = rest.chars().next() else {
             self.position = start;
-            return (Token::End, start..start);
+            return (FilterToken::End, start..start);
         };
         let (token, length) = match first {
-            '(' => (Token::Open, 1),
-            ')' => (Token::Close, 1),
-            '!' => (Token::Not, 1),
-            '-' => (Token::Minus, 1),
-            '+' => (Token::Or, 1),
-            '|' => (Token::Or, if rest.starts_with("||") { 2 } else { 1 }),
-            '&' => (Token::And, if rest.starts_with("&&") { 2 } else { 1 }),
+            '(' => (FilterToken::Open, 1),
+            ')' => (FilterToken::Close, 1),
+            '!' => (FilterToken::Not, 1),
+            '-' => (FilterToken::Minus, 1),
+            '+' => (FilterToken::Or, 1),
+            '|' => (FilterToken::Or, if rest.starts_with("||") { 2 } else { 1 }),
+            '&' => (FilterToken::And, if rest.starts_with("&&") { 2 } else { 1 }),
             _ if is_word(first) => {
                 let length = rest.find(|c| !is_word(c)).unwrap_or(rest.len());
                 (word(&rest[..length]), length)
             }
-            _ => (Token::Unknown(first), first.len_utf8()),
+            _ => (FilterToken::Unknown(first), first.len_utf8()),
         };
         self.position = start + length;
         (token, start..self.position)
@@ -91,11 +91,11 @@ fn is_word(character: char) -> bool {
     character.is_alphanumeric() || character == '_'
 }
 
-fn word(text: &str) -> Token<'_> {
+fn word(text: &str) -> FilterToken<'_> {
     match text {
-        "and" => Token::And,
-        "or" => Token::Or,
-        "not" => Token::Not,
-        _ => Token::Word(text),
+        "and" => FilterToken::And,
+        "or" => FilterToken::Or,
+        "not" => FilterToken::Not,
+        _ => FilterToken::Word(text),
     }
 }

@@ -9,7 +9,7 @@ const MAX_PATTERN_BYTES: usize = 1 << 20;
 
 /// How a matcher compares.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Operator {
+pub(super) enum MatchOperator {
     /// `~text`
     Contains,
     /// `=text`
@@ -20,7 +20,7 @@ pub(super) enum Operator {
 
 /// A comparison with a text.
 #[derive(Debug, Clone)]
-pub(super) enum Matcher {
+pub(super) enum NameMatcher {
     Contains(String),
     Equals(String),
     Pattern(Box<Regex>),
@@ -36,9 +36,9 @@ pub(super) struct MatcherError {
     pub(super) span: Range<usize>,
 }
 
-impl Matcher {
+impl NameMatcher {
     /// Parses an argument; its first character chooses the operator.
-    pub(super) fn parse(argument: &str, default: Operator) -> Result<Self, MatcherError> {
+    pub(super) fn parse(argument: &str, default: MatchOperator) -> Result<Self, MatcherError> {
         let start = argument.len() - argument.trim_start().len();
         let body = argument.trim();
         let span = start..start + body.len();
@@ -64,15 +64,15 @@ impl Matcher {
             return Self::regex(&pattern.replace("\\/", "/"), span);
         }
         let (operator, text) = match body.split_at_checked(1) {
-            Some(("=", text)) => (Operator::Equals, text),
-            Some(("~", text)) => (Operator::Contains, text),
-            Some(("#", text)) => (Operator::Glob, text),
+            Some(("=", text)) => (MatchOperator::Equals, text),
+            Some(("~", text)) => (MatchOperator::Contains, text),
+            Some(("#", text)) => (MatchOperator::Glob, text),
             _ => (default, body),
         };
         match operator {
-            Operator::Equals => Ok(Self::Equals(unescaped(text))),
-            Operator::Contains => Ok(Self::Contains(unescaped(text))),
-            Operator::Glob => glob_pattern(text)
+            MatchOperator::Equals => Ok(Self::Equals(unescaped(text))),
+            MatchOperator::Contains => Ok(Self::Contains(unescaped(text))),
+            MatchOperator::Glob => glob_pattern(text)
                 .map_err(|message| MatcherError {
                     code: "chaosrun::filter::bad_glob",
                     message,

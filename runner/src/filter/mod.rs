@@ -14,7 +14,7 @@ mod seeds;
 mod selection;
 
 pub use error::FilterError;
-pub use expression::{Filter, Predicate, Subject};
+pub use expression::{FilterPredicate, FilterSubject, Filterset};
 pub use partition::{Partition, PartitionError};
-pub use seeds::{SeedError, Seeds};
-pub use selection::{Selection, Selector};
+pub use seeds::{SeedRange, SeedRangeError};
+pub use selection::{ScenarioSelector, SelectionArgs};

@@ -2,10 +2,10 @@
 
 use std::ops::Range;
 
-use super::error::{FilterError, Mistake};
-use super::expression::{Expression, Filter, Predicate};
-use super::lexer::{Lexer, Token};
-use super::matcher::Matcher;
+use super::error::{FilterError, FilterErrorDetails};
+use super::expression::{FilterExpr, FilterPredicate, Filterset};
+use super::lexer::{FilterLexer, FilterToken};
+use super::matcher::NameMatcher;
 use crate::scenario::suggest;
 use crate::scenario::wording::clipped;
 
@@ -17,7 +17,7 @@ const MAX_DEPTH: usize = 64;
 const PREDICATES: &str = "the predicates are `scenario()`, `tag()`, `property()`, `fault()`, `node()`, \
     `all()` and `none()`";
 
-impl Filter {
+impl Filterset {
     /// Parses a filterset.
     ///
     /// # Errors
@@ -28,10 +28,10 @@ impl Filter {
 }
 
 /// Parses a whole filterset.
-fn parse(text: &str) -> Result<Expression, FilterError> {
+fn parse(text: &str) -> Result<FilterExpr, FilterError> {
     if text.len() > MAX_BYTES {
         // The text itself is not shown: it is what is too long.
-        return Err(FilterError(Box::new(Mistake {
+        return Err(FilterError(Box::new(FilterErrorDetails {
             code: "chaosrun::filter::too_long",
             message: format!(
                 "a filterset has at most {MAX_BYTES} bytes, and this one has {}",
@@ -43,14 +43,14 @@ fn parse(text: &str) -> Result<Expression, FilterError> {
             filterset: clipped(text, 40),
         })));
     }
-    let mut parser = Parser {
+    let mut parser = FilterParser {
         text,
-        lexer: Lexer::new(text),
+        lexer: FilterLexer::new(text),
     };
-    let root = parser.any(0)?;
+    let root = parser.parse_or(0)?;
     match parser.lexer.next() {
-        (Token::End, _) => Ok(root),
-        (Token::Close, span) => Err(parser.error(
+        (FilterToken::End, _) => Ok(root),
+        (FilterToken::Close, span) => Err(parser.error(
             "chaosrun::filter::unbalanced",
             "this parenthesis closes nothing",
             "it was not opened",
@@ -61,41 +61,41 @@ fn parse(text: &str) -> Result<Expression, FilterError> {
     }
 }
 
-struct Parser<'a> {
+struct FilterParser<'a> {
     text: &'a str,
-    lexer: Lexer<'a>,
+    lexer: FilterLexer<'a>,
 }
 
-impl Parser<'_> {
+impl FilterParser<'_> {
     /// Terms joined by `or`.
-    fn any(&mut self, depth: usize) -> Result<Expression, FilterError> {
-        let mut parts = vec![self.every(depth)?];
-        while self.lexer.peek().0 == Token::Or {
+    fn parse_or(&mut self, depth: usize) -> Result<FilterExpr, FilterError> {
+        let mut parts = vec![self.parse_and(depth)?];
+        while self.lexer.peek().0 == FilterToken::Or {
             self.lexer.next();
-            parts.push(self.every(depth)?);
+            parts.push(self.parse_and(depth)?);
         }
-        Ok(single_or(parts, Expression::Any))
+        Ok(single_or(parts, FilterExpr::Any))
     }
 
     /// Factors joined by `and`, or by `-`, which takes away.
-    fn every(&mut self, depth: usize) -> Result<Expression, FilterError> {
+    fn parse_and(&mut self, depth: usize) -> Result<FilterExpr, FilterError> {
         let mut parts = vec![self.unary(depth)?];
         loop {
             match self.lexer.peek().0 {
-                Token::And => {
+                FilterToken::And => {
                     self.lexer.next();
                     parts.push(self.unary(depth)?);
                 }
-                Token::Minus => {
+                FilterToken::Minus => {
                     self.lexer.next();
-                    parts.push(Expression::Not(Box::new(self.unary(depth)?)));
+                    parts.push(FilterExpr::Not(Box::new(self.unary(depth)?)));
                 }
-                _ => return Ok(single_or(parts, Expression::Every)),
+                _ => return Ok(single_or(parts, FilterExpr::Every)),
             }
         }
     }
 
-    fn unary(&mut self, depth: usize) -> Result<Expression, FilterError> {
+    fn unary(&mut self, depth: usize) -> Result<FilterExpr, FilterError> {
         let (token, span) = self.lexer.next();
         if depth > MAX_DEPTH {
             return Err(self.error(
@@ -107,17 +107,17 @@ impl Parser<'_> {
             ));
         }
         match token {
-            Token::Not => Ok(Expression::Not(Box::new(self.unary(depth + 1)?))),
-            Token::Open => {
-                let inner = self.any(depth + 1)?;
+            FilterToken::Not => Ok(FilterExpr::Not(Box::new(self.unary(depth + 1)?))),
+            FilterToken::Open => {
+                let inner = self.parse_or(depth + 1)?;
                 match self.lexer.next() {
-                    (Token::Close, _) => Ok(inner),
-                    (Token::End, _) => Err(self.unclosed(span)),
+                    (FilterToken::Close, _) => Ok(inner),
+                    (FilterToken::End, _) => Err(self.unclosed(span)),
                     (_, other) => Err(self.expected("`and`, `or`, `-` or `)`", other)),
                 }
             }
-            Token::Word(word) => self.predicate(word, span),
-            Token::End if self.text.trim().is_empty() => Err(self.error(
+            FilterToken::Word(word) => self.predicate(word, span),
+            FilterToken::End if self.text.trim().is_empty() => Err(self.error(
                 "chaosrun::filter::empty",
                 "a filterset has at least one predicate",
                 "nothing is here",
@@ -128,14 +128,14 @@ impl Parser<'_> {
         }
     }
 
-    fn predicate(&mut self, word: &str, span: Range<usize>) -> Result<Expression, FilterError> {
-        let known = Predicate::ALL
+    fn predicate(&mut self, word: &str, span: Range<usize>) -> Result<FilterExpr, FilterError> {
+        let known = FilterPredicate::ALL
             .into_iter()
             .find(|predicate| predicate.word() == word);
         if known.is_none() && word != "all" && word != "none" {
             return Err(self.unknown_predicate(word, span));
         }
-        let (Token::Open, open) = self.lexer.peek() else {
+        let (FilterToken::Open, open) = self.lexer.peek() else {
             let help = format!("write `{word}(…)`");
             let (code, message) = (
                 "chaosrun::filter::no_argument",
@@ -144,7 +144,7 @@ impl Parser<'_> {
             return Err(self.error(code, &message, "they are missing here", span, Some(help)));
         };
         self.lexer.next();
-        let Some((argument, place)) = self.lexer.argument() else {
+        let Some((argument, argument_span)) = self.lexer.argument() else {
             let mut error = self.unclosed(open.clone());
             if self.text[open.end..].trim_start().starts_with('/') {
                 error.0.help = Some(
@@ -156,19 +156,20 @@ impl Parser<'_> {
         let Some(predicate) = known else {
             if argument.trim().is_empty() {
                 return Ok(if word == "all" {
-                    Expression::All
+                    FilterExpr::All
                 } else {
-                    Expression::None
+                    FilterExpr::None
                 });
             }
             let message = format!("`{word}()` takes nothing");
             let code = "chaosrun::filter::unexpected_argument";
-            return Err(self.error(code, &message, "this has to go", place, None));
+            return Err(self.error(code, &message, "this has to go", argument_span, None));
         };
-        match Matcher::parse(argument, predicate.default_operator()) {
-            Ok(matcher) => Ok(Expression::Test(predicate, matcher)),
+        match NameMatcher::parse(argument, predicate.default_operator()) {
+            Ok(matcher) => Ok(FilterExpr::Test(predicate, matcher)),
             Err(wrong) => {
-                let span = place.start + wrong.span.start..place.start + wrong.span.end;
+                let span =
+                    argument_span.start + wrong.span.start..argument_span.start + wrong.span.end;
                 let help = Some(wrong.help.to_owned());
                 Err(self.error(wrong.code, &wrong.message, &wrong.label, span, help))
             }
@@ -176,15 +177,15 @@ impl Parser<'_> {
     }
 
     fn unknown_predicate(&self, word: &str, span: Range<usize>) -> FilterError {
-        let words = Predicate::ALL.map(Predicate::word);
+        let words = FilterPredicate::ALL.map(FilterPredicate::word);
         let known = words.into_iter().chain(["all", "none", "and", "or", "not"]);
         // `test()` and `package()` are what nextest's users type first.
-        let habit = match word {
+        let alias_hint = match word {
             "test" | "package" | "binary" | "name" => Some("did you mean `scenario`?".to_owned()),
             "machine" | "host" | "kind" => Some("did you mean `node`?".to_owned()),
             _ => suggest::did_you_mean(word, known),
         };
-        let help = habit.unwrap_or_else(|| PREDICATES.to_owned());
+        let help = alias_hint.unwrap_or_else(|| PREDICATES.to_owned());
         let shown = clipped(word, 40);
         let message = format!("there is no predicate `{shown}`");
         self.error(
@@ -232,7 +233,7 @@ impl Parser<'_> {
         span: Range<usize>,
         help: Option<String>,
     ) -> FilterError {
-        FilterError(Box::new(Mistake {
+        FilterError(Box::new(FilterErrorDetails {
             code,
             message: message.to_owned(),
             label: label.to_owned(),
@@ -243,7 +244,7 @@ impl Parser<'_> {
     }
 }
 
-fn single_or(mut parts: Vec<Expression>, join: fn(Vec<Expression>) -> Expression) -> Expression {
+fn single_or(mut parts: Vec<FilterExpr>, join: fn(Vec<FilterExpr>) -> FilterExpr) -> FilterExpr {
     match parts.len() {
         1 => parts.swap_remove(0),
         _ => join(parts),

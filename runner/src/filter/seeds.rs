@@ -9,12 +9,12 @@ use crate::scenario::wording::clipped;
 
 /// A range of seeds, both ends included.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Seeds {
+pub struct SeedRange {
     first: u64,
     last: u64,
 }
 
-impl Seeds {
+impl SeedRange {
     /// A single seed.
     pub const fn one(seed: u64) -> Self {
         Self {
@@ -42,7 +42,7 @@ impl Seeds {
 
 /// Seeds that are not valid.
 #[derive(Debug, Clone, PartialEq, Eq, Error, Diagnostic)]
-pub enum SeedError {
+pub enum SeedRangeError {
     /// It has another form.
     #[error("`{0}` is not a range of seeds; write the first and the last, as in `1..20`")]
     #[diagnostic(code(chaosrun::seeds::syntax))]
@@ -53,16 +53,16 @@ pub enum SeedError {
     Empty(String),
 }
 
-impl FromStr for Seeds {
-    type Err = SeedError;
+impl FromStr for SeedRange {
+    type Err = SeedRangeError;
 
-    fn from_str(text: &str) -> Result<Self, SeedError> {
+    fn from_str(text: &str) -> Result<Self, SeedRangeError> {
         let shown = || clipped(text, 60);
-        let number = |part: &str| -> Result<u64, SeedError> {
+        let number = |part: &str| -> Result<u64, SeedRangeError> {
             part.trim()
                 .replace('_', "")
                 .parse()
-                .map_err(|_| SeedError::Syntax(shown()))
+                .map_err(|_| SeedRangeError::Syntax(shown()))
         };
         let Some((first, end)) = text.split_once("..") else {
             return number(text).map(Self::one);
@@ -71,7 +71,7 @@ impl FromStr for Seeds {
         let first = number(first)?;
         let last = number(end.strip_prefix('=').unwrap_or(end))?;
         if last < first {
-            return Err(SeedError::Empty(shown()));
+            return Err(SeedRangeError::Empty(shown()));
         }
         Ok(Self { first, last })
     }
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     fn list(text: &str) -> Vec<u64> {
-        text.parse::<Seeds>().expect(text).iter().collect()
+        text.parse::<SeedRange>().expect(text).iter().collect()
     }
 
     #[test]
@@ -95,14 +95,14 @@ mod tests {
 
     #[test]
     fn the_whole_range_of_seeds_can_be_named_and_counted() {
-        let all: Seeds = "0..18446744073709551615".parse().expect("it is valid");
+        let all: SeedRange = "0..18446744073709551615".parse().expect("it is valid");
         assert_eq!(all.count(), 1 << 64);
     }
 
     #[test]
     fn empty_and_broken_ranges_are_refused() {
         for text in ["", "..", "1..", "..3", "a..b", "6..5", "-1..3", "1...3"] {
-            assert!(text.parse::<Seeds>().is_err(), "{text}");
+            assert!(text.parse::<SeedRange>().is_err(), "{text}");
         }
     }
 }

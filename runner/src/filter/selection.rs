@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use super::error::FilterError;
-use super::expression::{Filter, Subject};
+use super::expression::{FilterSubject, Filterset};
 use super::partition::Partition;
 use crate::plan::Plan;
 use crate::plan::model::ShardBy;
 
 /// Which of the scenarios are meant.
 #[derive(Debug, Clone, Default, clap::Args)]
-pub struct Selection {
+pub struct SelectionArgs {
     /// Only scenarios that this filterset selects, e.g. `tag(slow) and not fault(kill)`.
     ///
     /// The predicates are scenario(), tag(), property(), fault() and node(); their arguments are
@@ -25,12 +25,12 @@ pub struct Selection {
 
 /// Flags that were parsed.
 #[derive(Debug, Clone)]
-pub struct Selector {
-    filters: Vec<Filter>,
+pub struct ScenarioSelector {
+    filters: Vec<Filterset>,
     partition: Option<Partition>,
 }
 
-impl Selection {
+impl SelectionArgs {
     /// Whether any flag was given.
     #[must_use]
     pub const fn narrows(&self) -> bool {
@@ -48,28 +48,28 @@ impl Selection {
     ///
     /// # Errors
     /// The first filterset that is not valid.
-    pub fn parse(&self) -> Result<Selector, FilterError> {
-        let filters: Result<Vec<Filter>, FilterError> = self
+    pub fn parse(&self) -> Result<ScenarioSelector, FilterError> {
+        let filters: Result<Vec<Filterset>, FilterError> = self
             .filtersets
             .iter()
-            .map(|text| Filter::parse(text))
+            .map(|text| Filterset::parse(text))
             .collect();
-        Ok(Selector {
+        Ok(ScenarioSelector {
             filters: filters?,
             partition: self.partition,
         })
     }
 }
 
-impl Selector {
+impl ScenarioSelector {
     /// Keeps what is selected, in order. `subject` says what there is to know about an item.
     ///
     /// A share is cut from what the filtersets select, so that the shares stay of similar size.
-    pub fn select<T>(&self, items: Vec<T>, subject: impl Fn(&T) -> Subject) -> Vec<T> {
+    pub fn select<T>(&self, items: Vec<T>, subject: impl Fn(&T) -> FilterSubject) -> Vec<T> {
         self.select_where(items, subject, |_, _| None)
     }
 
-    /// As [`Selector::select`], for plans. A plan with a `shard` block is divided among the shares instead
+    /// As [`ScenarioSelector::select`], for plans. A plan with a `shard` block is divided among the shares instead
     /// of going to one of them.
     pub(crate) fn select_plans<T>(&self, items: Vec<T>, plan: impl Fn(&T) -> &Plan) -> Vec<T> {
         let mut variants: BTreeMap<String, u64> = BTreeMap::new();
@@ -85,18 +85,18 @@ impl Selector {
                 }
             })
         };
-        self.select_where(items, |item| Subject::of_plan(plan(item)), sharded)
+        self.select_where(items, |item| FilterSubject::of_plan(plan(item)), sharded)
     }
 
     /// `overrides` decides whether an item is in a share, or leaves that to the share.
     fn select_where<T>(
         &self,
         items: Vec<T>,
-        subject: impl Fn(&T) -> Subject,
+        subject: impl Fn(&T) -> FilterSubject,
         mut overrides: impl FnMut(&T, Partition) -> Option<bool>,
     ) -> Vec<T> {
         let mut index = 0;
-        let mut chosen = Vec::new();
+        let mut selected = Vec::new();
         for item in items {
             let subject = subject(&item);
             let wanted =
@@ -104,19 +104,19 @@ impl Selector {
             if !wanted {
                 continue;
             }
-            let mine = self.partition.is_none_or(|share| {
+            let in_share = self.partition.is_none_or(|share| {
                 overrides(&item, share).unwrap_or_else(|| share.contains(&subject.scenario, index))
             });
             index += 1;
-            if mine {
-                chosen.push(item);
+            if in_share {
+                selected.push(item);
             }
         }
-        chosen
+        selected
     }
 }
 
-impl Subject {
+impl FilterSubject {
     /// What a plan tells about its scenario.
     pub fn of_plan(plan: &Plan) -> Self {
         let mut tags: Vec<String> = plan.tags.clone();
@@ -168,14 +168,14 @@ fn distinct(mut words: Vec<String>) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn named(name: &&str) -> Subject {
-        Subject {
+    fn named(name: &&str) -> FilterSubject {
+        FilterSubject {
             scenario: (*name).to_owned(),
-            ..Subject::default()
+            ..FilterSubject::default()
         }
     }
 
-    fn select(selection: &Selection) -> Vec<&'static str> {
+    fn select(selection: &SelectionArgs) -> Vec<&'static str> {
         let names = vec!["raft", "raft-disk", "boot", "queue"];
         selection.parse().expect("it is valid").select(names, named)
     }
@@ -184,7 +184,7 @@ mod tests {
     fn several_filtersets_are_joined_by_or() {
         let filtersets = vec!["scenario(=boot)".to_owned(), "scenario(=queue)".to_owned()];
         assert_eq!(
-            select(&Selection {
+            select(&SelectionArgs {
                 filtersets,
                 partition: None
             }),
@@ -197,7 +197,7 @@ mod tests {
         let filtersets = vec!["scenario(raft) or scenario(queue)".to_owned()];
         let partition = "slice:2/3".parse().ok();
         assert_eq!(
-            select(&Selection {
+            select(&SelectionArgs {
                 filtersets,
                 partition
             }),
@@ -207,6 +207,6 @@ mod tests {
 
     #[test]
     fn without_flags_everything_is_selected() {
-        assert_eq!(select(&Selection::default()).len(), 4);
+        assert_eq!(select(&SelectionArgs::default()).len(), 4);
     }
 }

@@ -8,19 +8,19 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use chaosrun_vmm::disk::Content;
+use chaosrun_vmm::disk::DiskBacking;
 use serde::{Deserialize, Serialize};
 
-use super::payload::{self, BYTES_MAX, Dictionary};
+use super::payload::{self, MAX_BLOB_BYTES, PackageDictionary};
 use crate::artifact::node_image::{DiskContent, DiskImage, NodeImage};
 use crate::artifact::provenance::{self, DebugProgram, PinnedPackages, Provenance};
-use crate::artifact::sparse::Sparse;
-use crate::artifact::{ArtifactError, Store};
+use crate::artifact::sparse::SparseContent;
+use crate::artifact::{ArtifactError, ArtifactStore};
 
 /// Why a bundle cannot be made or opened.
 #[derive(Debug, thiserror::Error, miette::Diagnostic)]
 pub(crate) enum BundleError {
-    #[error("the nodes boot more than {} GiB", BYTES_MAX >> 30)]
+    #[error("the nodes boot more than {} GiB", MAX_BLOB_BYTES >> 30)]
     TooLarge,
     #[error("its embedded files are damaged: {0}")]
     Damaged(#[from] std::io::Error),
@@ -37,30 +37,30 @@ pub(crate) enum BundleError {
 
 /// The table of contents of a bundle, which is stored in the recording's JSON. Numbers index `blobs`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Manifest {
+pub(super) struct BundleManifest {
     /// BLAKE3 of the payload, which is also its name in an object store.
     pub payload: String,
     pub payload_bytes: u64,
     /// The sizes of the blobs in the payload.
     blobs: Vec<u64>,
-    nodes: Vec<Node>,
-    programs: BTreeMap<String, Program>,
-    trees: Vec<Tree>,
+    nodes: Vec<BundledNode>,
+    programs: BTreeMap<String, BundledProgram>,
+    trees: Vec<PackageTreeRef>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Node {
+struct BundledNode {
     node: String,
-    kernel: Kernel,
+    kernel: BundledKernel,
     initrd: usize,
     identity: Option<usize>,
     cmdline: String,
-    disks: Vec<Disk>,
+    disks: Vec<BundledDisk>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-enum Kernel {
+enum BundledKernel {
     Embedded(usize),
     Debian {
         blake3: String,
@@ -70,7 +70,7 @@ enum Kernel {
 
 /// A [`DiskImage`] whose content is a blob.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Disk {
+pub(super) struct BundledDisk {
     name: String,
     size_bytes: u64,
     content: Option<usize>,
@@ -81,7 +81,7 @@ pub(super) struct Disk {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Program {
+struct BundledProgram {
     loaded: usize,
     symbols: usize,
     sources: Option<PathBuf>,
@@ -89,7 +89,7 @@ struct Program {
 
 /// Debian packages whose files are part of the dictionary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Tree {
+struct PackageTreeRef {
     /// The plan's package list, under which the cache may have them.
     names: Vec<String>,
     packages: PinnedPackages,
@@ -100,25 +100,25 @@ struct Tree {
 /// A manifest with its payload.
 #[derive(Debug, Clone)]
 pub(crate) struct Bundle {
-    pub(super) manifest: Manifest,
+    pub(super) manifest: BundleManifest,
     pub(super) payload: Arc<[u8]>,
 }
 
 /// What a bundle holds.
-pub(crate) struct Contents {
+pub(crate) struct BundleContents {
     pub images: Vec<NodeImage>,
     pub programs: BTreeMap<String, DebugProgram>,
 }
 
 /// Blobs, each once.
 #[derive(Default)]
-pub(super) struct Blobs {
+pub(super) struct BlobTable {
     all: Vec<Arc<[u8]>>,
     by_hash: BTreeMap<String, usize>,
     bytes: u64,
 }
 
-impl From<Vec<Arc<[u8]>>> for Blobs {
+impl From<Vec<Arc<[u8]>>> for BlobTable {
     fn from(all: Vec<Arc<[u8]>>) -> Self {
         Self {
             all,
@@ -131,13 +131,13 @@ fn hash(bytes: &[u8]) -> String {
     blake3::hash(bytes).to_hex().to_string()
 }
 
-impl Blobs {
+impl BlobTable {
     fn add(&mut self, bytes: &Arc<[u8]>) -> Result<usize, BundleError> {
-        self.add_as(hash(bytes), bytes.len() as u64, || Arc::clone(bytes))
+        self.add_with_key(hash(bytes), bytes.len() as u64, || Arc::clone(bytes))
     }
 
     /// Adds a blob of at most `size` bytes, which is only read if it is new and fits.
-    fn add_as(
+    fn add_with_key(
         &mut self,
         key: String,
         size: u64,
@@ -147,7 +147,7 @@ impl Blobs {
             return Ok(*number);
         }
         self.bytes = self.bytes.saturating_add(size);
-        if self.bytes > BYTES_MAX {
+        if self.bytes > MAX_BLOB_BYTES {
             return Err(BundleError::TooLarge);
         }
         self.by_hash.insert(key, self.all.len());
@@ -155,16 +155,16 @@ impl Blobs {
         Ok(self.all.len() - 1)
     }
 
-    fn add_disk(&mut self, disk: &DiskImage) -> Result<Disk, BundleError> {
+    fn add_disk(&mut self, disk: &DiskImage) -> Result<BundledDisk, BundleError> {
         let (content, sparse) = match &disk.content {
             DiskContent::Blank => (None, false),
             DiskContent::Bytes(bytes) => (Some(self.add(bytes)?), false),
             DiskContent::Sparse(pages) => (Some(self.add(&pages.bytes().into())?), true),
             DiskContent::File(file) => {
                 let allocated = file.allocated();
-                let sparse = allocated < file.len() / 2 && Sparse::fits(disk.size_bytes);
+                let sparse = allocated < file.len() / 2 && SparseContent::fits(disk.size_bytes);
                 let read = || match sparse {
-                    true => Sparse::of(&**file).bytes().into(),
+                    true => SparseContent::of(&**file).bytes().into(),
                     false => {
                         let mut bytes = vec![0; file.len() as usize];
                         file.read(0, &mut bytes);
@@ -173,10 +173,10 @@ impl Blobs {
                 };
                 let size = if sparse { allocated } else { file.len() };
                 let key = format!("{} {sparse}", file.hash());
-                (Some(self.add_as(key, size, read)?), sparse)
+                (Some(self.add_with_key(key, size, read)?), sparse)
             }
         };
-        Ok(Disk {
+        Ok(BundledDisk {
             name: disk.name.clone(),
             size_bytes: disk.size_bytes,
             content,
@@ -192,19 +192,21 @@ impl Blobs {
     }
 
     /// A blob with its hash.
-    pub fn hashed(&self, number: usize) -> std::io::Result<(Arc<[u8]>, String)> {
+    pub fn get_with_hash(&self, number: usize) -> std::io::Result<(Arc<[u8]>, String)> {
         self.get(number)
             .map(|blob| (Arc::clone(&blob), hash(&blob)))
     }
 
-    pub fn disks(&self, disks: &[Disk]) -> std::io::Result<Vec<DiskImage>> {
-        let image = |disk: &Disk| {
+    pub fn disks(&self, disks: &[BundledDisk]) -> std::io::Result<Vec<DiskImage>> {
+        let image = |disk: &BundledDisk| {
             Ok(DiskImage {
                 name: disk.name.clone(),
                 size_bytes: disk.size_bytes,
                 content: match disk.content.map(|number| self.get(number)).transpose()? {
                     None => DiskContent::Blank,
-                    Some(bytes) if disk.sparse => DiskContent::Sparse(Sparse::packed(bytes)),
+                    Some(bytes) if disk.sparse => {
+                        DiskContent::Sparse(SparseContent::from_bytes(bytes))
+                    }
                     Some(bytes) => DiskContent::Bytes(bytes),
                 },
                 read_only: disk.read_only,
@@ -215,12 +217,12 @@ impl Blobs {
     }
 }
 
-impl Manifest {
+impl BundleManifest {
     /// The Debian packages that the bundle only names.
     pub fn references(&self) -> Vec<&PinnedPackages> {
         let kernels = self.nodes.iter().filter_map(|node| match &node.kernel {
-            Kernel::Debian { packages, .. } => Some(packages),
-            Kernel::Embedded(_) => None,
+            BundledKernel::Debian { packages, .. } => Some(packages),
+            BundledKernel::Embedded(_) => None,
         });
         let mut all: Vec<_> = kernels.collect();
         all.dedup();
@@ -232,21 +234,21 @@ impl Manifest {
 impl Bundle {
     /// Bundles images. What `provenance` knows to be Debian's is named, and the rest is embedded.
     pub fn build(images: &[NodeImage], provenance: &Provenance) -> Result<Self, BundleError> {
-        let (mut manifest, mut blobs) = (Manifest::default(), Blobs::default());
+        let (mut manifest, mut blobs) = (BundleManifest::default(), BlobTable::default());
         for image in images {
             let mut known = |bytes: &Arc<[u8]>, hash: &str| {
-                blobs.add_as(hash.to_owned(), bytes.len() as u64, || Arc::clone(bytes))
+                blobs.add_with_key(hash.to_owned(), bytes.len() as u64, || Arc::clone(bytes))
             };
             let kernel = match provenance.kernels.get(&image.kernel_hash) {
-                Some(packages) => Kernel::Debian {
+                Some(packages) => BundledKernel::Debian {
                     blake3: image.kernel_hash.clone(),
                     packages: packages.clone(),
                 },
-                None => Kernel::Embedded(known(&image.kernel, &image.kernel_hash)?),
+                None => BundledKernel::Embedded(known(&image.kernel, &image.kernel_hash)?),
             };
             let initrd = known(&image.initrd, &image.initrd_hash)?;
             let disks = image.disks.iter().map(|disk| blobs.add_disk(disk));
-            manifest.nodes.push(Node {
+            manifest.nodes.push(BundledNode {
                 node: image.node.clone(),
                 kernel,
                 initrd,
@@ -262,16 +264,16 @@ impl Bundle {
             (image.verify()).map_err(|error| BundleError::Artifact(error.into()))?;
         }
         for (guest, program) in &provenance.programs {
-            let program = Program {
+            let program = BundledProgram {
                 loaded: blobs.add(&program.loaded)?,
                 symbols: blobs.add(&program.symbols)?,
                 sources: program.sources.clone(),
             };
             manifest.programs.insert(guest.clone(), program);
         }
-        let mut dictionary = Dictionary::default();
+        let mut dictionary = PackageDictionary::default();
         for tree in &provenance.trees {
-            manifest.trees.push(Tree {
+            manifest.trees.push(PackageTreeRef {
                 names: tree.names.clone(),
                 packages: tree.pinned.clone(),
                 blake3: dictionary.add_all(&provenance::shipped_files(&tree.path))?,
@@ -291,10 +293,10 @@ impl Bundle {
 
     /// Restores the contents. `store` supplies Debian's parts; without it, there must be none. Whether the
     /// images are the recorded ones is for the caller to check.
-    pub fn open(&self, store: Option<&Store>) -> Result<Contents, BundleError> {
+    pub fn open(&self, store: Option<&ArtifactStore>) -> Result<BundleContents, BundleError> {
         let manifest = &self.manifest;
         let store = || store.ok_or_else(|| std::io::Error::other("it is not self-contained"));
-        let mut dictionary = Dictionary::default();
+        let mut dictionary = PackageDictionary::default();
         for (tree, files) in manifest
             .trees
             .iter()
@@ -302,7 +304,7 @@ impl Bundle {
         {
             tree.load(store()?, &files, &mut dictionary)?;
         }
-        let blobs = Blobs::from(payload::decompress(
+        let blobs = BlobTable::from(payload::decompress(
             &self.payload,
             &manifest.blobs,
             &dictionary,
@@ -310,8 +312,8 @@ impl Bundle {
         let mut images: Vec<NodeImage> = Vec::new();
         for node in &manifest.nodes {
             let (kernel, kernel_hash) = match &node.kernel {
-                Kernel::Embedded(number) => blobs.hashed(*number)?,
-                Kernel::Debian { blake3, packages } => {
+                BundledKernel::Embedded(number) => blobs.get_with_hash(*number)?,
+                BundledKernel::Debian { blake3, packages } => {
                     let earlier = images.iter().find(|image| image.kernel_hash == *blake3);
                     let kernel = match earlier {
                         Some(image) => Arc::clone(&image.kernel),
@@ -320,7 +322,7 @@ impl Bundle {
                     (kernel, blake3.clone())
                 }
             };
-            let (initrd, initrd_hash) = blobs.hashed(node.initrd)?;
+            let (initrd, initrd_hash) = blobs.get_with_hash(node.initrd)?;
             images.push(NodeImage {
                 node: node.node.clone(),
                 kernel,
@@ -341,17 +343,17 @@ impl Bundle {
             };
             programs.insert(guest.clone(), program);
         }
-        Ok(Contents { images, programs })
+        Ok(BundleContents { images, programs })
     }
 }
 
-impl Tree {
+impl PackageTreeRef {
     /// Appends the listed files to the dictionary: from the cache, or else from the packages.
     fn load(
         &self,
-        store: &Store,
+        store: &ArtifactStore,
         files: &[String],
-        dictionary: &mut Dictionary,
+        dictionary: &mut PackageDictionary,
     ) -> Result<(), BundleError> {
         let mut take = |tree: PathBuf| {
             dictionary.add_listed(files, &provenance::shipped_files(&tree), &self.blake3)
@@ -368,7 +370,7 @@ impl Tree {
 }
 
 fn debian_kernel(
-    store: &Store,
+    store: &ArtifactStore,
     blake3: &str,
     packages: &PinnedPackages,
 ) -> Result<Arc<[u8]>, BundleError> {

@@ -8,33 +8,33 @@ use std::path::Path;
 
 use chaosrun_vmm::SOURCES;
 use chaosrun_vmm::engine::{EngineKind, EngineOptions};
+use chaosrun_vmm::envelope::{EnvelopeError, EnvelopeFormat};
 use chaosrun_vmm::machine::{
-    Interleaving, Machine, MachineConfig, MachineError, SavedMachine, StateHash,
+    Interleaving, Machine, MachineConfig, MachineError, StateHash, VmSnapshot,
 };
 use chaosrun_vmm::model::MachineModel;
-use chaosrun_vmm::sealed::{Kind, SealError};
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::time::VirtTime;
-use chaosrun_vmm::world::UnpackError;
+use chaosrun_vmm::world::SnapshotReadError;
 use serde::{Deserialize, Serialize};
 
-use super::file::{FileError, has_magic, load, open, replace, seal};
+use super::file::{RecordingFileError, decode, encode, has_magic, read_bounded, write_atomically};
 
 /// The state is stored as it is, and there is nothing to replay it from. So a change to its layout needs a
 /// new version and a reader for the old ones.
-const KIND: Kind = Kind {
+const FORMAT: EnvelopeFormat = EnvelopeFormat {
     magic: *b"CRMACH\r\n",
     version: 2,
 };
 /// The largest file, in bytes.
-const FILE_MAX: u64 = 64 << 30;
+const MAX_FILE_BYTES: u64 = 64 << 30;
 /// The most that is remembered of a console, in bytes.
-const SAID_MAX: usize = 64 << 20;
-const LEVEL: i32 = 1;
+const MAX_CONSOLE_BYTES: usize = 64 << 20;
+const ZSTD_LEVEL: i32 = 1;
 
 /// What a machine is made of, and what it boots by hashes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Hardware {
+pub struct MachineSpec {
     /// BLAKE3 of the kernel, in hexadecimal digits.
     pub kernel: String,
     /// That of the initial RAM disk, if there is one.
@@ -55,7 +55,7 @@ pub struct Hardware {
     pub seed: u64,
 }
 
-impl Hardware {
+impl MachineSpec {
     /// What the machine is, in a few words, for the title of a determinism log. The same inputs give the same
     /// title.
     #[must_use]
@@ -71,7 +71,7 @@ impl Hardware {
         format!("kernel {hash} memory {memory} vcpus {vcpus} seed {seed} {interleaving:?}")
     }
 
-    /// [`Hardware::config_for`] machine model 1.
+    /// [`MachineSpec::config_for`] machine model 1.
     #[must_use]
     pub fn config<'a>(
         &self,
@@ -108,7 +108,7 @@ impl Hardware {
 
 /// What came of a machine so far.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Course {
+pub struct MachineEventLog {
     /// Its last state hash.
     pub hash: Option<StateHash>,
     /// When that was due.
@@ -120,7 +120,7 @@ pub struct Course {
     bytes: usize,
 }
 
-impl Course {
+impl MachineEventLog {
     /// That of a machine that has not executed anything yet. `said` tells whether its console is remembered,
     /// without which the machine can't be kept.
     #[must_use]
@@ -133,12 +133,12 @@ impl Course {
     }
 
     /// The console said something.
-    pub fn says(&mut self, by: VirtTime, piece: &[u8]) {
-        self.bytes += piece.len();
-        if self.bytes > SAID_MAX {
+    pub fn push_console(&mut self, by: VirtTime, output: &[u8]) {
+        self.bytes += output.len();
+        if self.bytes > MAX_CONSOLE_BYTES {
             self.said = None;
         } else if let Some(said) = &mut self.said {
-            said.push((by, piece.to_owned()));
+            said.push((by, output.to_owned()));
         }
     }
 
@@ -151,14 +151,14 @@ impl Course {
 
 /// A machine at a moment.
 #[derive(Serialize, Deserialize)]
-pub struct KeptMachine {
+pub struct MachineSnapshot {
     /// The build of chaosrun that saved it.
     build: String,
     /// Its machine model.
     #[serde(default)]
     pub model: MachineModel,
     /// What it is made of.
-    pub hardware: Hardware,
+    pub hardware: MachineSpec,
     /// When it is, in nanoseconds of virtual time since power-on.
     pub at_ns: u64,
     #[serde(skip)]
@@ -167,39 +167,39 @@ pub struct KeptMachine {
 
 /// Why a machine can't be kept, or does not go on.
 #[derive(Debug, thiserror::Error)]
-pub enum KeptError {
+pub enum MachineSnapshotError {
     /// Its console said more than is remembered.
-    #[error("the console said more than {} MiB", SAID_MAX >> 20)]
+    #[error("the console said more than {} MiB", MAX_CONSOLE_BYTES >> 20)]
     SaidTooMuch,
     /// The engine failed, or the machine can't be made.
     #[error(transparent)]
     Machine(#[from] MachineError),
     /// What is in the file is not a machine.
     #[error(transparent)]
-    Unpack(#[from] UnpackError),
+    Unpack(#[from] SnapshotReadError),
     /// There is no room.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
-impl KeptMachine {
+impl MachineSnapshot {
     /// Keeps a machine as it is now.
     ///
     /// # Errors
     /// Its console said too much, or its engine failed.
     pub fn new(
-        hardware: Hardware,
+        hardware: MachineSpec,
         machine: &mut Machine,
-        course: &Course,
-    ) -> Result<Self, KeptError> {
-        if course.said.is_none() {
-            return Err(KeptError::SaidTooMuch);
+        log: &MachineEventLog,
+    ) -> Result<Self, MachineSnapshotError> {
+        if log.said.is_none() {
+            return Err(MachineSnapshotError::SaidTooMuch);
         }
         let saved = machine.save().map_err(MachineError::from)?;
-        let course = postcard::to_allocvec(course).map_err(io::Error::other)?;
-        let mut out = zstd::Encoder::new(Vec::new(), LEVEL)?;
-        out.write_all(&(course.len() as u64).to_le_bytes())?;
-        out.write_all(&course)?;
+        let log = postcard::to_allocvec(log).map_err(io::Error::other)?;
+        let mut out = zstd::Encoder::new(Vec::new(), ZSTD_LEVEL)?;
+        out.write_all(&(log.len() as u64).to_le_bytes())?;
+        out.write_all(&log)?;
         saved.write(&mut out)?;
         Ok(Self {
             build: SOURCES.to_owned(),
@@ -214,19 +214,22 @@ impl KeptMachine {
     ///
     /// # Errors
     /// It is not what it says, or this host can't run it.
-    pub fn resume(&self, engine_options: EngineOptions) -> Result<(Machine, Course), KeptError> {
+    pub fn resume(
+        &self,
+        engine_options: EngineOptions,
+    ) -> Result<(Machine, MachineEventLog), MachineSnapshotError> {
         let config = (self.hardware).config_for(self.model, engine_options, &[], None);
         let mut input = zstd::Decoder::new(&self.state[..])?;
         let mut length = [0; 8];
         input.read_exact(&mut length)?;
-        let most = 2 * SAID_MAX as u64;
-        let mut course = Vec::new();
+        let max = 2 * MAX_CONSOLE_BYTES as u64;
+        let mut log = Vec::new();
         (&mut input)
-            .take(u64::from_le_bytes(length).min(most))
-            .read_to_end(&mut course)?;
-        let course = postcard::from_bytes(&course).map_err(UnpackError::from)?;
-        let saved = SavedMachine::read(&mut input, &config)?;
-        Ok((Machine::resume(&config, &saved)?, course))
+            .take(u64::from_le_bytes(length).min(max))
+            .read_to_end(&mut log)?;
+        let log = postcard::from_bytes(&log).map_err(SnapshotReadError::from)?;
+        let saved = VmSnapshot::read(&mut input, &config)?;
+        Ok((Machine::resume(&config, &saved)?, log))
     }
 
     /// Whether this build of chaosrun saved it.
@@ -251,21 +254,21 @@ impl KeptMachine {
     ///
     /// # Errors
     /// There is no room for it.
-    pub fn to_bytes(&self) -> Result<Vec<u8>, FileError> {
-        seal(KIND, self, LEVEL, &self.state)
+    pub fn to_bytes(&self) -> Result<Vec<u8>, RecordingFileError> {
+        encode(FORMAT, self, ZSTD_LEVEL, &self.state)
     }
 
     /// What a file has, or `None` if it is one of another kind.
     ///
     /// # Errors
     /// It is damaged, or of another version.
-    pub fn from_bytes(file: &[u8]) -> Result<Option<Self>, FileError> {
-        match open::<Self>(KIND, KIND.version, file) {
-            Ok((kept, state)) => Ok(Some(Self {
+    pub fn from_bytes(file: &[u8]) -> Result<Option<Self>, RecordingFileError> {
+        match decode::<Self>(FORMAT, FORMAT.version, file) {
+            Ok((snapshot, state)) => Ok(Some(Self {
                 state: state.to_vec(),
-                ..kept
+                ..snapshot
             })),
-            Err(FileError::Seal(SealError::Magic)) => Ok(None),
+            Err(RecordingFileError::Seal(EnvelopeError::Magic)) => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -274,8 +277,8 @@ impl KeptMachine {
     ///
     /// # Errors
     /// It can't be written.
-    pub fn write(&self, path: &Path) -> Result<(), FileError> {
-        replace(path, &self.to_bytes()?)?;
+    pub fn write(&self, path: &Path) -> Result<(), RecordingFileError> {
+        write_atomically(path, &self.to_bytes()?)?;
         Ok(())
     }
 
@@ -283,17 +286,17 @@ impl KeptMachine {
     ///
     /// # Errors
     /// It can't be read.
-    pub fn is_one(path: &Path) -> io::Result<bool> {
-        has_magic(KIND, path)
+    pub fn has_magic(path: &Path) -> io::Result<bool> {
+        has_magic(FORMAT, path)
     }
 
     /// Reads a file, or `None` if it is one of another kind.
     ///
     /// # Errors
     /// It can't be read, is damaged, or is of another version.
-    pub fn read(path: &Path) -> Result<Option<Self>, FileError> {
-        match Self::is_one(path)? {
-            true => Self::from_bytes(&load(path, FILE_MAX)?),
+    pub fn read(path: &Path) -> Result<Option<Self>, RecordingFileError> {
+        match Self::has_magic(path)? {
+            true => Self::from_bytes(&read_bounded(path, MAX_FILE_BYTES)?),
             false => Ok(None),
         }
     }

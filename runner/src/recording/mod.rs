@@ -19,23 +19,23 @@ use chaosrun_vmm::machine::StateHash;
 use chaosrun_vmm::tape::Tape;
 use serde::{Deserialize, Serialize};
 
-pub use file::{FileError, read, write};
-pub use machine::{Course, Hardware, KeptError, KeptMachine};
-pub use snapshot::Snapshot;
+pub use file::{RecordingFileError, read, write};
+pub use machine::{MachineEventLog, MachineSnapshot, MachineSnapshotError, MachineSpec};
+pub use snapshot::SnapshotFile;
 
-pub(crate) use bundle::{Bundle, BundleError, Contents};
+pub(crate) use bundle::{Bundle, BundleContents, BundleError};
 pub(crate) use objects::share;
 
 use crate::artifact::node_image::NodeImage;
 use crate::artifact::provenance::{PinnedPackages, Provenance};
 use crate::outcome::model::Verdict;
-use crate::plan::{Origins, Plan};
-use crate::run::Outcome;
+use crate::plan::{Plan, PlanOrigins};
+use crate::run::RunOutcome;
 
 /// Where a file is that was named in `folder`: by the same name if that leads to one from here, as it does in
 /// a project that was moved.
-pub(crate) fn named_in(folder: &Path, name: impl AsRef<Path>) -> PathBuf {
-    let (name, there) = (name.as_ref(), folder.join(&name));
+pub(crate) fn resolve_path(dir: &Path, name: impl AsRef<Path>) -> PathBuf {
+    let (name, there) = (name.as_ref(), dir.join(&name));
     match !name.exists() && there.exists() {
         true => there,
         false => name.into(),
@@ -68,9 +68,9 @@ pub struct Recording {
     /// Seed and overrides of all decisions.
     pub tape: Tape,
     /// What each node booted.
-    pub images: Vec<Image>,
+    pub images: Vec<ImageDigest>,
     /// The chain of state hashes.
-    pub chain: Vec<Link>,
+    pub chain: Vec<HashChainLink>,
     /// The last events, up to a mebibyte of them, as lines of `events.jsonl`. They are for people who can't
     /// run it: a run gives all.
     #[serde(default)]
@@ -83,22 +83,22 @@ pub struct Recording {
     pub verdicts: BTreeMap<String, Verdict>,
     /// The contents of what the nodes booted. Format 3 has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    bundle: Option<bundle::Manifest>,
+    bundle: Option<bundle::BundleManifest>,
     /// The bundle's payload, or the images of a packed recording of format 3. Empty if it is not here.
     #[serde(skip)]
     payload: Arc<[u8]>,
 }
 
 /// See [`Recording::events`].
-fn last_events(outcome: &Outcome) -> Vec<String> {
-    let mut room = 1_usize << 20;
+fn last_events(outcome: &RunOutcome) -> Vec<String> {
+    let mut remaining = 1_usize << 20;
     let lines = outcome
         .events
         .iter()
         .rev()
         .filter_map(|event| serde_json::to_string(event).ok());
     let fits = |line: String| {
-        room = room.checked_sub(line.len())?;
+        remaining = remaining.checked_sub(line.len())?;
         Some(line)
     };
     let mut last: Vec<String> = lines.map_while(fits).collect();
@@ -108,7 +108,7 @@ fn last_events(outcome: &Outcome) -> Vec<String> {
 
 /// What a node booted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Image {
+pub struct ImageDigest {
     /// The node's name.
     pub node: String,
     /// BLAKE3 of the kernel, in hexadecimal digits.
@@ -121,7 +121,7 @@ pub struct Image {
 
 /// A link of the chain of state hashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Link {
+pub struct HashChainLink {
     /// When it was taken, in nanoseconds of virtual time since power-on.
     pub time_ns: u64,
     /// The chain up to there.
@@ -144,8 +144,8 @@ mod hex {
     }
 }
 
-impl Link {
-    fn of(hash: &StateHash) -> Self {
+impl HashChainLink {
+    fn from_hash(hash: &StateHash) -> Self {
         Self {
             time_ns: hash.time.as_nanos(),
             chain: hash.chain,
@@ -155,13 +155,13 @@ impl Link {
 
 /// What runs of a recording are made of.
 #[derive(Debug, Clone, Copy)]
-pub struct Origin<'a> {
+pub struct RunInputs<'a> {
     /// The scenario's file, as it was given.
     pub file: &'a str,
     /// The plan.
     pub plan: &'a Plan,
     /// Where its parts come from.
-    pub origins: &'a Origins,
+    pub origins: &'a PlanOrigins,
     /// What its nodes boot.
     pub images: &'a [NodeImage],
     /// Seed and overrides.
@@ -171,31 +171,31 @@ pub struct Origin<'a> {
 impl Recording {
     /// The recording of a run.
     #[must_use]
-    pub fn new(origin: Origin<'_>, outcome: &Outcome) -> Self {
+    pub fn new(inputs: RunInputs<'_>, outcome: &RunOutcome) -> Self {
         let judged = outcome.judgements.iter();
         Self {
-            chain: outcome.chain.iter().map(Link::of).collect(),
+            chain: outcome.chain.iter().map(HashChainLink::from_hash).collect(),
             events: last_events(outcome),
             end_ns: outcome.end_ns,
             instructions: outcome.instructions,
             verdicts: judged.map(|j| (j.name.clone(), j.verdict)).collect(),
-            ..Self::at_power_on(origin)
+            ..Self::at_power_on(inputs)
         }
     }
 
     /// The recording of a run that has not started.
-    fn at_power_on(origin: Origin<'_>) -> Self {
+    fn at_power_on(inputs: RunInputs<'_>) -> Self {
         Self {
             chaosrun: env!("CARGO_PKG_VERSION").to_owned(),
             commit: env!("CHAOSRUN_BUILD_COMMIT").to_owned(),
-            build: crate::run::build(),
-            file: origin.file.to_owned(),
-            texts: origin.origins.texts.clone(),
-            plan: origin.plan.clone(),
-            files: origin.origins.files.clone(),
+            build: crate::run::build_id(),
+            file: inputs.file.to_owned(),
+            texts: inputs.origins.texts.clone(),
+            plan: inputs.plan.clone(),
+            files: inputs.origins.files.clone(),
             folder: std::env::current_dir().unwrap_or_default(),
-            tape: origin.tape.clone(),
-            images: origin.images.iter().map(image).collect(),
+            tape: inputs.tape.clone(),
+            images: inputs.images.iter().map(image_digest).collect(),
             chain: Vec::new(),
             events: Vec::new(),
             end_ns: 0,
@@ -207,7 +207,7 @@ impl Recording {
     }
 
     /// Refuses names that no scenario can have and that would lead out of the output folder.
-    fn check_names(&self) -> Result<(), FileError> {
+    fn check_names(&self) -> Result<(), RecordingFileError> {
         let nodes = self.plan.nodes.iter().map(|node| &node.name);
         let mut names = nodes.chain(self.plan.networks.iter().map(|network| &network.name));
         match names.find(|name| name.contains(['/', '\0']) || name.chars().all(|c| c == '.')) {
@@ -220,9 +220,9 @@ impl Recording {
     }
 
     /// Finds files that are named from where the run was recorded, if that is not here.
-    fn find_files(&mut self) {
+    fn resolve_file_paths(&mut self) {
         for path in self.files.values_mut() {
-            *path = named_in(&self.folder, &*path);
+            *path = resolve_path(&self.folder, &*path);
         }
     }
 
@@ -230,7 +230,7 @@ impl Recording {
     ///
     /// # Errors
     /// That is too large, or a disk's file has changed.
-    pub fn pack(&mut self, images: &[NodeImage]) -> Result<(), FileError> {
+    pub fn pack(&mut self, images: &[NodeImage]) -> Result<(), RecordingFileError> {
         self.embed(&Bundle::build(images, &Provenance::default())?);
         Ok(())
     }
@@ -239,7 +239,7 @@ impl Recording {
     ///
     /// # Errors
     /// It is damaged.
-    pub fn unpack(&self) -> Result<Option<Vec<NodeImage>>, FileError> {
+    pub fn unpack(&self) -> Result<Option<Vec<NodeImage>>, RecordingFileError> {
         if self.payload.is_empty() || !self.references().is_empty() {
             return Ok(None);
         }
@@ -281,12 +281,12 @@ impl Recording {
     pub(crate) fn references(&self) -> Vec<&PinnedPackages> {
         self.bundle
             .iter()
-            .flat_map(bundle::Manifest::references)
+            .flat_map(bundle::BundleManifest::references)
             .collect()
     }
 
     /// The version and the commit of the chaosrun that recorded it.
-    pub(crate) fn recorder(&self) -> String {
+    pub(crate) fn recorded_by(&self) -> String {
         match self.commit.as_str() {
             "" => self.chaosrun.clone(),
             commit => format!("{} ({commit})", self.chaosrun),
@@ -295,7 +295,7 @@ impl Recording {
 
     /// Whether its machine model may have changed since: it is unreleased, and another build recorded it.
     pub(crate) fn model_may_differ(&self) -> bool {
-        !self.tape.model().is_released() && self.build != crate::run::build()
+        !self.tape.model().is_released() && self.build != crate::run::build_id()
     }
 
     /// The properties that were violated.
@@ -308,10 +308,10 @@ impl Recording {
 
     /// In what the nodes of this host boot something else, in words; none if nowhere.
     #[must_use]
-    pub fn other_image(&self, images: &[NodeImage]) -> Option<String> {
-        let ours: Vec<Image> = images.iter().map(image).collect();
-        let differs = |(recorded, own): (&Image, &Image)| {
-            let Image {
+    pub fn image_mismatch(&self, images: &[NodeImage]) -> Option<String> {
+        let ours: Vec<ImageDigest> = images.iter().map(image_digest).collect();
+        let differs = |(recorded, own): (&ImageDigest, &ImageDigest)| {
+            let ImageDigest {
                 node,
                 kernel,
                 initrd,
@@ -335,17 +335,17 @@ impl Recording {
 
     /// Compares the chain of another run.
     #[must_use]
-    pub fn compare(&self, chain: &[StateHash]) -> Reproduced {
-        let links: Vec<Link> = chain.iter().map(Link::of).collect();
+    pub fn compare(&self, chain: &[StateHash]) -> ReproductionResult {
+        let links: Vec<HashChainLink> = chain.iter().map(HashChainLink::from_hash).collect();
         let mut pairs = self.chain.iter().zip(&links);
         if let Some((recorded, own)) = pairs.find(|(a, b)| a != b) {
-            return Reproduced::Differs {
+            return ReproductionResult::Differs {
                 time_ns: recorded.time_ns.min(own.time_ns),
             };
         }
         match links.len().cmp(&self.chain.len()) {
-            std::cmp::Ordering::Equal => Reproduced::Same,
-            _ => Reproduced::Differs {
+            std::cmp::Ordering::Equal => ReproductionResult::Same,
+            _ => ReproductionResult::Differs {
                 time_ns: self.chain.last().map_or(0, |link| link.time_ns),
             },
         }
@@ -358,9 +358,9 @@ impl Recording {
     ///
     /// # Errors
     /// The moment of the difference.
-    pub fn follows(&self, chain: &[StateHash]) -> Result<usize, u64> {
+    pub fn matching_prefix(&self, chain: &[StateHash]) -> Result<usize, u64> {
         let mut equal = 0;
-        for link in chain.iter().map(Link::of) {
+        for link in chain.iter().map(HashChainLink::from_hash) {
             let at = self.chain.partition_point(|own| own.time_ns < link.time_ns);
             let recorded = self.chain.get(at).filter(|own| own.time_ns == link.time_ns);
             match recorded {
@@ -376,7 +376,7 @@ impl Recording {
 
 /// How another run compares with a recording.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reproduced {
+pub enum ReproductionResult {
     /// All state hashes are equal.
     Same,
     /// From this moment on at the latest it is another run.
@@ -386,8 +386,8 @@ pub enum Reproduced {
     },
 }
 
-fn image(image: &NodeImage) -> Image {
-    Image {
+fn image_digest(image: &NodeImage) -> ImageDigest {
+    ImageDigest {
         node: image.node.clone(),
         kernel: image.kernel_hash.clone(),
         initrd: image.initrd_hash.clone(),

@@ -5,44 +5,44 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 
-use super::bundle::{Blobs, Disk};
-use super::payload::BYTES_MAX;
+use super::bundle::{BlobTable, BundledDisk};
+use super::payload::MAX_BLOB_BYTES;
 use crate::artifact::node_image::NodeImage;
 
 #[derive(Deserialize)]
-struct Packed<'a> {
+struct ImagesV3<'a> {
     #[serde(borrow)]
     contents: Vec<&'a [u8]>,
-    nodes: Vec<Node>,
+    nodes: Vec<NodeImageV3>,
 }
 
 /// A [`NodeImage`] whose numbers index `contents`.
 #[derive(Deserialize)]
-struct Node {
+struct NodeImageV3 {
     node: String,
     kernel: usize,
     initrd: usize,
     identity: Option<Vec<u8>>,
     cmdline: String,
-    disks: Vec<Disk>,
+    disks: Vec<BundledDisk>,
 }
 
 /// The images. Whether they are the recorded ones is for the caller to check.
 pub(super) fn unpack(bytes: &[u8]) -> io::Result<Vec<NodeImage>> {
     let mut unpacked = Vec::new();
-    let mut decoder = zstd::Decoder::new(bytes)?.take(BYTES_MAX + BYTES_MAX / 16);
+    let mut decoder = zstd::Decoder::new(bytes)?.take(MAX_BLOB_BYTES + MAX_BLOB_BYTES / 16);
     decoder.read_to_end(&mut unpacked)?;
-    let packed: Packed<'_> = postcard::from_bytes(&unpacked).map_err(io::Error::other)?;
-    let blobs = Blobs::from(
+    let packed: ImagesV3<'_> = postcard::from_bytes(&unpacked).map_err(io::Error::other)?;
+    let blobs = BlobTable::from(
         packed
             .contents
             .into_iter()
             .map(Arc::from)
             .collect::<Vec<_>>(),
     );
-    let image = |node: Node| {
-        let (kernel, kernel_hash) = blobs.hashed(node.kernel)?;
-        let (initrd, initrd_hash) = blobs.hashed(node.initrd)?;
+    let image = |node: NodeImageV3| {
+        let (kernel, kernel_hash) = blobs.get_with_hash(node.kernel)?;
+        let (initrd, initrd_hash) = blobs.get_with_hash(node.initrd)?;
         Ok(NodeImage {
             node: node.node,
             kernel,

@@ -12,22 +12,22 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The most bytes of all blobs together.
-pub(super) const BYTES_MAX: u64 = 4 << 30;
+pub(super) const MAX_BLOB_BYTES: u64 = 4 << 30;
 /// Zstandard's largest window is 2 GiB. Files beyond this part of it are embedded.
-const DICTIONARY_MAX: u64 = 1 << 30;
-const WINDOW_LOG_MAX: u32 = 31;
-const LISTS_MAX: u64 = 64 << 20;
-const LEVEL: i32 = 3;
+const MAX_DICTIONARY_BYTES: u64 = 1 << 30;
+const MAX_WINDOW_LOG: u32 = 31;
+const MAX_FILE_LIST_BYTES: u64 = 64 << 20;
+const ZSTD_LEVEL: i32 = 3;
 
 /// The concatenated files of some package trees.
 #[derive(Default)]
-pub(super) struct Dictionary {
+pub(super) struct PackageDictionary {
     bytes: Vec<u8>,
     /// The files that were taken from each tree.
     lists: Vec<Vec<String>>,
 }
 
-impl Dictionary {
+impl PackageDictionary {
     /// Appends the files of a tree that fit, and returns their hash.
     pub fn add_all(&mut self, files: &BTreeMap<String, PathBuf>) -> io::Result<String> {
         let (start, mut list) = (self.bytes.len(), Vec::new());
@@ -59,7 +59,7 @@ impl Dictionary {
 
     /// Appends a file if it fits.
     fn append(&mut self, path: &PathBuf) -> io::Result<bool> {
-        let fits = self.bytes.len() as u64 + fs::metadata(path)?.len() <= DICTIONARY_MAX;
+        let fits = self.bytes.len() as u64 + fs::metadata(path)?.len() <= MAX_DICTIONARY_BYTES;
         if fits {
             File::open(path)?.read_to_end(&mut self.bytes)?;
         }
@@ -71,14 +71,14 @@ impl Dictionary {
     }
 }
 
-pub(super) fn compress(blobs: &[Arc<[u8]>], dictionary: &Dictionary) -> io::Result<Vec<u8>> {
-    let lists = zstd::encode_all(&serde_json::to_vec(&dictionary.lists)?[..], LEVEL)?;
+pub(super) fn compress(blobs: &[Arc<[u8]>], dictionary: &PackageDictionary) -> io::Result<Vec<u8>> {
+    let lists = zstd::encode_all(&serde_json::to_vec(&dictionary.lists)?[..], ZSTD_LEVEL)?;
     let mut out = (lists.len() as u64).to_le_bytes().to_vec();
     out.extend(lists);
     let size: u64 = blobs.iter().map(|blob| blob.len() as u64).sum();
     let span = (size + dictionary.bytes.len() as u64).next_power_of_two();
-    let mut encoder = zstd::Encoder::with_ref_prefix(out, LEVEL, &dictionary.bytes)?;
-    encoder.window_log(span.ilog2().clamp(20, WINDOW_LOG_MAX))?;
+    let mut encoder = zstd::Encoder::with_ref_prefix(out, ZSTD_LEVEL, &dictionary.bytes)?;
+    encoder.window_log(span.ilog2().clamp(20, MAX_WINDOW_LOG))?;
     encoder.long_distance_matching(true)?;
     encoder.include_checksum(true)?;
     encoder.set_pledged_src_size(Some(size))?;
@@ -98,7 +98,7 @@ fn split(payload: &[u8]) -> io::Result<(&[u8], &[u8])> {
 pub(super) fn file_lists(payload: &[u8]) -> io::Result<Vec<Vec<String>>> {
     let mut text = Vec::new();
     let decoder = zstd::Decoder::new(split(payload)?.0)?;
-    decoder.take(LISTS_MAX).read_to_end(&mut text)?;
+    decoder.take(MAX_FILE_LIST_BYTES).read_to_end(&mut text)?;
     Ok(serde_json::from_slice(&text)?)
 }
 
@@ -106,14 +106,14 @@ pub(super) fn file_lists(payload: &[u8]) -> io::Result<Vec<Vec<String>>> {
 pub(super) fn decompress(
     payload: &[u8],
     sizes: &[u64],
-    dictionary: &Dictionary,
+    dictionary: &PackageDictionary,
 ) -> io::Result<Vec<Arc<[u8]>>> {
     let total = sizes.iter().fold(0, |sum, size| size.saturating_add(sum));
-    if total > BYTES_MAX + BYTES_MAX / 16 {
+    if total > MAX_BLOB_BYTES + MAX_BLOB_BYTES / 16 {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
     let mut decoder = zstd::Decoder::with_ref_prefix(split(payload)?.1, &dictionary.bytes)?;
-    decoder.window_log_max(WINDOW_LOG_MAX)?;
+    decoder.window_log_max(MAX_WINDOW_LOG)?;
     let read = |size: &u64| {
         let mut blob = Vec::new();
         match (&mut decoder).take(*size).read_to_end(&mut blob)? as u64 == *size {
@@ -141,11 +141,11 @@ mod tests {
 
     #[test]
     fn shared_and_debian_contents_take_no_space() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let (debian, program) = (noise("debian", 9 << 20), noise("program", 1 << 20));
-        let files = BTreeMap::from([("usr/a".to_owned(), folder.path().join("a"))]);
+        let files = BTreeMap::from([("usr/a".to_owned(), dir.path().join("a"))]);
         fs::write(&files["usr/a"], &debian).unwrap();
-        let mut dictionary = Dictionary::default();
+        let mut dictionary = PackageDictionary::default();
         let hash = dictionary.add_all(&files).unwrap();
         let blobs: [Arc<[u8]>; 3] = [
             [&program[..], b"odd", &debian].concat().into(),
@@ -156,7 +156,7 @@ mod tests {
         assert!(payload.len() < program.len() * 11 / 10, "{}", payload.len());
 
         let list = &file_lists(&payload).unwrap()[0];
-        let mut again = Dictionary::default();
+        let mut again = PackageDictionary::default();
         assert!(!again.add_listed(list, &BTreeMap::new(), &hash));
         assert!(!again.add_listed(list, &files, "another hash"));
         assert!(again.add_listed(list, &files, &hash));
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn sizes_that_the_payload_does_not_have_are_refused() {
-        let dictionary = Dictionary::default();
+        let dictionary = PackageDictionary::default();
         let payload = compress(&[noise("a", 100).into()], &dictionary).unwrap();
         for sizes in [&[101][..], &[u64::MAX, 2], &[1 << 30]] {
             assert!(

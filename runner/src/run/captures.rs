@@ -11,33 +11,36 @@ use serde::{Deserialize, Serialize};
 
 /// What was recorded of a network up to a moment.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Traffic {
+pub(super) struct PartialCapture {
     bytes: Vec<u8>,
     /// Whether there was more than is recorded.
     is_cut: bool,
 }
 
 /// What was recorded so far, by the names of the networks.
-pub(super) type Traffics = BTreeMap<String, Traffic>;
+pub(super) type PartialCaptures = BTreeMap<String, PartialCapture>;
 
 /// The file of a network's traffic.
-pub(super) fn path(folder: &Path, network: &str) -> PathBuf {
-    folder.join(format!("{network}.pcapng"))
+pub(super) fn path(dir: &Path, network: &str) -> PathBuf {
+    dir.join(format!("{network}.pcapng"))
 }
 
 /// A new file for the traffic of a network, in which there is what was recorded `before`.
 ///
 /// # Errors
 /// It can't be written.
-pub(super) fn begin(path: &Path, before: Option<&Traffic>) -> io::Result<Box<dyn Write + Send>> {
-    let mut file = Capped::new(
+pub(super) fn create(
+    path: &Path,
+    before: Option<&PartialCapture>,
+) -> io::Result<Box<dyn Write + Send>> {
+    let mut file = CappedWriter::new(
         BufWriter::with_capacity(1 << 17, File::create(path)?),
-        CAPTURE_MAX,
+        MAX_CAPTURE_BYTES,
     );
-    if let Some(Traffic { bytes, is_cut }) = before {
+    if let Some(PartialCapture { bytes, is_cut }) = before {
         file.write_all(bytes)?;
         if *is_cut {
-            (file.left, file.is_cut) = (0, true);
+            (file.remaining, file.truncated) = (0, true);
         }
     }
     Ok(Box::new(file))
@@ -47,7 +50,7 @@ pub(super) fn begin(path: &Path, before: Option<&Traffic>) -> io::Result<Box<dyn
 ///
 /// # Errors
 /// A file could not be written, or can't be read.
-pub(super) fn so_far(world: &mut World, folder: &Path) -> io::Result<Traffics> {
+pub(super) fn read_partial(world: &mut World, dir: &Path) -> io::Result<PartialCaptures> {
     let mut all = BTreeMap::new();
     for (network, written) in world.flush_captures() {
         let is_cut = match written {
@@ -55,45 +58,45 @@ pub(super) fn so_far(world: &mut World, folder: &Path) -> io::Result<Traffics> {
             Err(error) if is_cut(error) => true,
             Err(error) => return Err(io::Error::new(error.kind(), error.to_string())),
         };
-        let bytes = fs::read(path(folder, &network))?;
-        all.insert(network, Traffic { bytes, is_cut });
+        let bytes = fs::read(path(dir, &network))?;
+        all.insert(network, PartialCapture { bytes, is_cut });
     }
     Ok(all)
 }
 
 /// The most bytes of a network's traffic that are recorded. A flood would fill the host's disk.
-pub(super) const CAPTURE_MAX: u64 = 256 << 20;
+pub(super) const MAX_CAPTURE_BYTES: u64 = 256 << 20;
 
 /// A file that takes whole blocks up to a number of bytes, and nothing after the first that does not fit.
-struct Capped<W> {
+struct CappedWriter<W> {
     out: W,
-    left: u64,
+    remaining: u64,
     /// Whether something did not fit before this was made.
-    is_cut: bool,
+    truncated: bool,
 }
 
-impl<W: Write> Capped<W> {
-    fn new(out: W, most: u64) -> Self {
+impl<W: Write> CappedWriter<W> {
+    fn new(out: W, max: u64) -> Self {
         Self {
             out,
-            left: most,
-            is_cut: false,
+            remaining: max,
+            truncated: false,
         }
     }
 }
 
-impl<W: Write> Write for Capped<W> {
+impl<W: Write> Write for CappedWriter<W> {
     fn write(&mut self, block: &[u8]) -> io::Result<usize> {
         self.write_all(block).map(|()| block.len())
     }
 
     fn write_all(&mut self, block: &[u8]) -> io::Result<()> {
-        match self.left.checked_sub(block.len() as u64) {
-            Some(left) => self.left = left,
+        match self.remaining.checked_sub(block.len() as u64) {
+            Some(left) => self.remaining = left,
             None => {
-                self.left = 0;
+                self.remaining = 0;
                 self.out.flush()?;
-                return Err(io::Error::other(IsCut));
+                return Err(io::Error::other(CaptureTruncated));
             }
         }
         self.out.write_all(block)
@@ -101,8 +104,8 @@ impl<W: Write> Write for Capped<W> {
 
     fn flush(&mut self) -> io::Result<()> {
         self.out.flush()?;
-        match self.is_cut {
-            true => Err(io::Error::other(IsCut)),
+        match self.truncated {
+            true => Err(io::Error::other(CaptureTruncated)),
             false => Ok(()),
         }
     }
@@ -111,11 +114,13 @@ impl<W: Write> Write for Capped<W> {
 /// There is more traffic than is recorded.
 #[derive(Debug, thiserror::Error)]
 #[error("there is more of it than is recorded")]
-struct IsCut;
+struct CaptureTruncated;
 
 /// Whether a recording ended because it is as long as it may be, and not by a failure of the host.
 pub(super) fn is_cut(error: &io::Error) -> bool {
-    error.get_ref().is_some_and(|inner| inner.is::<IsCut>())
+    error
+        .get_ref()
+        .is_some_and(|inner| inner.is::<CaptureTruncated>())
 }
 
 #[cfg(test)]
@@ -123,8 +128,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_capped_file_has_whole_blocks_and_says_that_it_is_cut() {
-        let mut file = Capped::new(Vec::new(), 10);
+    fn a_capped_file_holds_whole_blocks_and_reports_truncation() {
+        let mut file = CappedWriter::new(Vec::new(), 10);
         file.write_all(b"1234").expect("there is room");
         file.write_all(b"5678").expect("there is room");
         let error = file.write_all(b"9abc").expect_err("there is none");
@@ -134,24 +139,24 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_is_no_cut() {
+    fn a_full_disk_is_not_truncation() {
         assert!(!is_cut(&io::Error::from(io::ErrorKind::StorageFull)));
         assert!(!is_cut(&io::Error::other("something else")));
     }
 
     #[test]
-    fn a_recording_that_goes_on_ends_where_it_would_have_ended() {
-        let folder = tempfile::tempdir().expect("a folder can be made");
-        let path = path(folder.path(), "lan");
-        let before = |is_cut| Traffic {
+    fn a_resumed_capture_keeps_its_truncation_point() {
+        let dir = tempfile::tempdir().expect("a folder can be made");
+        let path = path(dir.path(), "lan");
+        let before = |is_cut| PartialCapture {
             bytes: b"1234".to_vec(),
             is_cut,
         };
-        let mut file = begin(&path, Some(&before(false))).expect("there is room");
+        let mut file = create(&path, Some(&before(false))).expect("there is room");
         file.write_all(b"56").expect("there is room");
         file.flush().expect("nothing is cut");
         assert_eq!(fs::read(&path).expect("it is there"), b"123456");
-        let mut file = begin(&path, Some(&before(true))).expect("there is room");
+        let mut file = create(&path, Some(&before(true))).expect("there is room");
         assert!(is_cut(&file.flush().expect_err("something did not fit")));
         assert!(is_cut(&file.write_all(b"5").expect_err("nor does this")));
         assert_eq!(fs::read(&path).expect("it is there"), b"1234");

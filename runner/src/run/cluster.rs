@@ -4,21 +4,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use chaosrun_vmm::disk::{Base, Content, Disk, DiskConfig, DiskError, LATENCY};
-use chaosrun_vmm::engine::{Covered, EngineKind, EngineOptions};
+use chaosrun_vmm::disk::{DiskBacking, DiskBase, DiskConfig, DiskError, LATENCY, VirtualDisk};
+use chaosrun_vmm::engine::{CoverageScope, EngineKind, EngineOptions};
 use chaosrun_vmm::machine::Interleaving;
 use chaosrun_vmm::model::MachineModel;
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::config::{
-    Layer, LinkRule, LinkShape, NetworkConfig, NicConfig, NodeConfig, Reach, WorldConfig,
+    LinkFaultLayer, LinkRule, LinkShape, NetworkConfig, NicConfig, NodeConfig, Reachability,
+    WorldConfig,
 };
-use chaosrun_vmm::world::{Boots, Checkpoint, Crew, UnpackError, World, WorldError};
+use chaosrun_vmm::world::{
+    BootCache, SnapshotReadError, ThreadPool, World, WorldError, WorldSnapshot,
+};
 
-use super::captures::{self, Traffics};
-use super::kept::Course;
+use super::captures::{self, PartialCaptures};
+use super::stored::EventLog;
 use crate::artifact::node_image::{DiskContent, DiskImage, NodeImage};
 use crate::plan::Plan;
-use crate::plan::model::{self, CpuLevel, Engine, Interleave, Network, Node, Topology};
+use crate::plan::model::{
+    self, CpuLevel, EngineSetting, InterleaveSpec, NetworkSpec, NodeSpec, TopologySpec,
+};
 
 const SECOND_NS: i64 = 1_000_000_000;
 
@@ -41,7 +46,7 @@ pub enum ClusterError {
     },
     /// What was kept of a run can't be used.
     #[error("what was kept of the run can't be used: {0}")]
-    Kept(#[from] UnpackError),
+    Kept(#[from] SnapshotReadError),
     /// The plan names something that does not exist in it.
     #[error("the plan is not consistent: {0}")]
     Plan(String),
@@ -49,15 +54,15 @@ pub enum ClusterError {
 
 /// What a world has of the host, which has no effect on what happens in it.
 #[derive(Debug, Clone, Default)]
-pub struct Means<'a> {
+pub struct HostResources<'a> {
     /// What the nodes' engines are told.
     pub engine_options: EngineOptions,
     /// The folder for the traffic of networks, if it is recorded.
     pub captures: Option<&'a Path>,
     /// Threads that help.
-    pub crew: Crew,
+    pub crew: ThreadPool,
     /// The boots that need not be executed again.
-    pub boots: Boots,
+    pub boots: BootCache,
 }
 
 /// Makes the world of a plan, which runs on the thread that steps it.
@@ -68,11 +73,11 @@ pub fn world(
     plan: &Plan,
     images: &[NodeImage],
     tape: &Tape,
-    means: Means<'_>,
+    resources: HostResources<'_>,
 ) -> Result<World, ClusterError> {
-    let crew = means.crew.clone();
-    let config = config(plan, images, tape, means, &Traffics::new())?;
-    Ok(World::with_crew(config, &crew)?)
+    let crew = resources.crew.clone();
+    let config = config(plan, images, tape, resources, &PartialCaptures::new())?;
+    Ok(World::with_thread_pool(config, &crew)?)
 }
 
 /// Makes the world of a plan as it was at a checkpoint of it. What is recorded of its networks is not.
@@ -83,15 +88,18 @@ pub fn fork(
     plan: &Plan,
     images: &[NodeImage],
     tape: &Tape,
-    means: Means<'_>,
-    from: &Checkpoint,
+    resources: HostResources<'_>,
+    from: &WorldSnapshot,
 ) -> Result<World, ClusterError> {
     let captures = None;
-    let crew = means.crew.clone();
-    let means = Means { captures, ..means };
-    let config = config(plan, images, tape, means, &Traffics::new())?;
+    let crew = resources.crew.clone();
+    let resources = HostResources {
+        captures,
+        ..resources
+    };
+    let config = config(plan, images, tape, resources, &PartialCaptures::new())?;
     let mut world = World::fork(config, from)?;
-    world.set_crew(&crew);
+    world.set_thread_pool(&crew);
     Ok(world)
 }
 
@@ -104,17 +112,17 @@ pub(super) fn resume(
     plan: &Plan,
     images: &[NodeImage],
     tape: &Tape,
-    means: Means<'_>,
-    kept: &[u8],
-) -> Result<(World, Course), ClusterError> {
-    let mut packed = zstd::Decoder::new(kept).map_err(UnpackError::Read)?;
-    let course = Course::read(&mut packed)?;
-    let crew = means.crew.clone();
-    let config = config(plan, images, tape, means, &course.traffic)?;
-    let checkpoint = Checkpoint::read(&mut packed, &config)?;
+    resources: HostResources<'_>,
+    stored: &[u8],
+) -> Result<(World, EventLog), ClusterError> {
+    let mut packed = zstd::Decoder::new(stored).map_err(SnapshotReadError::Read)?;
+    let log = EventLog::read(&mut packed)?;
+    let crew = resources.crew.clone();
+    let config = config(plan, images, tape, resources, &log.traffic)?;
+    let checkpoint = WorldSnapshot::read(&mut packed, &config)?;
     let mut world = World::fork(config, &checkpoint)?;
-    world.set_crew(&crew);
-    Ok((world, course))
+    world.set_thread_pool(&crew);
+    Ok((world, log))
 }
 
 /// What the world of a plan is made of, with the traffic of its networks up to the moment at which it begins.
@@ -122,15 +130,15 @@ fn config(
     plan: &Plan,
     images: &[NodeImage],
     tape: &Tape,
-    means: Means<'_>,
-    before: &Traffics,
+    resources: HostResources<'_>,
+    before: &PartialCaptures,
 ) -> Result<WorldConfig, ClusterError> {
-    let Means {
+    let HostResources {
         engine_options,
         captures,
         crew: _,
         boots,
-    } = means;
+    } = resources;
     let model = super::model(plan).map_err(|error| ClusterError::Plan(error.to_string()))?;
     let mut networks = Vec::new();
     for network in &plan.networks {
@@ -142,7 +150,7 @@ fn config(
     for (node, image) in plan.nodes.iter().zip(images) {
         let mut engine_options = engine_options;
         if covered.is_some_and(|covered| !covered.contains(&node.name)) {
-            engine_options.coverage = Covered::Nothing;
+            engine_options.coverage = CoverageScope::Nothing;
         }
         nodes.push(NodeConfig {
             engine_options,
@@ -161,7 +169,7 @@ fn config(
 fn node_config(
     plan: &Plan,
     model: MachineModel,
-    node: &Node,
+    node: &NodeSpec,
     image: &NodeImage,
 ) -> Result<NodeConfig, ClusterError> {
     let mut nics = Vec::new();
@@ -178,22 +186,22 @@ fn node_config(
         })?;
         nics.push(NicConfig {
             network,
-            mac: mac(&nic.mac)?,
+            mac: parse_mac(&nic.mac)?,
         });
     }
     Ok(NodeConfig {
         engine: match node.engine {
-            Engine::Kvm => EngineKind::Kvm,
+            EngineSetting::Kvm => EngineKind::Kvm,
             // Where the host's KVM fits, whoever began the run has written that into the plan.
-            Engine::Auto | Engine::Exact => EngineKind::Exact,
+            EngineSetting::Auto | EngineSetting::Exact => EngineKind::Exact,
         },
         memory: node.memory_bytes,
         vcpus: node.vcpus,
         interleaving: match node.interleave {
-            Interleave::RoundRobin { quantum } => Interleaving::RoundRobin { quantum },
-            Interleave::Random { min, max } => Interleaving::Random { min, max },
-            Interleave::Pct { depth, max } => Interleaving::Pct { depth, max },
-            Interleave::Races { max } => Interleaving::Races { max },
+            InterleaveSpec::RoundRobin { quantum } => Interleaving::RoundRobin { quantum },
+            InterleaveSpec::Random { min, max } => Interleaving::Random { min, max },
+            InterleaveSpec::Pct { depth, max } => Interleaving::Pct { depth, max },
+            InterleaveSpec::Races { max } => Interleaving::Races { max },
         },
         model: model.cpu(node.cpu == CpuLevel::V3),
         rate: node.instructions_per_us,
@@ -216,17 +224,17 @@ fn node_config(
     })
 }
 
-fn disk(node: &Node, disk: &DiskImage) -> Result<Disk, DiskError> {
+fn disk(node: &NodeSpec, disk: &DiskImage) -> Result<VirtualDisk, DiskError> {
     // A root file system is a disk that the plan does not name.
     let planned = node.disks.iter().find(|planned| planned.name == disk.name);
-    Disk::new(DiskConfig {
+    VirtualDisk::new(DiskConfig {
         serial: disk.name.clone(),
         size: disk.size_bytes,
         base: match &disk.content {
-            DiskContent::Blank => Base::Blank,
-            DiskContent::Bytes(bytes) => Base::from_bytes(Arc::clone(bytes)),
-            DiskContent::Sparse(pages) => Base::Content(Arc::new(pages.clone())),
-            DiskContent::File(file) => Base::Content(Arc::clone(file) as Arc<dyn Content>),
+            DiskContent::Blank => DiskBase::Blank,
+            DiskContent::Bytes(bytes) => DiskBase::from_bytes(Arc::clone(bytes)),
+            DiskContent::Sparse(pages) => DiskBase::Content(Arc::new(pages.clone())),
+            DiskContent::File(file) => DiskBase::Content(Arc::clone(file) as Arc<dyn DiskBacking>),
         },
         read_only: disk.read_only,
         writeback: disk.writeback,
@@ -235,7 +243,7 @@ fn disk(node: &Node, disk: &DiskImage) -> Result<Disk, DiskError> {
 }
 
 /// Reads `52:54:0a:01:00:01`.
-fn mac(text: &str) -> Result<[u8; 6], ClusterError> {
+fn parse_mac(text: &str) -> Result<[u8; 6], ClusterError> {
     let bytes: Option<Vec<u8>> = text
         .split(':')
         .map(|part| u8::from_str_radix(part, 16).ok())
@@ -246,14 +254,14 @@ fn mac(text: &str) -> Result<[u8; 6], ClusterError> {
 
 fn network_config(
     plan: &Plan,
-    network: &Network,
+    network: &NetworkSpec,
     captures: Option<&Path>,
-    before: &Traffics,
+    before: &PartialCaptures,
 ) -> Result<NetworkConfig, ClusterError> {
     let before = before.get(&network.name);
-    let capture = |folder| {
-        let path = captures::path(folder, &network.name);
-        captures::begin(&path, before).map_err(|source| ClusterError::Capture { path, source })
+    let capture = |dir| {
+        let path = captures::path(dir, &network.name);
+        captures::create(&path, before).map_err(|source| ClusterError::Capture { path, source })
     };
     let index: BTreeMap<&str, usize> = plan
         .nodes
@@ -279,7 +287,7 @@ fn network_config(
             from: set(&rule.from),
             to: set(&rule.to),
             down: rule.down,
-            shape: shape(&rule.shape),
+            shape: link_shape(&rule.shape),
         })
         .collect();
     let members: Vec<usize> = network
@@ -289,12 +297,12 @@ fn network_config(
         .collect();
     Ok(NetworkConfig {
         mtu_bytes: network.mtu_bytes,
-        shape: shape(&network.shape),
+        shape: link_shape(&network.shape),
         layer: match network.layer {
-            model::Layer::Ip => Layer::Ip,
-            model::Layer::Ethernet => Layer::Ethernet,
+            model::FaultLayer::Ip => LinkFaultLayer::Ip,
+            model::FaultLayer::Ethernet => LinkFaultLayer::Ethernet,
         },
-        reach: reach(&network.topology, &members, &index, &links),
+        reach: reachability(&network.topology, &members, &index, &links),
         links,
         capture: captures.filter(|_| network.pcap).map(capture).transpose()?,
         capture_goes_on: before.is_some(),
@@ -302,7 +310,7 @@ fn network_config(
     })
 }
 
-fn shape(shape: &model::LinkShape) -> LinkShape {
+fn link_shape(shape: &model::LinkSpec) -> LinkShape {
     LinkShape {
         latency_ns: shape.latency_ns,
         jitter_ns: shape.jitter_ns,
@@ -318,20 +326,20 @@ fn shape(shape: &model::LinkShape) -> LinkShape {
 }
 
 /// Which members reach each other directly.
-fn reach(
-    topology: &Topology,
+fn reachability(
+    topology: &TopologySpec,
     members: &[usize],
     index: &BTreeMap<&str, usize>,
     links: &[LinkRule],
-) -> Reach {
+) -> Reachability {
     let mut pairs = BTreeSet::new();
     let mut both = |a: usize, b: usize| {
         pairs.insert((a, b));
         pairs.insert((b, a));
     };
     match topology {
-        Topology::Mesh => return Reach::All,
-        Topology::Star { hub } => {
+        TopologySpec::Mesh => return Reachability::All,
+        TopologySpec::Star { hub } => {
             let hub = index.get(hub.as_str()).copied();
             for member in members {
                 if let Some(hub) = hub.filter(|hub| hub != member) {
@@ -339,15 +347,15 @@ fn reach(
                 }
             }
         }
-        Topology::Ring | Topology::Line => {
+        TopologySpec::Ring | TopologySpec::Line => {
             for neighbours in members.windows(2) {
                 both(neighbours[0], neighbours[1]);
             }
-            if let (Topology::Ring, [first, .., last]) = (topology, members) {
+            if let (TopologySpec::Ring, [first, .., last]) = (topology, members) {
                 both(*first, *last);
             }
         }
-        Topology::Links => {
+        TopologySpec::Links => {
             for rule in links {
                 for from in &rule.from {
                     for to in rule.to.iter().filter(|to| *to != from) {
@@ -357,5 +365,5 @@ fn reach(
             }
         }
     }
-    Reach::Pairs(pairs)
+    Reachability::Pairs(pairs)
 }

@@ -3,16 +3,16 @@
 use chaosrun_vmm::world::World;
 use serde::Deserialize;
 
-use super::errand::fetch;
+use super::guest_exec::fetch;
 use crate::outcome::time::thousands;
 use crate::plan::Plan;
 
 /// How long a node may take to gather its files, in nanoseconds of virtual time.
-const WITHIN_NS: u64 = 5_000_000_000;
+const TIMEOUT_NS: u64 = 5_000_000_000;
 
 /// A file of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Collected {
+pub struct CollectedFile {
     /// The node's number in the plan.
     pub node: usize,
     /// The file's absolute path there.
@@ -23,7 +23,7 @@ pub struct Collected {
 
 /// What init says before the bytes of a file.
 #[derive(Debug, Deserialize)]
-struct About {
+struct CollectedFileHeader {
     path: String,
     length: usize,
     left_out: u64,
@@ -31,7 +31,7 @@ struct About {
 
 /// Takes the files from the nodes that guests of the plan name, and says what could not be taken. The world
 /// has gone on for a while then.
-pub(super) fn collect(world: &mut World, plan: &Plan) -> (Vec<Collected>, Vec<String>) {
+pub(super) fn collect(world: &mut World, plan: &Plan) -> (Vec<CollectedFile>, Vec<String>) {
     let (mut files, mut notes) = (Vec::new(), Vec::new());
     for (number, node) in plan.nodes.iter().enumerate() {
         let guests = node
@@ -42,9 +42,9 @@ pub(super) fn collect(world: &mut World, plan: &Plan) -> (Vec<Collected>, Vec<St
         if patterns.is_empty() {
             continue;
         }
-        let words = ["/proc/self/exe", "files"].map(str::to_owned);
-        let words: Vec<String> = words.into_iter().chain(patterns).collect();
-        match fetch(world, number, &words, WITHIN_NS) {
+        let argv = ["/proc/self/exe", "files"].map(str::to_owned);
+        let argv: Vec<String> = argv.into_iter().chain(patterns).collect();
+        match fetch(world, number, &argv, TIMEOUT_NS) {
             Ok(Some(bytes)) => unpack(number, &node.name, &bytes, &mut files, &mut notes),
             Ok(None) => notes.push(format!(
                 "{} did not hand over its files: it is off, or does not answer",
@@ -61,32 +61,32 @@ fn unpack(
     node: usize,
     name: &str,
     mut bytes: &[u8],
-    files: &mut Vec<Collected>,
+    files: &mut Vec<CollectedFile>,
     notes: &mut Vec<String>,
 ) {
     while let Some(end) = bytes.iter().position(|byte| *byte == b'\n') {
         let (line, rest) = (&bytes[..end], &bytes[end + 1..]);
         // What guests say is not trusted.
-        let about: Option<About> = serde_json::from_slice(line).ok();
-        let Some((about, content)) =
-            about.and_then(|a| Some((rest.get(..a.length)?, a)).map(|(c, a)| (a, c)))
+        let header: Option<CollectedFileHeader> = serde_json::from_slice(line).ok();
+        let Some((header, content)) =
+            header.and_then(|a| Some((rest.get(..a.length)?, a)).map(|(c, a)| (a, c)))
         else {
             notes.push(format!("the files that {name} handed over are damaged"));
             return;
         };
-        if about.left_out > 0 {
+        if header.left_out > 0 {
             notes.push(format!(
                 "of {} on {name} the first {} bytes are left out",
-                about.path,
-                thousands(about.left_out)
+                header.path,
+                thousands(header.left_out)
             ));
         }
-        files.push(Collected {
+        files.push(CollectedFile {
             node,
-            path: about.path,
+            path: header.path,
             bytes: content.to_vec(),
         });
-        bytes = &rest[about.length..];
+        bytes = &rest[header.length..];
     }
 }
 
@@ -95,12 +95,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_damaged_is_told_and_what_came_before_is_kept() {
+    fn damage_is_reported_and_earlier_files_are_kept() {
         let whole = b"{\"path\":\"/a\",\"length\":2,\"left_out\":3}\n\n\n\
             {\"path\":\"/b\",\"length\":9,\"left_out\":0}\nx";
         let (mut files, mut notes) = (Vec::new(), Vec::new());
         unpack(1, "n2", whole, &mut files, &mut notes);
-        let first = Collected {
+        let first = CollectedFile {
             node: 1,
             path: "/a".to_owned(),
             bytes: b"\n\n".to_vec(),

@@ -5,24 +5,24 @@ use std::sync::{Mutex, PoisonError};
 
 use chaosrun_vmm::machine::StateHash;
 
-use super::Outcome;
+use super::RunOutcome;
 use crate::outcome::time::human_duration;
 
 /// What came of running again.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Replay {
+pub enum ReplayResult {
     /// All state hashes are equal.
     Identical {
         /// How many there are.
         hashes: usize,
     },
     /// The runs differ.
-    Differs(Unequal),
+    Differs(HashDivergence),
 }
 
 /// Where the chains of two runs part.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unequal {
+pub struct HashDivergence {
     /// The number of the first link of the chain that differs, from zero.
     pub index: usize,
     /// Virtual time since power-on in nanoseconds at which the difference was seen.
@@ -55,7 +55,7 @@ pub(crate) fn same_link(first: &StateHash, second: &StateHash) -> bool {
 }
 
 /// Where two chains part, as far as both go.
-fn part_at(first: &[StateHash], second: &[StateHash]) -> Option<Unequal> {
+fn first_divergence(first: &[StateHash], second: &[StateHash]) -> Option<HashDivergence> {
     let pairs = first.iter().zip(second);
     let index = pairs.clone().position(|(a, b)| !same_link(a, b))?;
     let time = first[index].time.min(second[index].time);
@@ -71,7 +71,7 @@ fn part_at(first: &[StateHash], second: &[StateHash]) -> Option<Unequal> {
     if parts.is_empty() && detailed.is_none_or(|(distance, _)| distance > 0) {
         parts.push("an unknown part".to_owned());
     }
-    Some(Unequal {
+    Some(HashDivergence {
         index,
         time_ns: time.as_nanos(),
         parts,
@@ -80,7 +80,7 @@ fn part_at(first: &[StateHash], second: &[StateHash]) -> Option<Unequal> {
 
 /// Reduces the chain of a run that will not be compared to the links that its report quotes: the last one,
 /// and the first one from the time of each verdict. A sweep holds the outcomes of all its runs.
-pub(crate) fn keep_reported_links(outcome: &mut Outcome) {
+pub(crate) fn keep_reported_links(outcome: &mut RunOutcome) {
     let chain = std::mem::take(&mut outcome.chain);
     let moments = outcome
         .judgements
@@ -101,15 +101,15 @@ pub(crate) fn keep_reported_links(outcome: &mut Outcome) {
 
 /// Compares the chain of a run with the one of the run before.
 #[must_use]
-pub fn compare(first: &[StateHash], second: &[StateHash]) -> Replay {
-    if let Some(unequal) = part_at(first, second) {
-        return Replay::Differs(unequal);
+pub fn compare(first: &[StateHash], second: &[StateHash]) -> ReplayResult {
+    if let Some(divergence) = first_divergence(first, second) {
+        return ReplayResult::Differs(divergence);
     }
     let index = first.len().min(second.len());
     let longer = if first.len() > index { first } else { second };
     match longer.get(index) {
-        None => Replay::Identical { hashes: index },
-        Some(hash) => Replay::Differs(Unequal {
+        None => ReplayResult::Identical { hashes: index },
+        Some(hash) => ReplayResult::Differs(HashDivergence {
             index,
             time_ns: hash.time.as_nanos(),
             parts: vec!["the length of the run".to_owned()],
@@ -119,12 +119,12 @@ pub fn compare(first: &[StateHash], second: &[StateHash]) -> Replay {
 
 /// Compares runs with their replays as soon as both have ended, so that a sweep need not keep their chains.
 #[derive(Debug, Default)]
-pub(crate) struct ReplayPairs(Mutex<BTreeMap<usize, Pair>>);
+pub(crate) struct ReplayPairs(Mutex<BTreeMap<usize, ReplayPair>>);
 
 #[derive(Debug)]
-enum Pair {
+enum ReplayPair {
     Waiting(Vec<StateHash>),
-    Compared(Replay),
+    Compared(ReplayResult),
 }
 
 impl ReplayPairs {
@@ -132,18 +132,18 @@ impl ReplayPairs {
     pub(crate) fn add(&self, number: usize, chain: &[StateHash]) {
         let mut pairs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let pair = match pairs.remove(&number) {
-            Some(Pair::Waiting(other)) => Pair::Compared(compare(&other, chain)),
-            _ => Pair::Waiting(chain.to_vec()),
+            Some(ReplayPair::Waiting(other)) => ReplayPair::Compared(compare(&other, chain)),
+            _ => ReplayPair::Waiting(chain.to_vec()),
         };
         pairs.insert(number, pair);
     }
 
     /// Takes the comparison of a pair, if both of its chains were added.
-    pub(crate) fn take(&self, number: usize) -> Option<Replay> {
+    pub(crate) fn take(&self, number: usize) -> Option<ReplayResult> {
         let mut pairs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match pairs.remove(&number)? {
-            Pair::Compared(replay) => Some(replay),
-            Pair::Waiting(_) => None,
+            ReplayPair::Compared(replay) => Some(replay),
+            ReplayPair::Waiting(_) => None,
         }
     }
 }
@@ -151,13 +151,13 @@ impl ReplayPairs {
 /// The first difference of two runs of a cluster, whose states, consoles, events and verdicts have to be
 /// equal, in words.
 #[must_use]
-pub fn difference(first: &Outcome, second: &Outcome) -> Option<String> {
-    if let Replay::Differs(unequal) = compare(&first.chain, &second.chain) {
+pub fn difference(first: &RunOutcome, second: &RunOutcome) -> Option<String> {
+    if let ReplayResult::Differs(divergence) = compare(&first.chain, &second.chain) {
         return Some(format!(
             "state hash {} at {} differs in {}",
-            unequal.index + 1,
-            human_duration(unequal.time_ns),
-            unequal.parts.join(", ")
+            divergence.index + 1,
+            human_duration(divergence.time_ns),
+            divergence.parts.join(", ")
         ));
     }
     let parts = [
@@ -180,7 +180,7 @@ pub fn difference(first: &Outcome, second: &Outcome) -> Option<String> {
 
 /// All that is compared of the run of a single machine. How it ended is of whatever type the caller has.
 #[derive(Debug)]
-pub struct Boot<E> {
+pub struct MachineRun<E> {
     /// Its chain of state hashes.
     pub hashes: Vec<StateHash>,
     /// The hash of what its console showed.
@@ -195,9 +195,9 @@ pub struct Boot<E> {
 
 /// What differs first between two runs of a machine.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Difference<E> {
+pub enum MachineRunDifference<E> {
     /// A state hash.
-    State(Unequal),
+    State(HashDivergence),
     /// Everything but the state hashes is the same, yet one has more of them.
     Length {
         /// How many the first run has.
@@ -225,38 +225,38 @@ pub enum Difference<E> {
     Interrupted,
 }
 
-impl<E: Clone + PartialEq> Boot<E> {
+impl<E: Clone + PartialEq> MachineRun<E> {
     /// What differs first between this run, which came first, and another one.
     #[must_use]
-    pub fn difference(&self, other: &Self) -> Option<Difference<E>> {
-        if let Some(unequal) = part_at(&self.hashes, &other.hashes) {
-            return Some(Difference::State(unequal));
+    pub fn difference(&self, other: &Self) -> Option<MachineRunDifference<E>> {
+        if let Some(divergence) = first_divergence(&self.hashes, &other.hashes) {
+            return Some(MachineRunDifference::State(divergence));
         }
         if other.interrupted && other.hashes.len() <= self.hashes.len() {
-            return Some(Difference::Interrupted);
+            return Some(MachineRunDifference::Interrupted);
         }
         if self.end != other.end {
             let (first, other) = (self.end.clone(), other.end.clone());
-            return Some(Difference::End { first, other });
+            return Some(MachineRunDifference::End { first, other });
         }
         if self.hashes.len() != other.hashes.len() {
             let (first, other) = (self.hashes.len(), other.hashes.len());
-            return Some(Difference::Length { first, other });
+            return Some(MachineRunDifference::Length { first, other });
         }
         if self.retired != other.retired {
             let (first, other) = (self.retired, other.retired);
-            return Some(Difference::Retired { first, other });
+            return Some(MachineRunDifference::Retired { first, other });
         }
-        (self.console != other.console).then_some(Difference::Console)
+        (self.console != other.console).then_some(MachineRunDifference::Console)
     }
 }
 
-impl<E> Difference<E> {
+impl<E> MachineRunDifference<E> {
     /// The difference as a clause about the other run, with the words for how runs end.
     #[must_use]
-    pub fn clause(&self, ending: impl Fn(&E) -> String) -> String {
+    pub fn describe(&self, ending: impl Fn(&E) -> String) -> String {
         match self {
-            Self::State(Unequal { time_ns, parts, .. }) => {
+            Self::State(HashDivergence { time_ns, parts, .. }) => {
                 let parts = match parts.as_slice() {
                     [] => "the chain before it".to_owned(),
                     parts => parts.join(", "),
@@ -281,13 +281,13 @@ impl<E> Difference<E> {
 
 #[cfg(test)]
 mod tests {
-    use chaosrun_vmm::machine::Component;
+    use chaosrun_vmm::machine::HashComponent;
     use chaosrun_vmm::time::VirtTime;
 
     use super::*;
 
     fn hash(time: u64, ram: u128) -> StateHash {
-        let component = |name: &str, digest| Component {
+        let component = |name: &str, digest| HashComponent {
             name: name.to_owned(),
             digest,
         };
@@ -299,9 +299,9 @@ mod tests {
         }
     }
 
-    fn boot(rams: &[u128]) -> Boot<&'static str> {
+    fn boot(rams: &[u128]) -> MachineRun<&'static str> {
         let hashes = rams.iter().zip(1..);
-        Boot {
+        MachineRun {
             hashes: hashes.map(|(ram, time)| hash(time, *ram)).collect(),
             console: blake3::hash(b""),
             retired: 7,
@@ -310,8 +310,8 @@ mod tests {
         }
     }
 
-    fn interrupted(rams: &[u128]) -> Boot<&'static str> {
-        Boot {
+    fn interrupted(rams: &[u128]) -> MachineRun<&'static str> {
+        MachineRun {
             end: "interrupted",
             interrupted: true,
             ..boot(rams)
@@ -323,21 +323,21 @@ mod tests {
         let (first, other) = (boot(&[1, 2]), boot(&[1, 2]));
         assert_eq!(first.difference(&other), None);
         let replay = compare(&first.hashes, &other.hashes);
-        assert_eq!(replay, Replay::Identical { hashes: 2 });
+        assert_eq!(replay, ReplayResult::Identical { hashes: 2 });
     }
 
     #[test]
     fn the_first_state_that_differs_is_named_with_its_part() {
         let (first, other) = (boot(&[1, 2, 3]), boot(&[1, 5, 6]));
-        let unequal = Unequal {
+        let divergence = HashDivergence {
             index: 1,
             time_ns: 2,
             parts: vec!["ram".to_owned()],
         };
         let replay = compare(&first.hashes, &other.hashes);
-        assert_eq!(replay, Replay::Differs(unequal.clone()));
+        assert_eq!(replay, ReplayResult::Differs(divergence.clone()));
         let found = first.difference(&other);
-        assert_eq!(found, Some(Difference::State(unequal)));
+        assert_eq!(found, Some(MachineRunDifference::State(divergence)));
     }
 
     /// A chain of `length` links whose RAM is another from link `diverges` on.
@@ -359,16 +359,16 @@ mod tests {
     #[test]
     fn a_late_difference_has_its_exact_link_and_the_parts_of_the_next_detailed_one() {
         let parts_at = |diverges| {
-            let Replay::Differs(unequal) =
+            let ReplayResult::Differs(divergence) =
                 compare(&long_chain(5000, 5000), &long_chain(5000, diverges))
             else {
                 panic!("the chains differ");
             };
             assert_eq!(
-                (unequal.index as u64, unequal.time_ns),
+                (divergence.index as u64, divergence.time_ns),
                 (diverges, diverges)
             );
-            unequal.parts
+            divergence.parts
         };
         assert_eq!(parts_at(2048), ["ram"]);
         assert_eq!(
@@ -390,8 +390,10 @@ mod tests {
         ] {
             pairs.add(number, &boot(&rams).hashes);
         }
-        assert_eq!(pairs.take(0), Some(Replay::Identical { hashes: 2 }));
-        assert!(matches!(pairs.take(2), Some(Replay::Differs(unequal)) if unequal.index == 1));
+        assert_eq!(pairs.take(0), Some(ReplayResult::Identical { hashes: 2 }));
+        assert!(
+            matches!(pairs.take(2), Some(ReplayResult::Differs(divergence)) if divergence.index == 1)
+        );
         assert_eq!(pairs.take(4), None);
     }
 
@@ -399,44 +401,47 @@ mod tests {
     fn a_chain_with_all_components_equals_one_without() {
         let full: Vec<_> = (0..1000).map(|time| hash(time, 1)).collect();
         let replay = compare(&full, &long_chain(1000, 0));
-        assert_eq!(replay, Replay::Identical { hashes: 1000 });
+        assert_eq!(replay, ReplayResult::Identical { hashes: 1000 });
     }
 
     #[test]
-    fn a_chain_that_is_longer_differs_behind_the_end_of_the_other() {
+    fn a_longer_chain_differs_after_the_end_of_the_shorter() {
         for (first, other) in [(&[1, 2, 3][..], &[1, 2][..]), (&[1, 2], &[1, 2, 3])] {
             let replay = compare(&boot(first).hashes, &boot(other).hashes);
-            let unequal = Unequal {
+            let divergence = HashDivergence {
                 index: 2,
                 time_ns: 3,
                 parts: vec!["the length of the run".to_owned()],
             };
-            assert_eq!(replay, Replay::Differs(unequal));
+            assert_eq!(replay, ReplayResult::Differs(divergence));
         }
     }
 
     #[test]
     fn everything_else_is_compared_too() {
         let first = boot(&[1, 2]);
-        let length = Difference::Length { first: 2, other: 1 };
+        let length = MachineRunDifference::Length { first: 2, other: 1 };
         assert_eq!(first.difference(&boot(&[1])), Some(length));
-        let more = Boot {
+        let more = MachineRun {
             retired: 8,
             ..boot(&[1, 2])
         };
-        let retired = Difference::Retired { first: 7, other: 8 };
+        let retired = MachineRunDifference::Retired { first: 7, other: 8 };
         assert_eq!(first.difference(&more), Some(retired));
-        let console = Boot {
+        let console = MachineRun {
             console: blake3::hash(b"x"),
             ..boot(&[1, 2])
         };
-        assert_eq!(first.difference(&console), Some(Difference::Console));
-        let reset = Boot {
+        assert_eq!(
+            first.difference(&console),
+            Some(MachineRunDifference::Console)
+        );
+        let reset = MachineRun {
             end: "reset",
             ..boot(&[1, 2])
         };
         let (first_end, other) = ("powered off", "reset");
-        let end = Difference::End {
+        let end = MachineRunDifference::End {
             first: first_end,
             other,
         };
@@ -446,12 +451,12 @@ mod tests {
     #[test]
     fn an_interrupted_run_is_not_taken_for_a_different_one() {
         let found = boot(&[1, 2]).difference(&interrupted(&[1]));
-        assert_eq!(found, Some(Difference::Interrupted));
+        assert_eq!(found, Some(MachineRunDifference::Interrupted));
     }
 
     #[test]
     fn a_run_that_diverges_is_not_taken_for_interrupted() {
         let found = boot(&[1, 2]).difference(&interrupted(&[9]));
-        assert!(matches!(found, Some(Difference::State(_))));
+        assert!(matches!(found, Some(MachineRunDifference::State(_))));
     }
 }

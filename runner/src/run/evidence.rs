@@ -6,12 +6,12 @@ use chaosrun_protocol::input::InputStatus;
 
 use crate::outcome::text::short_line;
 use crate::outcome::time::{counted, human_duration};
-use crate::outcome::{Origin, PropertyKind, Verdict};
+use crate::outcome::{PropertyKind, PropertyOrigin, Verdict};
 use crate::plan::Plan;
-use crate::plan::model::Pattern;
-use crate::plan::property::{Check, Subject};
-use crate::property::Judgement;
-use crate::property::checker::Line;
+use crate::plan::model::ConsolePattern;
+use crate::plan::property::{PropertyCheck, PropertySubject};
+use crate::property::CheckResult;
+use crate::property::checker::ConsoleLine;
 use crate::property::lines::{MAX_JOINED_BYTES, OVERLAP_BYTES};
 
 /// The property that is reported when evidence is lost.
@@ -66,7 +66,7 @@ impl LostEvidence {
     pub fn history_step(&mut self, plan: &Plan, name: &str) {
         let is_checked = plan.properties.iter().any(|property| {
             matches!(&property.check,
-                Check::Linearizable { history, .. } | Check::AppendList { history, .. } if history == name)
+                PropertyCheck::Linearizable { history, .. } | PropertyCheck::AppendList { history, .. } if history == name)
         });
         if !is_checked && self.unchecked.len() < MAX_UNCHECKED && !self.unchecked.contains(name) {
             self.unchecked.insert(name.to_owned());
@@ -115,7 +115,7 @@ impl LostEvidence {
     }
 
     /// Counts a console line that tells of a loss, or is too long to be matched as a whole.
-    pub fn console_line(&mut self, node: usize, line: &Line<'_>) {
+    pub fn console_line(&mut self, node: usize, line: &ConsoleLine<'_>) {
         if line.ended && line.text.contains(GO_SDK_GAVE_UP) {
             let cause =
                 "Antithesis's Go SDK cannot write to a pipe, and discards all its assertions";
@@ -136,7 +136,7 @@ impl LostEvidence {
     }
 
     /// Adds the losses to a run's judgements. `end_ns` is the end of the run, if it is complete.
-    pub fn judge(&self, plan: &Plan, end_ns: Option<u64>, judgements: &mut Vec<Judgement>) {
+    pub fn apply(&self, plan: &Plan, end_ns: Option<u64>, judgements: &mut Vec<CheckResult>) {
         let mut causes = Vec::new();
         for (node, losses) in plan.nodes.iter().zip(&self.nodes) {
             if let Some(cause) = &losses.first_cause {
@@ -169,7 +169,7 @@ impl LostEvidence {
                 .reason
                 .push_str("; it may be in the evidence that was lost");
         }
-        judgements.push(completeness(
+        judgements.push(completeness_result(
             PROPERTY,
             Verdict::Inconclusive,
             &causes.join("; "),
@@ -182,23 +182,24 @@ fn has_forbidden_regex(plan: &Plan, node: &str) -> bool {
     plan.properties.iter().any(|property| {
         matches!(
             &property.check,
-            Check::Never { subject: Subject::Console { pattern: Pattern::Regex(_), on } }
+            PropertyCheck::Never { subject: PropertySubject::Console { pattern: ConsolePattern::Regex(_), on } }
                 if plan.node_sets.get(on).is_none_or(|set| set.iter().any(|name| name == node))
         )
     })
 }
 
 /// A built-in judgement of whether the run checked all that it should have.
-pub(super) fn completeness(name: &str, verdict: Verdict, reason: &str) -> Judgement {
-    let mut judgement = Judgement::new(name, PropertyKind::Always, verdict, reason);
-    judgement.origin = Origin::BuiltIn;
+pub(super) fn completeness_result(name: &str, verdict: Verdict, reason: &str) -> CheckResult {
+    let mut judgement = CheckResult::new(name, PropertyKind::Always, verdict, reason);
+    judgement.origin = PropertyOrigin::BuiltIn;
     judgement
 }
 
-/// Why a run was not checked in full, according to its [`completeness`] judgements. What another run can
+/// Why a run was not checked in full, according to its [`completeness_result`] judgements. What another run can
 /// make up for does not count.
-pub(super) fn incomplete(judgements: &[Judgement]) -> Option<String> {
-    let is_own = |j: &&Judgement| j.origin == Origin::BuiltIn && j.kind == PropertyKind::Always;
+pub(super) fn incomplete_reason(judgements: &[CheckResult]) -> Option<String> {
+    let is_own =
+        |j: &&CheckResult| j.origin == PropertyOrigin::BuiltIn && j.kind == PropertyKind::Always;
     let mut own = judgements.iter().filter(is_own);
     let gap = own.find(|j| j.verdict == Verdict::Inconclusive && !j.unreached)?;
     Some(gap.reason.clone())
@@ -207,45 +208,50 @@ pub(super) fn incomplete(judgements: &[Judgement]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::{NamesOnly, compile_all};
-    use crate::run::lines::Console;
+    use crate::plan::{NameOnlyResolver, compile_all};
+    use crate::run::console::ConsoleReader;
     use crate::scenario::load_text;
-    use crate::scenario::source::Language;
+    use crate::scenario::source::ScenarioSyntax;
 
     /// Why a run with this property and this console output is incomplete.
-    fn gap(property: &str, output: &str) -> Option<String> {
+    fn loss_reason(property: &str, output: &str) -> Option<String> {
         let text = format!(
             r#"scenario "e" schema=1 {{
                 guest "app" binary="app"; node "n" {{ guest "app"; }}; properties {{ {property}; }}
             }}"#
         );
-        let mut loaded = load_text(&text, Language::Kdl, "e.kdl", std::path::Path::new(""));
-        let plan = compile_all(&mut loaded, &NamesOnly).remove(0).plan;
+        let mut loaded = load_text(
+            &text,
+            ScenarioSyntax::Kdl,
+            "e.kdl",
+            std::path::Path::new(""),
+        );
+        let plan = compile_all(&mut loaded, &NameOnlyResolver).remove(0).plan;
         let mut lost = LostEvidence::new(&plan);
-        Console::new("n").push(0, output.as_bytes(), |line| lost.console_line(0, line));
+        ConsoleReader::new("n").push(0, output.as_bytes(), |line| lost.console_line(0, line));
         let mut judgements = Vec::new();
-        lost.judge(&plan, Some(0), &mut judgements);
-        incomplete(&judgements)
+        lost.apply(&plan, Some(0), &mut judgements);
+        incomplete_reason(&judgements)
     }
 
     #[test]
     fn a_console_line_too_long_to_join_is_a_loss_only_for_a_forbidden_regex() {
         let regex = r#"never console="/a.*b/""#;
         let line = |bytes: usize| "x".repeat(bytes) + "\n";
-        assert_eq!(gap(regex, &line(MAX_JOINED_BYTES).repeat(2)), None);
+        assert_eq!(loss_reason(regex, &line(MAX_JOINED_BYTES).repeat(2)), None);
         let long = line(2 * MAX_JOINED_BYTES);
         assert!(
-            gap(regex, &long)
+            loss_reason(regex, &long)
                 .unwrap()
                 .starts_with("1 line or message from n")
         );
-        assert_eq!(gap(r#"never console="ab""#, &long), None);
+        assert_eq!(loss_reason(r#"never console="ab""#, &long), None);
     }
 
     #[test]
     fn an_sdk_that_gives_up_on_the_pipe_is_a_loss() {
         let log =
             "Failed to truncate file at /run/chaosrun/app.output/sdk.jsonl: invalid argument\n";
-        assert!(gap("assertions", log).unwrap().contains("Go SDK"));
+        assert!(loss_reason("assertions", log).unwrap().contains("Go SDK"));
     }
 }

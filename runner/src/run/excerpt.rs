@@ -8,12 +8,12 @@ use crate::outcome::time::thousands;
 const SMALL_SHARE: usize = 16;
 
 /// An entry of a log.
-pub(super) trait Weight {
+pub(super) trait Weighted {
     /// How much of the limit it uses.
     fn weight(&self) -> usize;
 }
 
-impl Weight for u8 {
+impl Weighted for u8 {
     fn weight(&self) -> usize {
         1
     }
@@ -21,7 +21,7 @@ impl Weight for u8 {
 
 /// Consecutive entries.
 #[derive(Debug, Clone)]
-pub(super) struct Section<T> {
+pub(super) struct ExcerptSection<T> {
     /// How many entries were dropped before these.
     pub omitted: u64,
     pub entries: VecDeque<T>,
@@ -30,19 +30,19 @@ pub(super) struct Section<T> {
 
 /// A log whose entries weigh at most `limit` together.
 #[derive(Debug, Clone)]
-pub(super) struct Excerpt<T> {
+pub(super) struct LogExcerpt<T> {
     limit: usize,
     /// The start, the entries up to the first failure, and those after it.
-    sections: [Section<T>; 3],
+    sections: [ExcerptSection<T>; 3],
     /// The section that grows.
     current: usize,
     /// After a failure, how much more weight belongs to it, such as a backtrace.
     aftermath: Option<usize>,
 }
 
-impl<T: Weight> Excerpt<T> {
+impl<T: Weighted> LogExcerpt<T> {
     pub fn new(limit: usize) -> Self {
-        let empty = |_| Section {
+        let empty = |_| ExcerptSection {
             omitted: 0,
             entries: VecDeque::new(),
             weight: 0,
@@ -87,17 +87,17 @@ impl<T: Weight> Excerpt<T> {
     }
 
     /// What is kept, in order.
-    pub fn into_sections(self) -> [Section<T>; 3] {
+    pub fn into_sections(self) -> [ExcerptSection<T>; 3] {
         self.sections
     }
 }
 
-impl Excerpt<u8> {
+impl LogExcerpt<u8> {
     /// At most `limit` bytes, with a line wherever bytes are left out.
     pub fn into_text(self) -> Vec<u8> {
         let marker = |bytes: u64| format!("\n[chaosrun: {} bytes left out]\n", thousands(bytes));
         let mut text = Vec::new();
-        for Section {
+        for ExcerptSection {
             omitted, entries, ..
         } in self.sections
         {
@@ -124,7 +124,7 @@ mod tests {
 
     /// What is kept of numbered lines of 7 bytes, with a failure after one of them.
     fn kept(lines: usize, failure: Option<usize>) -> String {
-        let mut excerpt = Excerpt::new(LIMIT);
+        let mut excerpt = LogExcerpt::new(LIMIT);
         for line in 0..lines {
             format!("{line:06}\n")
                 .bytes()

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use regex::bytes::Regex;
 
-use super::{End, Outcome};
+use super::{RunEndReason, RunOutcome};
 use crate::outcome::model::Verdict;
 use crate::plan::Plan;
 use crate::scenario::units;
@@ -40,11 +40,12 @@ fn pattern(text: &str) -> Regex {
 }
 
 /// Init's warnings, and for a run that did not pass, its likely causes.
-pub(super) fn console_hints(plan: &Plan, outcome: &Outcome) -> Vec<String> {
+pub(super) fn console_hints(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
     let mut verdicts = outcome.judgements.iter().map(|judgement| judgement.verdict);
-    let passed = outcome.end == End::Complete && verdicts.all(|verdict| verdict == Verdict::Pass);
+    let passed =
+        outcome.end == RunEndReason::Complete && verdicts.all(|verdict| verdict == Verdict::Pass);
     let nodes = plan.nodes.iter().zip(&outcome.consoles);
-    let consoles = nodes.map(|(node, text)| Console {
+    let consoles = nodes.map(|(node, text)| ConsoleText {
         node: &node.name,
         date_ns: node.clock.date_ns,
         text,
@@ -55,13 +56,13 @@ pub(super) fn console_hints(plan: &Plan, outcome: &Outcome) -> Vec<String> {
     notes
 }
 
-struct Console<'a> {
+struct ConsoleText<'a> {
     node: &'a str,
     date_ns: i64,
     text: &'a [u8],
 }
 
-fn hints(consoles: &[Console<'_>]) -> Vec<String> {
+fn hints(consoles: &[ConsoleText<'_>]) -> Vec<String> {
     let first = |pattern: &Regex| {
         consoles
             .iter()
@@ -77,7 +78,7 @@ fn hints(consoles: &[Console<'_>]) -> Vec<String> {
             units::date(console.date_ns)
         ));
     }
-    if let Some(Console { node, .. }) = first(&CARRIAGE_RETURN) {
+    if let Some(ConsoleText { node, .. }) = first(&CARRIAGE_RETURN) {
         hints.push(format!(
             "the console of {node} shows a command that ends with a carriage return: a script has CRLF \
              line ends; convert it to LF"
@@ -86,11 +87,11 @@ fn hints(consoles: &[Console<'_>]) -> Vec<String> {
     hints
 }
 
-fn init_warnings(consoles: &[Console<'_>]) -> Vec<String> {
+fn init_warnings(consoles: &[ConsoleText<'_>]) -> Vec<String> {
     let mut hints = Vec::new();
     // Replicas and restarts repeat the same warning.
     let mut seen: Vec<&[u8]> = Vec::new();
-    for Console { node, text, .. } in consoles {
+    for ConsoleText { node, text, .. } in consoles {
         for found in INIT_WARNING.find_iter(text) {
             if seen.len() < MAX_WARNINGS && !seen.contains(&found.as_bytes()) {
                 seen.push(found.as_bytes());
@@ -109,7 +110,7 @@ mod tests {
     use super::*;
 
     fn hints_for(text: &str) -> Vec<String> {
-        let console = |node| Console {
+        let console = |node| ConsoleText {
             node,
             date_ns: 86_400_000_000_000,
             text: text.as_bytes(),

@@ -4,51 +4,51 @@
 //! go to the judges, to the director and to the record; and what the director decides goes back to the
 //! world. Nothing here looks at the host's clock: whoever watches the run may, and may end it.
 
-mod allowance;
-pub mod campaign;
+pub mod batch;
+mod branch;
 mod captures;
 pub mod cluster;
 mod collect;
 pub mod compare;
+mod console;
+mod controller;
 mod decisions;
-pub mod director;
-mod drive;
-pub mod errand;
 mod evidence;
 mod excerpt;
-mod faults;
+mod fault_log;
+pub mod guest_exec;
 mod hints;
-mod jumps;
-mod kept;
-mod lines;
-mod lives;
-mod mind;
+pub mod host_memory;
+pub mod injector;
+mod lifecycle;
 mod notes;
+pub mod observed;
 mod outcome;
-mod prospects;
+mod rate_limit;
 mod readiness;
-mod ready;
-mod record;
+mod ready_cache;
+mod recorder;
 pub mod report;
-pub mod room;
-pub mod sights;
-mod travel;
-mod walk;
+mod restore_stress;
+mod simulation;
+mod startup;
+mod stored;
+mod timeline;
 
-pub use collect::Collected;
-pub use decisions::{Decided, Decision};
-pub use drive::{Progress, RunError, Setup, Unwatched, Watch, run};
-pub use jumps::run_with_jumps;
-pub use kept::{Halt, Kept};
-pub use outcome::{End, Lost, Outcome};
-pub use ready::{ReadyRuns, kept_start};
-pub use record::OWN_EVENTS;
-pub use travel::Traveller;
-pub use walk::{Drawn, Moment, Start, Walked, Walker};
+pub use branch::{BranchOutcome, BranchRunner, BranchSnapshot, DrawRanges, ReadySnapshot};
+pub use collect::CollectedFile;
+pub use decisions::{DecisionKind, RandomDecision};
+pub use outcome::{FailedToStart, RunEndReason, RunOutcome};
+pub use ready_cache::{ReadyCache, load_ready_snapshot};
+pub use recorder::BUILT_IN_EVENTS;
+pub use restore_stress::run_with_restores;
+pub use simulation::{NoopObserver, RunError, RunObserver, RunProgress, RunSetup, run};
+pub use stored::{SnapshotRequest, StoredRun};
+pub use timeline::ReplayTimeline;
 
 use crate::plan::Plan;
 use chaosrun_vmm::model::{MachineModel, UnknownModel};
-use chaosrun_vmm::tape::{Redraw, Tape};
+use chaosrun_vmm::tape::{Tape, TapeRedraw};
 
 /// The machine model of a plan.
 ///
@@ -67,14 +67,14 @@ pub fn tape(plan: &Plan, seed: u64) -> Tape {
         tape.set(&decision.stream, decision.number, decision.value);
     }
     for redraw in &plan.run.redraws {
-        tape.redraw(Redraw {
+        tape.redraw(TapeRedraw {
             stream: redraw.stream.clone(),
             numbers: redraw.number..redraw.number.saturating_add(redraw.count),
             seed: redraw.seed,
         });
     }
     if let Some(first) = plan.ready.seed {
-        tape.begin_by(first);
+        tape.set_boot_seed(first);
     }
     tape
 }
@@ -82,7 +82,7 @@ pub fn tape(plan: &Plan, seed: u64) -> Tape {
 /// Names the sources of the machines and of what drives them. A run that another build has kept may not be
 /// where this one would have come.
 #[must_use]
-pub fn build() -> String {
+pub fn build_id() -> String {
     format!("{}{}", chaosrun_vmm::SOURCES, env!("CHAOSRUN_DRIVING"))
 }
 

@@ -1,17 +1,17 @@
 //! What a reader of a report has to know besides the verdicts: what a guest did of which nobody said that it
 //! is wrong, what is not kept because there was too much of it, and what therefore could not be judged.
 
-use chaosrun_vmm::world::Counters;
+use chaosrun_vmm::world::WorldCounters;
 
-use super::allowance::PER_SECOND;
-use super::captures::CAPTURE_MAX;
-use super::{End, Outcome};
-use crate::outcome::event::{Event, EventKind, FaultStage, NodeState};
+use super::captures::MAX_CAPTURE_BYTES;
+use super::rate_limit::BYTES_PER_SECOND;
+use super::{RunEndReason, RunOutcome};
+use crate::outcome::event::{FaultStage, NodeLifecycle, RunEvent, RunEventKind};
 use crate::outcome::model::{ErrorCause, Evidence, PropertyKind, ToolError, Verdict};
 use crate::outcome::time::{counted, human_duration, thousands};
 use crate::plan::Plan;
-use crate::plan::property::Check;
-use crate::property::Judgement;
+use crate::plan::property::PropertyCheck;
+use crate::property::CheckResult;
 
 /// How many programs that ended by themselves are named.
 const MAX_PROGRAMS: usize = 8;
@@ -22,21 +22,21 @@ const CONSOLE_LINES: usize = 8;
 /// A node that executes instructions for this part of a run waits in loops, or has much to compute.
 const BUSY_PERCENT: u128 = 90;
 /// How long a run has to be to tell that; in shorter ones nodes do little else than boot.
-const LONG_NS: u64 = 5_000_000_000;
+const MIN_BUSY_RUN_NS: u64 = 5_000_000_000;
 /// By how many times a node might be slower that was busy.
-const SLOWER: u64 = 5;
+const SLOWDOWN_FACTOR: u64 = 5;
 /// The name of the events that tell of the end of a program.
-const ENDED: &str = "process ended";
+const PROCESS_ENDED: &str = "process ended";
 
 /// What the reader has to know, in sentences.
-pub(super) fn notes(plan: &Plan, outcome: &Outcome) -> Vec<String> {
-    let mut notes = ended(plan, outcome);
+pub(super) fn notes(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
+    let mut notes = exit_notes(plan, outcome);
     notes.extend(super::hints::console_hints(plan, outcome));
-    notes.extend(without_effect(&outcome.events));
+    notes.extend(ineffective_fault_notes(&outcome.events));
     let nodes = plan.nodes.iter().zip(&outcome.counters.nodes);
     notes.extend(nodes.filter_map(|(node, counters)| {
         let speed = node.instructions_per_us;
-        let slower = slower(speed, counters.retired, outcome.end_ns)?;
+        let slower = suggested_speed(speed, counters.retired, outcome.end_ns)?;
         Some(format!(
             "{} was hardly ever idle; if it has more to wait than to compute, \
              `speed {slower}` makes the run faster",
@@ -63,7 +63,7 @@ pub(super) fn notes(plan: &Plan, outcome: &Outcome) -> Vec<String> {
         ));
     }
     for network in &outcome.captures_cut {
-        let size = CAPTURE_MAX >> 20;
+        let size = MAX_CAPTURE_BYTES >> 20;
         notes.push(format!(
             "the traffic of {network} is recorded up to {size} MiB; there was more"
         ));
@@ -74,15 +74,16 @@ pub(super) fn notes(plan: &Plan, outcome: &Outcome) -> Vec<String> {
 /// The speed to try, in instructions per microsecond, for a node of this one that was nearly always busy: it
 /// has retired so many instructions in a run of so many nanoseconds. None if it had time to spare, or not
 /// enough time to show that.
-fn slower(speed: u64, retired: u64, run_ns: u64) -> Option<u64> {
+fn suggested_speed(speed: u64, retired: u64, run_ns: u64) -> Option<u64> {
     let possible = u128::from(run_ns) * u128::from(speed) / 1000;
     let is_busy = u128::from(retired) * 100 >= possible * BUSY_PERCENT;
-    (is_busy && run_ns >= LONG_NS && speed >= SLOWER).then_some(speed / SLOWER)
+    (is_busy && run_ns >= MIN_BUSY_RUN_NS && speed >= SLOWDOWN_FACTOR)
+        .then_some(speed / SLOWDOWN_FACTOR)
 }
 
 /// Programs and machines that ended by themselves, unless the scenario judges that.
-fn ended(plan: &Plan, outcome: &Outcome) -> Vec<String> {
-    let judged = |check: &Check| matches!(check, Check::Exit { .. });
+fn exit_notes(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
+    let judged = |check: &PropertyCheck| matches!(check, PropertyCheck::Exit { .. });
     let judged = plan.properties.iter().any(|p| judged(&p.check));
     let mut notes = Vec::new();
     let programs = outcome.events.iter().filter_map(|event| {
@@ -96,7 +97,7 @@ fn ended(plan: &Plan, outcome: &Outcome) -> Vec<String> {
     notes.extend(programs.filter(|_| !judged).take(MAX_PROGRAMS));
     notes.extend(outcome.events.iter().filter_map(|event| {
         let exited =
-            matches!(&event.kind, EventKind::Node { state, .. } if *state == NodeState::Exited);
+            matches!(&event.kind, RunEventKind::Node { state, .. } if *state == NodeLifecycle::Exited);
         let node = event.node.as_deref().filter(|_| exited)?;
         let at = human_duration(event.vtime_ns);
         Some(format!(
@@ -107,9 +108,9 @@ fn ended(plan: &Plan, outcome: &Outcome) -> Vec<String> {
 }
 
 /// The faults that did nothing.
-fn without_effect(events: &[Event]) -> Vec<String> {
+fn ineffective_fault_notes(events: &[RunEvent]) -> Vec<String> {
     let faults = events.iter().filter_map(|event| match &event.kind {
-        EventKind::Fault(record) => Some((event.vtime_ns, &record.fault)),
+        RunEventKind::Fault(record) => Some((event.vtime_ns, &record.fault)),
         _ => None,
     });
     let mut notes: Vec<String> = faults
@@ -130,18 +131,22 @@ fn without_effect(events: &[Event]) -> Vec<String> {
 }
 
 /// The program whose end an event tells, and how it ended, unless a fault did it.
-pub(super) fn program_ended(event: &Event) -> Option<(&str, &str)> {
-    let EventKind::Guest { name, details } = &event.kind else {
+pub(super) fn program_ended(event: &RunEvent) -> Option<(&str, &str)> {
+    let RunEventKind::Guest { name, details } = &event.kind else {
         return None;
     };
     let by_fault = details.get("by_fault")?.as_bool()?;
     let (program, status) = (details.get("process")?, details.get("status")?);
-    (name == ENDED && !by_fault).then_some((program.as_str()?, status.as_str()?))
+    (name == PROCESS_ENDED && !by_fault).then_some((program.as_str()?, status.as_str()?))
 }
 
 /// What was not looked at because a guest sent too much of it, so that no verdict can be a pass. `refused`
 /// counts the SDK messages of each node.
-pub(super) fn unheard(plan: &Plan, refused: &[u64], counters: &Counters) -> Vec<ToolError> {
+pub(super) fn flood_errors(
+    plan: &Plan,
+    dropped: &[u64],
+    counters: &WorldCounters,
+) -> Vec<ToolError> {
     let mut errors = Vec::new();
     let mut add = |message: String| {
         errors.push(ToolError {
@@ -152,10 +157,10 @@ pub(super) fn unheard(plan: &Plan, refused: &[u64], counters: &Counters) -> Vec<
         });
     };
     for (index, node) in plan.nodes.iter().enumerate() {
-        let refused = refused[index];
-        if refused > 0 {
-            let messages = counted(refused, "SDK message was", "SDK messages were");
-            let limit = PER_SECOND >> 20;
+        let dropped = dropped[index];
+        if dropped > 0 {
+            let messages = counted(dropped, "SDK message was", "SDK messages were");
+            let limit = BYTES_PER_SECOND >> 20;
             let name = &node.name;
             add(format!(
                 "{name} sent more than {limit} MiB per second of virtual time: {messages} not looked at"
@@ -183,29 +188,29 @@ pub(super) fn unheard(plan: &Plan, refused: &[u64], counters: &Counters) -> Vec<
 }
 
 /// The judgements, of which the one that says that nodes did not get ready shows what these nodes did.
-pub(super) fn explained(plan: &Plan, outcome: &Outcome) -> Vec<Judgement> {
+pub(super) fn with_startup_details(plan: &Plan, outcome: &RunOutcome) -> Vec<CheckResult> {
     let mut judgements = outcome.judgements.clone();
-    let hung = |j: &&mut Judgement| j.kind == PropertyKind::NoHang && j.verdict == Verdict::Fail;
+    let hung = |j: &&mut CheckResult| j.kind == PropertyKind::NoHang && j.verdict == Verdict::Fail;
     let Some(judgement) = judgements.iter_mut().find(hung) else {
         return judgements;
     };
     let mut reasons = Vec::new();
-    for index in outcome.end.missing() {
+    for index in outcome.end.unready_nodes() {
         let Some(node) = plan.nodes.get(index) else {
             continue;
         };
-        let of_node = |event: &&Event| event.node.as_deref() == Some(node.name.as_str());
+        let of_node = |event: &&RunEvent| event.node.as_deref() == Some(node.name.as_str());
         let events = outcome.events.iter().filter(of_node);
         let ended = events.rev().find_map(program_ended);
         if let Some((program, "exit code 0")) = ended
-            && matches!(outcome.end, End::NeverReady(_))
+            && matches!(outcome.end, RunEndReason::NeverReady(_))
         {
             reasons.push(format!(
                 "if {program} has nothing else to do, `ready after=\"0s\"` says that nobody waits for it"
             ));
         }
         // Of a node that can't become ready any more it is in the reason already.
-        let ended = ended.filter(|_| matches!(outcome.end, End::NotReady(_)));
+        let ended = ended.filter(|_| matches!(outcome.end, RunEndReason::NotReady(_)));
         if let Some((program, status)) = ended {
             // The node's only program, which is over where no process is left, went into the background.
             let hint = match status == "exit code 0" && node.workloads.len() == 1 {
@@ -219,7 +224,7 @@ pub(super) fn explained(plan: &Plan, outcome: &Outcome) -> Vec<Judgement> {
         }
         judgement.evidence.push(Evidence::new(
             format!("end of the console of {}", node.name),
-            tail(&outcome.consoles[index]),
+            console_tail(&outcome.consoles[index]),
         ));
     }
     if !reasons.is_empty() {
@@ -229,7 +234,7 @@ pub(super) fn explained(plan: &Plan, outcome: &Outcome) -> Vec<Judgement> {
 }
 
 /// The last lines of a console.
-pub(super) fn tail(console: &[u8]) -> String {
+pub(super) fn console_tail(console: &[u8]) -> String {
     let end = &console[console.len().saturating_sub(CONSOLE_TAIL)..];
     let text = String::from_utf8_lossy(end);
     let lines: Vec<&str> = text.lines().collect();
@@ -241,40 +246,43 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn event(name: &str, details: serde_json::Value) -> Event {
+    fn event(name: &str, details: serde_json::Value) -> RunEvent {
         let name = name.to_owned();
-        Event::new(1, 1, Some("n1"), EventKind::Guest { name, details })
+        RunEvent::new(1, 1, Some("n1"), RunEventKind::Guest { name, details })
     }
 
     #[test]
-    fn the_end_of_a_program_is_told_unless_a_fault_did_it() {
+    fn a_process_exit_is_reported_unless_a_fault_caused_it() {
         let details = |by_fault: bool| {
             let status = "exit code 3";
             json!({ "process": "p", "status": status, "by_fault": by_fault })
         };
-        let own = event(ENDED, details(false));
+        let own = event(PROCESS_ENDED, details(false));
         assert_eq!(program_ended(&own), Some(("p", "exit code 3")));
-        assert_eq!(program_ended(&event(ENDED, details(true))), None);
+        assert_eq!(program_ended(&event(PROCESS_ENDED, details(true))), None);
         assert_eq!(program_ended(&event("other", details(false))), None);
-        assert_eq!(program_ended(&event(ENDED, json!(null))), None);
+        assert_eq!(program_ended(&event(PROCESS_ENDED, json!(null))), None);
     }
 
     #[test]
     fn nodes_that_never_idle_could_be_slower() {
         let second = 1_000_000_000;
-        assert_eq!(slower(1000, 10 * second, 10 * second), Some(200));
-        assert_eq!(slower(1000, 8 * second, 10 * second), None);
-        assert_eq!(slower(500, 5 * second, 10 * second), Some(100));
+        assert_eq!(suggested_speed(1000, 10 * second, 10 * second), Some(200));
+        assert_eq!(suggested_speed(1000, 8 * second, 10 * second), None);
+        assert_eq!(suggested_speed(500, 5 * second, 10 * second), Some(100));
         // It has just booted.
-        assert_eq!(slower(1000, 2 * second, 2 * second), None);
-        assert_eq!(slower(1, second / 100, 10 * second), None);
+        assert_eq!(suggested_speed(1000, 2 * second, 2 * second), None);
+        assert_eq!(suggested_speed(1, second / 100, 10 * second), None);
     }
 
     #[test]
     fn the_end_of_a_console_is_a_few_lines() {
         let console = "line\n".repeat(5000);
-        assert_eq!(tail(console.as_bytes()).lines().count(), CONSOLE_LINES);
-        assert_eq!(tail(b"one"), "one");
-        assert_eq!(tail(b""), "");
+        assert_eq!(
+            console_tail(console.as_bytes()).lines().count(),
+            CONSOLE_LINES
+        );
+        assert_eq!(console_tail(b"one"), "one");
+        assert_eq!(console_tail(b""), "");
     }
 }

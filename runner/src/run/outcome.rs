@@ -3,18 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chaosrun_vmm::machine::StateHash;
-use chaosrun_vmm::world::Counters;
+use chaosrun_vmm::world::WorldCounters;
 
-use super::collect::Collected;
-use super::evidence::incomplete;
-use super::notes::unheard;
-use crate::outcome::event::Event;
+use super::collect::CollectedFile;
+use super::evidence::incomplete_reason;
+use super::notes::flood_errors;
+use crate::outcome::event::RunEvent;
 use crate::plan::Plan;
-use crate::property::{Judgement, NeverReady};
+use crate::property::{CheckResult, StartupFailure};
 
 /// Why a run is over.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum End {
+pub enum RunEndReason {
     /// It has run for the time of the plan.
     Complete,
     /// A property failed, and the plan says to stop then.
@@ -22,7 +22,7 @@ pub enum End {
     /// These nodes were not ready in time.
     NotReady(Vec<usize>),
     /// These nodes were not ready, and could not be any more, however long it had gone on.
-    NeverReady(Vec<Lost>),
+    NeverReady(Vec<FailedToStart>),
     /// Whoever watched it ended it, for this reason.
     Stopped(String),
     /// A guest did something that chaosrun does not implement.
@@ -33,7 +33,7 @@ pub enum End {
 
 /// A node that is not ready and can't be any more.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Lost {
+pub struct FailedToStart {
     /// Its number in the plan.
     pub node: usize,
     /// Since when, in nanoseconds of virtual time since power-on.
@@ -42,11 +42,11 @@ pub struct Lost {
     pub why: String,
 }
 
-impl Lost {
+impl FailedToStart {
     /// The same for judges, who know nodes by their names.
     #[must_use]
-    pub fn named(&self, plan: &Plan) -> NeverReady {
-        NeverReady {
+    pub fn named(&self, plan: &Plan) -> StartupFailure {
+        StartupFailure {
             node: plan.nodes[self.node].name.clone(),
             at_ns: self.at_ns,
             why: self.why.clone(),
@@ -54,10 +54,10 @@ impl Lost {
     }
 }
 
-impl End {
+impl RunEndReason {
     /// The nodes whose not being ready ended the run.
     #[must_use]
-    pub fn missing(&self) -> Vec<usize> {
+    pub fn unready_nodes(&self) -> Vec<usize> {
         match self {
             Self::NotReady(nodes) => nodes.clone(),
             Self::NeverReady(lost) => lost.iter().map(|lost| lost.node).collect(),
@@ -69,9 +69,9 @@ impl End {
 /// What a run came to. Times are nanoseconds of virtual time since power-on; lists of nodes are in the
 /// order of the plan.
 #[derive(Debug)]
-pub struct Outcome {
+pub struct RunOutcome {
     /// Why it is over.
-    pub end: End,
+    pub end: RunEndReason,
     /// When all nodes were ready, if they ever were.
     pub ready_ns: Option<u64>,
     /// When it was over.
@@ -81,9 +81,9 @@ pub struct Outcome {
     /// The chain of state hashes, the last one taken at the end.
     pub chain: Vec<StateHash>,
     /// The verdicts.
-    pub judgements: Vec<Judgement>,
+    pub judgements: Vec<CheckResult>,
     /// What happened.
-    pub events: Vec<Event>,
+    pub events: Vec<RunEvent>,
     /// How many more events there were than were kept, by node.
     pub events_dropped: BTreeMap<String, u64>,
     /// How many SDK messages of each node were not looked at, because it sent too many.
@@ -99,7 +99,7 @@ pub struct Outcome {
     /// What the consoles showed, as far as it is kept.
     pub consoles: Vec<Vec<u8>>,
     /// What was in the files that the plan names.
-    pub files: Vec<Collected>,
+    pub files: Vec<CollectedFile>,
     /// How often each node was started.
     pub boots: Vec<u64>,
     /// How often faults took each node down.
@@ -115,29 +115,30 @@ pub struct Outcome {
     /// What faults did to guests and could not be undone, in sentences.
     pub unhealed: Vec<String>,
     /// What networks and disks did.
-    pub counters: Counters,
+    pub counters: WorldCounters,
 }
 
-impl Outcome {
+impl RunOutcome {
     /// Why its verdicts are not about all that its plan says, if they are not, as a clause. A run that ends
     /// at a failure or whose nodes do not get ready has been judged.
     #[must_use]
-    pub fn unjudged(&self, plan: &Plan) -> Option<String> {
-        if let End::Stopped(why) | End::Unimplemented(why) = &self.end {
+    pub fn inconclusive_reason(&self, plan: &Plan) -> Option<String> {
+        if let RunEndReason::Stopped(why) | RunEndReason::Unimplemented(why) = &self.end {
             return Some(why.clone());
         }
-        let floods = unheard(plan, &self.unheard, &self.counters).into_iter();
+        let floods = flood_errors(plan, &self.unheard, &self.counters).into_iter();
         let mut all = floods.map(|error| error.message);
         let first = all.next().or_else(|| self.unhealed.first().cloned());
-        first.or_else(|| incomplete(&self.judgements))
+        first.or_else(|| incomplete_reason(&self.judgements))
     }
 
     /// Whether it violated a property. None if that is not known, since it ended before its time or was not
     /// judged in full.
     #[must_use]
     pub fn violates(&self, plan: &Plan, property: &str) -> Option<bool> {
-        let is_violated = Judgement::violated(&self.judgements, property).is_some();
-        let is_whole = self.end == End::Complete && self.unjudged(plan).is_none();
+        let is_violated = CheckResult::violated(&self.judgements, property).is_some();
+        let is_whole =
+            self.end == RunEndReason::Complete && self.inconclusive_reason(plan).is_none();
         (is_violated || is_whole).then_some(is_violated)
     }
 }

@@ -2,35 +2,35 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::compare::{Replay, Unequal};
-use super::director::kdl;
-use super::notes::{CONSOLE_TAIL, explained, program_ended, tail, unheard};
-use super::{End, Outcome};
+use super::compare::{HashDivergence, ReplayResult};
+use super::injector::fault_to_kdl;
+use super::notes::{CONSOLE_TAIL, console_tail, flood_errors, program_ended, with_startup_details};
+use super::{RunEndReason, RunOutcome};
 use chaosrun_vmm::engine::EngineError;
-use chaosrun_vmm::world::Counters;
+use chaosrun_vmm::world::WorldCounters;
 use chaosrun_vmm::world::fabric::LinkCounters;
 
-use crate::outcome::event::{Event, EventKind};
+use crate::outcome::event::{RunEvent, RunEventKind};
 use crate::outcome::finding::{FaultSchedule, FaultStep};
 use crate::outcome::model::{
-    Counts, ErrorCause, Evidence, FileLocation, Moment, Property, PropertyKind, Report, RunInfo,
-    SkippedProperty, ToolError, Verdict, WallClock,
+    ErrorCause, EvaluationCounts, Evidence, FileLocation, HostTiming, PropertyKind, PropertyResult,
+    RunInfo, RunReport, SkippedProperty, TimelinePoint, ToolError, Verdict,
 };
 use crate::outcome::summary::{NetworkSummary, NodeSummary};
 use crate::outcome::time::{counted, human_duration};
-use crate::plan::model::Engine;
-use crate::plan::{Location, Origins, Plan};
-use crate::property::no_hang::never_ready;
-use crate::property::{Judgement, NeverReady};
+use crate::plan::model::EngineSetting;
+use crate::plan::{Plan, PlanOrigins, ScenarioLocation};
+use crate::property::no_hang::describe_startup_failures;
+use crate::property::{CheckResult, StartupFailure};
 
 /// Events shown before a failure.
-const NEAREST: usize = 15;
+const RECENT_EVENTS: usize = 15;
 /// Disturbances shown before those.
-const DISTURBANCES: usize = 6;
+const EARLIER_DISTURBANCES: usize = 6;
 
 /// What a report says that is not in the outcome.
 #[derive(Debug, Clone)]
-pub struct Context {
+pub struct ReportContext {
     /// The scenario's file, as it was given.
     pub scenario_file: String,
     /// BLAKE3 of its text.
@@ -40,24 +40,29 @@ pub struct Context {
     /// The command that runs this again.
     pub command: String,
     /// Host time.
-    pub wall: WallClock,
+    pub wall: HostTiming,
     /// What came of running it again; none with the reason if it was not.
-    pub replay: Result<Replay, String>,
+    pub replay: Result<ReplayResult, String>,
 }
 
 /// Makes the report of a run.
 #[must_use]
-pub fn report(plan: &Plan, origins: &Origins, outcome: &Outcome, context: &Context) -> Report {
-    let mut report = Report::new(info(plan, outcome, context));
-    for judgement in &explained(plan, outcome) {
-        let declared = origins.properties.get(&judgement.name).map(location);
-        report.properties.push(judgement.to_property(declared));
+pub fn build_report(
+    plan: &Plan,
+    origins: &PlanOrigins,
+    outcome: &RunOutcome,
+    context: &ReportContext,
+) -> RunReport {
+    let mut report = RunReport::new(run_info(plan, outcome, context));
+    for result in &with_startup_details(plan, outcome) {
+        let declared = origins.properties.get(&result.name).map(location);
+        report.properties.push(result.to_property(declared));
         let number = report.findings.len() as u32 + 1;
-        let finding = judgement.to_finding(
+        let finding = result.to_finding(
             number,
             context.seed,
-            nearest(outcome, judgement),
-            schedule(outcome, judgement),
+            failure_events(outcome, result),
+            fault_schedule(outcome, result),
             context.command.clone(),
         );
         report.findings.extend(finding.map(|mut finding| {
@@ -67,8 +72,8 @@ pub fn report(plan: &Plan, origins: &Origins, outcome: &Outcome, context: &Conte
             finding
         }));
     }
-    replayed(&mut report, outcome, context);
-    errors(&mut report, plan, outcome);
+    add_replay_property(&mut report, outcome, context);
+    add_errors(&mut report, plan, outcome);
     report.notes.clone_from(&outcome.notes);
     report.nodes = nodes(plan, outcome);
     report.networks = networks(plan, &outcome.counters);
@@ -76,7 +81,7 @@ pub fn report(plan: &Plan, origins: &Origins, outcome: &Outcome, context: &Conte
     report.finish()
 }
 
-fn info(plan: &Plan, outcome: &Outcome, context: &Context) -> RunInfo {
+fn run_info(plan: &Plan, outcome: &RunOutcome, context: &ReportContext) -> RunInfo {
     RunInfo {
         scenario: plan.name.clone(),
         variant: (!plan.variant.is_empty()).then(|| plan.variant.clone()),
@@ -103,7 +108,7 @@ fn info(plan: &Plan, outcome: &Outcome, context: &Context) -> RunInfo {
 
 /// What executes the nodes.
 fn engine(plan: &Plan) -> &'static str {
-    let on_kvm = |node: &&crate::plan::model::Node| node.engine == Engine::Kvm;
+    let on_kvm = |node: &&crate::plan::model::NodeSpec| node.engine == EngineSetting::Kvm;
     match plan.nodes.iter().filter(on_kvm).count() {
         0 => "exact",
         some if some < plan.nodes.len() => "exact and kvm",
@@ -112,19 +117,19 @@ fn engine(plan: &Plan) -> &'static str {
 }
 
 /// What the engines could not keep from the nodes, each sentence with the nodes that it is about.
-fn caveats(plan: &Plan, outcome: &Outcome) -> Vec<String> {
+fn caveats(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
     let mut nodes: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (node, caveat) in &outcome.caveats {
         let about = nodes.entry(caveat).or_default();
         about.extend(plan.nodes.get(*node).map(|node| node.name.as_str()));
     }
-    let told = |(caveat, nodes): (&str, Vec<&str>)| format!("{}: {caveat}", nodes.join(", "));
-    nodes.into_iter().map(told).collect()
+    let describe = |(caveat, nodes): (&str, Vec<&str>)| format!("{}: {caveat}", nodes.join(", "));
+    nodes.into_iter().map(describe).collect()
 }
 
 /// The hashes of what nodes are made of, by a name for people.
 fn artifacts(plan: &Plan) -> BTreeMap<String, String> {
-    use crate::plan::model::{DiskSource, Program};
+    use crate::plan::model::{DiskSource, GuestSource};
     let mut all = BTreeMap::new();
     for node in &plan.nodes {
         all.insert(
@@ -142,18 +147,18 @@ fn artifacts(plan: &Plan) -> BTreeMap<String, String> {
     }
     for (name, guest) in &plan.guests {
         let hash = match &guest.program {
-            Program::Crate { source, .. } => source.hash(),
-            Program::Binary { file } | Program::Initrd { file } | Program::Image { file } => {
-                file.hash()
-            }
-            Program::Directory { tree } | Program::Packages { tree, .. } => tree.hash(),
+            GuestSource::Crate { source, .. } => source.hash(),
+            GuestSource::Binary { file }
+            | GuestSource::Initrd { file }
+            | GuestSource::Image { file } => file.hash(),
+            GuestSource::Directory { tree } | GuestSource::Packages { tree, .. } => tree.hash(),
         };
         all.insert(format!("guest {name}"), hash.to_owned());
     }
     all
 }
 
-fn location(location: &Location) -> FileLocation {
+fn location(location: &ScenarioLocation) -> FileLocation {
     let number = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
     FileLocation {
         column: Some(number(location.column)),
@@ -163,19 +168,23 @@ fn location(location: &Location) -> FileLocation {
 
 /// Forgets of a run, whose files are written, what its report does not need: a campaign keeps the outcomes
 /// of all its runs until what has to happen in one of them is settled.
-pub fn trim(outcome: &mut Outcome) {
+pub fn trim_outcome(outcome: &mut RunOutcome) {
     let mut needed = BTreeSet::new();
     let mut seen = BTreeSet::new();
-    for judgement in &outcome.judgements {
+    for result in &outcome.judgements {
         // What was not reached may become a failure when all runs are over.
-        let shown = judgement.verdict == Verdict::Fail || judgement.unreached;
-        let moment = judgement.moment.as_ref().map(|moment| moment.vtime_ns);
-        if shown && seen.insert((judgement.seqs.last().copied(), moment)) {
-            needed.extend(leading_to(outcome, judgement).iter().map(|event| event.seq));
+        let shown = result.verdict == Verdict::Fail || result.unreached;
+        let time_ns = result.moment.as_ref().map(|time_ns| time_ns.vtime_ns);
+        if shown && seen.insert((result.seqs.last().copied(), time_ns)) {
+            needed.extend(
+                events_before_failure(outcome, result)
+                    .iter()
+                    .map(|event| event.seq),
+            );
         }
     }
     outcome.events.retain(|event| {
-        let fault = matches!(event.kind, EventKind::Fault(_));
+        let fault = matches!(event.kind, RunEventKind::Fault(_));
         fault || needed.contains(&event.seq) || program_ended(event).is_some()
     });
     outcome.events.shrink_to_fit();
@@ -187,9 +196,9 @@ pub fn trim(outcome: &mut Outcome) {
 }
 
 /// The events that are shown with a failure.
-fn nearest(outcome: &Outcome, judgement: &Judgement) -> Vec<Event> {
-    match judgement.verdict {
-        Verdict::Fail => leading_to(outcome, judgement)
+fn failure_events(outcome: &RunOutcome, result: &CheckResult) -> Vec<RunEvent> {
+    match result.verdict {
+        Verdict::Fail => events_before_failure(outcome, result)
             .into_iter()
             .cloned()
             .collect(),
@@ -198,38 +207,38 @@ fn nearest(outcome: &Outcome, judgement: &Judgement) -> Vec<Event> {
 }
 
 /// The events that lead to a failure: the last ones before it, and before those the last faults.
-fn leading_to<'a>(outcome: &'a Outcome, judgement: &Judgement) -> Vec<&'a Event> {
-    let last_seq = judgement.seqs.last().copied();
-    let moment = judgement
+fn events_before_failure<'a>(outcome: &'a RunOutcome, result: &CheckResult) -> Vec<&'a RunEvent> {
+    let last_seq = result.seqs.last().copied();
+    let time_ns = result
         .moment
         .as_ref()
-        .map_or(u64::MAX, |moment| moment.vtime_ns);
-    let before = |event: &&Event| match last_seq {
+        .map_or(u64::MAX, |time_ns| time_ns.vtime_ns);
+    let before = |event: &&RunEvent| match last_seq {
         Some(seq) => event.seq <= seq,
-        None => event.vtime_ns <= moment,
+        None => event.vtime_ns <= time_ns,
     };
     // Values are published so often that nothing else would be left.
-    let interesting = |event: &&Event| {
+    let interesting = |event: &&RunEvent| {
         !matches!(
             event.kind,
-            EventKind::Checkpoint { .. } | EventKind::Published { .. }
-        ) && !matches!(&event.kind, EventKind::Assertion { antithesis_assert: a } if !a.hit)
+            RunEventKind::Checkpoint { .. } | RunEventKind::Published { .. }
+        ) && !matches!(&event.kind, RunEventKind::Assertion { antithesis_assert: a } if !a.hit)
     };
-    let mut within = BTreeSet::new();
-    let all: Vec<&Event> = outcome
+    let mut indented = BTreeSet::new();
+    let all: Vec<&RunEvent> = outcome
         .events
         .iter()
         .filter(before)
         .filter(interesting)
-        .filter(|event| !goes_on(event, &mut within) || Some(event.seq) == last_seq)
+        .filter(|event| !is_continuation_line(event, &mut indented) || Some(event.seq) == last_seq)
         .collect();
-    let (early, late) = all.split_at(all.len().saturating_sub(NEAREST));
+    let (early, late) = all.split_at(all.len().saturating_sub(RECENT_EVENTS));
     let disturbed = early
         .iter()
         .rev()
         .filter(|event| event.is_disturbance())
-        .take(DISTURBANCES);
-    let mut events: Vec<&Event> = disturbed.copied().collect();
+        .take(EARLIER_DISTURBANCES);
+    let mut events: Vec<&RunEvent> = disturbed.copied().collect();
     events.reverse();
     events.extend(late);
     events
@@ -239,42 +248,45 @@ fn leading_to<'a>(outcome: &'a Outcome, judgement: &Judgement) -> Vec<&'a Event>
 /// the calls that lead to an exception only the first is shown, so that there is room for what it says.
 /// `within` has the nodes whose last line was such a one, with the program that said it, where there are
 /// several.
-fn goes_on<'a>(event: &'a Event, within: &mut BTreeSet<(Option<&'a str>, &'a str)>) -> bool {
-    let EventKind::Console { line } = &event.kind else {
+fn is_continuation_line<'a>(
+    event: &'a RunEvent,
+    indented: &mut BTreeSet<(Option<&'a str>, &'a str)>,
+) -> bool {
+    let RunEventKind::Console { line } = &event.kind else {
         return false;
     };
     let node = event.node.as_deref();
-    let (program, said) = match line.split_once(": ") {
-        Some((program, said)) if !program.contains([' ', '\t']) => (program, said),
+    let (program, text) = match line.split_once(": ") {
+        Some((program, text)) if !program.contains([' ', '\t']) => (program, text),
         _ => ("", &**line),
     };
-    if said.trim().is_empty() {
+    if text.trim().is_empty() {
         return true;
     }
-    if said.starts_with([' ', '\t']) {
-        return !within.insert((node, program));
+    if text.starts_with([' ', '\t']) {
+        return !indented.insert((node, program));
     }
-    within.remove(&(node, program));
-    within.remove(&(node, ""));
+    indented.remove(&(node, program));
+    indented.remove(&(node, ""));
     false
 }
 
 /// The faults up to a failure.
-fn schedule(outcome: &Outcome, judgement: &Judgement) -> FaultSchedule {
-    let moment = judgement
+fn fault_schedule(outcome: &RunOutcome, result: &CheckResult) -> FaultSchedule {
+    let time_ns = result
         .moment
         .as_ref()
-        .map_or(u64::MAX, |moment| moment.vtime_ns);
-    let begun = outcome.events.iter().filter_map(|event| match &event.kind {
-        EventKind::Fault(record) if event.vtime_ns <= moment => {
-            record.fault.begins().then(|| FaultStep {
+        .map_or(u64::MAX, |time_ns| time_ns.vtime_ns);
+    let injected = outcome.events.iter().filter_map(|event| match &event.kind {
+        RunEventKind::Fault(record) if event.vtime_ns <= time_ns => {
+            record.fault.is_start().then(|| FaultStep {
                 at_ns: event.vtime_ns,
-                fault: kdl(&record.fault),
+                fault: fault_to_kdl(&record.fault),
             })
         }
         _ => None,
     });
-    let steps: Vec<FaultStep> = begun.collect();
+    let steps: Vec<FaultStep> = injected.collect();
     FaultSchedule {
         minimal: false,
         original_count: steps.len() as u64,
@@ -283,7 +295,7 @@ fn schedule(outcome: &Outcome, judgement: &Judgement) -> FaultSchedule {
 }
 
 /// The built-in property about determinism.
-fn replayed(report: &mut Report, outcome: &Outcome, context: &Context) {
+fn add_replay_property(report: &mut RunReport, outcome: &RunOutcome, context: &ReportContext) {
     let kind = PropertyKind::ReplayIsIdentical;
     let replay = match &context.replay {
         Ok(replay) => replay,
@@ -294,46 +306,49 @@ fn replayed(report: &mut Report, outcome: &Outcome, context: &Context) {
         }
     };
     let property = match replay {
-        Replay::Identical { hashes } => Property {
+        ReplayResult::Identical { hashes } => PropertyResult {
             reason: format!(
                 "a second run gave the same {hashes} state hashes up to {}",
                 human_duration(outcome.end_ns)
             ),
-            counts: Counts {
+            counts: EvaluationCounts {
                 passed: *hashes as u64,
                 failed: 0,
             },
             checked: counted(*hashes as u64, "state hash", "state hashes"),
-            ..Property::new(kind.name(), kind, Verdict::Pass)
+            ..PropertyResult::new(kind.name(), kind, Verdict::Pass)
         },
-        Replay::Differs(Unequal {
+        ReplayResult::Differs(HashDivergence {
             index,
             time_ns,
             parts,
-        }) => Property {
+        }) => PropertyResult {
             reason: format!(
                 "a second run with the same inputs differs from state hash {} on, at {}, in: {}",
                 index + 1,
                 human_duration(*time_ns),
                 parts.join(", ")
             ),
-            moment: Some(Moment::at(*time_ns)),
+            moment: Some(TimelinePoint::at(*time_ns)),
             evidence: vec![Evidence::new("parts that differ", parts.join("\n"))],
-            counts: Counts {
+            counts: EvaluationCounts {
                 passed: *index as u64,
                 failed: 1,
             },
-            ..Property::new(kind.name(), kind, Verdict::Fail)
+            ..PropertyResult::new(kind.name(), kind, Verdict::Fail)
         },
     };
     report.properties.push(property);
 }
 
 /// What kept chaosrun from judging the whole run.
-fn errors(report: &mut Report, plan: &Plan, outcome: &Outcome) {
+fn add_errors(report: &mut RunReport, plan: &Plan, outcome: &RunOutcome) {
     let error = match &outcome.end {
-        End::Complete | End::Failed | End::NotReady(_) | End::NeverReady(_) => None,
-        End::Stopped(why) => Some(ToolError {
+        RunEndReason::Complete
+        | RunEndReason::Failed
+        | RunEndReason::NotReady(_)
+        | RunEndReason::NeverReady(_) => None,
+        RunEndReason::Stopped(why) => Some(ToolError {
             cause: ErrorCause::Interrupted,
             code: "chaosrun::run::stopped".to_owned(),
             message: format!(
@@ -342,13 +357,13 @@ fn errors(report: &mut Report, plan: &Plan, outcome: &Outcome) {
             ),
             help: Some("what is reported is about the part that ran".to_owned()),
         }),
-        End::Unimplemented(what) => Some(ToolError {
+        RunEndReason::Unimplemented(what) => Some(ToolError {
             cause: ErrorCause::Internal,
             code: "chaosrun::run::unimplemented".to_owned(),
             message: what.clone(),
             help: Some("this is a limit of the exact engine; please report it".to_owned()),
         }),
-        End::Diverged => Some(ToolError {
+        RunEndReason::Diverged => Some(ToolError {
             cause: ErrorCause::Internal,
             code: "chaosrun::run::diverged".to_owned(),
             message: "the run did not take the course that was expected of it".to_owned(),
@@ -356,8 +371,11 @@ fn errors(report: &mut Report, plan: &Plan, outcome: &Outcome) {
         }),
     };
     report.errors.extend(error);
-    if matches!(outcome.end, End::NotReady(_) | End::NeverReady(_)) {
-        not_ready(report, plan, outcome);
+    if matches!(
+        outcome.end,
+        RunEndReason::NotReady(_) | RunEndReason::NeverReady(_)
+    ) {
+        add_not_ready(report, plan, outcome);
     }
     for trouble in &outcome.trouble {
         report.errors.push(ToolError {
@@ -369,7 +387,7 @@ fn errors(report: &mut Report, plan: &Plan, outcome: &Outcome) {
     }
     report
         .errors
-        .extend(unheard(plan, &outcome.unheard, &outcome.counters));
+        .extend(flood_errors(plan, &outcome.unheard, &outcome.counters));
     for text in &outcome.unhealed {
         report.errors.push(ToolError {
             cause: ErrorCause::Interrupted,
@@ -381,7 +399,7 @@ fn errors(report: &mut Report, plan: &Plan, outcome: &Outcome) {
 }
 
 /// A cluster that does not start has hung, also when the scenario does not ask for `no-hang`.
-fn not_ready(report: &mut Report, plan: &Plan, outcome: &Outcome) {
+fn add_not_ready(report: &mut RunReport, plan: &Plan, outcome: &RunOutcome) {
     let kind = PropertyKind::NoHang;
     if report
         .properties
@@ -390,42 +408,42 @@ fn not_ready(report: &mut Report, plan: &Plan, outcome: &Outcome) {
     {
         return;
     }
-    let nodes = outcome.end.missing();
+    let nodes = outcome.end.unready_nodes();
     let names = nodes.iter().map(|node| plan.nodes[*node].name.as_str());
     let names: Vec<&str> = names.collect();
     let reason = match &outcome.end {
-        End::NeverReady(lost) => {
-            let lost: Vec<NeverReady> = lost.iter().map(|lost| lost.named(plan)).collect();
-            never_ready(&lost.iter().collect::<Vec<_>>())
+        RunEndReason::NeverReady(lost) => {
+            let lost: Vec<StartupFailure> = lost.iter().map(|lost| lost.named(plan)).collect();
+            describe_startup_failures(&lost.iter().collect::<Vec<_>>())
         }
         _ => {
-            let within = human_duration(plan.ready.within_ns);
-            format!("not ready within {within}: {}", names.join(", "))
+            let indented = human_duration(plan.ready.within_ns);
+            format!("not ready within {indented}: {}", names.join(", "))
         }
     };
     let evidence = nodes.iter().map(|node| {
         let name = &plan.nodes[*node].name;
         let label = format!("end of the console of {name}");
-        Evidence::new(label, tail(&outcome.consoles[*node]))
+        Evidence::new(label, console_tail(&outcome.consoles[*node]))
     });
     report.properties.retain(|property| property.kind != kind);
-    report.properties.push(Property {
+    report.properties.push(PropertyResult {
         reason,
-        moment: Some(Moment {
+        moment: Some(TimelinePoint {
             vtime_ns: outcome.end_ns,
             node: names.first().map(|n| (*n).into()),
         }),
         evidence: evidence.collect(),
-        counts: Counts {
+        counts: EvaluationCounts {
             passed: 0,
             failed: 1,
         },
-        ..Property::new(kind.name(), kind, Verdict::Fail)
+        ..PropertyResult::new(kind.name(), kind, Verdict::Fail)
     });
 }
 
-fn nodes(plan: &Plan, outcome: &Outcome) -> Vec<NodeSummary> {
-    let of = |(index, node): (usize, &crate::plan::model::Node)| {
+fn nodes(plan: &Plan, outcome: &RunOutcome) -> Vec<NodeSummary> {
+    let of = |(index, node): (usize, &crate::plan::model::NodeSpec)| {
         let counters = outcome.counters.nodes.get(index);
         NodeSummary {
             name: node.name.clone(),
@@ -447,8 +465,8 @@ fn nodes(plan: &Plan, outcome: &Outcome) -> Vec<NodeSummary> {
 }
 
 /// What each network carried.
-pub(super) fn networks(plan: &Plan, counters: &Counters) -> Vec<NetworkSummary> {
-    let of = |(index, network): (usize, &crate::plan::model::Network)| {
+pub(super) fn networks(plan: &Plan, counters: &WorldCounters) -> Vec<NetworkSummary> {
+    let of = |(index, network): (usize, &crate::plan::model::NetworkSpec)| {
         let counters = counters.networks.get(index);
         let sum = |of: fn(&LinkCounters) -> u64| {
             counters.map_or(0, |counters| {
@@ -468,9 +486,13 @@ pub(super) fn networks(plan: &Plan, counters: &Counters) -> Vec<NetworkSummary> 
 
 /// The report of a run that could not be run.
 #[must_use]
-pub fn failed_to_run(plan: &Plan, context: &Context, error: &super::campaign::TaskError) -> Report {
-    use super::campaign::TaskError;
-    let mut report = Report::new(RunInfo {
+pub fn error_report(
+    plan: &Plan,
+    context: &ReportContext,
+    error: &super::batch::TaskError,
+) -> RunReport {
+    use super::batch::TaskError;
+    let mut report = RunReport::new(RunInfo {
         scenario: plan.name.clone(),
         variant: (!plan.variant.is_empty()).then(|| plan.variant.clone()),
         scenario_file: context.scenario_file.clone(),
@@ -503,14 +525,14 @@ pub fn failed_to_run(plan: &Plan, context: &Context, error: &super::campaign::Ta
 }
 
 /// A guest had to be stopped where the host's clock said, so that running again would not give the same.
-fn not_deterministic(why: String) -> Property {
+fn not_deterministic(why: String) -> PropertyResult {
     let kind = PropertyKind::ReplayIsIdentical;
-    Property {
+    PropertyResult {
         reason: format!("{why}; `--allow-nondeterminism` goes on all the same"),
-        counts: Counts {
+        counts: EvaluationCounts {
             passed: 0,
             failed: 1,
         },
-        ..Property::new(kind.name(), kind, Verdict::Fail)
+        ..PropertyResult::new(kind.name(), kind, Verdict::Fail)
     }
 }

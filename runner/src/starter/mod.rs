@@ -78,8 +78,8 @@ fn files(name: &str) -> Vec<(PathBuf, String)> {
 ///
 /// # Errors
 /// The folder has no name that suits, has something in it, or can't be written to.
-pub fn write(folder: &Path) -> Result<String, StarterError> {
-    let name = folder.file_name().unwrap_or_default();
+pub fn write(dir: &Path) -> Result<String, StarterError> {
+    let name = dir.file_name().unwrap_or_default();
     let name = name.to_string_lossy().into_owned();
     let fits = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
     if !name.starts_with(|c: char| c.is_ascii_alphabetic()) || !name.chars().all(fits) {
@@ -89,17 +89,17 @@ pub fn write(folder: &Path) -> Result<String, StarterError> {
         let path = path.to_owned();
         move |source| StarterError::Unwritable { path, source }
     };
-    let is_free = match fs::read_dir(folder) {
+    let is_free = match fs::read_dir(dir) {
         Ok(mut entries) => entries.next().is_none(),
         Err(error) => error.kind() == io::ErrorKind::NotFound,
     };
     if !is_free {
-        let folder = folder.to_owned();
-        return Err(StarterError::Exists { folder });
+        let dir = dir.to_owned();
+        return Err(StarterError::Exists { folder: dir });
     }
     for (path, text) in files(&name) {
-        let path = folder.join(path);
-        let parent = path.parent().unwrap_or(folder);
+        let path = dir.join(path);
+        let parent = path.parent().unwrap_or(dir);
         fs::create_dir_all(parent).map_err(unwritable(parent))?;
         fs::write(&path, text).map_err(unwritable(&path))?;
     }
@@ -111,16 +111,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_that_cargo_refuses_and_folders_in_use_are_refused() {
-        let place = tempfile::tempdir().unwrap();
+    fn invalid_names_and_used_directories_are_refused() {
+        let parent_dir = tempfile::tempdir().unwrap();
         for name in ["1st", "a b", "ä", ".hidden", ".."] {
-            let error = write(&place.path().join(name)).unwrap_err();
+            let error = write(&parent_dir.path().join(name)).unwrap_err();
             assert!(
                 matches!(error, StarterError::Name { .. }),
                 "{name}: {error}"
             );
         }
-        let used = place.path().join("used");
+        let used = parent_dir.path().join("used");
         fs::write(&used, "").unwrap();
         assert!(matches!(write(&used), Err(StarterError::Exists { .. })));
         fs::remove_file(&used).unwrap();

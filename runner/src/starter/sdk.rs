@@ -8,13 +8,17 @@ use toml::{Table, Value};
 /// The files of the SDK, its licences and the workspace's manifest, by their paths in chaosrun's sources.
 const SOURCES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/sdk.rs"));
 /// What can't fail, because the files are our own and a test has read them.
-const OURS: &str = "chaosrun's own manifests are right";
+const VALID_MANIFEST: &str = "chaosrun's own manifests are right";
 
 /// The files, by their paths in a project.
 pub(super) fn files() -> impl Iterator<Item = (PathBuf, String)> {
     let workspace = SOURCES.iter().find(|(path, _)| *path == "Cargo.toml");
-    let workspace: Table = toml::from_str(workspace.expect(OURS).1).expect(OURS);
-    let shared = workspace["workspace"].as_table().expect(OURS).clone();
+    let workspace: Table =
+        toml::from_str(workspace.expect(VALID_MANIFEST).1).expect(VALID_MANIFEST);
+    let shared = workspace["workspace"]
+        .as_table()
+        .expect(VALID_MANIFEST)
+        .clone();
     let files = SOURCES.iter().filter(|(path, _)| *path != "Cargo.toml");
     files.map(move |(path, text)| {
         let path = Path::new(path);
@@ -22,7 +26,7 @@ pub(super) fn files() -> impl Iterator<Item = (PathBuf, String)> {
             return (Path::new("sdk").join(path), (*text).to_owned());
         }
         let text = match path.ends_with("Cargo.toml") {
-            true => alone(text, path.parent().expect(OURS), &shared),
+            true => standalone_manifest(text, path.parent().expect(VALID_MANIFEST), &shared),
             false => (*text).to_owned(),
         };
         (path.to_owned(), text)
@@ -31,25 +35,25 @@ pub(super) fn files() -> impl Iterator<Item = (PathBuf, String)> {
 
 /// The manifest of the package in `folder` with what it takes from its workspace written out, and without
 /// what only its own tests and lints need.
-fn alone(manifest: &str, folder: &Path, shared: &Table) -> String {
-    let mut manifest: Table = toml::from_str(manifest).expect(OURS);
+fn standalone_manifest(manifest: &str, dir: &Path, shared: &Table) -> String {
+    let mut manifest: Table = toml::from_str(manifest).expect(VALID_MANIFEST);
     manifest.remove("dev-dependencies");
     manifest.remove("lints");
     for key in ["package", "dependencies"] {
-        let entries = manifest[key].as_table_mut().expect(OURS);
+        let entries = manifest[key].as_table_mut().expect(VALID_MANIFEST);
         for (name, value) in entries.iter_mut() {
             if let Some(own) = value.as_table()
                 && own.contains_key("workspace")
             {
-                *value = joined(&shared[key][name], own, folder);
+                *value = merge_inherited(&shared[key][name], own, dir);
             }
         }
     }
-    toml::to_string(&manifest).expect(OURS)
+    toml::to_string(&manifest).expect(VALID_MANIFEST)
 }
 
 /// An entry of the workspace with what the package adds to it.
-fn joined(shared: &Value, own: &Table, folder: &Path) -> Value {
+fn merge_inherited(shared: &Value, own: &Table, dir: &Path) -> Value {
     let added = own.iter().filter(|(key, _)| *key != "workspace");
     let mut joined = match shared {
         Value::Table(table) => table.clone(),
@@ -58,7 +62,7 @@ fn joined(shared: &Value, own: &Table, folder: &Path) -> Value {
         version => Table::from_iter([("version".to_owned(), version.clone())]),
     };
     if let Some(Value::String(path)) = joined.get_mut("path") {
-        let inside = Path::new(path).strip_prefix(folder).expect(OURS);
+        let inside = Path::new(path).strip_prefix(dir).expect(VALID_MANIFEST);
         *path = inside.display().to_string();
     }
     joined.extend(added.map(|(key, value)| (key.clone(), value.clone())));

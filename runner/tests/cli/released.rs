@@ -5,9 +5,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
-use chaosrun::outcome::model::Document;
+use chaosrun::outcome::model::ReportDocument;
 use chaosrun::plan::Plan;
-use chaosrun::plan::model::Coverage;
+use chaosrun::plan::model::CoverageSource;
 use serde_json::Value;
 
 use super::{World, assert_exit, stderr, stdout};
@@ -99,7 +99,7 @@ fn reports_are_read_and_new_ones_have_all_their_fields() {
     for release in RELEASES {
         let world = project(release);
         let old = world.json("report.json");
-        let document: Document = serde_json::from_value(old.clone()).expect(release);
+        let document: ReportDocument = serde_json::from_value(old.clone()).expect(release);
         let again = serde_json::to_value(document).unwrap();
         assert_eq!(lost(&old, &again, release), [""; 0]);
 
@@ -116,7 +116,10 @@ fn plans_are_read_as_machine_model_1() {
         let plan: Plan = serde_json::from_value(stored.clone()).expect(release);
         assert_eq!(plan.model, 1);
         assert_eq!(plan.faults.schedule.len(), 4);
-        assert_eq!(plan.explore.as_ref().unwrap().coverage, Coverage::Sancov);
+        assert_eq!(
+            plan.explore.as_ref().unwrap().coverage,
+            CoverageSource::Sancov
+        );
         if release == "678e370" {
             assert_eq!(
                 serde_json::to_value(plan).unwrap(),
@@ -137,7 +140,7 @@ fn coverage_is_still_a_list() {
     );
     let output = world.run(&["plan", "plan.kdl", "--json"]);
     let plan: Plan = serde_json::from_slice(&output.stdout).expect("it is valid");
-    assert_eq!(plan.explore.unwrap().coverage, Coverage::Cpu);
+    assert_eq!(plan.explore.unwrap().coverage, CoverageSource::Cpu);
 }
 
 #[test]

@@ -4,19 +4,20 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use chaosrun::artifact::node_image::NodeImage;
-use chaosrun::plan::Compiled;
+use chaosrun::plan::CompiledPlan;
 use chaosrun::property::decode::decode;
-use chaosrun::property::observation::{InitReport, ObservationKind};
+use chaosrun::property::observation::{InitObservation, ObservationKind};
 use chaosrun::run::compare::difference;
-use chaosrun::run::{Setup, Unwatched, run_with_jumps};
+use chaosrun::run::{NoopObserver, RunSetup, run_with_restores};
 use chaosrun_vmm::machine::{
-    Beginning, Begun, Input, Machine, MachineConfig, MachineEvent, Output, OutputKind,
+    BootSnapshot, Machine, MachineConfig, MachineEvent, MachineInput, MachineOutput,
+    MachineOutputKind, ReplayedBoot,
 };
 use chaosrun_vmm::tape::{Stream, Tape};
 use chaosrun_vmm::time::VirtTime;
 use chaosrun_vmm::world::{
-    BootFiles, Boots, BootsCounters, Chance, Checkpoint, Command, NodeConfig, World, WorldConfig,
-    WorldEvent, WorldEventKind,
+    BootCache, BootCacheStats, BootFileStore, Chance, NodeConfig, World, WorldCommand, WorldConfig,
+    WorldEvent, WorldEventKind, WorldSnapshot,
 };
 use serde_json::Value;
 
@@ -33,7 +34,7 @@ scenario "alike" schema=1 {
 }"#;
 
 /// The random numbers that programs got from their kernels with a seed, in the order of lives.
-fn random_numbers(seed: u64, boots: &Boots) -> Vec<String> {
+fn random_numbers(seed: u64, boots: &BootCache) -> Vec<String> {
     let mut compiled = compiled(ALIKE);
     compiled.plan.run.seed_first = seed;
     let outcome = run_with(&compiled, &images(ALIKE, &compiled), boots);
@@ -44,13 +45,13 @@ fn random_numbers(seed: u64, boots: &Boots) -> Vec<String> {
 
 #[test]
 fn each_life_has_random_numbers_of_its_own_whatever_it_shares_with_others() {
-    let boots = Boots::once(None);
+    let boots = BootCache::enabled(None);
     let first = random_numbers(1, &boots);
     let second = random_numbers(2, &boots);
     assert_eq!(boots.counters().executed, 1, "they are alike");
     let different: BTreeSet<&String> = first.iter().chain(&second).collect();
     assert_eq!(different.len(), 6, "{first:?} {second:?}");
-    assert_eq!(random_numbers(1, &Boots::fresh()), first);
+    assert_eq!(random_numbers(1, &BootCache::disabled()), first);
 }
 
 #[test]
@@ -60,7 +61,7 @@ fn a_life_executes_a_tenth_of_its_boot_at_most() {
             let told = decode(message).1;
             matches!(
                 told[..],
-                [ObservationKind::Init(InitReport::Started { .. })]
+                [ObservationKind::Init(InitObservation::Started { .. })]
             )
         }
         _ => false,
@@ -76,7 +77,7 @@ fn a_life_executes_a_tenth_of_its_boot_at_most() {
             .replace(r#""64MiB";"#, &format!(r#""128MiB"; {devices}"#))
             .replace("faults {", "network \"lan\"\n faults {");
         let compiled = compiled(&text);
-        let (images, boots) = (images(&text, &compiled), Boots::once(None));
+        let (images, boots) = (images(&text, &compiled), BootCache::enabled(None));
         let mut world = world(&compiled, &images, &Tape::new(1), &boots);
         let mut started = BTreeSet::new();
         while started.len() < images.len() {
@@ -108,9 +109,9 @@ fn side_by_side(image: &NodeImage, vcpus: u32, rate: u64) -> u32 {
         rate,
         ..MachineConfig::new(&image.kernel)
     };
-    let recorded = Beginning::record(&config).expect("the engine works");
+    let recorded = BootSnapshot::record(&config).expect("the engine works");
     let recorded = recorded.expect("init asks who it is");
-    let mut begun = Begun::new(&config, Arc::new(recorded));
+    let mut begun = ReplayedBoot::new(&config, Arc::new(recorded));
     let mut machine = Machine::new(&config).expect("the machine can be made");
     let mut stream = Tape::new(rate).stream("moments");
     let (mut moment, mut idle, mut busy) = (0, 0, 0);
@@ -153,9 +154,9 @@ fn side_by_side(image: &NodeImage, vcpus: u32, rate: u64) -> u32 {
 }
 
 /// What a console showed.
-fn console(outputs: Vec<Output>) -> String {
-    let text = |output: Output| match output.kind {
-        OutputKind::Event(MachineEvent::Console(bytes)) => {
+fn console(outputs: Vec<MachineOutput>) -> String {
+    let text = |output: MachineOutput| match output.kind {
+        MachineOutputKind::Event(MachineEvent::Console(bytes)) => {
             String::from_utf8_lossy(&bytes).into_owned()
         }
         _ => String::new(),
@@ -226,7 +227,7 @@ scenario "lives" schema=1 {
 }"#;
 
 /// The plan of these lives, with a description of a node that is longer than what init asks for at once.
-pub fn lives() -> Compiled {
+pub fn lives() -> CompiledPlan {
     compiled(&LIVES.replace("DESCRIPTION", &"long ".repeat(2000)))
 }
 
@@ -234,8 +235,8 @@ pub fn lives() -> Compiled {
 fn runs_are_the_same_whether_boots_are_executed_again_or_not() {
     let compiled = lives();
     let images = images(LIVES, &compiled);
-    let boots = Boots::once(None);
-    let fresh = run_with(&compiled, &images, &Boots::fresh());
+    let boots = BootCache::enabled(None);
+    let fresh = run_with(&compiled, &images, &BootCache::disabled());
     let once = run_with(&compiled, &images, &boots);
     assert_eq!(difference(&fresh, &once), None);
     let counters = boots.counters();
@@ -256,19 +257,19 @@ fn runs_are_the_same_whether_boots_are_executed_again_or_not() {
 fn runs_that_are_dropped_and_put_back_come_to_the_same() {
     let compiled = lives();
     let images = images(LIVES, &compiled);
-    let boots = Boots::once(None);
-    let whole = run_with(&compiled, &images, &Boots::fresh());
+    let boots = BootCache::enabled(None);
+    let whole = run_with(&compiled, &images, &BootCache::disabled());
     let tape = Tape::new(compiled.plan.run.seed_first);
     let mut all = 0;
     for number in 0..4 {
         let mut choices = Tape::new(number).stream("jumps");
-        let setup = Setup {
+        let setup = RunSetup {
             plan: &compiled.plan,
             tape: &tape,
             world: world(&compiled, &images, &tape, &boots),
         };
-        let fork = |from: &Checkpoint| Ok(forked(&compiled, &images, &tape, &boots, from));
-        let run = run_with_jumps(setup, &fork, &mut choices, &mut Unwatched);
+        let fork = |from: &WorldSnapshot| Ok(forked(&compiled, &images, &tape, &boots, from));
+        let run = run_with_restores(setup, &fork, &mut choices, &mut NoopObserver);
         let (outcome, jumps) = run.expect("the world works");
         assert_eq!(difference(&whole, &outcome), None, "round {number}");
         all += jumps;
@@ -286,7 +287,7 @@ struct Kept(
 /// The same, to be given away.
 struct Shared(Arc<Kept>);
 
-impl BootFiles for Shared {
+impl BootFileStore for Shared {
     fn load(&self, name: &str) -> Option<Vec<u8>> {
         self.0.0.lock().unwrap().get(name).cloned()
     }
@@ -311,7 +312,7 @@ fn a_boot_of_another_image_is_refused() {
     let images = images(LIVES, &compiled);
     let kept = Arc::new(Kept::default());
     let run = || {
-        let boots = Boots::once(Some(Box::new(Shared(Arc::clone(&kept)))));
+        let boots = BootCache::enabled(Some(Box::new(Shared(Arc::clone(&kept)))));
         (run_with(&compiled, &images, &boots), boots.counters())
     };
     let (first, _) = run();
@@ -344,15 +345,15 @@ fn files_of_boots_are_used_and_damaged_ones_are_refused() {
     let images = images(SHORT, &compiled);
     let kept = Arc::new(Kept::default());
     let run = || {
-        let boots = Boots::once(Some(Box::new(Shared(Arc::clone(&kept)))));
+        let boots = BootCache::enabled(Some(Box::new(Shared(Arc::clone(&kept)))));
         (run_with(&compiled, &images, &boots), boots.counters())
     };
-    let counters = |executed, loaded| BootsCounters {
+    let counters = |executed, loaded| BootCacheStats {
         executed,
         loaded,
         begun: 1,
     };
-    let fresh = run_with(&compiled, &images, &Boots::fresh());
+    let fresh = run_with(&compiled, &images, &BootCache::disabled());
     let (first, executed) = run();
     assert_eq!(
         (difference(&fresh, &first), executed),
@@ -402,7 +403,7 @@ struct Shown {
     events: Vec<WorldEvent>,
 }
 
-type Moment = (u64, Vec<Command>);
+type Moment = (u64, Vec<WorldCommand>);
 
 fn pass(world: &mut World, (time, commands): &Moment) -> Shown {
     while world.now().0 < *time {
@@ -446,27 +447,27 @@ fn schedule(stream: &mut Stream) -> Vec<Moment> {
         let node = stream.below(3) as usize;
         let commands = match stream.below(12) {
             0 | 1 => vec![
-                Command::PowerLoss {
+                WorldCommand::PowerLoss {
                     node,
                     torn: Chance::ALWAYS,
                 },
-                Command::Start { node },
+                WorldCommand::Start { node },
             ],
-            2 => vec![Command::Pause { node }],
-            3 | 4 => vec![Command::Resume { node }],
-            5 => vec![Command::MoveWall {
+            2 => vec![WorldCommand::Pause { node }],
+            3 | 4 => vec![WorldCommand::Resume { node }],
+            5 => vec![WorldCommand::MoveWall {
                 node,
                 moved_ns: stream.below(1 << 40) as i64,
             }],
-            6 => vec![Command::Drift {
+            6 => vec![WorldCommand::Drift {
                 node,
                 ppb: stream.below(100_000) as i64 - 50_000,
             }],
-            7 => vec![Command::Input {
+            7 => vec![WorldCommand::Input {
                 node,
-                input: Input::Irq { line: 16 },
+                input: MachineInput::Irq { line: 16 },
             }],
-            8 => vec![Command::Control {
+            8 => vec![WorldCommand::Control {
                 node,
                 bytes: b"\n".to_vec(),
             }],
@@ -495,17 +496,17 @@ fn a_thousand_worlds_of_kernels_go_back_and_fork_like_others() {
 fn rounds(seeds: std::ops::Range<u64>) {
     let compiled = lives();
     let images = images(LIVES, &compiled);
-    let boots = Boots::once(None);
+    let boots = BootCache::enabled(None);
     for seed in seeds {
         let tape = Tape::new(seed);
         let mut stream = Tape::new(seed).stream("boots");
         let schedule = schedule(&mut stream);
-        let mut fresh = world(&compiled, &images, &tape, &Boots::fresh());
+        let mut fresh = world(&compiled, &images, &tape, &BootCache::disabled());
         let expected: Vec<Shown> = schedule.iter().map(|m| pass(&mut fresh, m)).collect();
         let counters = fresh.counters();
 
         let mut world = world(&compiled, &images, &tape, &boots);
-        let mut kept: Vec<(usize, Checkpoint)> = Vec::new();
+        let mut kept: Vec<(usize, WorldSnapshot)> = Vec::new();
         let (mut at, mut jumps) = (0, 0);
         while at < schedule.len() {
             let shown = pass(&mut world, &schedule[at]);
@@ -515,7 +516,7 @@ fn rounds(seeds: std::ops::Range<u64>) {
             assert_eq!(shown.chain, expected[at].chain, "{place:?}");
             at += 1;
             if stream.below(2) == 0 {
-                kept.push((at, world.checkpoint().unwrap()));
+                kept.push((at, world.snapshot().unwrap()));
             }
             if jumps < 12 && !kept.is_empty() && stream.below(3) == 0 {
                 jumps += 1;
@@ -535,7 +536,7 @@ fn rounds(seeds: std::ops::Range<u64>) {
 
 #[test]
 fn a_checkpoint_is_refused_where_a_node_boots_something_else() {
-    let (compiled, boots) = (compiled(SHORT), Boots::once(None));
+    let (compiled, boots) = (compiled(SHORT), BootCache::enabled(None));
     let images = images(SHORT, &compiled);
     let config = |more: &str| WorldConfig {
         tape: Tape::new(1),
@@ -558,14 +559,14 @@ fn a_checkpoint_is_refused_where_a_node_boots_something_else() {
         pass(&mut world, &(moment, Vec::new()));
         assert_eq!(world.executed() > 0, executes);
         let mut bytes = Vec::new();
-        world.checkpoint().unwrap().write(&mut bytes).unwrap();
+        world.snapshot().unwrap().write(&mut bytes).unwrap();
         assert!(
             bytes.len() < 8 << 20,
             "the boot is not in it: {}",
             bytes.len()
         );
-        assert!(Checkpoint::read(&mut &bytes[..], &config("")).is_ok());
-        let refused = Checkpoint::read(&mut &bytes[..], &config(" loglevel=7")).err();
+        assert!(WorldSnapshot::read(&mut &bytes[..], &config("")).is_ok());
+        let refused = WorldSnapshot::read(&mut &bytes[..], &config(" loglevel=7")).err();
         assert!(
             refused
                 .unwrap()

@@ -4,7 +4,7 @@
 //! A program tells the time of day just before and just after it sends an event, whose moment in the world
 //! is known to the nanosecond. The right date at that moment has to lie between the two.
 
-use chaosrun::run::{End, Outcome};
+use chaosrun::run::{RunEndReason, RunOutcome};
 use serde_json::Value;
 
 use crate::pair::{MILLI, outcome, told_by};
@@ -32,7 +32,7 @@ struct Seen {
     after: i64,
 }
 
-fn seen(outcome: &Outcome, node: &str) -> Vec<Seen> {
+fn seen(outcome: &RunOutcome, node: &str) -> Vec<Seen> {
     let events = told_by(outcome, node, "date");
     let pairs = events.windows(2).filter_map(|pair| {
         let [(at_ns, first), (_, second)] = pair else {
@@ -52,13 +52,18 @@ fn seen(outcome: &Outcome, node: &str) -> Vec<Seen> {
 
 /// Makes sure that between these milliseconds since all nodes were ready a node's date was so many
 /// nanoseconds ahead.
-fn ahead(outcome: &Outcome, node: &str, from_ms: u64, to_ms: u64, by_ns: i64) {
+fn ahead(outcome: &RunOutcome, node: &str, from_ms: u64, to_ms: u64, by_ns: i64) {
     let ready = outcome.ready_ns.expect("they got ready");
     let range = ready + from_ms * MILLI..ready + to_ms * MILLI;
     within(outcome, node, range, |_| by_ns);
 }
 
-fn within(outcome: &Outcome, node: &str, range: std::ops::Range<u64>, by_ns: impl Fn(u64) -> i64) {
+fn within(
+    outcome: &RunOutcome,
+    node: &str,
+    range: std::ops::Range<u64>,
+    by_ns: impl Fn(u64) -> i64,
+) {
     let mut all = seen(outcome, node);
     all.retain(|seen| range.contains(&seen.at_ns));
     assert!(all.len() > 3, "{node} says nothing in {range:?}");
@@ -83,7 +88,7 @@ fn within(outcome: &Outcome, node: &str, range: std::ops::Range<u64>, by_ns: imp
 }
 
 /// The scenario of these nodes and faults.
-fn run(kernel: &str, nodes: &str, faults: &str, duration: &str) -> Outcome {
+fn run(kernel: &str, nodes: &str, faults: &str, duration: &str) -> RunOutcome {
     let base = format!(
         r#"
 scenario "dates" schema=1 {{
@@ -96,7 +101,7 @@ scenario "dates" schema=1 {{
     );
     let memory = if kernel == "tiny" { "64MiB" } else { "256MiB" };
     let outcome = outcome(&base.replace("MEMORY", memory), faults);
-    assert_eq!(outcome.end, End::Complete);
+    assert_eq!(outcome.end, RunEndReason::Complete);
     assert_eq!(outcome.unhealed, [""; 0]);
     for node in nodes.split('"').skip(1).step_by(2) {
         let failed = told_by(&outcome, node, "command failed");

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use chaosrun::artifact::node_image::NodeImage;
 use chaosrun::outcome::Verdict;
-use chaosrun::outcome::event::{EventKind, NodeState};
-use chaosrun::run::{End, Outcome};
+use chaosrun::outcome::event::{NodeLifecycle, RunEventKind};
+use chaosrun::run::{RunEndReason, RunOutcome};
 
 use crate::elf::{executable, out};
 use crate::pair::{compiled, run_on};
@@ -28,11 +28,11 @@ const HLT: u8 = 0xf4;
 const FOREVER: [u8; 2] = [0xeb, 0xfe];
 
 /// Runs `code`, which is entered with interrupts off and no interrupt table.
-fn run_code(code: &[u8]) -> Outcome {
+fn run_code(code: &[u8]) -> RunOutcome {
     run_in(SCENARIO, code)
 }
 
-fn run_in(scenario: &str, code: &[u8]) -> Outcome {
+fn run_in(scenario: &str, code: &[u8]) -> RunOutcome {
     let compiled = compiled(scenario);
     let image = NodeImage {
         node: "n1".to_owned(),
@@ -48,18 +48,18 @@ fn run_in(scenario: &str, code: &[u8]) -> Outcome {
 }
 
 /// The verdict on a built-in property, and why.
-fn verdict<'a>(outcome: &'a Outcome, property: &str) -> (Verdict, &'a str) {
+fn verdict<'a>(outcome: &'a RunOutcome, property: &str) -> (Verdict, &'a str) {
     let found = outcome.judgements.iter().find(|j| j.name == property);
     let judgement = found.expect("it is judged always");
     (judgement.verdict, &judgement.reason)
 }
 
 /// The states of the node in the order of time.
-fn states(outcome: &Outcome) -> Vec<NodeState> {
+fn states(outcome: &RunOutcome) -> Vec<NodeLifecycle> {
     let events = outcome.events.iter();
     events
         .filter_map(|event| match event.kind {
-            EventKind::Node { state, .. } => Some(state),
+            RunEventKind::Node { state, .. } => Some(state),
             _ => None,
         })
         .collect()
@@ -121,7 +121,7 @@ fn a_machine_that_resets_itself_starts_again_and_has_not_panicked() {
     let ends = states(&outcome);
     let both = ends
         .windows(2)
-        .filter(|pair| pair == &[NodeState::Exited, NodeState::Restarted]);
+        .filter(|pair| pair == &[NodeLifecycle::Exited, NodeLifecycle::Restarted]);
     assert!(both.count() as u64 >= boots - 1, "{ends:?}");
 }
 
@@ -132,11 +132,11 @@ fn a_machine_that_resets_itself_after_a_panic_stays_down() {
     assert_eq!(outcome.boots, [1]);
     let (panic, reason) = verdict(&outcome, "no-panic");
     assert_eq!(panic, Verdict::Fail, "{reason}");
-    assert!(states(&outcome).contains(&NodeState::Panicked));
+    assert!(states(&outcome).contains(&NodeLifecycle::Panicked));
 }
 
 /// Runs `code` on a node that is waited for longer than any test could.
-fn waited_for(code: &[u8]) -> Outcome {
+fn waited_for(code: &[u8]) -> RunOutcome {
     let ready = r#"ready console="it is up" within="24h""#;
     let scenario = SCENARIO.replace(r#"ready after="0s""#, ready);
     let scenario = scenario.replace("seed=1", "seed=1 stop-on-failure=#false");
@@ -156,7 +156,7 @@ fn a_machine_that_is_down_for_good_before_it_is_ready_ends_the_run() {
         (halted, "has halted for ever"),
     ] {
         let outcome = waited_for(&code);
-        let End::NeverReady(lost) = &outcome.end else {
+        let RunEndReason::NeverReady(lost) = &outcome.end else {
             panic!("{told}: {:?}", outcome.end);
         };
         assert_eq!(lost.len(), 1);
@@ -170,7 +170,7 @@ fn a_machine_that_is_down_for_good_before_it_is_ready_ends_the_run() {
 #[test]
 fn a_machine_that_shows_what_is_waited_for_as_it_goes_down_was_ready() {
     let code = [print("it is up\n"), out(0x600, 0x34)].concat();
-    assert_eq!(waited_for(&code).end, End::Complete);
+    assert_eq!(waited_for(&code).end, RunEndReason::Complete);
 }
 
 #[test]
@@ -180,6 +180,6 @@ fn a_machine_that_resets_itself_before_it_is_ready_is_waited_for() {
         r#"ready console="it is up" within="2s""#,
     );
     let outcome = run_in(&scenario, &reset());
-    assert_eq!(outcome.end, End::NotReady(vec![0]));
+    assert_eq!(outcome.end, RunEndReason::NotReady(vec![0]));
     assert_eq!(outcome.end_ns, 2_000_000_000);
 }

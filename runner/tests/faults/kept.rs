@@ -4,16 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use chaosrun::explore::arm::Arm;
-use chaosrun::explore::ground::{Ground, Source};
-use chaosrun::explore::search::{Search, Settings};
-use chaosrun::plan::model::Fork;
-use chaosrun::run::campaign::{Board, Leg, Task, TaskError, campaign};
+use chaosrun::explore::ground::{ClusterSpec, Ground};
+use chaosrun::explore::search::{Search, SearchSettings};
+use chaosrun::explore::strategy::Strategy;
+use chaosrun::plan::model::ForkSpec;
+use chaosrun::run::batch::{BatchObserver, RunRange, RunTask, TaskError, run_batch};
 use chaosrun::run::compare::difference;
-use chaosrun::run::{End, Halt, Kept, Outcome, Progress, ReadyRuns};
-use chaosrun_vmm::engine::{Covered, EngineOptions};
+use chaosrun::run::{
+    ReadyCache, RunEndReason, RunOutcome, RunProgress, SnapshotRequest, StoredRun,
+};
+use chaosrun_vmm::engine::{CoverageScope, EngineOptions};
 use chaosrun_vmm::tape::Tape;
-use chaosrun_vmm::world::Boots;
+use chaosrun_vmm::world::BootCache;
 
 use crate::boots::{LIVES, lives};
 use crate::pair::{MILLI, compiled, images};
@@ -21,14 +23,14 @@ use crate::pair::{MILLI, compiled, images};
 /// Nobody watches.
 struct Unwatched;
 
-impl Board for Unwatched {
+impl BatchObserver for Unwatched {
     fn begin(&self, _: usize) {}
 
-    fn progress(&self, _: usize, _: Progress) -> Option<String> {
+    fn progress(&self, _: usize, _: RunProgress) -> Option<String> {
         None
     }
 
-    fn end(&self, _: usize, _: &Result<Outcome, TaskError>) -> bool {
+    fn end(&self, _: usize, _: &Result<RunOutcome, TaskError>) -> bool {
         true
     }
 }
@@ -37,7 +39,7 @@ impl Board for Unwatched {
 fn runs_that_go_on_elsewhere_come_to_the_same() {
     let mut compiled = lives();
     // Some moments are before it and some behind it.
-    compiled.plan.run.forks.push(Fork {
+    compiled.plan.run.forks.push(ForkSpec {
         storms: None,
         steps: None,
         ambushes: None,
@@ -48,8 +50,8 @@ fn runs_that_go_on_elsewhere_come_to_the_same() {
     });
     let images = images(LIVES, &compiled);
     let tape = Tape::new(compiled.plan.run.seed_first);
-    let (once, fresh) = (Boots::once(None), Boots::fresh());
-    let whole = Task {
+    let (once, fresh) = (BootCache::enabled(None), BootCache::disabled());
+    let whole = RunTask {
         plan: &compiled.plan,
         images: &images,
         tape: &tape,
@@ -57,10 +59,10 @@ fn runs_that_go_on_elsewhere_come_to_the_same() {
         captures: None,
         boots: &once,
         jumps: None,
-        leg: Leg::Whole,
+        leg: RunRange::Whole,
     };
-    let run = |tasks: &[Task<'_>]| -> Vec<Outcome> {
-        let outcomes = campaign(tasks, 2, &Unwatched, &|_, outcome| outcome);
+    let run = |tasks: &[RunTask<'_>]| -> Vec<RunOutcome> {
+        let outcomes = run_batch(tasks, 2, &Unwatched, &|_, outcome| outcome);
         let outcomes = outcomes.into_iter().flatten();
         outcomes
             .map(|outcome| outcome.expect("the world works"))
@@ -75,14 +77,14 @@ fn runs_that_go_on_elsewhere_come_to_the_same() {
         ready + 240 * MILLI,
         ready + 415 * MILLI,
     ];
-    let halts = moments.map(|at_ns| Halt {
+    let halts = moments.map(|at_ns| SnapshotRequest {
         at_ns,
         kept: Mutex::new(None),
     });
     let tasks: Vec<_> = halts
         .iter()
-        .map(|halt| Task {
-            leg: Leg::To(halt),
+        .map(|halt| RunTask {
+            leg: RunRange::To(halt),
             ..whole
         })
         .collect();
@@ -93,14 +95,14 @@ fn runs_that_go_on_elsewhere_come_to_the_same() {
     });
     let mut tasks: Vec<_> = kept
         .iter()
-        .map(|kept| Task {
-            leg: Leg::From(kept),
+        .map(|kept| RunTask {
+            leg: RunRange::From(kept),
             ..whole
         })
         .collect();
     // Whoever has no records of boots executes them.
     for number in 0..2 {
-        tasks.push(Task {
+        tasks.push(RunTask {
             boots: &fresh,
             ..tasks[number]
         });
@@ -142,7 +144,7 @@ impl Memory {
     }
 }
 
-impl ReadyRuns for Memory {
+impl ReadyCache for Memory {
     fn find(&self, name: &str) -> Option<Vec<u8>> {
         let found = self.runs.lock().unwrap().get(name).cloned();
         found.inspect(|_| self.note("found"))
@@ -153,7 +155,7 @@ impl ReadyRuns for Memory {
         true
     }
 
-    fn keep(&self, name: &str, run: Kept) {
+    fn keep(&self, name: &str, run: StoredRun) {
         let bytes = run.to_bytes().expect("there is room");
         self.runs.lock().unwrap().insert(name.to_owned(), bytes);
     }
@@ -171,10 +173,10 @@ fn a_run_begins_where_an_earlier_one_was_ready_whatever_comes_later() {
     let same = |text: &str, seed: u64| {
         let compiled = compiled(text);
         let tape = chaosrun::run::tape(&compiled.plan, seed);
-        let boots = Boots::once(None);
-        let run = |leg: Leg<'_>| {
+        let boots = BootCache::enabled(None);
+        let run = |leg: RunRange<'_>| {
             let folder = tempfile::tempdir().unwrap();
-            let task = Task {
+            let task = RunTask {
                 plan: &compiled.plan,
                 images: &images,
                 tape: &tape,
@@ -184,17 +186,17 @@ fn a_run_begins_where_an_earlier_one_was_ready_whatever_comes_later() {
                 jumps: None,
                 leg,
             };
-            let mut outcomes = campaign(&[task], 1, &Unwatched, &|_, outcome| outcome);
+            let mut outcomes = run_batch(&[task], 1, &Unwatched, &|_, outcome| outcome);
             let outcome = outcomes.remove(0).unwrap().expect("the world works");
             (
                 outcome,
                 std::fs::read(folder.path().join("lan.pcapng")).unwrap(),
             )
         };
-        let (expected, traffic) = run(Leg::Whole);
-        let (outcome, again) = run(Leg::Ready(&kept));
+        let (expected, traffic) = run(RunRange::Whole);
+        let (outcome, again) = run(RunRange::Ready(&kept));
         assert_eq!(difference(&expected, &outcome), None, "{text}");
-        let some = expected.end != End::Complete || traffic.len() > 500;
+        let some = expected.end != RunEndReason::Complete || traffic.len() > 500;
         assert!(traffic == again && some, "{text}");
         std::mem::take(&mut *kept.asked.lock().unwrap())
     };
@@ -238,12 +240,12 @@ fn a_run_begins_where_an_earlier_one_was_ready_whatever_comes_later() {
 /// So many rounds of a search with other faults, whose branches take so many nanoseconds.
 fn search_of(
     ground: &mut Ground<'_>,
-    source: Source<'_>,
+    source: ClusterSpec<'_>,
     rounds: usize,
     stretch_ns: u64,
 ) -> Search {
     let (ready_ns, end_ns) = ground.span_ns;
-    let settings = Settings {
+    let settings = SearchSettings {
         branches: 3,
         depth: 4,
         stretch_ns,
@@ -251,10 +253,15 @@ fn search_of(
         end_ns,
         quiet_ns: end_ns,
         seed: 1,
-        arms: vec![Arm::Faults],
+        arms: vec![Strategy::Faults],
         goals: Vec::new(),
     };
-    let mut search = Search::new(settings, source.tape.later(), ready_ns, &ground.sights);
+    let mut search = Search::new(
+        settings,
+        source.tape.without_boot_seed(),
+        ready_ns,
+        &ground.sights,
+    );
     let mut enough = |search: &Search| (search.rounds.len() == rounds).then(String::new);
     ground.search(&mut search, &mut enough, &|| None).unwrap();
     search
@@ -265,15 +272,15 @@ fn a_search_without_room_derives_its_moments_again_and_comes_to_the_same() {
     let pauses = r#"faults { every "15ms" jitter="7ms" { pause "n2" for="1ms..5ms" };"#;
     let text = READY.replace("faults {", pauses);
     let compiled = compiled(&text.replace("seed=1", "seed=1 hash-every=\"10ms\""));
-    let source = Source {
+    let source = ClusterSpec {
         plan: &compiled.plan,
         images: &images(READY, &compiled),
         tape: &chaosrun::run::tape(&compiled.plan, 1),
         engine_options: EngineOptions {
-            coverage: Covered::Kernel,
+            coverage: CoverageScope::Kernel,
             ..EngineOptions::default()
         },
-        boots: &Boots::once(None),
+        boots: &BootCache::enabled(None),
         ready: None,
     };
     let [(roomy, none), (tight, some)] = [u64::MAX, 1].map(|memory| {
@@ -293,12 +300,12 @@ fn a_search_without_room_derives_its_moments_again_and_comes_to_the_same() {
 #[test]
 fn a_panic_in_a_branch_is_an_error_of_the_search() {
     let compiled = compiled(READY);
-    let source = Source {
+    let source = ClusterSpec {
         plan: &compiled.plan,
         images: &images(READY, &compiled),
         tape: &Tape::new(1),
         engine_options: EngineOptions::default(),
-        boots: &Boots::once(None),
+        boots: &BootCache::enabled(None),
         ready: None,
     };
     let mut ground = Ground::new(source, 2, u64::MAX, &|| None).unwrap().unwrap();
@@ -313,14 +320,14 @@ fn a_search_begins_where_a_run_was_ready_and_is_not_charged_for_boots() {
     let crash = r#"faults { between "10ms" "50ms" { kill "n2" restart-after="1ms" };"#;
     let compiled = compiled(&READY.replace("faults {", crash));
     let (plan, images) = (&compiled.plan, &images(READY, &compiled));
-    let (kept, boots) = (Memory::default(), Boots::once(None));
+    let (kept, boots) = (Memory::default(), BootCache::enabled(None));
     let (tape, engine_options) = (&chaosrun::run::tape(plan, 1), EngineOptions::default());
     let covered = EngineOptions {
-        coverage: Covered::Kernel,
+        coverage: CoverageScope::Kernel,
         ..engine_options
     };
     let folder = tempfile::tempdir().unwrap();
-    let task = Task {
+    let task = RunTask {
         plan,
         images,
         tape,
@@ -328,12 +335,12 @@ fn a_search_begins_where_a_run_was_ready_and_is_not_charged_for_boots() {
         captures: Some(folder.path()),
         boots: &boots,
         jumps: None,
-        leg: Leg::Ready(&kept),
+        leg: RunRange::Ready(&kept),
     };
-    let outcome = campaign(&[task], 1, &Unwatched, &|_, outcome| outcome).remove(0);
+    let outcome = run_batch(&[task], 1, &Unwatched, &|_, outcome| outcome).remove(0);
     let whole = outcome.unwrap().expect("the world works");
-    let search = |boots: &Boots, ready: Option<&dyn ReadyRuns>| {
-        let source = Source {
+    let search = |boots: &BootCache, ready: Option<&dyn ReadyCache>| {
+        let source = ClusterSpec {
             plan,
             images,
             tape,
@@ -352,7 +359,7 @@ fn a_search_begins_where_a_run_was_ready_and_is_not_charged_for_boots() {
     };
     let searched = search(&boots, Some(&kept));
     assert_eq!(*kept.asked.lock().unwrap(), ["got ready", "found"]);
-    assert!(searched == search(&Boots::fresh(), None));
+    assert!(searched == search(&BootCache::disabled(), None));
     // The run has three boots and each of three branches has one, which is most of what they retire.
     let charged = searched.rounds[0].instructions;
     assert!(
@@ -369,23 +376,23 @@ fn seeds_that_share_how_nodes_get_ready_differ_from_then_on() {
     let images = images(READY, &compiled(READY));
     let run = |text: &str, seed: u64| {
         let compiled = compiled(text);
-        let task = Task {
+        let task = RunTask {
             plan: &compiled.plan,
             images: &images,
             tape: &chaosrun::run::tape(&compiled.plan, seed),
             engine_options: EngineOptions::default(),
             captures: None,
-            boots: &Boots::once(None),
+            boots: &BootCache::enabled(None),
             jumps: None,
-            leg: Leg::Whole,
+            leg: RunRange::Whole,
         };
-        let mut outcomes = campaign(&[task], 1, &Unwatched, &|_, outcome| outcome);
+        let mut outcomes = run_batch(&[task], 1, &Unwatched, &|_, outcome| outcome);
         outcomes.remove(0).unwrap().expect("the world works")
     };
     let plain = run(&text, 1);
     assert_eq!(difference(&plain, &run(&shared, 1)), None);
     let ready = plain.ready_ns.expect("all nodes are ready");
-    let before = |outcome: &Outcome| {
+    let before = |outcome: &RunOutcome| {
         let hashes = outcome.chain.iter();
         let mut before = hashes.filter(|hash| hash.time.as_nanos() <= ready).cloned();
         (before.next_back().expect("there is one"), outcome.ready_ns)

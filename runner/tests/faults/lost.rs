@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use chaosrun::outcome::event::{EventKind, Fault, FaultStage};
-use chaosrun::run::{End, Outcome};
+use chaosrun::outcome::event::{FaultStage, InjectedFault, RunEventKind};
+use chaosrun::run::{RunEndReason, RunOutcome};
 use serde_json::Value;
 
 use crate::pair::{MILLI, outcome, told_by};
@@ -19,7 +19,7 @@ scenario "lost" schema=1 {
 }"#;
 
 /// The samples of a process of this name: when, in milliseconds since all nodes were ready, and what.
-fn samples(outcome: &Outcome, name: &str) -> Vec<(u64, Value)> {
+fn samples(outcome: &RunOutcome, name: &str) -> Vec<(u64, Value)> {
     let ready = outcome.ready_ns.expect("it got ready");
     let mut samples = told_by(outcome, "n1", "sample");
     samples.retain(|(at, sample)| *at >= ready && sample["name"] == name);
@@ -28,7 +28,7 @@ fn samples(outcome: &Outcome, name: &str) -> Vec<(u64, Value)> {
 }
 
 /// The names of the processes that said something between these milliseconds.
-fn heard(outcome: &Outcome, from_ms: u64, to_ms: u64) -> Vec<&'static str> {
+fn heard(outcome: &RunOutcome, from_ms: u64, to_ms: u64) -> Vec<&'static str> {
     let speaks = |name: &&&str| {
         let samples = samples(outcome, name);
         samples.iter().any(|(at, _)| (from_ms..to_ms).contains(at))
@@ -39,12 +39,12 @@ fn heard(outcome: &Outcome, from_ms: u64, to_ms: u64) -> Vec<&'static str> {
 const ALL: [&str; 3] = ["worker", "worker child", "worker daemon"];
 
 /// The records about faults of this kind: the stage, when, and the fault.
-fn records<'a>(outcome: &'a Outcome, kind: &str) -> Vec<(FaultStage, u64, &'a Fault)> {
+fn records<'a>(outcome: &'a RunOutcome, kind: &str) -> Vec<(FaultStage, u64, &'a InjectedFault)> {
     let ready = outcome.ready_ns.expect("it got ready");
     let events = outcome.events.iter();
     events
         .filter_map(|event| match &event.kind {
-            EventKind::Fault(record) if record.fault.name == kind => {
+            RunEventKind::Fault(record) if record.fault.name == kind => {
                 let stage = record.fault.details.stage?;
                 Some((stage, (event.vtime_ns - ready) / MILLI, &record.fault))
             }
@@ -53,14 +53,14 @@ fn records<'a>(outcome: &'a Outcome, kind: &str) -> Vec<(FaultStage, u64, &'a Fa
         .collect()
 }
 
-fn stages(outcome: &Outcome, kind: &str) -> Vec<FaultStage> {
+fn stages(outcome: &RunOutcome, kind: &str) -> Vec<FaultStage> {
     let records = records(outcome, kind);
     records.iter().map(|(stage, ..)| *stage).collect()
 }
 
-fn run(faults: &str) -> Outcome {
+fn run(faults: &str) -> RunOutcome {
     let outcome = outcome(BASE, faults);
-    assert_eq!(outcome.end, End::Complete);
+    assert_eq!(outcome.end, RunEndReason::Complete);
     assert_eq!(outcome.unhealed, [""; 0]);
     outcome
 }

@@ -6,17 +6,17 @@ use std::sync::{Arc, LazyLock, Mutex, OnceLock};
 
 use chaosrun::artifact::HostFiles;
 use chaosrun::artifact::node_image::{NodeImage, node_images};
-use chaosrun::artifact::{Progress, Store};
-use chaosrun::outcome::event::EventKind;
-use chaosrun::plan::{Compiled, compile_all};
-use chaosrun::property::Judgement;
-use chaosrun::run::cluster::Means;
-use chaosrun::run::{End, Outcome, Setup, Unwatched, cluster, run};
-use chaosrun::scenario::diag::{Rendering, render};
+use chaosrun::artifact::{ArtifactProgress, ArtifactStore};
+use chaosrun::outcome::event::RunEventKind;
+use chaosrun::plan::{CompiledPlan, compile_all};
+use chaosrun::property::CheckResult;
+use chaosrun::run::cluster::HostResources;
+use chaosrun::run::{NoopObserver, RunEndReason, RunOutcome, RunSetup, cluster, run};
+use chaosrun::scenario::diag::{DiagFormat, render};
 use chaosrun::scenario::load_text;
-use chaosrun::scenario::source::Language;
+use chaosrun::scenario::source::ScenarioSyntax;
 use chaosrun_vmm::tape::Tape;
-use chaosrun_vmm::world::{Boots, Checkpoint, World};
+use chaosrun_vmm::world::{BootCache, World, WorldSnapshot};
 use serde_json::Value;
 
 /// Nanoseconds of a millisecond.
@@ -50,7 +50,7 @@ pub(crate) use faults;
 
 /// What the guests of a run told.
 pub struct Seen {
-    outcome: Outcome,
+    outcome: RunOutcome,
 }
 
 /// An SDK event of a guest.
@@ -81,7 +81,7 @@ impl Seen {
         let events = self.outcome.events.iter();
         events
             .filter_map(|event| match &event.kind {
-                EventKind::Guest {
+                RunEventKind::Guest {
                     name: other,
                     details,
                 } if other == name => Some(Told {
@@ -115,7 +115,7 @@ impl Seen {
 
     /// Makes sure that no property is violated.
     pub fn none_failed(&self) {
-        let failed = |judgement: &Judgement| judgement.failure.is_some();
+        let failed = |judgement: &CheckResult| judgement.failure.is_some();
         assert!(
             !self.outcome.judgements.iter().any(failed),
             "{}",
@@ -161,19 +161,19 @@ fn seen(base: &str, faults: &str) -> Arc<Seen> {
 }
 
 /// What became of `base`, in which `FAULTS` stands for the faults.
-pub fn outcome(base: &str, faults: &str) -> Outcome {
+pub fn outcome(base: &str, faults: &str) -> RunOutcome {
     let text = base.replace("FAULTS", &format!("faults {{ {faults} }}"));
     let compiled = compiled(&text);
     run_on(&compiled, &images(base, &compiled))
 }
 
 /// The guest events of this name of a node, with their moments in nanoseconds since power-on.
-pub fn told_by(outcome: &Outcome, node: &str, name: &str) -> Vec<(u64, Value)> {
+pub fn told_by(outcome: &RunOutcome, node: &str, name: &str) -> Vec<(u64, Value)> {
     let of_node = outcome.events.iter();
     let of_node = of_node.filter(|event| event.node.as_deref() == Some(node));
     of_node
         .filter_map(|event| match &event.kind {
-            EventKind::Guest {
+            RunEventKind::Guest {
                 name: other,
                 details,
             } if other == name => Some((event.vtime_ns, details.clone())),
@@ -188,77 +188,82 @@ fn run_text(base: &str, text: &str) -> Seen {
     let outcome = run_on(&compiled, &images);
     let seen = Seen { outcome };
     let end = &seen.outcome.end;
-    assert_eq!(*end, End::Complete, "{}", seen.problems());
+    assert_eq!(*end, RunEndReason::Complete, "{}", seen.problems());
     let failed = seen.events("command failed");
     assert!(failed.is_empty(), "init could not do it: {failed:?}");
     seen
 }
 
 /// Runs a plan whose nodes boot `images`.
-pub fn run_on(compiled: &Compiled, images: &[NodeImage]) -> Outcome {
-    static BOOTS: LazyLock<Boots> = LazyLock::new(|| Boots::once(None));
+pub fn run_on(compiled: &CompiledPlan, images: &[NodeImage]) -> RunOutcome {
+    static BOOTS: LazyLock<BootCache> = LazyLock::new(|| BootCache::enabled(None));
     run_with(compiled, images, &BOOTS)
 }
 
 /// The same, with these boots.
-pub fn run_with(compiled: &Compiled, images: &[NodeImage], boots: &Boots) -> Outcome {
+pub fn run_with(compiled: &CompiledPlan, images: &[NodeImage], boots: &BootCache) -> RunOutcome {
     let tape = Tape::new(compiled.plan.run.seed_first);
     let world = world(compiled, images, &tape, boots);
-    let setup = Setup {
+    let setup = RunSetup {
         plan: &compiled.plan,
         tape: &tape,
         world,
     };
-    run(setup, &mut Unwatched).expect("the world works")
+    run(setup, &mut NoopObserver).expect("the world works")
 }
 
 /// The world of a plan.
-pub fn world(compiled: &Compiled, images: &[NodeImage], tape: &Tape, boots: &Boots) -> World {
-    let means = Means {
+pub fn world(
+    compiled: &CompiledPlan,
+    images: &[NodeImage],
+    tape: &Tape,
+    boots: &BootCache,
+) -> World {
+    let means = HostResources {
         boots: boots.clone(),
-        ..Means::default()
+        ..HostResources::default()
     };
     cluster::world(&compiled.plan, images, tape, means).expect("the cluster is possible")
 }
 
 /// Another world of a plan, which goes on from a checkpoint.
 pub fn forked(
-    compiled: &Compiled,
+    compiled: &CompiledPlan,
     images: &[NodeImage],
     tape: &Tape,
-    boots: &Boots,
-    from: &Checkpoint,
+    boots: &BootCache,
+    from: &WorldSnapshot,
 ) -> World {
-    let means = Means {
+    let means = HostResources {
         boots: boots.clone(),
-        ..Means::default()
+        ..HostResources::default()
     };
     cluster::fork(&compiled.plan, images, tape, means, from).expect("the cluster is possible")
 }
 
 /// The plan of a scenario.
-pub fn compiled(text: &str) -> Compiled {
+pub fn compiled(text: &str) -> CompiledPlan {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../guests");
-    let mut loaded = load_text(text, Language::Kdl, "fault.kdl", &folder);
+    let mut loaded = load_text(text, ScenarioSyntax::Kdl, "fault.kdl", &folder);
     let files = HostFiles {
         kernels: BTreeMap::new(),
         presence_only: false,
     };
     let mut plans = compile_all(&mut loaded, &files);
     let diags = std::mem::take(&mut loaded.diags).into_sorted();
-    let problems = render(&loaded.sources, &diags, Rendering::Json);
+    let problems = render(&loaded.sources, &diags, DiagFormat::Json);
     assert_eq!(plans.len(), 1, "{problems}");
     plans.remove(0)
 }
 
 /// What the nodes of a base boot, which does not depend on the faults.
-pub fn images(base: &str, compiled: &Compiled) -> Arc<Vec<NodeImage>> {
+pub fn images(base: &str, compiled: &CompiledPlan) -> Arc<Vec<NodeImage>> {
     static IMAGES: Mutex<BTreeMap<String, Arc<Vec<NodeImage>>>> = Mutex::new(BTreeMap::new());
     let mut all = IMAGES
         .lock()
         .unwrap_or_else(|poisoned| poisoned.into_inner());
     let images = all.entry(base.to_owned()).or_insert_with(|| {
-        let store = Store::open(Progress::Silent).expect("there is a cache");
+        let store = ArtifactStore::open(ArtifactProgress::Silent).expect("there is a cache");
         let images = node_images(&store, &compiled.plan, &compiled.origins);
         Arc::new(images.unwrap_or_else(|error| panic!("the images cannot be made: {error:?}")))
     });

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use chaosrun::artifact::node_image::NodeImage;
 use chaosrun::outcome::Verdict;
-use chaosrun::outcome::event::EventKind;
-use chaosrun::run::{End, Outcome};
+use chaosrun::outcome::event::RunEventKind;
+use chaosrun::run::{RunEndReason, RunOutcome};
 
 use crate::elf::{executable, out};
 use crate::pair::{MILLI, alone, compiled, run_on};
@@ -24,7 +24,7 @@ scenario "prompt" schema=1 {
 const SLEEP: [u8; 4] = [0xfb, 0xf4, 0xeb, 0xfd];
 
 /// Runs a node that shows these texts, each so many milliseconds after the one before.
-fn shown(ready: &str, texts: &[(u32, &str)]) -> Outcome {
+fn shown(ready: &str, texts: &[(u32, &str)]) -> RunOutcome {
     let mut code = Vec::new();
     for (wait_ms, text) in texts {
         // `mov ecx, n; loop .`, ten thousand times for a millisecond.
@@ -50,7 +50,10 @@ fn shown(ready: &str, texts: &[(u32, &str)]) -> Outcome {
 /// When it was ready, in tens of milliseconds, which is how long the node runs by itself at most.
 fn ready_at(pattern: &str, texts: &[(u32, &str)]) -> Option<u64> {
     let outcome = shown(&format!("ready console={pattern} within=\"3s\""), texts);
-    assert_eq!(outcome.end == End::Complete, outcome.ready_ns.is_some());
+    assert_eq!(
+        outcome.end == RunEndReason::Complete,
+        outcome.ready_ns.is_some()
+    );
     Some((outcome.ready_ns? - 1) / (10 * MILLI))
 }
 
@@ -92,11 +95,11 @@ fn a_trigger_acts_on_a_prompt_once_for_each_line() {
         faults { after console=\"/>/\" times=9 { pause \"n1\" for=\"1ms\" } }";
     let outcome = shown(ready, &texts);
     assert_eq!(outcome.faults.get("pause"), Some(&3));
-    let paused = |event: &&chaosrun::outcome::event::Event| {
-        let EventKind::Fault(record) = &event.kind else {
+    let paused = |event: &&chaosrun::outcome::event::RunEvent| {
+        let RunEventKind::Fault(record) = &event.kind else {
             return false;
         };
-        record.fault.begins()
+        record.fault.is_start()
     };
     let begun = outcome.events.iter().filter(paused);
     let times: Vec<u64> = begun.map(|event| event.vtime_ns / MILLI).collect();
@@ -158,7 +161,7 @@ fn a_line_ends_with_its_machine() {
         .events
         .iter()
         .filter_map(|event| match &event.kind {
-            EventKind::Console { line } => Some(line.as_str()),
+            RunEventKind::Console { line } => Some(line.as_str()),
             _ => None,
         })
         .collect();

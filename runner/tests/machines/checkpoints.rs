@@ -4,14 +4,14 @@
 
 use std::collections::BTreeSet;
 
-use chaosrun_vmm::disk::{Disk, DiskFault, DiskFaultKind};
-use chaosrun_vmm::engine::Covered;
+use chaosrun_vmm::disk::{DiskFault, DiskFaultKind, VirtualDisk};
+use chaosrun_vmm::engine::CoverageScope;
 use chaosrun_vmm::machine::{Interleaving, MachineEvent};
 use chaosrun_vmm::tape::{Stream, Tape};
 use chaosrun_vmm::time::VirtTime;
 use chaosrun_vmm::world::{
-    Boots, Chance, Checkpoint, Command, LinkFault, LinkFaultKind, NetworkConfig, UnpackError,
-    World, WorldConfig, WorldEvent, WorldEventKind,
+    BootCache, Chance, LinkFault, LinkFaultKind, NetworkConfig, SnapshotReadError, World,
+    WorldCommand, WorldConfig, WorldEvent, WorldEventKind, WorldSnapshot,
 };
 
 use super::guest::{MILLI, SECOND};
@@ -51,13 +51,13 @@ impl Setup {
             nodes: nodes.collect(),
             networks: vec![network],
             jobs: self.jobs,
-            boots: Boots::fresh(),
+            boots: BootCache::disabled(),
         }
     }
 }
 
 /// What is done at a moment, if anything.
-fn schedule(stream: &mut Stream) -> Vec<(u64, Option<Command>)> {
+fn schedule(stream: &mut Stream) -> Vec<(u64, Option<WorldCommand>)> {
     let link = LinkFault {
         network: 0,
         from: vec![0],
@@ -70,29 +70,29 @@ fn schedule(stream: &mut Stream) -> Vec<(u64, Option<Command>)> {
     });
     let (node, torn) = (2, Chance::ALWAYS);
     let planned = [
-        (300, Command::PowerLoss { node, torn }),
-        (600, Command::Start { node }),
-        (2000, Command::ArmLink { id: 1, fault: link }),
-        (2200, Command::Pause { node: 1 }),
-        (2400, Command::DisarmLink { id: 1 }),
+        (300, WorldCommand::PowerLoss { node, torn }),
+        (600, WorldCommand::Start { node }),
+        (2000, WorldCommand::ArmLink { id: 1, fault: link }),
+        (2200, WorldCommand::Pause { node: 1 }),
+        (2400, WorldCommand::DisarmLink { id: 1 }),
         (
             2500,
-            Command::ArmDisk {
+            WorldCommand::ArmDisk {
                 node: 0,
                 disk: 0,
                 id: 2,
                 fault: disk,
             },
         ),
-        (2600, Command::Resume { node: 1 }),
+        (2600, WorldCommand::Resume { node: 1 }),
         (
             2800,
-            Command::PowerLoss {
+            WorldCommand::PowerLoss {
                 node: 1,
                 torn: Chance::NEVER,
             },
         ),
-        (3000, Command::Start { node: 1 }),
+        (3000, WorldCommand::Start { node: 1 }),
     ];
     let mut moments: Vec<_> = planned
         .into_iter()
@@ -110,7 +110,7 @@ pub struct Shown {
     events: Vec<WorldEvent>,
 }
 
-pub fn pass(world: &mut World, (time, command): &(u64, Option<Command>)) -> Shown {
+pub fn pass(world: &mut World, (time, command): &(u64, Option<WorldCommand>)) -> Shown {
     while world.now().0 < *time {
         world.step(VirtTime(*time)).expect("the engines work");
     }
@@ -147,14 +147,14 @@ fn whole_lines(events: Vec<WorldEvent>) -> Vec<WorldEvent> {
 }
 
 /// A checkpoint as it is in a file.
-fn written(checkpoint: &Checkpoint) -> Vec<u8> {
+fn written(checkpoint: &WorldSnapshot) -> Vec<u8> {
     let mut bytes = Vec::new();
     checkpoint.write(&mut bytes).expect("there is room");
     bytes
 }
 
-fn read(bytes: &[u8], config: &WorldConfig) -> Result<Checkpoint, UnpackError> {
-    Checkpoint::read(&mut &bytes[..], config)
+fn read(bytes: &[u8], config: &WorldConfig) -> Result<WorldSnapshot, SnapshotReadError> {
+    WorldSnapshot::read(&mut &bytes[..], config)
 }
 
 /// Runs a schedule once without stopping, and once with many jumps to where it was before.
@@ -178,7 +178,7 @@ fn round_trip(setup: Setup, stream: &mut Stream) {
     );
 
     let mut world = World::new(setup.config()).unwrap();
-    let mut kept: Vec<(usize, Checkpoint)> = Vec::new();
+    let mut kept: Vec<(usize, WorldSnapshot)> = Vec::new();
     let (mut at, mut jumps) = (0, 0);
     while at < schedule.len() {
         assert!(
@@ -195,7 +195,7 @@ fn round_trip(setup: Setup, stream: &mut Stream) {
             if moment < next {
                 world.step(VirtTime(moment)).unwrap();
             }
-            let checkpoint = world.checkpoint().unwrap();
+            let checkpoint = world.snapshot().unwrap();
             kept.push(match stream.below(4) {
                 0 => (at, read(&written(&checkpoint), &setup.config()).unwrap()),
                 _ => (at, checkpoint),
@@ -267,8 +267,8 @@ fn forks_on_several_threads_share_what_they_have_and_disturb_nobody() {
     };
     let mut parent = World::new(setup.config()).unwrap();
     pass(&mut parent, &(2 * SECOND, None));
-    let checkpoint = parent.checkpoint().unwrap();
-    let moments: Vec<(u64, Option<Command>)> = (1..8)
+    let checkpoint = parent.snapshot().unwrap();
+    let moments: Vec<(u64, Option<WorldCommand>)> = (1..8)
         .map(|number| (2 * SECOND + number * 70 * MILLI, None))
         .collect();
     let go_on = |world: &mut World| -> Vec<Shown> {
@@ -310,7 +310,7 @@ fn a_checkpoint_from_a_file_is_of_the_same_cluster_or_refused() {
     };
     let mut world = World::new(setup.config()).unwrap();
     pass(&mut world, &(SECOND, None));
-    let bytes = written(&world.checkpoint().unwrap());
+    let bytes = written(&world.snapshot().unwrap());
     assert!(read(&bytes, &setup.config()).is_ok());
     let others: [fn(&mut WorldConfig); 5] = [
         |config| drop(config.nodes.pop()),
@@ -318,14 +318,14 @@ fn a_checkpoint_from_a_file_is_of_the_same_cluster_or_refused() {
         // What the processor remembers of page tables leads beyond the end of this RAM.
         |config| config.nodes[1].memory = 2 << 20,
         |config| config.nodes[1].disks.clear(),
-        |config| config.nodes[2].disks = vec![Disk::blank("data", 2 << 20).unwrap()],
+        |config| config.nodes[2].disks = vec![VirtualDisk::blank("data", 2 << 20).unwrap()],
     ];
     for (number, change) in others.into_iter().enumerate() {
         let mut config = setup.config();
         change(&mut config);
         let refused = read(&bytes, &config).map(|_| "it was taken");
         assert!(
-            matches!(refused, Err(UnpackError::Other(_))),
+            matches!(refused, Err(SnapshotReadError::Other(_))),
             "{number}: {refused:?}"
         );
     }
@@ -339,12 +339,12 @@ fn a_checkpoint_from_a_file_is_of_the_same_cluster_or_refused() {
 
 #[test]
 fn coverage_follows_from_what_is_executed_and_changes_nothing() {
-    let (programs, all) = (ways(Covered::Programs), ways(Covered::Kernel));
+    let (programs, all) = (ways(CoverageScope::Programs), ways(CoverageScope::Kernel));
     assert!(all > 2 * programs, "{programs} and {all}");
 }
 
 /// How many ways are gone in a while, which are the same however that is done.
-fn ways(covered: Covered) -> usize {
+fn ways(covered: CoverageScope) -> usize {
     let setup = Setup {
         vcpus: [1, 2, 1],
         interleaving: Interleaving::default(),
@@ -364,7 +364,7 @@ fn ways(covered: Covered) -> usize {
         let mut world = World::new(config(setup, coverage)).unwrap();
         pass(&mut world, &until);
         let before = world.take_coverage();
-        let checkpoint = world.checkpoint().unwrap();
+        let checkpoint = world.snapshot().unwrap();
         // Each branch of a search begins so.
         world.restore(&checkpoint).unwrap();
         let shown = pass(&mut world, &then);
@@ -376,7 +376,7 @@ fn ways(covered: Covered) -> usize {
     assert!(ways.iter().any(|gone| gone.times > 1));
     assert!(ways != before, "a moment has its own");
     // Neither whether it is noted makes a difference, nor what is compiled, nor on how many threads.
-    let (mut without, _, nothing, same) = run(setup, Covered::Nothing);
+    let (mut without, _, nothing, same) = run(setup, CoverageScope::Nothing);
     assert!(shown == same && nothing.is_empty() && without.take_coverage().is_empty());
     for (compile_after, jobs) in [(0, 1), (1, 2)] {
         let other = Setup {

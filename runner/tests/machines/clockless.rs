@@ -1,6 +1,6 @@
 //! The kernel `tiny-kvm`, which never reads the time stamp counter.
 
-use chaosrun_vmm::machine::Stop;
+use chaosrun_vmm::machine::MachineStop;
 
 use super::guest::{SECOND, Setup, busybox_root, kernel, pack, tiny};
 
@@ -11,7 +11,12 @@ fn tiny_kvm_never_reads_the_time_stamp_counter_and_keeps_time_all_the_same() {
                    head -c 4 /dev/urandom | wc -c; date +%s; sleep 2; date +%s; cat /proc/uptime";
     let initrd = pack(&busybox_root(command));
     let clockless = Setup::new(&kernel("tiny-kvm"), &initrd).boot();
-    assert_eq!(clockless.stop, Stop::PowerOff, "{}", clockless.console);
+    assert_eq!(
+        clockless.stop,
+        MachineStop::PowerOff,
+        "{}",
+        clockless.console
+    );
     let lines: Vec<&str> = clockless.output().lines().collect();
     let [source, random, before, after, uptime] = lines[..] else {
         panic!("{}", clockless.console);

@@ -1,8 +1,8 @@
 //! Linux's own drivers with the virtio devices, and faults of disks as programs see them.
 
-use chaosrun_vmm::disk::{Base, Disk, DiskConfig, DiskFault, DiskFaultKind, LATENCY};
+use chaosrun_vmm::disk::{DiskBase, DiskConfig, DiskFault, DiskFaultKind, LATENCY, VirtualDisk};
 use chaosrun_vmm::machine::{
-    Input, Machine, MachineConfig, MachineEvent, OutputKind, StateHash, Stop,
+    Machine, MachineConfig, MachineEvent, MachineInput, MachineOutputKind, MachineStop, StateHash,
 };
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::time::VirtTime;
@@ -21,14 +21,14 @@ struct Run {
     control: String,
     frames: usize,
     hashes: Vec<StateHash>,
-    disks: Vec<Disk>,
+    disks: Vec<VirtualDisk>,
 }
 
 /// A machine with all devices that runs `command` until it switches itself off.
 struct Bench<'a> {
     kernel: &'a [u8],
     command: &'a str,
-    disks: Vec<Disk>,
+    disks: Vec<VirtualDisk>,
     /// Faults of the first disk, armed when the guest says "arm" on its control console.
     faults: Vec<DiskFault>,
     vcpus: u32,
@@ -41,7 +41,7 @@ impl<'a> Bench<'a> {
         Self {
             kernel: tiny(),
             command,
-            disks: vec![Disk::blank("data", 8 << 20).unwrap()],
+            disks: vec![VirtualDisk::blank("data", 8 << 20).unwrap()],
             faults: Vec::new(),
             vcpus: 1,
             step: u64::MAX,
@@ -76,15 +76,15 @@ impl<'a> Bench<'a> {
             let next = (now / MILLI + 1) * MILLI;
             let until = next.min(now.saturating_add(self.step));
             let stop = machine.run_until(VirtTime(until)).unwrap();
-            if machine.now().0 < next && stop == Stop::Reached {
+            if machine.now().0 < next && stop == MachineStop::Reached {
                 continue;
             }
             self.exchange(&mut machine, &mut run);
-            if machine.now().0.is_multiple_of(100 * MILLI) || stop != Stop::Reached {
+            if machine.now().0.is_multiple_of(100 * MILLI) || stop != MachineStop::Reached {
                 run.hashes.push(machine.state_hash().unwrap());
             }
-            if stop != Stop::Reached || machine.now().0 > 200 * SECOND {
-                assert_eq!(stop, Stop::PowerOff, "console:\n{}", run.console);
+            if stop != MachineStop::Reached || machine.now().0 > 200 * SECOND {
+                assert_eq!(stop, MachineStop::PowerOff, "console:\n{}", run.console);
                 run.disks = machine.into_disks();
                 return run;
             }
@@ -95,12 +95,16 @@ impl<'a> Bench<'a> {
     fn exchange(&self, machine: &mut Machine, run: &mut Run) {
         for output in machine.take_outputs() {
             match output.kind {
-                OutputKind::Event(MachineEvent::Console(bytes)) => run.console += &text(&bytes),
-                OutputKind::Event(MachineEvent::Control(bytes)) => run.control += &text(&bytes),
-                OutputKind::Frame { nic, bytes } => {
+                MachineOutputKind::Event(MachineEvent::Console(bytes)) => {
+                    run.console += &text(&bytes)
+                }
+                MachineOutputKind::Event(MachineEvent::Control(bytes)) => {
+                    run.control += &text(&bytes)
+                }
+                MachineOutputKind::Frame { nic, bytes } => {
                     run.frames += 1;
                     if let Some(bytes) = arp_reply(&bytes) {
-                        machine.input(Input::Frame { nic, bytes });
+                        machine.input(MachineInput::Frame { nic, bytes });
                     }
                 }
                 other => panic!("{other:?}"),
@@ -115,7 +119,9 @@ impl<'a> Bench<'a> {
                     disk.arm(id, *fault);
                 }
             }
-            machine.input(Input::Control(format!("{line} heard\n").into_bytes()));
+            machine.input(MachineInput::Control(
+                format!("{line} heard\n").into_bytes(),
+            ));
         }
     }
 }
@@ -233,7 +239,7 @@ fn unflushed_data_are_gone_after_a_power_loss_and_flushed_ones_are_not() {
         for sector in 0 8
         do dd if=/dev/vda bs=512 skip=$sector count=1 2>/dev/null | tr -d '\\0'; echo
         done";
-    let seen = |disk: Disk| {
+    let seen = |disk: VirtualDisk| {
         let bench = Bench {
             disks: vec![disk],
             ..Bench::new(read)
@@ -344,10 +350,10 @@ fn flush_that_is_lost_loses_what_a_program_had_synced() {
 fn images_are_shared_read_only_disks_refuse_writes_and_writethrough_needs_no_flush() {
     let image: Vec<u8> = b"image ".iter().copied().cycle().take(1 << 20).collect();
     let disk = |serial: &str, read_only, writeback| {
-        Disk::new(DiskConfig {
+        VirtualDisk::new(DiskConfig {
             serial: serial.to_owned(),
             size: 2 << 20,
-            base: Base::from_bytes(image.clone()),
+            base: DiskBase::from_bytes(image.clone()),
             read_only,
             writeback,
             latency: LATENCY,

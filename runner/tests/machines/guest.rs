@@ -3,9 +3,9 @@
 use std::sync::OnceLock;
 
 use chaosrun::artifact::initrd::{Compression, Initrd};
-use chaosrun::artifact::{Progress, Store};
+use chaosrun::artifact::{ArtifactProgress, ArtifactStore};
 use chaosrun_vmm::engine::EngineOptions;
-use chaosrun_vmm::machine::{Interleaving, Machine, MachineConfig, StateHash, Stop};
+use chaosrun_vmm::machine::{Interleaving, Machine, MachineConfig, MachineStop, StateHash};
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::time::VirtTime;
 
@@ -32,7 +32,7 @@ pub fn tiny() -> &'static [u8] {
 
 /// A kernel of the artifact store.
 pub fn kernel(name: &str) -> Vec<u8> {
-    let store = Store::open(Progress::Silent).expect("there is a cache");
+    let store = ArtifactStore::open(ArtifactProgress::Silent).expect("there is a cache");
     store
         .kernel(name)
         .and_then(|kernel| kernel.read())
@@ -109,10 +109,10 @@ impl<'a> Setup<'a> {
                 .run_until(VirtTime(until))
                 .expect("the engine works");
             console.extend(machine.take_console());
-            if machine.now().0 >= next_hash || stop != Stop::Reached {
+            if machine.now().0 >= next_hash || stop != MachineStop::Reached {
                 hashes.push(machine.state_hash().expect("the engine works"));
             }
-            if stop != Stop::Reached || machine.now().0 >= self.limit {
+            if stop != MachineStop::Reached || machine.now().0 >= self.limit {
                 break stop;
             }
         };
@@ -131,7 +131,7 @@ impl<'a> Setup<'a> {
 /// What a machine did.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outcome {
-    pub stop: Stop,
+    pub stop: MachineStop,
     /// All of the console's output, with plain line ends.
     pub console: String,
     pub now: VirtTime,
@@ -152,7 +152,7 @@ impl Outcome {
     /// well, and the machine has to have been switched off.
     pub fn output(&self) -> &str {
         let Self { stop, console, .. } = self;
-        assert_eq!(*stop, Stop::PowerOff, "console:\n{console}");
+        assert_eq!(*stop, MachineStop::PowerOff, "console:\n{console}");
         let (_, rest) = console
             .split_once(BEGIN)
             .unwrap_or_else(|| panic!("the program did not start; console:\n{console}"));
@@ -198,7 +198,7 @@ pub fn busybox_root(command: &str) -> Initrd {
             initrd.add(
                 directory,
                 0o755,
-                chaosrun::artifact::initrd::Node::Directory,
+                chaosrun::artifact::initrd::FsNode::Directory,
             )?;
         }
         initrd.file(

@@ -1,6 +1,6 @@
 //! How machines wait and how they end.
 
-use chaosrun_vmm::machine::Stop;
+use chaosrun_vmm::machine::MachineStop;
 
 use super::guest::{MILLI, Outcome, SECOND, Setup, busybox_root, debian, pack, tiny};
 
@@ -47,14 +47,19 @@ fn sixty_virtual_seconds_of_sleep_pass_with_few_instructions() {
 fn both_kernels_restart_the_machine() {
     for (name, kernel) in [("tiny", tiny()), ("debian", debian())] {
         let outcome = run(kernel, 1, "reboot -f");
-        assert_eq!(outcome.stop, Stop::Reset, "{name}: {}", outcome.console);
+        assert_eq!(
+            outcome.stop,
+            MachineStop::Reset,
+            "{name}: {}",
+            outcome.console
+        );
     }
 }
 
 #[test]
 fn kernel_panic_restarts_the_machine() {
     let outcome = run(tiny(), 2, "exec false");
-    assert_eq!(outcome.stop, Stop::Reset, "{}", outcome.console);
+    assert_eq!(outcome.stop, MachineStop::Reset, "{}", outcome.console);
     assert!(
         outcome.console.contains("Kernel panic - not syncing"),
         "{}",

@@ -5,9 +5,9 @@ use std::path::Path;
 
 use chaosrun::artifact::HostFiles;
 use chaosrun::artifact::node_image::{NodeImage, node_images};
-use chaosrun::artifact::{Progress, Store};
+use chaosrun::artifact::{ArtifactProgress, ArtifactStore};
 use chaosrun::plan::compile_all;
-use chaosrun_vmm::machine::{Machine, MachineConfig, Stop};
+use chaosrun_vmm::machine::{Machine, MachineConfig, MachineStop};
 use chaosrun_vmm::time::VirtTime;
 
 use super::guest::{MILLI, SECOND};
@@ -22,7 +22,7 @@ fn images(folder: &Path, body: &str) -> Vec<NodeImage> {
     let plans = compile_all(&mut loaded, &HostFiles::default());
     let messages = loaded.diags.into_sorted();
     assert_eq!(plans.len(), 1, "{messages:?}");
-    let store = Store::open(Progress::Silent).unwrap();
+    let store = ArtifactStore::open(ArtifactProgress::Silent).unwrap();
     node_images(&store, &plans[0].plan, &plans[0].origins).unwrap_or_else(|error| panic!("{error}"))
 }
 
@@ -44,7 +44,7 @@ fn console_until(image: &NodeImage, text: &str) -> String {
         if console.contains(text) {
             return console;
         }
-        assert_eq!(stop, Stop::Reached, "console:\n{console}");
+        assert_eq!(stop, MachineStop::Reached, "console:\n{console}");
     }
     panic!("no `{text}`; console:\n{console}");
 }

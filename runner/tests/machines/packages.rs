@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-use chaosrun::artifact::{Progress, Store};
+use chaosrun::artifact::{ArtifactProgress, ArtifactStore};
 
 /// What packages have that no test needs but every guest would have to unpack.
 const NOT_NEEDED: &[&str] = &[
@@ -77,13 +77,13 @@ pub fn python() -> (PathBuf, String) {
 
 /// Where tests keep what takes long to make.
 pub fn cache() -> PathBuf {
-    let store = Store::open(Progress::Silent).expect("there is a cache");
+    let store = ArtifactStore::open(ArtifactProgress::Silent).expect("there is a cache");
     store.root().join("test-software")
 }
 
 /// Debian's gdb, with the libraries that it comes with, so that it need not be installed.
 pub fn gdb() -> Command {
-    let store = Store::open(Progress::Silent).expect("there is a cache");
+    let store = ArtifactStore::open(ArtifactProgress::Silent).expect("there is a cache");
     let tree = chaosrun::artifact::packages::tree(&store, &["gdb-minimal".to_owned()]);
     let tree = tree.expect("Debian has gdb").path;
     let libraries = tree.join("usr/lib/x86_64-linux-gnu");

@@ -9,7 +9,8 @@ use chaosrun_vmm::disk::{DiskFault, DiskFaultKind};
 use chaosrun_vmm::machine::Interleaving;
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::{
-    Boots, Chance, Checkpoint, Command, LinkFault, LinkFaultKind, NetworkConfig, World, WorldConfig,
+    BootCache, Chance, LinkFault, LinkFaultKind, NetworkConfig, World, WorldCommand, WorldConfig,
+    WorldSnapshot,
 };
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -65,15 +66,15 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..14)
 }
 
-fn command(deed: Deed, node: usize, nodes: usize, id: u64) -> Command {
+fn command(deed: Deed, node: usize, nodes: usize, id: u64) -> WorldCommand {
     match deed {
-        Deed::Pause => Command::Pause { node },
-        Deed::Resume => Command::Resume { node },
-        Deed::PowerLoss => Command::PowerLoss {
+        Deed::Pause => WorldCommand::Pause { node },
+        Deed::Resume => WorldCommand::Resume { node },
+        Deed::PowerLoss => WorldCommand::PowerLoss {
             node,
             torn: Chance::ALWAYS,
         },
-        Deed::Start => Command::Start { node },
+        Deed::Start => WorldCommand::Start { node },
         Deed::Cut => {
             let (from, to) = (vec![node], vec![(node + 1) % nodes]);
             let fault = LinkFault {
@@ -82,14 +83,14 @@ fn command(deed: Deed, node: usize, nodes: usize, id: u64) -> Command {
                 to,
                 kind: LinkFaultKind::Down,
             };
-            Command::ArmLink { id, fault }
+            WorldCommand::ArmLink { id, fault }
         }
         Deed::SlowDisk => {
             let fault = DiskFault::always(DiskFaultKind::Slow {
                 min: MILLI,
                 max: 4 * MILLI,
             });
-            Command::ArmDisk {
+            WorldCommand::ArmDisk {
                 node,
                 disk: 0,
                 id,
@@ -123,13 +124,13 @@ fn config(count: usize, interprets: bool, tape: &Tape) -> WorldConfig {
         nodes: nodes.collect(),
         networks: vec![network],
         jobs: 1,
-        boots: Boots::fresh(),
+        boots: BootCache::disabled(),
     }
 }
 
 struct Cluster {
     nodes: usize,
-    booted: Checkpoint,
+    booted: WorldSnapshot,
     /// What goes through a round in one go.
     straight: World,
     /// What compiles, and what interprets.
@@ -141,7 +142,7 @@ impl Cluster {
         let config = |interprets| config(nodes, interprets, &Tape::new(0));
         let mut straight = World::new(config(false)).unwrap();
         pass(&mut straight, &(SECOND, None));
-        let (booted, before) = (straight.checkpoint().unwrap(), straight.counters());
+        let (booted, before) = (straight.snapshot().unwrap(), straight.counters());
         pass(&mut straight, &(SECOND + 20 * MILLI, None));
         let after = straight.counters();
         let mut both = before.nodes.iter().zip(&after.nodes);
@@ -191,7 +192,7 @@ impl Cluster {
                 "step {at}"
             );
             at += 1;
-            kept.push((at, self.jumpers[which].checkpoint()?));
+            kept.push((at, self.jumpers[which].snapshot()?));
             if let Some((heir, back)) = jumps[at - 1].take() {
                 let (to, checkpoint) = back.get(&kept);
                 at = *to;

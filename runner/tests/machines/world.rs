@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use chaosrun_vmm::disk::Disk;
+use chaosrun_vmm::disk::VirtualDisk;
 use chaosrun_vmm::machine::{MachineEvent, StateHash};
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::time::VirtTime;
 use chaosrun_vmm::world::{
-    Boots, Command, LinkFault, LinkFaultKind, NetworkConfig, NicConfig, NodeConfig, World,
+    BootCache, LinkFault, LinkFaultKind, NetworkConfig, NicConfig, NodeConfig, World, WorldCommand,
     WorldConfig, WorldEventKind,
 };
 
@@ -31,7 +31,7 @@ pub fn node(index: usize, command: &str) -> NodeConfig {
         initrd: Some(initrd.into()),
         cmdline: QUIET.to_owned(),
         memory: 64 << 20,
-        disks: vec![Disk::blank("data", 1 << 20).unwrap()],
+        disks: vec![VirtualDisk::blank("data", 1 << 20).unwrap()],
         nics: vec![NicConfig {
             network: 0,
             mac: [0x52, 0x54, 0, 0, 0, index as u8 + 1],
@@ -52,7 +52,7 @@ impl Cluster {
             tape: Tape::new(1),
             nodes,
             networks: vec![network],
-            boots: Boots::fresh(),
+            boots: BootCache::disabled(),
             jobs,
         };
         Self {
@@ -97,7 +97,7 @@ impl Cluster {
         self.world.now().0
     }
 
-    fn command(&mut self, command: Command) {
+    fn command(&mut self, command: WorldCommand) {
         self.world.command(command).expect("it can be done");
     }
 }
@@ -187,9 +187,9 @@ fn a_guest_notices_a_partition_and_its_end() {
         to: vec![0],
         kind: LinkFaultKind::Down,
     };
-    cluster.command(Command::ArmLink { id: 1, fault });
+    cluster.command(WorldCommand::ArmLink { id: 1, fault });
     cluster.run_to(begin + 2 * SECOND);
-    cluster.command(Command::DisarmLink { id: 1 });
+    cluster.command(WorldCommand::DisarmLink { id: 1 });
     cluster.run_until_shown(0, "packets received");
     let received = round_trips(&cluster.consoles[0]).len();
     // A second of them is lost.
@@ -211,10 +211,10 @@ fn a_node_that_is_killed_comes_back_with_what_it_had_synced() {
         cluster.run_until_shown(0, "synced");
         let console = std::mem::take(&mut cluster.consoles[0]);
         assert!(console.contains(before), "{before}:\n{console}");
-        cluster.command(Command::Kill { node: 0 });
+        cluster.command(WorldCommand::Kill { node: 0 });
         let now = cluster.world.now().0;
         cluster.run_to(now + 100 * MILLI);
-        cluster.command(Command::Start { node: 0 });
+        cluster.command(WorldCommand::Start { node: 0 });
     }
 }
 
@@ -241,10 +241,10 @@ fn pause_and_drift_are_seen_on_the_clocks_of_a_guest() {
     let first = clocks(&mut cluster);
 
     // A pause of five seconds passes on both clocks, and nothing is done in it.
-    cluster.command(Command::Pause { node: 0 });
+    cluster.command(WorldCommand::Pause { node: 0 });
     cluster.run_to(begin + 6 * SECOND);
     assert_eq!(cluster.consoles[0], "");
-    cluster.command(Command::Resume { node: 0 });
+    cluster.command(WorldCommand::Resume { node: 0 });
     cluster.run_to(begin + 6 * SECOND + 300 * MILLI);
     let paused = clocks(&mut cluster);
     let passed = paused.0 - first.0;
@@ -256,7 +256,7 @@ fn pause_and_drift_are_seen_on_the_clocks_of_a_guest() {
 
     // Ten seconds of the world are twelve of a node that runs a fifth too fast.
     let ppb = 200_000_000;
-    cluster.command(Command::Drift { node: 0, ppb });
+    cluster.command(WorldCommand::Drift { node: 0, ppb });
     cluster.run_to(begin + 16 * SECOND + 300 * MILLI);
     let drifted = clocks(&mut cluster);
     let passed = drifted.0 - paused.0;
@@ -267,7 +267,7 @@ fn pause_and_drift_are_seen_on_the_clocks_of_a_guest() {
     );
 
     // And without drift they are ten again.
-    cluster.command(Command::Drift { node: 0, ppb: 0 });
+    cluster.command(WorldCommand::Drift { node: 0, ppb: 0 });
     cluster.run_to(begin + 26 * SECOND + 300 * MILLI);
     let passed = clocks(&mut cluster).0 - drifted.0;
     assert!(passed.abs_diff(10 * SECOND) < 300 * MILLI, "{passed}");
@@ -286,7 +286,7 @@ fn a_throttled_guest_does_less_in_the_same_time() {
     cluster.consoles[0].clear();
     cluster.run_to(begin + SECOND / 2);
     let full = counted(&mut cluster);
-    let throttle = |num, den| Command::Throttle { node: 0, num, den };
+    let throttle = |num, den| WorldCommand::Throttle { node: 0, num, den };
     cluster.command(throttle(1, 10));
     cluster.run_to(begin + SECOND);
     let slow = counted(&mut cluster);

@@ -13,8 +13,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use chaosrun::artifact::guest::{self, Crate};
-use chaosrun::artifact::{Progress, Store};
+use chaosrun::artifact::guest::{self, GuestCrate};
+use chaosrun::artifact::{ArtifactProgress, ArtifactStore};
 
 /// The folder of the project.
 const PROJECT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
@@ -51,9 +51,9 @@ impl World {
 
     /// What the project's check is made of, as this machine has built it.
     fn packages(&self) {
-        let store = Store::open(Progress::Silent).expect("there is a cache");
+        let store = ArtifactStore::open(ArtifactProgress::Silent).expect("there is a cache");
         let [net, demo] = ["net", "demo"].map(|name| {
-            let wanted = Crate {
+            let wanted = GuestCrate {
                 folder: Path::new(PROJECT).join("guests").join(name),
                 source: None,
                 bin: format!("chaosrun-{name}"),

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
 
-use chaosrun::outcome::event::{Event, EventKind};
+use chaosrun::outcome::event::{RunEvent, RunEventKind};
 use chaosrun::outcome::finding::Finding;
-use chaosrun::outcome::model::{Document, Property};
+use chaosrun::outcome::model::{PropertyResult, ReportDocument};
 use chaosrun::report::events::EventWriter;
 use chaosrun::report::html;
 use serde_json::json;
@@ -159,7 +159,7 @@ const HOSTILE: &str = "</script><script>window.hurt = 1</script>\
 #[ignore = "needs Chromium"]
 fn a_report_of_a_hundred_thousand_hostile_events_and_fifty_findings_is_usable() {
     let text = fs::read(report().join("report.json")).unwrap();
-    let document: Document = serde_json::from_slice(&text).unwrap();
+    let document: ReportDocument = serde_json::from_slice(&text).unwrap();
     let mut reports = document.reports.into_iter();
     let mut one = reports.find(|one| !one.findings.is_empty()).unwrap();
     let finding = one.findings[0].clone();
@@ -171,7 +171,7 @@ fn a_report_of_a_hundred_thousand_hostile_events_and_fifty_findings_is_usable() 
     let name = |number: usize| format!("{number} {HOSTILE}");
     one.properties
         .retain(|property| property.name != finding.property);
-    one.properties.extend((1..=50).map(|number| Property {
+    one.properties.extend((1..=50).map(|number| PropertyResult {
         name: name(number),
         reason: HOSTILE.to_owned(),
         ..failed.clone()
@@ -189,7 +189,12 @@ fn a_report_of_a_hundred_thousand_hostile_events_and_fifty_findings_is_usable() 
     for seq in 0..100_000_u64 {
         let line = format!("{HOSTILE} {}", seq.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let node = ["n1", "n2", "n3"][seq as usize % 3];
-        let event = Event::new(seq, seq * 45_000, Some(node), EventKind::Console { line });
+        let event = RunEvent::new(
+            seq,
+            seq * 45_000,
+            Some(node),
+            RunEventKind::Console { line },
+        );
         events.write(&event).unwrap();
     }
     events.finish().unwrap();
@@ -197,7 +202,7 @@ fn a_report_of_a_hundred_thousand_hostile_events_and_fifty_findings_is_usable() 
         .retain(|file| file.content_type == "application/jsonl");
     one.attachments[0].path = "events.jsonl".to_owned();
     let path = place.path().join("report.html");
-    let document = Document::new("0.1.0", vec![one]);
+    let document = ReportDocument::new("0.1.0", vec![one]);
     html::write(&document, place.path(), fs::File::create(&path).unwrap()).unwrap();
     assert!(fs::metadata(&path).unwrap().len() <= 5_000_000);
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use chaosrun::explore::saved::Saved;
+use chaosrun::explore::checkpoint::SearchCheckpoint;
 use serde_json::Value;
 
 use crate::program::{
@@ -530,7 +530,7 @@ fn neither_workers_nor_pauses_nor_a_kill_make_a_difference_to_a_search() {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    while !Saved::read(&place.path("killed")).is_ok_and(|saved| saved.search.is_some()) {
+    while !SearchCheckpoint::read(&place.path("killed")).is_ok_and(|saved| saved.search.is_some()) {
         assert_eq!(child.try_wait().unwrap(), None, "it has ended by itself");
         std::thread::sleep(Duration::from_millis(50));
     }
@@ -558,7 +558,7 @@ fn a_search_that_had_no_time_for_a_branch_does_not_pass_and_leaves_no_older_one(
         .exits(INCONCLUSIVE)
         .error("chaosrun::explore::no_branch");
     assert!(why.contains("wall-limit"), "{why}");
-    let saved = Saved::read(&place.path("out")).unwrap();
+    let saved = SearchCheckpoint::read(&place.path("out")).unwrap();
     assert!(saved.search.is_none(), "the older one is gone");
     // It is as if it had been killed before its nodes were ready.
     let ran = place.ran(&mut chaosrun(

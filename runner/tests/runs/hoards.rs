@@ -6,7 +6,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use chaosrun::explore::saved::Saved;
+use chaosrun::explore::checkpoint::SearchCheckpoint;
 
 use crate::exploring::chaosrun;
 use crate::independence::scenario;
@@ -185,7 +185,12 @@ fn a_search_without_time_ends_alike_whether_its_cluster_was_kept_or_not() {
         place
             .ran(with_cache(&place, &mut command))
             .exits(INCONCLUSIVE);
-        assert!(Saved::read(&place.path("out")).unwrap().search.is_none());
+        assert!(
+            SearchCheckpoint::read(&place.path("out"))
+                .unwrap()
+                .search
+                .is_none()
+        );
     };
     ends_at_once();
     // The scenario's own run was reported instead, and has left it.

@@ -6,7 +6,7 @@ mod table;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use chaosrun::recording::{self, Link};
+use chaosrun::recording::{self, HashChainLink};
 use chaosrun_vmm::machine::StateHash;
 use chaosrun_vmm::time::VirtTime;
 
@@ -29,18 +29,18 @@ fn capped<S: AsRef<std::ffi::OsStr>>(place: &Place, limit: &str, args: &[S]) -> 
 fn a_replay_is_compared_with_a_recording_of_a_million_state_hashes() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released/678e370/plain.crr");
     let mut recording = recording::read(&path).expect("the recording opens");
-    let link = |time_ns| Link {
+    let link = |time_ns| HashChainLink {
         time_ns,
         chain: time_ns.into(),
     };
     recording.chain = (0..1_000_000).map(link).collect();
-    let hash = |link: &Link| StateHash {
+    let hash = |link: &HashChainLink| StateHash {
         time: VirtTime(link.time_ns),
         chain: link.chain,
         components: Vec::new(),
     };
     let mut chain: Vec<StateHash> = recording.chain.iter().map(hash).collect();
-    assert_eq!(recording.follows(&chain), Ok(1_000_000));
+    assert_eq!(recording.matching_prefix(&chain), Ok(1_000_000));
     chain[999_000].chain ^= 1;
-    assert_eq!(recording.follows(&chain), Err(999_000));
+    assert_eq!(recording.matching_prefix(&chain), Err(999_000));
 }

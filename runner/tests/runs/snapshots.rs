@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use chaosrun_vmm::sealed::Kind;
+use chaosrun_vmm::envelope::EnvelopeFormat;
 
 use crate::independence::scenario;
 use crate::program::{HOST_CANNOT, PASSED, Place};
@@ -16,7 +16,7 @@ const USAGE: Option<i32> = Some(2);
 const NONDETERMINISM: Option<i32> = Some(6);
 
 /// What files of snapshots have in front.
-const KIND: Kind = Kind {
+const KIND: EnvelopeFormat = EnvelopeFormat {
     magic: *b"CRSNAP\r\n",
     version: 4,
 };
@@ -184,7 +184,7 @@ fn from(folder: &Path, snapshot: &str) -> Command {
 
 /// The snapshot as another build of chaosrun would have written it.
 fn of_another_build(file: &[u8], edits: &[(&str, &str)]) -> Vec<u8> {
-    let content = KIND.open(file).unwrap();
+    let content = KIND.decode(file).unwrap();
     let (length, rest) = content.split_first_chunk().unwrap();
     let (text, kept) = rest.split_at(u64::from_le_bytes(*length) as usize);
     let text = String::from_utf8(zstd::decode_all(text).unwrap()).unwrap();
@@ -194,7 +194,7 @@ fn of_another_build(file: &[u8], edits: &[(&str, &str)]) -> Vec<u8> {
     let text = (edits.iter()).fold(text, |text, (from, to)| text.replace(from, to));
     let text = zstd::encode_all(text.as_bytes(), 1).unwrap();
     let length = (text.len() as u64).to_le_bytes();
-    KIND.seal(&[&length, &text[..], kept].concat())
+    KIND.encode(&[&length, &text[..], kept].concat())
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
-use chaosrun::explore::saved::Saved;
+use chaosrun::explore::checkpoint::SearchCheckpoint;
 use chaosrun::recording::{self, Recording};
 
 use crate::exploring::forgetful;
@@ -104,7 +104,7 @@ fn a_search_without_its_start_runs_no_build_command() {
         place.path("marker").display()
     );
     fs::write(place.path("test.kdl"), scenario).unwrap();
-    let mut saved = Saved::read(&place.path("out")).unwrap();
+    let mut saved = SearchCheckpoint::read(&place.path("out")).unwrap();
     saved.plan = chaosrun(&place, &["plan", "--hash", "test.kdl"])
         .stdout
         .trim()

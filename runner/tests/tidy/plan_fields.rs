@@ -245,7 +245,7 @@ mod tests {
         let sources = Sources::sample(&[
             ("runner/language/src/plan/model.rs", plan),
             (
-                "runner/language/src/plan/human.rs",
+                "runner/language/src/plan/summary.rs",
                 "fn a() { plan.parts.count }",
             ),
             ("runner/src/a.rs", reader),

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 /// In JSON it is `{"num":1,"den":2}`, in postcard the two numbers. Reading refuses a fraction that is no
 /// probability.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Fraction")]
+#[serde(try_from = "RawChance")]
 pub struct Chance {
     num: u64,
     den: u64,
@@ -83,17 +83,17 @@ impl Default for Chance {
 #[derive(Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Ratio"))]
-struct Fraction {
+struct RawChance {
     /// Above the line.
     num: u64,
     /// Below the line; never 0.
     den: u64,
 }
 
-impl TryFrom<Fraction> for Chance {
+impl TryFrom<RawChance> for Chance {
     type Error = &'static str;
 
-    fn try_from(fraction: Fraction) -> Result<Self, Self::Error> {
+    fn try_from(fraction: RawChance) -> Result<Self, Self::Error> {
         Self::checked(fraction.num, fraction.den).ok_or("a probability is from 0 to 1")
     }
 }
@@ -101,11 +101,11 @@ impl TryFrom<Fraction> for Chance {
 #[cfg(feature = "schema")]
 impl schemars::JsonSchema for Chance {
     fn schema_name() -> std::borrow::Cow<'static, str> {
-        Fraction::schema_name()
+        RawChance::schema_name()
     }
 
     fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
-        Fraction::json_schema(generator)
+        RawChance::json_schema(generator)
     }
 }
 
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_probability_is_refused() {
+    fn invalid_fractions_are_rejected() {
         assert_eq!(Chance::checked(0, 1), Some(Chance::NEVER));
         assert_eq!(Chance::checked(1, 1), Some(Chance::ALWAYS));
         assert_eq!(
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fraction_stays_as_it_is_in_every_form() {
+    fn serialization_does_not_reduce_the_fraction() {
         let chance = Chance::new(50, 100);
         assert_ne!(chance, Chance::new(1, 2));
         let json = serde_json::to_string(&chance).unwrap();

@@ -19,7 +19,7 @@ pub mod virtio;
 
 /// What a device's step does to the rest of the machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Effect {
+pub enum DeviceEffect {
     /// The level of an interrupt line into the IOAPIC and the PIC changed.
     Irq {
         /// Below 16 an ISA interrupt, which reaches the PIC's input of that number and the IOAPIC's
@@ -75,12 +75,12 @@ pub struct Ipi {
     /// Whether this is an INIT de-assert, which modern processors ignore.
     pub deassert: bool,
     /// Whom it is for.
-    pub destination: Destination,
+    pub destination: IpiDestination,
 }
 
 /// The destination of an interrupt message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Destination {
+pub enum IpiDestination {
     /// Physical or logical destination field, to be matched by each local APIC.
     Field {
         /// Whether the field is a logical destination.
@@ -97,4 +97,4 @@ pub enum Destination {
 }
 
 /// The next moment at which a device wants to be stepped, if any. The machine asks after each step.
-pub type Deadline = Option<VirtTime>;
+pub type DeviceDeadline = Option<VirtTime>;

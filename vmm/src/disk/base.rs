@@ -8,7 +8,7 @@ pub type SharedBytes = Arc<dyn AsRef<[u8]> + Send + Sync>;
 
 /// Bytes that are not in memory, such as those of a large file, of which only what is read is fetched.
 /// The same offset always gives the same bytes: they are part of what a run is a function of.
-pub trait Content: Send + Sync {
+pub trait DiskBacking: Send + Sync {
     /// How many there are.
     fn len(&self) -> u64;
 
@@ -31,17 +31,17 @@ pub trait Content: Send + Sync {
 
 /// The content that a disk starts with. It never changes; what is written lies over it.
 #[derive(Clone, Default)]
-pub enum Base {
+pub enum DiskBase {
     /// Zeros only.
     #[default]
     Blank,
     /// These bytes, then zeros up to the size of the disk.
     Bytes(SharedBytes),
     /// The same, fetched when it is read.
-    Content(Arc<dyn Content>),
+    Content(Arc<dyn DiskBacking>),
 }
 
-impl Base {
+impl DiskBase {
     /// A base of these bytes.
     pub fn from_bytes(bytes: impl AsRef<[u8]> + Send + Sync + 'static) -> Self {
         Self::Bytes(Arc::new(bytes))
@@ -85,7 +85,7 @@ impl Base {
     }
 }
 
-impl fmt::Debug for Base {
+impl fmt::Debug for DiskBase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Blank => f.write_str("Blank"),

@@ -101,25 +101,25 @@ pub struct DiskCounters {
 
 /// A fault and how often it can still strike.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Armed {
+struct ArmedDiskFault {
     fault: DiskFault,
     left: Option<u64>,
 }
 
 /// The faults that are armed, by their ids.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Faults {
-    armed: BTreeMap<u64, Armed>,
+pub(super) struct ArmedDiskFaults {
+    armed: BTreeMap<u64, ArmedDiskFault>,
 }
 
 /// The bytes that an operation touches.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Extent {
+pub(super) struct DiskExtent {
     pub offset: u64,
     pub len: u64,
 }
 
-impl Extent {
+impl DiskExtent {
     /// What a flush touches.
     pub const ALL: Self = Self {
         offset: 0,
@@ -127,10 +127,10 @@ impl Extent {
     };
 }
 
-impl Faults {
+impl ArmedDiskFaults {
     pub fn arm(&mut self, id: u64, fault: DiskFault) {
         let left = fault.times;
-        self.armed.insert(id, Armed { fault, left });
+        self.armed.insert(id, ArmedDiskFault { fault, left });
     }
 
     pub fn disarm(&mut self, id: u64) -> bool {
@@ -143,9 +143,9 @@ impl Faults {
 
     /// The first armed fault of a kind that `wanted` accepts and that strikes an operation on
     /// `extent`. Each candidate takes one decision from `stream`.
-    pub fn strike<T>(
+    pub fn trigger<T>(
         &mut self,
-        extent: Extent,
+        extent: DiskExtent,
         stream: &mut Stream,
         mut wanted: impl FnMut(DiskFaultKind) -> Option<T>,
     ) -> Option<T> {
@@ -162,7 +162,7 @@ impl Faults {
     }
 }
 
-fn touches(fault: &DiskFault, extent: Extent) -> bool {
+fn touches(fault: &DiskFault, extent: DiskExtent) -> bool {
     let end = fault
         .length
         .map_or(u64::MAX, |length| fault.offset.saturating_add(length));

@@ -1,14 +1,14 @@
 //! The model of a disk: copy-on-write pages over a shared base, a volatile write cache, and faults.
 //!
-//! A disk has no time of its own. Whoever drives it asks [`Disk::service_time`] when an operation
+//! A disk has no time of its own. Whoever drives it asks [`VirtualDisk::service_time`] when an operation
 //! starts and carries the operation out when that time has passed. What was written is in the cache
-//! until a flush; only what is durable survives [`Disk::power_loss`]. A disk without writeback has no
+//! until a flush; only what is durable survives [`VirtualDisk::power_loss`]. A disk without writeback has no
 //! cache. Sectors of 512 bytes are what a crash can't split.
 
 mod base;
 mod fault;
-mod packed;
 mod pages;
+mod serialized;
 #[cfg(test)]
 mod tests;
 
@@ -18,14 +18,14 @@ use chaosrun_chance::Chance;
 use serde::Serialize;
 use twox_hash::XxHash3_128;
 
-pub use base::{Base, Content, SharedBytes};
+pub use base::{DiskBacking, DiskBase, SharedBytes};
 pub use fault::{DiskCounters, DiskFault, DiskFaultKind};
-pub use packed::PackedDisk;
+pub use serialized::SerializedDisk;
 
 use crate::invariant::invariant;
 use crate::tape::{Stream, Tape};
-use fault::{Extent, Faults};
-use pages::{ALL_SECTORS, Bytes, Pages};
+use fault::{ArmedDiskFaults, DiskExtent};
+use pages::{ALL_SECTORS, DiskPageBytes, DiskPages};
 
 /// The size of a sector in bytes.
 pub const SECTOR: u64 = 512;
@@ -48,7 +48,7 @@ pub struct DiskConfig {
     /// The size in bytes, a multiple of 512.
     pub size: u64,
     /// The content that it starts with.
-    pub base: Base,
+    pub base: DiskBase,
     /// Whether writes are refused.
     pub read_only: bool,
     /// Whether writes wait in a volatile cache for a flush.
@@ -87,11 +87,11 @@ pub enum DiskError {
 /// An operation that failed, which the guest sees as an I/O error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the operation failed")]
-pub struct IoError;
+pub struct DiskIoError;
 
-/// A kind of operation, for [`Disk::service_time`].
+/// A kind of operation, for [`VirtualDisk::service_time`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Operation {
+pub enum DiskOperation {
     /// Reading.
     Read,
     /// Writing, discarding, writing zeros.
@@ -102,18 +102,18 @@ pub enum Operation {
 
 /// A disk. Copies share all pages that neither has written since.
 #[derive(Debug, Clone)]
-pub struct Disk {
+pub struct VirtualDisk {
     config: DiskConfig,
-    durable: Pages,
-    cache: Pages,
+    durable: DiskPages,
+    cache: DiskPages,
     /// Writes that the end of the machine interrupted.
-    under_way: Vec<(u64, Vec<u8>)>,
-    faults: Faults,
+    interrupted_writes: Vec<(u64, Vec<u8>)>,
+    faults: ArmedDiskFaults,
     stream: Stream,
     counters: DiskCounters,
 }
 
-impl Disk {
+impl VirtualDisk {
     /// A disk with the content of its base.
     ///
     /// # Errors
@@ -134,10 +134,10 @@ impl Disk {
         }
         Ok(Self {
             config,
-            durable: Pages::default(),
-            cache: Pages::default(),
-            under_way: Vec::new(),
-            faults: Faults::default(),
+            durable: DiskPages::default(),
+            cache: DiskPages::default(),
+            interrupted_writes: Vec::new(),
+            faults: ArmedDiskFaults::default(),
             stream: Tape::default().stream("disk/faults"),
             counters: DiskCounters::default(),
         })
@@ -151,7 +151,7 @@ impl Disk {
         Self::new(DiskConfig {
             serial: serial.to_owned(),
             size,
-            base: Base::Blank,
+            base: DiskBase::Blank,
             read_only: false,
             writeback: true,
             latency: LATENCY,
@@ -192,7 +192,7 @@ impl Disk {
     /// after the last one if the disk drew from a stream of this name before. What was under way in
     /// an earlier machine is forgotten.
     pub fn attach(&mut self, tape: &Tape, name: &str) {
-        self.under_way.clear();
+        self.interrupted_writes.clear();
         self.stream = if self.stream.state().name == name {
             tape.resume(self.stream.state())
         } else {
@@ -201,7 +201,7 @@ impl Disk {
     }
 
     /// Goes on with the decisions of `tape`, at the position at which it is.
-    pub fn decide_by(&mut self, tape: &Tape) {
+    pub fn set_tape(&mut self, tape: &Tape) {
         self.stream = tape.resume(self.stream.state());
     }
 
@@ -217,14 +217,14 @@ impl Disk {
 
     /// How long an operation that starts now takes, in nanoseconds: the disk's latency, a nanosecond
     /// for each byte, and what faults add.
-    pub fn service_time(&mut self, operation: Operation, offset: u64, len: u64) -> u64 {
+    pub fn service_time(&mut self, operation: DiskOperation, offset: u64, len: u64) -> u64 {
         let extent = match operation {
-            Operation::Flush => Extent::ALL,
-            Operation::Read | Operation::Write => Extent { offset, len },
+            DiskOperation::Flush => DiskExtent::ALL,
+            DiskOperation::Read | DiskOperation::Write => DiskExtent { offset, len },
         };
         let slow = self
             .faults
-            .strike(extent, &mut self.stream, |kind| match kind {
+            .trigger(extent, &mut self.stream, |kind| match kind {
                 DiskFaultKind::Slow { min, max } => Some((min, max)),
                 _ => None,
             });
@@ -238,12 +238,12 @@ impl Disk {
     ///
     /// # Errors
     /// If the range is not on the disk or a fault says so.
-    pub fn read(&mut self, offset: u64, into: &mut [u8]) -> Result<(), IoError> {
+    pub fn read(&mut self, offset: u64, into: &mut [u8]) -> Result<(), DiskIoError> {
         self.counters.reads += 1;
         let extent = self.extent(offset, into.len() as u64)?;
-        if self.strikes(extent, DiskFaultKind::ReadError) {
+        if self.triggers(extent, DiskFaultKind::ReadError) {
             self.counters.read_errors += 1;
-            return Err(IoError);
+            return Err(DiskIoError);
         }
         self.flip_bits(extent);
         self.peek(offset, into);
@@ -256,7 +256,7 @@ impl Disk {
     ///
     /// # Errors
     /// If the range is not on the disk, the disk is read-only, or a fault says so.
-    pub fn write(&mut self, offset: u64, bytes: &[u8], through: bool) -> Result<(), IoError> {
+    pub fn write(&mut self, offset: u64, bytes: &[u8], through: bool) -> Result<(), DiskIoError> {
         let offset = self.begin_write(offset, bytes.len() as u64)?;
         self.store(offset, bytes, through || !self.config.writeback);
         self.end_write(offset, bytes.len() as u64);
@@ -267,7 +267,7 @@ impl Disk {
     ///
     /// # Errors
     /// As for [`Self::write`].
-    pub fn zero(&mut self, offset: u64, len: u64, through: bool) -> Result<(), IoError> {
+    pub fn zero(&mut self, offset: u64, len: u64, through: bool) -> Result<(), DiskIoError> {
         let offset = self.begin_write(offset, len)?;
         let durable = through || !self.config.writeback;
         let (mut done, mut zeros_until) = (0, 0);
@@ -288,14 +288,14 @@ impl Disk {
     ///
     /// # Errors
     /// None so far: a flush that is lost reports success.
-    pub fn flush(&mut self) -> Result<(), IoError> {
+    pub fn flush(&mut self) -> Result<(), DiskIoError> {
         self.counters.flushes += 1;
-        if self.strikes(Extent::ALL, DiskFaultKind::LostFlush) {
+        if self.triggers(DiskExtent::ALL, DiskFaultKind::LostFlush) {
             self.counters.lost_flushes += 1;
             return Ok(());
         }
         let cache = self.cache.take();
-        cache.each(&mut |index, sectors, bytes| self.keep(index, sectors, bytes));
+        cache.for_each(&mut |index, sectors, bytes| self.persist_sectors(index, sectors, bytes));
         Ok(())
     }
 
@@ -308,12 +308,12 @@ impl Disk {
         if self.config.read_only || bytes.is_empty() {
             return;
         }
-        if self.strikes(extent, DiskFaultKind::Torn) {
-            let kept = kept_of_write(&bytes, &mut self.stream);
+        if self.triggers(extent, DiskFaultKind::Torn) {
+            let kept = torn_prefix(&bytes, &mut self.stream);
             self.counters.torn += 1;
             self.store(offset, kept, !self.config.writeback);
         } else {
-            self.under_way.push((offset, bytes));
+            self.interrupted_writes.push((offset, bytes));
         }
     }
 
@@ -322,28 +322,28 @@ impl Disk {
     /// [`DiskFaultKind::Torn`] fault adds to the share.
     pub fn power_loss(&mut self, torn: Chance, stream: &mut Stream) {
         let cache = self.cache.take();
-        cache.each(&mut |index, sectors, bytes| {
+        cache.for_each(&mut |index, sectors, bytes| {
             self.counters.lost_pages += 1;
-            let extent = Extent {
+            let extent = DiskExtent {
                 offset: index * PAGE,
                 len: PAGE,
             };
-            if stream.happens(torn) || self.strikes(extent, DiskFaultKind::Torn) {
+            if stream.happens(torn) || self.triggers(extent, DiskFaultKind::Torn) {
                 let nth = stream.range(1, (1 << sectors.count_ones()) - 1);
-                let kept = spread(nth, sectors);
+                let kept = deposit_bits(nth, sectors);
                 // The others are on the medium as they were flushed, which no power loss undoes.
                 assert!(
                     kept != 0 && kept & !sectors == 0,
                     "of sectors {sectors:#b} of a page {kept:#b} are torn"
                 );
-                self.keep(index, kept, bytes);
+                self.persist_sectors(index, kept, bytes);
                 self.counters.torn += 1;
             }
         });
-        for (offset, bytes) in std::mem::take(&mut self.under_way) {
+        for (offset, bytes) in std::mem::take(&mut self.interrupted_writes) {
             if stream.happens(torn) {
                 self.counters.torn += 1;
-                self.store(offset, kept_of_write(&bytes, stream), true);
+                self.store(offset, torn_prefix(&bytes, stream), true);
             }
         }
     }
@@ -351,7 +351,7 @@ impl Disk {
     /// What is written and not flushed, so that a power loss takes it: offsets and lengths in bytes.
     pub fn unflushed(&self) -> Vec<(u64, u64)> {
         let mut runs: Vec<(u64, u64)> = Vec::new();
-        self.cache.each(&mut |index, sectors, _| {
+        self.cache.for_each(&mut |index, sectors, _| {
             for sector in (0..SECTORS_PER_PAGE).filter(|sector| sectors >> sector & 1 != 0) {
                 let at = index * PAGE + sector * SECTOR;
                 match runs.last_mut() {
@@ -384,53 +384,53 @@ impl Disk {
             &self.faults,
             self.stream.state(),
             &self.counters,
-            &self.under_way,
+            &self.interrupted_writes,
         );
         hasher.write(&digest_of(&rest).to_le_bytes());
         hasher.finish_128()
     }
 
     /// The bytes that an operation touches, if they are sectors of the disk.
-    fn extent(&self, offset: u64, len: u64) -> Result<Extent, IoError> {
-        let end = offset.checked_add(len).ok_or(IoError)?;
+    fn extent(&self, offset: u64, len: u64) -> Result<DiskExtent, DiskIoError> {
+        let end = offset.checked_add(len).ok_or(DiskIoError)?;
         let whole = offset.is_multiple_of(SECTOR) && len.is_multiple_of(SECTOR);
         if whole && end <= self.config.size {
-            Ok(Extent { offset, len })
+            Ok(DiskExtent { offset, len })
         } else {
-            Err(IoError)
+            Err(DiskIoError)
         }
     }
 
-    fn strikes(&mut self, extent: Extent, kind: DiskFaultKind) -> bool {
+    fn triggers(&mut self, extent: DiskExtent, kind: DiskFaultKind) -> bool {
         !self.faults.is_empty()
             && self
                 .faults
-                .strike(extent, &mut self.stream, |other| {
+                .trigger(extent, &mut self.stream, |other| {
                     (other == kind).then_some(())
                 })
                 .is_some()
     }
 
     /// Decides what becomes of a write. Returns where it lands.
-    fn begin_write(&mut self, offset: u64, len: u64) -> Result<u64, IoError> {
+    fn begin_write(&mut self, offset: u64, len: u64) -> Result<u64, DiskIoError> {
         self.counters.writes += 1;
         let extent = self.extent(offset, len)?;
         if self.config.read_only {
-            return Err(IoError);
+            return Err(DiskIoError);
         }
-        if self.strikes(extent, DiskFaultKind::WriteError) {
+        if self.triggers(extent, DiskFaultKind::WriteError) {
             self.counters.write_errors += 1;
-            return Err(IoError);
+            return Err(DiskIoError);
         }
         if !self.faults.is_empty()
-            && self.grows(extent)
-            && self.strikes(extent, DiskFaultKind::Full)
+            && self.allocates(extent)
+            && self.triggers(extent, DiskFaultKind::Full)
         {
             self.counters.full += 1;
-            return Err(IoError);
+            return Err(DiskIoError);
         }
         let places = (self.config.size - len) / SECTOR;
-        if len > 0 && places > 0 && self.strikes(extent, DiskFaultKind::Misdirected) {
+        if len > 0 && places > 0 && self.triggers(extent, DiskFaultKind::Misdirected) {
             self.counters.misdirected += 1;
             let other = self.stream.below(places);
             return Ok((other + u64::from(other >= offset / SECTOR)) * SECTOR);
@@ -439,24 +439,24 @@ impl Disk {
     }
 
     fn end_write(&mut self, offset: u64, len: u64) {
-        self.flip_bits(Extent { offset, len });
+        self.flip_bits(DiskExtent { offset, len });
         self.counters.bytes_written += len;
     }
 
     /// Whether a write needs pages that the disk does not have yet.
-    fn grows(&self, extent: Extent) -> bool {
+    fn allocates(&self, extent: DiskExtent) -> bool {
         let last = extent.offset.saturating_add(extent.len.max(1) - 1) / PAGE;
         (extent.offset / PAGE..=last)
             .any(|index| !self.durable.contains(index) && !self.cache.contains(index))
     }
 
-    fn flip_bits(&mut self, extent: Extent) {
+    fn flip_bits(&mut self, extent: DiskExtent) {
         if self.faults.is_empty() || extent.len == 0 {
             return;
         }
         let bits = self
             .faults
-            .strike(extent, &mut self.stream, |kind| match kind {
+            .trigger(extent, &mut self.stream, |kind| match kind {
                 DiskFaultKind::BitFlip { bits } => Some(bits),
                 _ => None,
             });
@@ -524,9 +524,9 @@ impl Disk {
     /// anyway, and it may be a terabyte of them, nothing is remembered. Up to `zeros_until` the base is
     /// known to be zeros.
     fn zero_page(&mut self, index: u64, durable: bool, zeros_until: &mut u64) {
-        static ZEROS: LazyLock<Arc<Bytes>> = LazyLock::new(|| Arc::new([0; PAGE as usize]));
+        static ZEROS: LazyLock<Arc<DiskPageBytes>> = LazyLock::new(|| Arc::new([0; PAGE as usize]));
         let known = self.durable.contains(index) || self.cache.contains(index);
-        if !known && self.is_zeros_below(index, zeros_until) {
+        if !known && self.base_page_is_zero(index, zeros_until) {
             return;
         }
         if durable {
@@ -539,7 +539,7 @@ impl Disk {
 
     /// Whether a page of the base is all zeros. That depends on its content only, not on how the base
     /// is kept.
-    fn is_zeros_below(&self, index: u64, zeros_until: &mut u64) -> bool {
+    fn base_page_is_zero(&self, index: u64, zeros_until: &mut u64) -> bool {
         let (start, end) = (index * PAGE, (index + 1) * PAGE);
         if *zeros_until < end {
             *zeros_until = self.config.base.zeros_until(start);
@@ -548,7 +548,7 @@ impl Disk {
     }
 
     /// Makes some sectors of an unflushed page durable.
-    fn keep(&mut self, index: u64, sectors: u8, bytes: &Bytes) {
+    fn persist_sectors(&mut self, index: u64, sectors: u8, bytes: &DiskPageBytes) {
         let base = &self.config.base;
         let page = self
             .durable
@@ -561,7 +561,7 @@ impl Disk {
 }
 
 /// Page `index` of a base.
-fn base_page(base: &Base, index: u64) -> Bytes {
+fn base_page(base: &DiskBase, index: u64) -> DiskPageBytes {
     let mut bytes = [0; PAGE as usize];
     base.read(index * PAGE, &mut bytes);
     bytes
@@ -569,7 +569,7 @@ fn base_page(base: &Base, index: u64) -> Bytes {
 
 /// The first sectors of an interrupted write, which are all that is kept of it: at least one and, if
 /// there are several, not all.
-fn kept_of_write<'a>(bytes: &'a [u8], stream: &mut Stream) -> &'a [u8] {
+fn torn_prefix<'a>(bytes: &'a [u8], stream: &mut Stream) -> &'a [u8] {
     let sectors = bytes.len() as u64 / SECTOR;
     let kept = stream.range(1, sectors.saturating_sub(1).max(1));
     invariant!(
@@ -602,7 +602,7 @@ fn sectors_of(start: usize, len: usize) -> u8 {
 }
 
 /// The bits of `nth` moved to the places of the bits that are set in `sectors`.
-fn spread(nth: u64, sectors: u8) -> u8 {
+fn deposit_bits(nth: u64, sectors: u8) -> u8 {
     (0..u8::BITS)
         .filter(|bit| sectors >> bit & 1 != 0)
         .enumerate()

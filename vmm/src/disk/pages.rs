@@ -6,11 +6,11 @@ use std::sync::Arc;
 use twox_hash::XxHash3_128;
 
 use super::{PAGE, SECTORS_PER_PAGE};
-use crate::shelf::{Packing, Places, Shelf, UnpackError};
-use crate::tree::Tree;
+use crate::page_store::{PageList, PageStore, PageStoreWriter, SnapshotReadError};
+use crate::radix_tree::RadixTree;
 
 /// The bytes of a page.
-pub(super) type Bytes = [u8; PAGE as usize];
+pub(super) type DiskPageBytes = [u8; PAGE as usize];
 
 /// All sectors of a page.
 pub(super) const ALL_SECTORS: u8 = u8::MAX;
@@ -18,8 +18,8 @@ const _: () = assert!(SECTORS_PER_PAGE == u8::BITS as u64);
 
 /// A page and which of its sectors count.
 #[derive(Debug, Clone)]
-struct Slot {
-    bytes: Arc<Bytes>,
+struct DiskPage {
+    bytes: Arc<DiskPageBytes>,
     sectors: u8,
     /// Its part of the digest, unless the page is stale.
     hash: u128,
@@ -27,14 +27,14 @@ struct Slot {
 
 /// Pages by their index. Copies share the pages that are the same in both, and cost next to nothing.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Pages {
-    slots: Tree<Slot>,
+pub(super) struct DiskPages {
+    slots: RadixTree<DiskPage>,
     len: usize,
     stale: BTreeSet<u64>,
     sum: u128,
 }
 
-impl Pages {
+impl DiskPages {
     pub fn len(&self) -> usize {
         self.len
     }
@@ -43,30 +43,35 @@ impl Pages {
         self.slots.get(index).is_some()
     }
 
-    pub fn get(&self, index: u64) -> Option<&Bytes> {
+    pub fn get(&self, index: u64) -> Option<&DiskPageBytes> {
         self.slots.get(index).map(|slot| &*slot.bytes)
     }
 
     /// The page for writing to the sectors whose bits are set; `fill` makes its content if there
     /// is no such page yet.
-    pub fn write(&mut self, index: u64, sectors: u8, fill: impl FnOnce() -> Bytes) -> &mut Bytes {
+    pub fn write(
+        &mut self,
+        index: u64,
+        sectors: u8,
+        fill: impl FnOnce() -> DiskPageBytes,
+    ) -> &mut DiskPageBytes {
         let slot = self.slot(index, || Arc::new(fill()));
         slot.sectors |= sectors;
         Arc::make_mut(&mut slot.bytes)
     }
 
     /// Makes page `index` a shared one, all of whose sectors count.
-    pub fn put(&mut self, index: u64, bytes: Arc<Bytes>) {
+    pub fn put(&mut self, index: u64, bytes: Arc<DiskPageBytes>) {
         let slot = self.slot(index, || Arc::clone(&bytes));
         (slot.bytes, slot.sectors) = (bytes, ALL_SECTORS);
     }
 
     /// The slot of a page that is about to change.
-    fn slot(&mut self, index: u64, fill: impl FnOnce() -> Arc<Bytes>) -> &mut Slot {
+    fn slot(&mut self, index: u64, fill: impl FnOnce() -> Arc<DiskPageBytes>) -> &mut DiskPage {
         self.stale.insert(index);
-        let place = self.slots.place(index);
+        let place = self.slots.entry(index);
         self.len += usize::from(place.is_none());
-        place.get_or_insert_with(|| Slot {
+        place.get_or_insert_with(|| DiskPage {
             bytes: fill(),
             sectors: 0,
             hash: 0,
@@ -74,32 +79,32 @@ impl Pages {
     }
 
     /// Calls `page` with the index, the sectors that count and the bytes of each page, in ascending order.
-    pub fn each<'a>(&'a self, page: &mut impl FnMut(u64, u8, &'a Arc<Bytes>)) {
+    pub fn for_each<'a>(&'a self, page: &mut impl FnMut(u64, u8, &'a Arc<DiskPageBytes>)) {
         self.slots
-            .each(&mut |index, slot| page(index, slot.sectors, &slot.bytes));
+            .for_each(&mut |index, slot| page(index, slot.sectors, &slot.bytes));
     }
 
     /// The pages for a file, and which of their sectors count.
-    pub fn pack(&self, packing: &mut Packing) -> (Places, Vec<u8>) {
+    pub fn pack(&self, writer: &mut PageStoreWriter) -> (PageList, Vec<u8>) {
         let mut places = Vec::new();
         let mut counting = Vec::new();
         // Hashes are found again.
-        self.each(&mut |index, sectors, bytes| {
-            places.push((index, packing.add(Arc::clone(bytes))));
+        self.for_each(&mut |index, sectors, bytes| {
+            places.push((index, writer.add(Arc::clone(bytes))));
             counting.push(sectors);
         });
-        (Places(places), counting)
+        (PageList(places), counting)
     }
 
     /// What was packed of a disk of `count` pages.
     pub fn unpack(
         count: u64,
-        (places, sectors): &(Places, Vec<u8>),
-        shelf: &Shelf,
-    ) -> Result<Self, UnpackError> {
+        (places, sectors): &(PageList, Vec<u8>),
+        store: &PageStore,
+    ) -> Result<Self, SnapshotReadError> {
         let mut pages = Self::default();
         let mut sectors = sectors.iter();
-        places.each(count, shelf, |index, bytes| {
+        places.for_each(count, store, |index, bytes| {
             let slot = pages.slot(index, || bytes);
             slot.sectors = sectors.next().copied().unwrap_or(ALL_SECTORS);
         })?;
@@ -113,7 +118,7 @@ impl Pages {
     /// The digest of all pages, of which those written since the last call are hashed.
     pub fn digest(&mut self) -> u128 {
         for index in std::mem::take(&mut self.stale) {
-            let Some(slot) = self.slots.place(index) else {
+            let Some(slot) = self.slots.entry(index) else {
                 continue;
             };
             let seed = index << u8::BITS | u64::from(slot.sectors);

@@ -6,50 +6,50 @@ use super::*;
 
 const SIZE: u64 = 64 * PAGE;
 
-fn disk() -> Disk {
-    Disk::blank("data", SIZE).unwrap()
+fn disk() -> VirtualDisk {
+    VirtualDisk::blank("data", SIZE).unwrap()
 }
 
-fn through() -> Disk {
-    Disk::new(DiskConfig {
+fn through() -> VirtualDisk {
+    VirtualDisk::new(DiskConfig {
         writeback: false,
         ..disk().config
     })
     .unwrap()
 }
 
-fn with(kind: DiskFaultKind) -> Disk {
+fn with(kind: DiskFaultKind) -> VirtualDisk {
     let mut disk = disk();
     disk.attach(&Tape::new(7), "n/disk0/faults");
     disk.arm(1, DiskFault::always(kind));
     disk
 }
 
-fn read(disk: &mut Disk, offset: u64, len: u64) -> Result<Vec<u8>, IoError> {
+fn read(disk: &mut VirtualDisk, offset: u64, len: u64) -> Result<Vec<u8>, DiskIoError> {
     let mut bytes = vec![0xee; len as usize];
     disk.read(offset, &mut bytes).map(|()| bytes)
 }
 
-fn lose_power(disk: &mut Disk, torn: Chance) {
+fn lose_power(disk: &mut VirtualDisk, torn: Chance) {
     disk.power_loss(torn, &mut Tape::new(3).stream("n/power"));
 }
 
 #[test]
 fn impossible_disks_are_refused() {
     assert_eq!(
-        Disk::blank("d", 1000).unwrap_err(),
+        VirtualDisk::blank("d", 1000).unwrap_err(),
         DiskError::Size { size: 1000 }
     );
     assert_eq!(
-        Disk::blank("d", 0).unwrap_err(),
+        VirtualDisk::blank("d", 0).unwrap_err(),
         DiskError::Size { size: 0 }
     );
     for serial in ["a name of more than twenty", "with space", "ünicode"] {
-        let refused = Disk::blank(serial, SIZE).unwrap_err();
+        let refused = VirtualDisk::blank(serial, SIZE).unwrap_err();
         assert!(matches!(refused, DiskError::Serial { .. }), "{serial}");
     }
     let config = DiskConfig {
-        base: Base::from_bytes(vec![1; 1024]),
+        base: DiskBase::from_bytes(vec![1; 1024]),
         size: 512,
         ..disk().config
     };
@@ -57,20 +57,20 @@ fn impossible_disks_are_refused() {
         base: 1024,
         size: 512,
     };
-    assert_eq!(Disk::new(config).unwrap_err(), refused);
+    assert_eq!(VirtualDisk::new(config).unwrap_err(), refused);
 }
 
 #[test]
 fn writes_lie_over_the_base_and_leave_it_as_it_is() {
     let base: Vec<u8> = (0..3 * PAGE + 700).map(|at| (at % 251) as u8).collect();
-    let shared = Base::from_bytes(base.clone());
+    let shared = DiskBase::from_bytes(base.clone());
     let config = DiskConfig {
         base: shared.clone(),
         ..disk().config
     };
     let (mut left, mut right) = (
-        Disk::new(config.clone()).unwrap(),
-        Disk::new(config).unwrap(),
+        VirtualDisk::new(config.clone()).unwrap(),
+        VirtualDisk::new(config).unwrap(),
     );
     left.write(PAGE + 512, &[9; 1024], false).unwrap();
     let mut expected = base.clone();
@@ -94,23 +94,27 @@ fn unaligned_and_outside_operations_fail() {
         (u64::MAX - 511, 512),
         (u64::MAX - 511, 1024),
     ] {
-        assert_eq!(read(&mut disk, offset, len), Err(IoError), "{offset} {len}");
+        assert_eq!(
+            read(&mut disk, offset, len),
+            Err(DiskIoError),
+            "{offset} {len}"
+        );
         let bytes = vec![1; len as usize];
-        assert_eq!(disk.write(offset, &bytes, false), Err(IoError));
-        assert_eq!(disk.zero(offset, len, false), Err(IoError));
+        assert_eq!(disk.write(offset, &bytes, false), Err(DiskIoError));
+        assert_eq!(disk.zero(offset, len, false), Err(DiskIoError));
     }
     assert_eq!(disk.pages_written(), 0);
 }
 
 #[test]
 fn read_only_disks_refuse_writes() {
-    let mut disk = Disk::new(DiskConfig {
+    let mut disk = VirtualDisk::new(DiskConfig {
         read_only: true,
         ..disk().config
     })
     .unwrap();
-    assert_eq!(disk.write(0, &[1; 512], false), Err(IoError));
-    assert_eq!(disk.zero(0, 512, false), Err(IoError));
+    assert_eq!(disk.write(0, &[1; 512], false), Err(DiskIoError));
+    assert_eq!(disk.zero(0, 512, false), Err(DiskIoError));
     assert_eq!(read(&mut disk, 0, 512).unwrap(), [0; 512]);
 }
 
@@ -167,7 +171,7 @@ fn torn_pages_keep_whole_sectors_of_what_was_written() {
 
 #[test]
 fn a_share_of_the_unflushed_pages_is_torn() {
-    let mut disk = Disk::blank("d", 1000 * PAGE).unwrap();
+    let mut disk = VirtualDisk::blank("d", 1000 * PAGE).unwrap();
     for page in 0..1000 {
         disk.write(page * PAGE, &[1; 512], false).unwrap();
     }
@@ -198,11 +202,11 @@ fn interrupted_writes_are_lost_unless_they_are_torn() {
 fn errors_strike_their_own_operations_and_change_nothing() {
     let mut disk = with(DiskFaultKind::ReadError);
     disk.write(0, &[1; 512], false).unwrap();
-    assert_eq!(read(&mut disk, 0, 512), Err(IoError));
+    assert_eq!(read(&mut disk, 0, 512), Err(DiskIoError));
     assert!(disk.disarm(1) && !disk.disarm(1));
     disk.arm(2, DiskFault::always(DiskFaultKind::WriteError));
-    assert_eq!(disk.write(0, &[2; 512], false), Err(IoError));
-    assert_eq!(disk.zero(0, 512, false), Err(IoError));
+    assert_eq!(disk.write(0, &[2; 512], false), Err(DiskIoError));
+    assert_eq!(disk.zero(0, 512, false), Err(DiskIoError));
     assert_eq!(read(&mut disk, 0, 512).unwrap(), [1; 512]);
     let counters = disk.counters();
     assert_eq!((counters.read_errors, counters.write_errors), (1, 2));
@@ -302,7 +306,7 @@ fn full_disk_takes_writes_to_known_pages_only() {
     disk.write(0, &[1; 512], false).unwrap();
     disk.arm(1, DiskFault::always(DiskFaultKind::Full));
     disk.write(1024, &[2; 512], false).unwrap();
-    assert_eq!(disk.write(3584, &[3; 1024], false), Err(IoError));
+    assert_eq!(disk.write(3584, &[3; 1024], false), Err(DiskIoError));
     assert_eq!(read(&mut disk, 0, 8192).unwrap()[3584..4608], [0; 1024]);
     assert_eq!(disk.counters().full, 1);
 }
@@ -310,7 +314,7 @@ fn full_disk_takes_writes_to_known_pages_only() {
 #[test]
 fn slow_disks_add_a_drawn_time() {
     let mut disk = disk();
-    assert_eq!(disk.service_time(Operation::Read, 0, 4096), 104_096);
+    assert_eq!(disk.service_time(DiskOperation::Read, 0, 4096), 104_096);
     disk.arm(
         1,
         DiskFault::always(DiskFaultKind::Slow {
@@ -318,7 +322,11 @@ fn slow_disks_add_a_drawn_time() {
             max: 2_000_000,
         }),
     );
-    for operation in [Operation::Read, Operation::Write, Operation::Flush] {
+    for operation in [
+        DiskOperation::Read,
+        DiskOperation::Write,
+        DiskOperation::Flush,
+    ] {
         let time = disk.service_time(operation, 0, 0);
         assert!((1_100_000..=2_100_000).contains(&time), "{time}");
     }
@@ -327,7 +335,7 @@ fn slow_disks_add_a_drawn_time() {
 
 #[test]
 fn discarding_what_was_never_written_costs_nothing() {
-    let mut disk = Disk::blank("d", 1 << 40).unwrap();
+    let mut disk = VirtualDisk::blank("d", 1 << 40).unwrap();
     disk.write(8192, &[1; 4096], false).unwrap();
     disk.zero(512, (128 << 20) - 512, false).unwrap();
     // The page that was written, and the first, of which only a part is discarded.
@@ -336,7 +344,7 @@ fn discarding_what_was_never_written_costs_nothing() {
 }
 
 #[test]
-fn another_machine_goes_on_with_the_decisions_of_the_disk() {
+fn reattaching_continues_the_fault_stream() {
     let tape = Tape::new(5);
     let name = "n/disk0/faults";
     let mut disk = with(DiskFaultKind::BitFlip { bits: 3 });
@@ -350,15 +358,20 @@ fn another_machine_goes_on_with_the_decisions_of_the_disk() {
 }
 
 /// A disk after `steps` drawn operations, and what it should hold: all bytes, and the durable ones.
-fn driven(seed: u64, steps: u64) -> (Disk, Vec<u8>, Vec<u8>) {
+fn run_random_ops(seed: u64, steps: u64) -> (VirtualDisk, Vec<u8>, Vec<u8>) {
     let base: Vec<u8> = (0..5 * PAGE + 512).map(|at| (at / 512) as u8).collect();
-    driven_over(Base::from_bytes(base.clone()), &base, seed, steps)
+    run_random_ops_over(DiskBase::from_bytes(base.clone()), &base, seed, steps)
 }
 
 /// The same over a base of these bytes.
-fn driven_over(kept: Base, bytes: &[u8], seed: u64, steps: u64) -> (Disk, Vec<u8>, Vec<u8>) {
+fn run_random_ops_over(
+    kept: DiskBase,
+    bytes: &[u8],
+    seed: u64,
+    steps: u64,
+) -> (VirtualDisk, Vec<u8>, Vec<u8>) {
     let mut choices = Tape::new(seed).stream("choices");
-    let mut disk = Disk::new(DiskConfig {
+    let mut disk = VirtualDisk::new(DiskConfig {
         base: kept,
         ..disk().config
     })
@@ -396,9 +409,9 @@ fn driven_over(kept: Base, bytes: &[u8], seed: u64, steps: u64) -> (Disk, Vec<u8
 }
 
 #[test]
-fn drawn_operations_keep_what_a_plain_array_would() {
+fn random_operations_match_a_plain_array() {
     for seed in 0..60 {
-        let (mut disk, now, durable) = driven(seed, 80);
+        let (mut disk, now, durable) = run_random_ops(seed, 80);
         assert_eq!(read(&mut disk, 0, SIZE).unwrap(), now, "seed {seed}");
         lose_power(&mut disk, Chance::NEVER);
         assert_eq!(read(&mut disk, 0, SIZE).unwrap(), durable, "seed {seed}");
@@ -407,10 +420,10 @@ fn drawn_operations_keep_what_a_plain_array_would() {
 
 #[test]
 fn digest_does_not_depend_on_when_it_was_asked_for() {
-    let (mut asked_once, ..) = driven(1, 50);
-    let (mut asked_often, ..) = driven(1, 49);
+    let (mut asked_once, ..) = run_random_ops(1, 50);
+    let (mut asked_often, ..) = run_random_ops(1, 49);
     assert_ne!(asked_once.digest(), asked_often.digest());
-    let (mut last, ..) = driven(1, 50);
+    let (mut last, ..) = run_random_ops(1, 50);
     for _ in 0..3 {
         assert_eq!(last.digest(), asked_once.digest());
     }
@@ -422,14 +435,14 @@ fn digest_does_not_depend_on_when_it_was_asked_for() {
 }
 
 /// A base that is not in memory: `bytes` at `at`, and zeros on all sides, of which it knows.
-struct Sparse {
+struct SparseBacking {
     at: u64,
     bytes: Vec<u8>,
     len: u64,
     fetched: AtomicU64,
 }
 
-impl Sparse {
+impl SparseBacking {
     fn new(at: u64, bytes: Vec<u8>, len: u64) -> Arc<Self> {
         Arc::new(Self {
             at,
@@ -445,7 +458,7 @@ impl Sparse {
     }
 }
 
-impl Content for Sparse {
+impl DiskBacking for SparseBacking {
     fn len(&self) -> u64 {
         self.len
     }
@@ -474,18 +487,19 @@ impl Content for Sparse {
 }
 
 #[test]
-fn how_a_base_is_kept_makes_no_difference() {
+fn lazy_and_in_memory_bases_behave_the_same() {
     let mut base = vec![0; (5 * PAGE + 512) as usize];
     base[PAGE as usize + 700..3 * PAGE as usize].fill(7);
-    let fetched = Sparse::new(
+    let fetched = SparseBacking::new(
         PAGE + 700,
         base[PAGE as usize + 700..3 * PAGE as usize].to_vec(),
         base.len() as u64,
     );
     for seed in 0..20 {
-        let (mut kept, now, durable) = driven_over(Base::from_bytes(base.clone()), &base, seed, 80);
-        let content = Base::Content(Arc::clone(&fetched) as Arc<dyn Content>);
-        let (mut other, ..) = driven_over(content, &base, seed, 80);
+        let (mut kept, now, durable) =
+            run_random_ops_over(DiskBase::from_bytes(base.clone()), &base, seed, 80);
+        let content = DiskBase::Content(Arc::clone(&fetched) as Arc<dyn DiskBacking>);
+        let (mut other, ..) = run_random_ops_over(content, &base, seed, 80);
         assert_eq!(kept.pages_written(), other.pages_written(), "seed {seed}");
         assert_eq!(kept.digest(), other.digest(), "seed {seed}");
         for disk in [&mut kept, &mut other] {
@@ -500,9 +514,9 @@ fn how_a_base_is_kept_makes_no_difference() {
 #[test]
 fn a_terabyte_of_zeros_costs_nothing_to_have_to_hash_and_to_discard() {
     const TERABYTE: u64 = 1 << 40;
-    let content = Sparse::new(TERABYTE / 2, vec![1; 2 * PAGE as usize], TERABYTE);
-    let mut disk = Disk::new(DiskConfig {
-        base: Base::Content(Arc::clone(&content) as Arc<dyn Content>),
+    let content = SparseBacking::new(TERABYTE / 2, vec![1; 2 * PAGE as usize], TERABYTE);
+    let mut disk = VirtualDisk::new(DiskConfig {
+        base: DiskBase::Content(Arc::clone(&content) as Arc<dyn DiskBacking>),
         size: TERABYTE,
         ..disk().config
     })
@@ -523,7 +537,7 @@ fn a_terabyte_of_zeros_costs_nothing_to_have_to_hash_and_to_discard() {
 
 #[test]
 #[should_panic(expected = "are not sectors of a disk")]
-fn nothing_is_ever_stored_behind_the_end() {
-    let mut disk = Disk::blank("d", 8 * SECTOR).unwrap();
+fn storing_past_the_end_panics() {
+    let mut disk = VirtualDisk::blank("d", 8 * SECTOR).unwrap();
     disk.store(8 * SECTOR, &[1; SECTOR as usize], true);
 }

@@ -4,15 +4,15 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::io::BufRead;
 
-use super::event::Record;
-use super::format::{DlogError, Reader};
+use super::event::DlogRecord;
+use super::format::{DlogError, DlogReader};
 
 /// Records shown before a divergence, for context.
 const CONTEXT: usize = 5;
 
 /// What a comparison leaves out.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Ignore {
+pub struct DlogIgnore {
     /// Values that were read or written, console bytes, registers and hashes: only what happened is
     /// compared, not what it carried.
     pub payloads: bool,
@@ -22,17 +22,17 @@ pub struct Ignore {
 
 /// The first place at which two logs differ.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Divergence {
+pub struct DlogDivergence {
     /// The number of the first record that differs, from zero.
     pub index: u64,
     /// What differs about it.
     pub what: &'static str,
     /// The records before it, which both logs have; oldest first.
-    pub context: Vec<Record>,
+    pub context: Vec<DlogRecord>,
     /// The left log's record, unless it ended.
-    pub left: Option<Record>,
+    pub left: Option<DlogRecord>,
     /// The right log's record, unless it ended.
-    pub right: Option<Record>,
+    pub right: Option<DlogRecord>,
 }
 
 /// Compares two logs record by record. `None` means that they are equal.
@@ -40,10 +40,10 @@ pub struct Divergence {
 /// # Errors
 /// If one of them can't be read up to the divergence.
 pub fn diff<L: BufRead, R: BufRead>(
-    left: Reader<L>,
-    right: Reader<R>,
-    ignore: Ignore,
-) -> Result<Option<Divergence>, DlogError> {
+    left: DlogReader<L>,
+    right: DlogReader<R>,
+    ignore: DlogIgnore,
+) -> Result<Option<DlogDivergence>, DlogError> {
     let (mut left, mut right) = (left, right);
     let mut context = VecDeque::with_capacity(CONTEXT + 1);
     for index in 0.. {
@@ -56,7 +56,7 @@ pub fn diff<L: BufRead, R: BufRead>(
         };
         if let Some(what) = what {
             let context = context.into();
-            return Ok(Some(Divergence {
+            return Ok(Some(DlogDivergence {
                 index,
                 what,
                 context,
@@ -73,7 +73,7 @@ pub fn diff<L: BufRead, R: BufRead>(
 }
 
 /// What differs between two records, if anything that is not ignored does.
-fn difference(a: &Record, b: &Record, ignore: Ignore) -> Option<&'static str> {
+fn difference(a: &DlogRecord, b: &DlogRecord, ignore: DlogIgnore) -> Option<&'static str> {
     if !a.event.same_shape(&b.event) {
         Some("the events differ")
     } else if !ignore.times && (a.time, a.retired) != (b.time, b.retired) {
@@ -85,7 +85,7 @@ fn difference(a: &Record, b: &Record, ignore: Ignore) -> Option<&'static str> {
     }
 }
 
-impl fmt::Display for Divergence {
+impl fmt::Display for DlogDivergence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "record {}: {}", self.index, self.what)?;
         for record in &self.context {

@@ -9,18 +9,18 @@ use crate::time::VirtTime;
 
 /// One entry of a log: something that happened, and when.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Record {
+pub struct DlogRecord {
     /// The virtual time.
     pub time: VirtTime,
     /// Instructions that the machine's vCPUs together had retired.
     pub retired: u64,
     /// What happened.
-    pub event: Event,
+    pub event: DlogEvent,
 }
 
 /// A read or a write that left a CPU.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Transfer {
+pub struct BusTransfer {
     /// The index of the vCPU.
     pub vcpu: u32,
     /// Whether it was a write.
@@ -37,7 +37,7 @@ pub struct Transfer {
 ///
 /// The order of the variants is part of the file format; new ones go to the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Event {
+pub enum DlogEvent {
     /// A maskable interrupt was delivered.
     Interrupt {
         /// The index of the vCPU.
@@ -63,11 +63,11 @@ pub enum Event {
         page: u8,
     },
     /// A device was accessed in memory.
-    Mmio(Transfer),
+    Mmio(BusTransfer),
     /// A port was accessed.
-    Port(Transfer),
+    Port(BusTransfer),
     /// A model-specific register of the machine was accessed.
-    Msr(Transfer),
+    Msr(BusTransfer),
     /// Another vCPU got its turn.
     Slice {
         /// The index of the vCPU.
@@ -108,7 +108,7 @@ pub enum Event {
     },
 }
 
-impl Event {
+impl DlogEvent {
     /// The kind of the event in one word.
     pub fn kind(&self) -> &'static str {
         match self {
@@ -136,7 +136,7 @@ impl Event {
             (Self::Mmio(a), Self::Mmio(b))
             | (Self::Port(a), Self::Port(b))
             | (Self::Msr(a), Self::Msr(b)) => {
-                Transfer {
+                BusTransfer {
                     value: b.value,
                     ..*a
                 } == *b
@@ -150,7 +150,7 @@ impl Event {
     }
 }
 
-impl fmt::Display for Transfer {
+impl fmt::Display for BusTransfer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let arrow = if self.write { "<-" } else { "->" };
         let Self {
@@ -164,7 +164,7 @@ impl fmt::Display for Transfer {
     }
 }
 
-impl fmt::Display for Event {
+impl fmt::Display for DlogEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:<9} ", self.kind())?;
         match self {
@@ -194,7 +194,7 @@ impl fmt::Display for Event {
     }
 }
 
-impl fmt::Display for Record {
+impl fmt::Display for DlogRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (seconds, nanos) = (self.time.0 / 1_000_000_000, self.time.0 % 1_000_000_000);
         write!(

@@ -9,7 +9,7 @@ use std::io::{self, BufRead, Read, Write};
 
 use serde::{Deserialize, Serialize};
 
-use super::event::{Event, Record};
+use super::event::{DlogEvent, DlogRecord};
 use crate::time::VirtTime;
 
 /// The first bytes of a log.
@@ -60,28 +60,28 @@ pub enum DlogError {
 
 /// A record as it is on disk.
 #[derive(Serialize)]
-struct BodyRef<'a> {
+struct RecordBodyRef<'a> {
     time: u64,
     retired: u64,
-    event: &'a Event,
+    event: &'a DlogEvent,
 }
 
 #[derive(Deserialize)]
-struct Body {
+struct RecordBody {
     time: u64,
     retired: u64,
-    event: Event,
+    event: DlogEvent,
 }
 
 /// Writes a log.
-pub struct Writer<W: Write> {
+pub struct DlogWriter<W: Write> {
     out: W,
     time: u64,
     retired: u64,
     buffer: Vec<u8>,
 }
 
-impl<W: Write> Writer<W> {
+impl<W: Write> DlogWriter<W> {
     /// Starts a log. Wrap a file in a [`std::io::BufWriter`]. Titles are cut to [`TITLE_MAX`] bytes.
     ///
     /// # Errors
@@ -108,14 +108,23 @@ impl<W: Write> Writer<W> {
     ///
     /// # Errors
     /// If the log can't be written to.
-    pub fn write(&mut self, time: VirtTime, retired: u64, event: &Event) -> Result<(), DlogError> {
+    pub fn write(
+        &mut self,
+        time: VirtTime,
+        retired: u64,
+        event: &DlogEvent,
+    ) -> Result<(), DlogError> {
         match event {
-            Event::Console(bytes) if bytes.len() > CHUNK_MAX => bytes
-                .chunks(CHUNK_MAX)
-                .try_for_each(|chunk| self.append(time, retired, &Event::Console(chunk.to_vec()))),
-            Event::Pages(pages) if pages.len() > CHUNK_MAX => pages
-                .chunks(CHUNK_MAX)
-                .try_for_each(|chunk| self.append(time, retired, &Event::Pages(chunk.to_vec()))),
+            DlogEvent::Console(bytes) if bytes.len() > CHUNK_MAX => {
+                bytes.chunks(CHUNK_MAX).try_for_each(|chunk| {
+                    self.append(time, retired, &DlogEvent::Console(chunk.to_vec()))
+                })
+            }
+            DlogEvent::Pages(pages) if pages.len() > CHUNK_MAX => {
+                pages.chunks(CHUNK_MAX).try_for_each(|chunk| {
+                    self.append(time, retired, &DlogEvent::Pages(chunk.to_vec()))
+                })
+            }
             _ => self.append(time, retired, event),
         }
     }
@@ -129,8 +138,8 @@ impl<W: Write> Writer<W> {
         Ok(self.out)
     }
 
-    fn append(&mut self, time: VirtTime, retired: u64, event: &Event) -> Result<(), DlogError> {
-        let body = BodyRef {
+    fn append(&mut self, time: VirtTime, retired: u64, event: &DlogEvent) -> Result<(), DlogError> {
+        let body = RecordBodyRef {
             time: time.0.wrapping_sub(self.time),
             retired: retired.wrapping_sub(self.retired),
             event,
@@ -154,7 +163,7 @@ impl<W: Write> Writer<W> {
 }
 
 /// Reads a log. It iterates over the records and ends after the first error.
-pub struct Reader<R: BufRead> {
+pub struct DlogReader<R: BufRead> {
     input: R,
     title: String,
     time: u64,
@@ -164,7 +173,7 @@ pub struct Reader<R: BufRead> {
     buffer: Vec<u8>,
 }
 
-impl<R: BufRead> Reader<R> {
+impl<R: BufRead> DlogReader<R> {
     /// Opens a log.
     ///
     /// # Errors
@@ -207,7 +216,7 @@ impl<R: BufRead> Reader<R> {
         &self.title
     }
 
-    fn read(&mut self) -> Result<Option<Record>, DlogError> {
+    fn read(&mut self) -> Result<Option<DlogRecord>, DlogError> {
         let Some(length) = self.read_length()? else {
             return Ok(None);
         };
@@ -219,7 +228,7 @@ impl<R: BufRead> Reader<R> {
             index: self.index,
             what,
         };
-        let (body, rest): (Body, _) =
+        let (body, rest): (RecordBody, _) =
             postcard::take_from_bytes(&self.buffer).map_err(|error| damaged(error.to_string()))?;
         if !rest.is_empty() {
             return Err(damaged(format!("{} bytes are left over", rest.len())));
@@ -227,7 +236,7 @@ impl<R: BufRead> Reader<R> {
         self.time = self.time.wrapping_add(body.time);
         self.retired = self.retired.wrapping_add(body.retired);
         self.index += 1;
-        Ok(Some(Record {
+        Ok(Some(DlogRecord {
             time: VirtTime(self.time),
             retired: self.retired,
             event: body.event,
@@ -260,8 +269,8 @@ impl<R: BufRead> Reader<R> {
     }
 }
 
-impl<R: BufRead> Iterator for Reader<R> {
-    type Item = Result<Record, DlogError>;
+impl<R: BufRead> Iterator for DlogReader<R> {
+    type Item = Result<DlogRecord, DlogError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.failed {

@@ -10,7 +10,7 @@ mod stats;
 #[cfg(test)]
 mod tests;
 
-pub use diff::{Divergence, Ignore, diff};
-pub use event::{Event, Record, Transfer};
-pub use format::{DlogError, MAGIC, MAJOR, MINOR, RECORD_MAX, Reader, TITLE_MAX, Writer};
-pub use stats::Stats;
+pub use diff::{DlogDivergence, DlogIgnore, diff};
+pub use event::{BusTransfer, DlogEvent, DlogRecord};
+pub use format::{DlogError, DlogReader, DlogWriter, MAGIC, MAJOR, MINOR, RECORD_MAX, TITLE_MAX};
+pub use stats::DlogStats;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io::BufRead;
 
-use super::event::Event;
-use super::format::{DlogError, Reader};
+use super::event::DlogEvent;
+use super::format::{DlogError, DlogReader};
 use crate::time::VirtTime;
 
 /// How many addresses the text form shows.
@@ -13,7 +13,7 @@ const BUSIEST: usize = 10;
 
 /// The contents of a log in numbers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Stats {
+pub struct DlogStats {
     /// All records.
     pub records: u64,
     /// Records by kind.
@@ -30,12 +30,12 @@ pub struct Stats {
     pub retired: u64,
 }
 
-impl Stats {
+impl DlogStats {
     /// Reads a log to its end.
     ///
     /// # Errors
     /// If it can't be read.
-    pub fn of<R: BufRead>(reader: Reader<R>) -> Result<Self, DlogError> {
+    pub fn of<R: BufRead>(reader: DlogReader<R>) -> Result<Self, DlogError> {
         let mut stats = Self::default();
         for record in reader {
             let record = record?;
@@ -44,12 +44,14 @@ impl Stats {
             stats.end = record.time;
             stats.retired = record.retired;
             match &record.event {
-                Event::Mmio(access) | Event::Port(access) | Event::Msr(access) => {
+                DlogEvent::Mmio(access) | DlogEvent::Port(access) | DlogEvent::Msr(access) => {
                     let key = (record.event.kind(), access.address);
                     *stats.addresses.entry(key).or_default() += 1;
                 }
-                Event::Interrupt { vector, .. } => *stats.vectors.entry(*vector).or_default() += 1,
-                Event::Console(bytes) => stats.console_bytes += bytes.len() as u64,
+                DlogEvent::Interrupt { vector, .. } => {
+                    *stats.vectors.entry(*vector).or_default() += 1
+                }
+                DlogEvent::Console(bytes) => stats.console_bytes += bytes.len() as u64,
                 _ => {}
             }
         }
@@ -57,7 +59,7 @@ impl Stats {
     }
 }
 
-impl fmt::Display for Stats {
+impl fmt::Display for DlogStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "records      {}", self.records)?;
         writeln!(f, "virtual time {} ns", self.end.0)?;

@@ -2,30 +2,33 @@
 //!
 //! Each probe runs a tiny guest on the host's KVM. Some hosts let a vCPU hang for ever, so a probe is
 //! meant to be run in a process of its own that can be given up; [`run`] is what such a process does,
-//! and [`Diagnosis`] is what all of them together mean.
+//! and [`HostDiagnosis`] is what all of them together mean.
 
 use serde::{Deserialize, Serialize};
 
 use super::EngineKind;
-use super::probe::{Answer, Probe};
-pub use super::probe::{Blocks, Grade, Measurement};
+pub use super::probe::{BlockedFeature, ProbeGrade, ProbeMeasurement};
+use super::probe::{HostProbe, ProbeResult};
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
-fn probes() -> &'static [Probe] {
+fn probes() -> &'static [HostProbe] {
     super::kvm::probe::ALL
 }
 
 #[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
-fn probes() -> &'static [Probe] {
-    &[Probe {
+fn probes() -> &'static [HostProbe] {
+    &[HostProbe {
         name: "device",
         subject: "KVM",
-        if_lost: ("the kvm engine can't be used", &[Blocks::Everything]),
-        run: || Answer {
-            grade: Grade::Bad,
+        on_hang: (
+            "the kvm engine can't be used",
+            &[BlockedFeature::Everything],
+        ),
+        run: || ProbeResult {
+            grade: ProbeGrade::Bad,
             measured: "this is not Linux on an x86-64 processor".to_owned(),
             means: "the kvm engine can't be used".to_owned(),
-            blocks: vec![Blocks::Everything],
+            blocks: vec![BlockedFeature::Everything],
         },
     }]
 }
@@ -37,29 +40,29 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 
 /// The names of the probes that decide whether any guest runs.
 pub fn names_for_bare() -> impl Iterator<Item = &'static str> {
-    names_for(&[Blocks::Everything])
+    names_for(&[BlockedFeature::Everything])
 }
 
 /// The names of the probes that decide whether Linux runs.
 pub fn names_for_linux() -> impl Iterator<Item = &'static str> {
-    names_for(&[Blocks::Everything, Blocks::Linux])
+    names_for(&[BlockedFeature::Everything, BlockedFeature::Linux])
 }
 
-fn names_for(what: &'static [Blocks]) -> impl Iterator<Item = &'static str> {
-    let decides = |probe: &&Probe| probe.if_lost.1.iter().any(|block| what.contains(block));
+fn names_for(what: &'static [BlockedFeature]) -> impl Iterator<Item = &'static str> {
+    let decides = |probe: &&HostProbe| probe.on_hang.1.iter().any(|block| what.contains(block));
     probes().iter().filter(decides).map(|probe| probe.name)
 }
 
 /// Runs a probe in this process, which may hang. `None` if there is no such probe.
-pub fn run(name: &str) -> Option<Measurement> {
+pub fn run(name: &str) -> Option<ProbeMeasurement> {
     let probe = probes().iter().find(|probe| probe.name == name)?;
-    let Answer {
+    let ProbeResult {
         grade,
         measured,
         means,
         blocks,
     } = (probe.run)();
-    Some(Measurement {
+    Some(ProbeMeasurement {
         probe: probe.name.to_owned(),
         subject: probe.subject.to_owned(),
         grade,
@@ -70,13 +73,13 @@ pub fn run(name: &str) -> Option<Measurement> {
 }
 
 /// The measurement of a probe whose process did not come back, because of `why`.
-pub fn lost(name: &str, why: &str) -> Option<Measurement> {
+pub fn failed_measurement(name: &str, why: &str) -> Option<ProbeMeasurement> {
     let probe = probes().iter().find(|probe| probe.name == name)?;
-    let (means, blocks) = probe.if_lost;
-    Some(Measurement {
+    let (means, blocks) = probe.on_hang;
+    Some(ProbeMeasurement {
         probe: probe.name.to_owned(),
         subject: probe.subject.to_owned(),
-        grade: Grade::Bad,
+        grade: ProbeGrade::Bad,
         measured: why.to_owned(),
         means: means.to_owned(),
         blocks: blocks.to_vec(),
@@ -85,10 +88,10 @@ pub fn lost(name: &str, why: &str) -> Option<Measurement> {
 
 /// All measurements, and what follows from them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Diagnosis {
+pub struct HostDiagnosis {
     /// What was found. In JSON it keeps the name that people's scripts read.
     #[serde(rename = "findings")]
-    pub measurements: Vec<Measurement>,
+    pub measurements: Vec<ProbeMeasurement>,
     /// Whether the kvm engine can run guests without an operating system.
     pub runs_bare: bool,
     /// Whether it can run Linux.
@@ -103,18 +106,18 @@ pub struct Diagnosis {
     pub why: String,
 }
 
-impl Diagnosis {
+impl HostDiagnosis {
     /// Draws the conclusions.
-    pub fn new(measurements: Vec<Measurement>) -> Self {
-        let free_of = |what: Blocks| {
+    pub fn new(measurements: Vec<ProbeMeasurement>) -> Self {
+        let free_of = |what: BlockedFeature| {
             measurements
                 .iter()
                 .all(|measurement| !measurement.blocks.contains(&what))
         };
-        let runs_bare = !measurements.is_empty() && free_of(Blocks::Everything);
-        let runs_linux = runs_bare && free_of(Blocks::Linux);
-        let deterministic = runs_bare && free_of(Blocks::Determinism);
-        let preempts = runs_bare && free_of(Blocks::Preemption);
+        let runs_bare = !measurements.is_empty() && free_of(BlockedFeature::Everything);
+        let runs_linux = runs_bare && free_of(BlockedFeature::Linux);
+        let deterministic = runs_bare && free_of(BlockedFeature::Determinism);
+        let preempts = runs_bare && free_of(BlockedFeature::Preemption);
         let (auto, why) = if !runs_bare {
             (EngineKind::Exact, "KVM can't be used here")
         } else if !runs_linux {
@@ -145,17 +148,18 @@ impl Diagnosis {
 
     /// Why no guest runs on the kvm engine, in one sentence; `None` if those without an operating
     /// system do.
-    pub fn against_bare(&self) -> Option<String> {
-        (!self.runs_bare).then(|| self.against(&[Blocks::Everything]))
+    pub fn bare_metal_blocker(&self) -> Option<String> {
+        (!self.runs_bare).then(|| self.blockers(&[BlockedFeature::Everything]))
     }
 
     /// Why Linux does not run on the kvm engine, in one sentence; `None` if it does.
-    pub fn against_linux(&self) -> Option<String> {
-        (!self.runs_linux).then(|| self.against(&[Blocks::Everything, Blocks::Linux]))
+    pub fn linux_blocker(&self) -> Option<String> {
+        (!self.runs_linux)
+            .then(|| self.blockers(&[BlockedFeature::Everything, BlockedFeature::Linux]))
     }
 
-    fn against(&self, what: &[Blocks]) -> String {
-        let blocks = |measurement: &&Measurement| {
+    fn blockers(&self, what: &[BlockedFeature]) -> String {
+        let blocks = |measurement: &&ProbeMeasurement| {
             measurement.blocks.iter().any(|block| what.contains(block))
         };
         let against: Vec<String> = self
@@ -172,11 +176,11 @@ impl Diagnosis {
 mod tests {
     use super::*;
 
-    fn measurement(blocks: &[Blocks]) -> Measurement {
-        Measurement {
+    fn measurement(blocks: &[BlockedFeature]) -> ProbeMeasurement {
+        ProbeMeasurement {
             probe: "p".to_owned(),
             subject: "clock".to_owned(),
-            grade: Grade::Bad,
+            grade: ProbeGrade::Bad,
             measured: "stands".to_owned(),
             means: String::new(),
             blocks: blocks.to_vec(),
@@ -184,41 +188,44 @@ mod tests {
     }
 
     #[test]
-    fn auto_is_kvm_only_if_nothing_stands_against_it() {
-        let auto = |blocks: &[Blocks]| Diagnosis::new(vec![measurement(blocks)]).auto;
+    fn auto_is_kvm_only_without_blockers() {
+        let auto = |blocks: &[BlockedFeature]| HostDiagnosis::new(vec![measurement(blocks)]).auto;
         assert_eq!(auto(&[]), EngineKind::Kvm);
         for what in [
-            Blocks::Everything,
-            Blocks::Linux,
-            Blocks::Determinism,
-            Blocks::Preemption,
+            BlockedFeature::Everything,
+            BlockedFeature::Linux,
+            BlockedFeature::Determinism,
+            BlockedFeature::Preemption,
         ] {
             assert_eq!(auto(&[what]), EngineKind::Exact, "{what:?}");
         }
-        assert_eq!(Diagnosis::new(Vec::new()).auto, EngineKind::Exact);
+        assert_eq!(HostDiagnosis::new(Vec::new()).auto, EngineKind::Exact);
     }
 
     #[test]
     fn the_reason_against_linux_is_what_was_measured() {
-        let report = Diagnosis::new(vec![
-            measurement(&[Blocks::Linux]),
-            measurement(&[Blocks::Preemption]),
+        let report = HostDiagnosis::new(vec![
+            measurement(&[BlockedFeature::Linux]),
+            measurement(&[BlockedFeature::Preemption]),
         ]);
-        assert_eq!(report.against_linux().unwrap(), "clock: stands");
-        assert_eq!(report.against_bare(), None);
-        let report = Diagnosis::new(vec![measurement(&[Blocks::Everything])]);
-        assert_eq!(report.against_bare().unwrap(), "clock: stands");
-        assert_eq!(report.against_linux(), report.against_bare());
-        assert_eq!(Diagnosis::new(vec![measurement(&[])]).against_linux(), None);
+        assert_eq!(report.linux_blocker().unwrap(), "clock: stands");
+        assert_eq!(report.bare_metal_blocker(), None);
+        let report = HostDiagnosis::new(vec![measurement(&[BlockedFeature::Everything])]);
+        assert_eq!(report.bare_metal_blocker().unwrap(), "clock: stands");
+        assert_eq!(report.linux_blocker(), report.bare_metal_blocker());
+        assert_eq!(
+            HostDiagnosis::new(vec![measurement(&[])]).linux_blocker(),
+            None
+        );
     }
 
     #[test]
-    fn a_lost_probe_stands_against_what_it_decides() {
+    fn a_hung_probe_blocks_what_it_decides() {
         let first = names().next().unwrap();
-        let measurement = lost(first, "it hung").unwrap();
+        let measurement = failed_measurement(first, "it hung").unwrap();
         assert_eq!(measurement.measured, "it hung");
-        assert!(measurement.blocks.contains(&Blocks::Everything));
-        assert_eq!(lost("nonsense", ""), None);
+        assert!(measurement.blocks.contains(&BlockedFeature::Everything));
+        assert_eq!(failed_measurement("nonsense", ""), None);
         assert_eq!(run("nonsense"), None);
     }
 }

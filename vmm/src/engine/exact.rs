@@ -2,12 +2,13 @@
 
 use chaosrun_protocol::port::{PORT, PORT_COUNT, SIGNATURE};
 use chaosrun_x86::{
-    Activity, Bus, CodeCache, CodeStore, Cpu, CpuModel, CpuState, Exit, Memory, OpenPorts, Watched,
+    ActivityState, Bus, CodeCache, CodeStore, Cpu, CpuExit, CpuMemory, CpuModel, CpuState,
+    OpenPorts, WatchSet,
 };
 
-use super::{Contact, Engine, EngineError, SavedVcpu};
-use crate::last_words::LastWords;
-use crate::ram::Heritage;
+use super::{Engine, EngineError, PreemptionPoint, VcpuSnapshot};
+use crate::panic_context::PanicContext;
+use crate::ram::WarmCaches;
 
 /// The component of XCR0 for the upper halves of the YMM registers.
 const XCR0_AVX: u64 = 1 << 2;
@@ -17,13 +18,13 @@ const NO_AVX: EngineError = EngineError::Lacks {
 };
 
 /// The vCPUs of one machine as software CPUs.
-pub(super) struct Exact {
+pub(super) struct ExactEngine {
     cpus: Vec<Cpu>,
     /// What they have made of the code in memory: no state of the machine, which goes with the engine.
     code: CodeCache,
 }
 
-impl Exact {
+impl ExactEngine {
     /// Compiled code is in `store`, and a block is compiled after `compile_after` executions.
     pub(super) fn new(model: &CpuModel, store: &CodeStore, compile_after: u8) -> Self {
         let model = with_open_ports(model);
@@ -38,13 +39,13 @@ impl Exact {
     }
 
     /// The same, but for the state of its CPUs, out of what one has left that was made alike.
-    pub(super) fn heir(
-        heritage: Heritage,
+    pub(super) fn from_warm_caches(
+        heritage: WarmCaches,
         model: &CpuModel,
         store: &CodeStore,
         compile_after: u8,
     ) -> Option<Self> {
-        let Heritage { mut code, cpus } = heritage;
+        let WarmCaches { mut code, cpus } = heritage;
         let cpus: Vec<Cpu> = *cpus.downcast().ok()?;
         let is_alike = *cpus.first()?.model() == with_open_ports(model)
             && code.compiles_after() == compile_after;
@@ -74,7 +75,7 @@ fn with_open_ports(model: &CpuModel) -> CpuModel {
     }
 }
 
-impl Engine for Exact {
+impl Engine for ExactEngine {
     fn name(&self) -> &'static str {
         "exact"
     }
@@ -86,13 +87,13 @@ impl Engine for Exact {
     fn run(
         &mut self,
         vcpu: u32,
-        memory: &mut Memory,
+        memory: &mut CpuMemory,
         bus: &mut dyn Bus,
         budget: u64,
-    ) -> Result<Exit, EngineError> {
+    ) -> Result<CpuExit, EngineError> {
         let words = |cpu: &&mut Cpu| format!("vCPU {vcpu}: {:#x?}", cpu.state());
-        let cpu = LastWords::new(&mut self.cpus[vcpu as usize], words);
-        Ok(cpu.about.run(memory, &mut self.code, bus, budget))
+        let cpu = PanicContext::new(&mut self.cpus[vcpu as usize], words);
+        Ok(cpu.value.run(memory, &mut self.code, bus, budget))
     }
 
     fn interruptible(&self, vcpu: u32) -> bool {
@@ -110,19 +111,19 @@ impl Engine for Exact {
     fn inject_interrupt(
         &mut self,
         vcpu: u32,
-        memory: &mut Memory,
+        memory: &mut CpuMemory,
         bus: &mut dyn Bus,
         vector: u8,
-    ) -> Result<Option<Exit>, EngineError> {
+    ) -> Result<Option<CpuExit>, EngineError> {
         Ok(self.cpu_mut(vcpu).inject_interrupt(memory, bus, vector))
     }
 
     fn inject_nmi(
         &mut self,
         vcpu: u32,
-        memory: &mut Memory,
+        memory: &mut CpuMemory,
         bus: &mut dyn Bus,
-    ) -> Result<Option<Exit>, EngineError> {
+    ) -> Result<Option<CpuExit>, EngineError> {
         Ok(self.cpu_mut(vcpu).inject_nmi(memory, bus))
     }
 
@@ -140,7 +141,7 @@ impl Engine for Exact {
         self.cpu(vcpu).retired()
     }
 
-    fn activity(&self, vcpu: u32) -> Activity {
+    fn activity(&self, vcpu: u32) -> ActivityState {
         self.cpu(vcpu).activity()
     }
 
@@ -157,18 +158,18 @@ impl Engine for Exact {
         Ok(())
     }
 
-    fn save(&self, vcpu: u32) -> Result<SavedVcpu, EngineError> {
-        Ok(SavedVcpu::Exact(Box::new(self.cpu(vcpu).save())))
+    fn save(&self, vcpu: u32) -> Result<VcpuSnapshot, EngineError> {
+        Ok(VcpuSnapshot::Exact(Box::new(self.cpu(vcpu).save())))
     }
 
-    fn restore(&mut self, vcpu: u32, saved: &SavedVcpu) -> Result<(), EngineError> {
-        self.code.put_back();
+    fn restore(&mut self, vcpu: u32, saved: &VcpuSnapshot) -> Result<(), EngineError> {
+        self.code.note_restore();
         match saved {
-            SavedVcpu::Exact(saved) => {
+            VcpuSnapshot::Exact(saved) => {
                 self.cpu_mut(vcpu).restore(saved);
                 Ok(())
             }
-            SavedVcpu::Architectural(state) => {
+            VcpuSnapshot::Architectural(state) => {
                 self.set_state(vcpu, state)?;
                 self.request_interrupt_window(vcpu, false);
                 Ok(())
@@ -176,15 +177,15 @@ impl Engine for Exact {
         }
     }
 
-    fn watch(&mut self, vcpu: u32, watched: &Watched) -> Result<(), EngineError> {
+    fn watch(&mut self, vcpu: u32, watched: &WatchSet) -> Result<(), EngineError> {
         self.cpu_mut(vcpu).watch(watched);
         Ok(())
     }
 
-    fn pause_at(&mut self, vcpu: u32, wanted: Option<Contact>) {
+    fn pause_at(&mut self, vcpu: u32, wanted: Option<PreemptionPoint>) {
         self.cpu_mut(vcpu)
-            .pause_at_atomics(wanted == Some(Contact::Synchronization));
-        if wanted == Some(Contact::SharedStore)
+            .pause_at_atomics(wanted == Some(PreemptionPoint::Synchronization));
+        if wanted == Some(PreemptionPoint::SharedStore)
             && let (before, [own, behind @ ..]) = self.cpus.split_at_mut(vcpu as usize)
         {
             own.pause_at_stores(before.iter().chain(&*behind));
@@ -192,15 +193,15 @@ impl Engine for Exact {
     }
 
     fn cover(&mut self, vcpu: u32, counts: bool) {
-        self.cpu_mut(vcpu).cover(counts);
+        self.cpu_mut(vcpu).set_coverage_enabled(counts);
     }
 
     fn glance(&mut self, vcpu: u32, addresses: &[u64]) {
-        self.cpu_mut(vcpu).glance(addresses);
+        self.cpu_mut(vcpu).track_writes(addresses);
     }
 
     fn glimpsed(&mut self, vcpu: u32) -> bool {
-        self.cpu_mut(vcpu).take_glimpse()
+        self.cpu_mut(vcpu).take_tracked_write()
     }
 
     fn hash_into(&self, vcpu: u32, sink: &mut dyn FnMut(&[u8])) -> Result<(), EngineError> {
@@ -208,15 +209,15 @@ impl Engine for Exact {
         Ok(())
     }
 
-    fn bequeath(&mut self) -> Option<Heritage> {
-        Some(Heritage {
+    fn bequeath(&mut self) -> Option<WarmCaches> {
+        Some(WarmCaches {
             code: std::mem::take(&mut self.code),
             cpus: Box::new(std::mem::take(&mut self.cpus)),
         })
     }
 
-    fn collect_dirty(&mut self, _memory: &mut Memory) -> Result<(), EngineError> {
-        // Every store of the software CPU goes through `Memory`, which marks the page itself.
+    fn collect_dirty(&mut self, _memory: &mut CpuMemory) -> Result<(), EngineError> {
+        // Every store of the software CPU goes through `CpuMemory`, which marks the page itself.
         Ok(())
     }
 }

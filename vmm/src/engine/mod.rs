@@ -11,11 +11,12 @@ mod kvm;
 mod probe;
 
 use chaosrun_x86::{
-    Activity, Bus, CodeCache, CodeStore, CpuModel, CpuState, Exit, Memory, SavedCpu, Watched,
+    ActivityState, Bus, CodeCache, CodeStore, CpuExit, CpuMemory, CpuModel, CpuSnapshot, CpuState,
+    WatchSet,
 };
 
-use crate::ram::Heritage;
-pub use chaosrun_x86::{Covered, Gone};
+use crate::ram::WarmCaches;
+pub use chaosrun_x86::{CoverageScope, EdgeHit};
 use serde::{Deserialize, Serialize};
 
 /// The engines that there are.
@@ -44,12 +45,12 @@ pub struct EngineOptions {
     /// Of which code the exact engine notes which ways it goes, for
     /// [`World::take_coverage`](crate::world::World::take_coverage). It changes nothing but the time that
     /// things take.
-    pub coverage: Covered,
+    pub coverage: CoverageScope,
 }
 
 /// Instructions by which threads of programs get into each other's way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub enum Contact {
+pub enum PreemptionPoint {
     /// Atomic ones, and calls of futex.
     Synchronization,
     /// Stores to pages that another vCPU uses, too.
@@ -62,7 +63,7 @@ impl EngineOptions {
         allow_nondeterminism: true,
         patience_ms: 10,
         compile_after: CodeCache::COMPILE_AFTER,
-        coverage: Covered::Nothing,
+        coverage: CoverageScope::Nothing,
     };
 }
 
@@ -72,12 +73,12 @@ impl Default for EngineOptions {
             allow_nondeterminism: false,
             patience_ms: 10_000,
             compile_after: CodeCache::COMPILE_AFTER,
-            coverage: Covered::Nothing,
+            coverage: CoverageScope::Nothing,
         }
     }
 }
 
-/// Why an engine could not go on. Unlike an [`Exit`] this is not the guest's doing.
+/// Why an engine could not go on. Unlike an [`CpuExit`] this is not the guest's doing.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EngineError {
     /// This host can't run the engine.
@@ -132,14 +133,14 @@ pub enum EngineError {
 
 /// A vCPU as it is saved and put back, on any engine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SavedVcpu {
+pub enum VcpuSnapshot {
     /// With what the exact engine remembers of page tables.
-    Exact(Box<SavedCpu>),
+    Exact(Box<CpuSnapshot>),
     /// What an engine has that can't say what it remembers.
     Architectural(Box<CpuState>),
 }
 
-impl SavedVcpu {
+impl VcpuSnapshot {
     /// The architectural state.
     pub fn state(&self) -> &CpuState {
         match self {
@@ -179,10 +180,10 @@ pub trait Engine: Send {
     fn run(
         &mut self,
         vcpu: u32,
-        memory: &mut Memory,
+        memory: &mut CpuMemory,
         bus: &mut dyn Bus,
         budget: u64,
-    ) -> Result<Exit, EngineError>;
+    ) -> Result<CpuExit, EngineError>;
 
     /// Whether `vcpu` would take a maskable interrupt now.
     fn interruptible(&self, vcpu: u32) -> bool;
@@ -190,7 +191,7 @@ pub trait Engine: Send {
     /// Whether `vcpu` would take an NMI now.
     fn nmi_acceptable(&self, vcpu: u32) -> bool;
 
-    /// Asks that `run` returns [`Exit::InterruptWindow`] as soon as `vcpu` is interruptible, or
+    /// Asks that `run` returns [`CpuExit::InterruptWindow`] as soon as `vcpu` is interruptible, or
     /// withdraws that wish.
     fn request_interrupt_window(&mut self, vcpu: u32, wanted: bool);
 
@@ -202,10 +203,10 @@ pub trait Engine: Send {
     fn inject_interrupt(
         &mut self,
         vcpu: u32,
-        memory: &mut Memory,
+        memory: &mut CpuMemory,
         bus: &mut dyn Bus,
         vector: u8,
-    ) -> Result<Option<Exit>, EngineError>;
+    ) -> Result<Option<CpuExit>, EngineError>;
 
     /// Delivers a non-maskable interrupt, as [`Self::inject_interrupt`] does.
     ///
@@ -214,9 +215,9 @@ pub trait Engine: Send {
     fn inject_nmi(
         &mut self,
         vcpu: u32,
-        memory: &mut Memory,
+        memory: &mut CpuMemory,
         bus: &mut dyn Bus,
-    ) -> Result<Option<Exit>, EngineError>;
+    ) -> Result<Option<CpuExit>, EngineError>;
 
     /// INIT: resets `vcpu` and leaves it waiting for a start-up IPI.
     ///
@@ -234,7 +235,7 @@ pub trait Engine: Send {
     fn retired(&self, vcpu: u32) -> u64;
 
     /// What `vcpu` is doing.
-    fn activity(&self, vcpu: u32) -> Activity;
+    fn activity(&self, vcpu: u32) -> ActivityState;
 
     /// A copy of the architectural state of `vcpu`.
     ///
@@ -252,8 +253,8 @@ pub trait Engine: Send {
     ///
     /// # Errors
     /// If the engine itself failed.
-    fn save(&self, vcpu: u32) -> Result<SavedVcpu, EngineError> {
-        Ok(SavedVcpu::Architectural(Box::new(self.state(vcpu)?)))
+    fn save(&self, vcpu: u32) -> Result<VcpuSnapshot, EngineError> {
+        Ok(VcpuSnapshot::Architectural(Box::new(self.state(vcpu)?)))
     }
 
     /// Puts back what was saved of `vcpu`, after its RAM. It is asked for no interrupt window. A vCPU that
@@ -261,7 +262,7 @@ pub trait Engine: Send {
     ///
     /// # Errors
     /// If the engine itself failed or does not support the state.
-    fn restore(&mut self, vcpu: u32, saved: &SavedVcpu) -> Result<(), EngineError> {
+    fn restore(&mut self, vcpu: u32, saved: &VcpuSnapshot) -> Result<(), EngineError> {
         self.set_state(vcpu, saved.state())?;
         self.request_interrupt_window(vcpu, false);
         Ok(())
@@ -278,19 +279,19 @@ pub trait Engine: Send {
     ///
     /// # Errors
     /// If the engine itself failed.
-    fn collect_dirty(&mut self, memory: &mut Memory) -> Result<(), EngineError>;
+    fn collect_dirty(&mut self, memory: &mut CpuMemory) -> Result<(), EngineError>;
 
     /// Gives away what it has learnt of memory, if anything. It is not used again.
-    fn bequeath(&mut self) -> Option<Heritage> {
+    fn bequeath(&mut self) -> Option<WarmCaches> {
         None
     }
 
-    /// Has [`Self::run`] return with [`Exit::Watched`] whenever `vcpu` executes, reads or writes this, until
+    /// Has [`Self::run`] return with [`CpuExit::WatchSet`] whenever `vcpu` executes, reads or writes this, until
     /// it is put back or its state is set. The guest's debug registers are used for it.
     ///
     /// # Errors
     /// If the engine has no such thing.
-    fn watch(&mut self, vcpu: u32, watched: &Watched) -> Result<(), EngineError> {
+    fn watch(&mut self, vcpu: u32, watched: &WatchSet) -> Result<(), EngineError> {
         let _ = (vcpu, watched);
         Err(EngineError::Lacks {
             engine: self.name(),
@@ -298,9 +299,9 @@ pub trait Engine: Send {
         })
     }
 
-    /// Has the next [`Self::run`] return with [`Exit::Paused`] in front of such an instruction, if any is
+    /// Has the next [`Self::run`] return with [`CpuExit::Paused`] in front of such an instruction, if any is
     /// wanted. An engine that can't stop there does not.
-    fn pause_at(&mut self, vcpu: u32, wanted: Option<Contact>) {
+    fn pause_at(&mut self, vcpu: u32, wanted: Option<PreemptionPoint>) {
         let _ = (vcpu, wanted);
     }
 
@@ -341,7 +342,7 @@ pub fn build(
 ) -> Result<Box<dyn Engine>, EngineError> {
     match kind {
         EngineKind::Exact => {
-            let exact = exact::Exact::new(model, code, options.compile_after);
+            let exact = exact::ExactEngine::new(model, code, options.compile_after);
             Ok(Box::new(exact))
         }
         EngineKind::Kvm => build_kvm(model, options),
@@ -349,19 +350,19 @@ pub fn build(
 }
 
 /// An exact engine for a RAM that another one has left, if that was alike. Its vCPUs have to be restored.
-pub(crate) fn inherit(
-    heritage: Heritage,
+pub(crate) fn build_from_warm_caches(
+    heritage: WarmCaches,
     model: &CpuModel,
     options: &EngineOptions,
     code: &CodeStore,
 ) -> Option<Box<dyn Engine>> {
-    let exact = exact::Exact::heir(heritage, model, code, options.compile_after)?;
+    let exact = exact::ExactEngine::from_warm_caches(heritage, model, code, options.compile_after)?;
     Some(Box::new(exact))
 }
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 fn build_kvm(model: &CpuModel, options: &EngineOptions) -> Result<Box<dyn Engine>, EngineError> {
-    Ok(Box::new(kvm::Kvm::new(model, options)?))
+    Ok(Box::new(kvm::KvmEngine::new(model, options)?))
 }
 
 #[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]

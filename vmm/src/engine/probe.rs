@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// How good what was found is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Grade {
+pub enum ProbeGrade {
     /// As it should be.
     Good,
     /// It works, with limits.
@@ -21,7 +21,7 @@ pub enum Grade {
 /// What a measurement stands in the way of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Blocks {
+pub enum BlockedFeature {
     /// Any guest on this engine.
     Everything,
     /// Linux.
@@ -34,36 +34,36 @@ pub enum Blocks {
 
 /// What one probe found.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Measurement {
+pub struct ProbeMeasurement {
     /// The probe's name.
     pub probe: String,
     /// What it looks at, in a few words.
     pub subject: String,
     /// How good it is. In JSON it keeps the name that people's scripts read.
     #[serde(rename = "verdict")]
-    pub grade: Grade,
+    pub grade: ProbeGrade,
     /// What was measured.
     pub measured: String,
     /// What that means for scenarios.
     pub means: String,
     /// What it stands in the way of.
-    pub blocks: Vec<Blocks>,
+    pub blocks: Vec<BlockedFeature>,
 }
 
-/// What a probe has to say, which its name and subject make a [`Measurement`] of.
+/// What a probe has to say, which its name and subject make a [`ProbeMeasurement`] of.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Answer {
-    pub grade: Grade,
+pub(super) struct ProbeResult {
+    pub grade: ProbeGrade,
     pub measured: String,
     pub means: String,
-    pub blocks: Vec<Blocks>,
+    pub blocks: Vec<BlockedFeature>,
 }
 
 /// A probe: its name, what it looks at, and how.
-pub(super) struct Probe {
+pub(super) struct HostProbe {
     pub name: &'static str,
     pub subject: &'static str,
     /// What it means if the probe itself never returns.
-    pub if_lost: (&'static str, &'static [Blocks]),
-    pub run: fn() -> Answer,
+    pub on_hang: (&'static str, &'static [BlockedFeature]),
+    pub run: fn() -> ProbeResult,
 }

@@ -3,53 +3,58 @@
 //! A read that nobody claims gives all ones and a write that nobody claims is dropped, as on a PC's
 //! bus; both are counted.
 
-use chaosrun_x86::{Access, Bus};
+use chaosrun_x86::{Bus, BusAccess};
 
-use super::platform::{Platform, PlatformState};
+use super::platform::{MachinePlatform, PlatformState};
 use crate::devices::pic::PicState;
 use crate::devices::pit::PitState;
 use crate::devices::reset::ResetState;
 use crate::devices::rtc::RtcState;
 use crate::devices::sdk::SdkState;
 use crate::devices::serial::SerialState;
-use crate::devices::{Effect, ioapic, lapic};
-use crate::dlog::{Event, Transfer};
+use crate::devices::{DeviceEffect, ioapic, lapic};
+use crate::dlog::{BusTransfer, DlogEvent};
 use crate::ram::map;
 use crate::time::VirtTime;
 
 /// A register page of 32-bit registers, by the offset in it.
-enum Page {
+enum MmioTarget {
     Lapic(u32),
     Ioapic(u32),
     /// A virtio device and the offset.
     Virtio(usize, u64),
 }
 
-impl Platform {
+impl MachinePlatform {
     /// The register page at `gpa` as `vcpu` sees it: each vCPU sees its own local APIC.
-    fn page(&self, vcpu: u32, gpa: u64) -> Option<Page> {
+    fn mmio_target(&self, vcpu: u32, gpa: u64) -> Option<MmioTarget> {
         let own = self.state.lapics[vcpu as usize].mmio_base();
         if let Some(base) = own
             && let Some(offset) = gpa.checked_sub(base)
             && offset < lapic::PAGE_SIZE
         {
-            return Some(Page::Lapic(offset as u32));
+            return Some(MmioTarget::Lapic(offset as u32));
         }
         if let Some(offset) = gpa.checked_sub(ioapic::BASE)
             && offset < ioapic::PAGE_SIZE
         {
-            return Some(Page::Ioapic(offset as u32));
+            return Some(MmioTarget::Ioapic(offset as u32));
         }
         let offset = gpa.checked_sub(map::VIRTIO_MMIO)?;
         let slot = usize::try_from(offset / map::VIRTIO_MMIO_STRIDE).ok()?;
         (slot < self.state.virtio.len())
-            .then_some(Page::Virtio(slot, offset % map::VIRTIO_MMIO_STRIDE))
+            .then_some(MmioTarget::Virtio(slot, offset % map::VIRTIO_MMIO_STRIDE))
     }
 
     /// Writes an access to the log.
-    fn note_access(&mut self, at: &Access, event: fn(Transfer) -> Event, transfer: Transfer) {
+    fn log_access(
+        &mut self,
+        at: &BusAccess,
+        event: fn(BusTransfer) -> DlogEvent,
+        transfer: BusTransfer,
+    ) {
         if self.log.is_some() {
-            let (time, retired) = (self.moment(at), self.retired_at(at));
+            let (time, retired) = (self.access_time(at), self.retired_at(at));
             if let Some(log) = &mut self.log {
                 log.write(time, retired, &event(transfer));
             }
@@ -66,18 +71,18 @@ fn mask(size: u8) -> u64 {
     }
 }
 
-impl Bus for Platform {
-    fn read_mmio(&mut self, at: &mut Access, gpa: u64, size: u8) -> u64 {
+impl Bus for MachinePlatform {
+    fn read_mmio(&mut self, at: &mut BusAccess, gpa: u64, size: u8) -> u64 {
         let vcpu = at.vcpu as usize;
-        let value = match self.page(at.vcpu, gpa) {
+        let value = match self.mmio_target(at.vcpu, gpa) {
             // A read of less than a register gives its part; one of more has no upper half.
-            Some(Page::Lapic(offset)) => self.serve(at, |state, now, _| {
+            Some(MmioTarget::Lapic(offset)) => self.serve(at, |state, now, _| {
                 u64::from(state.lapics[vcpu].read(offset & !3, now)) >> (8 * (offset & 3))
             }),
-            Some(Page::Ioapic(offset)) => self.serve(at, |state, _, _| {
+            Some(MmioTarget::Ioapic(offset)) => self.serve(at, |state, _, _| {
                 u64::from(state.ioapic.read(offset & !3)) >> (8 * (offset & 3))
             }),
-            Some(Page::Virtio(slot, offset)) => {
+            Some(MmioTarget::Virtio(slot, offset)) => {
                 self.serve(at, |state, _, _| state.virtio.read(slot, offset, size))
             }
             None => {
@@ -85,46 +90,46 @@ impl Bus for Platform {
                 u64::MAX
             }
         } & mask(size);
-        let transfer = Transfer {
+        let transfer = BusTransfer {
             vcpu: at.vcpu,
             write: false,
             address: gpa,
             size,
             value,
         };
-        self.note_access(at, Event::Mmio, transfer);
+        self.log_access(at, DlogEvent::Mmio, transfer);
         value
     }
 
-    fn write_mmio(&mut self, at: &mut Access, gpa: u64, size: u8, value: u64) {
-        let transfer = Transfer {
+    fn write_mmio(&mut self, at: &mut BusAccess, gpa: u64, size: u8, value: u64) {
+        let transfer = BusTransfer {
             vcpu: at.vcpu,
             write: true,
             address: gpa,
             size,
             value,
         };
-        self.note_access(at, Event::Mmio, transfer);
+        self.log_access(at, DlogEvent::Mmio, transfer);
         let vcpu = at.vcpu as usize;
         // The registers of both APICs take 32-bit writes only (SDM vol. 3, 11.4.1); a larger one
         // counts as its lower half.
         let aligned = size >= 4 && gpa.is_multiple_of(4);
-        match self.page(at.vcpu, gpa) {
-            Some(Page::Virtio(slot, offset)) => self.serve(at, |state, _, effects| {
+        match self.mmio_target(at.vcpu, gpa) {
+            Some(MmioTarget::Virtio(slot, offset)) => self.serve(at, |state, _, effects| {
                 state.virtio.write(slot, offset, size, value, effects);
             }),
             Some(_) if !aligned => self.state.unclaimed += 1,
-            Some(Page::Lapic(offset)) => self.serve(at, |state, now, effects| {
+            Some(MmioTarget::Lapic(offset)) => self.serve(at, |state, now, effects| {
                 state.lapics[vcpu].write(offset, value as u32, now, effects);
             }),
-            Some(Page::Ioapic(offset)) => self.serve(at, |state, _, effects| {
+            Some(MmioTarget::Ioapic(offset)) => self.serve(at, |state, _, effects| {
                 state.ioapic.write(offset, value as u32, effects);
             }),
             None => self.state.unclaimed += 1,
         }
     }
 
-    fn read_port(&mut self, at: &mut Access, port: u16, size: u8) -> u32 {
+    fn read_port(&mut self, at: &mut BusAccess, port: u16, size: u8) -> u32 {
         let mut value = 0;
         for index in 0..u16::from(size.min(4)) {
             let byte = self.serve(at, |state, now, effects| {
@@ -132,26 +137,26 @@ impl Bus for Platform {
             });
             value |= u32::from(byte) << (8 * index);
         }
-        let transfer = Transfer {
+        let transfer = BusTransfer {
             vcpu: at.vcpu,
             write: false,
             address: port.into(),
             size,
             value: value.into(),
         };
-        self.note_access(at, Event::Port, transfer);
+        self.log_access(at, DlogEvent::Port, transfer);
         value
     }
 
-    fn write_port(&mut self, at: &mut Access, port: u16, size: u8, value: u32) {
-        let transfer = Transfer {
+    fn write_port(&mut self, at: &mut BusAccess, port: u16, size: u8, value: u32) {
+        let transfer = BusTransfer {
             vcpu: at.vcpu,
             write: true,
             address: port.into(),
             size,
             value: value.into(),
         };
-        self.note_access(at, Event::Port, transfer);
+        self.log_access(at, DlogEvent::Port, transfer);
         if SdkState::owns(port) {
             self.serve(at, |state, _, _| {
                 state.sdk.write(transfer.vcpu, port, size, value);
@@ -165,32 +170,32 @@ impl Bus for Platform {
         }
     }
 
-    fn read_msr(&mut self, at: &mut Access, index: u32) -> Option<u64> {
+    fn read_msr(&mut self, at: &mut BusAccess, index: u32) -> Option<u64> {
         if !lapic::owns_msr(index) {
             return None;
         }
         let vcpu = at.vcpu as usize;
         let value = self.serve(at, |state, now, _| state.lapics[vcpu].read_msr(index, now))?;
-        let transfer = Transfer {
+        let transfer = BusTransfer {
             vcpu: at.vcpu,
             write: false,
             address: index.into(),
             size: 8,
             value,
         };
-        self.note_access(at, Event::Msr, transfer);
+        self.log_access(at, DlogEvent::Msr, transfer);
         Some(value)
     }
 
-    fn write_msr(&mut self, at: &mut Access, index: u32, value: u64) -> bool {
-        let transfer = Transfer {
+    fn write_msr(&mut self, at: &mut BusAccess, index: u32, value: u64) -> bool {
+        let transfer = BusTransfer {
             vcpu: at.vcpu,
             write: true,
             address: index.into(),
             size: 8,
             value,
         };
-        self.note_access(at, Event::Msr, transfer);
+        self.log_access(at, DlogEvent::Msr, transfer);
         let vcpu = at.vcpu as usize;
         lapic::owns_msr(index)
             && self.serve(at, |state, now, effects| {
@@ -198,38 +203,43 @@ impl Bus for Platform {
             })
     }
 
-    fn apic_enabled(&mut self, at: &mut Access) -> bool {
+    fn apic_enabled(&mut self, at: &mut BusAccess) -> bool {
         self.state.lapics[at.vcpu as usize].is_enabled()
     }
 
-    fn read_tsc(&mut self, at: &mut Access) -> u64 {
+    fn read_tsc(&mut self, at: &mut BusAccess) -> u64 {
         self.tsc_reads += 1;
-        let now = self.moment(at);
+        let now = self.access_time(at);
         self.state.tsc_read = Some(now);
         self.state.tsc.tsc(now)
     }
 
-    fn tsc_adjusted(&mut self, at: &mut Access, adjust: u64) {
+    fn tsc_adjusted(&mut self, at: &mut BusAccess, adjust: u64) {
         let vcpu = at.vcpu as usize;
         let clock = self.state.tsc.shifted(adjust);
         self.serve(at, |state, now, _| state.lapics[vcpu].set_tsc(clock, now));
     }
 
-    fn read_cr8(&mut self, at: &mut Access) -> u64 {
+    fn read_cr8(&mut self, at: &mut BusAccess) -> u64 {
         self.state.lapics[at.vcpu as usize].cr8()
     }
 
-    fn write_cr8(&mut self, at: &mut Access, value: u64) {
+    fn write_cr8(&mut self, at: &mut BusAccess, value: u64) {
         let vcpu = at.vcpu as usize;
         self.serve(at, |state, _, _| state.lapics[vcpu].set_cr8(value));
     }
 
-    fn random(&mut self, _at: &mut Access) -> u64 {
+    fn random(&mut self, _at: &mut BusAccess) -> u64 {
         self.random.any()
     }
 }
 
-fn read_byte(state: &mut PlatformState, port: u16, now: VirtTime, effects: &mut Vec<Effect>) -> u8 {
+fn read_byte(
+    state: &mut PlatformState,
+    port: u16,
+    now: VirtTime,
+    effects: &mut Vec<DeviceEffect>,
+) -> u8 {
     if SerialState::owns(port) {
         state.serial.read(port, effects)
     } else if PicState::owns(port) {
@@ -251,7 +261,7 @@ fn write_byte(
     port: u16,
     value: u8,
     now: VirtTime,
-    effects: &mut Vec<Effect>,
+    effects: &mut Vec<DeviceEffect>,
 ) {
     if SerialState::owns(port) {
         state.serial.write(port, value, effects);

@@ -9,12 +9,12 @@ use serde::{Deserialize, Serialize};
 use crate::invariant::invariant;
 use crate::time::VirtTime;
 
-/// Nanoseconds in a microsecond, the unit of [`Clock::new`]'s rate.
+/// Nanoseconds in a microsecond, the unit of [`MachineClock::new`]'s rate.
 const NANOS_PER_MICRO: u128 = 1000;
 
 /// The virtual clock of one machine, shared by its vCPUs, which run one at a time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Clock {
+pub struct MachineClock {
     /// Instructions per microsecond.
     rate: u64,
     /// Instructions that all vCPUs together have retired.
@@ -24,7 +24,7 @@ pub struct Clock {
     base_retired: u64,
 }
 
-impl Clock {
+impl MachineClock {
     /// A clock at power-on that runs at `rate` instructions per microsecond; zero counts as one.
     pub fn new(rate: u64) -> Self {
         Self {
@@ -60,8 +60,8 @@ impl Clock {
 
     /// The least number of instructions from now after which `moment` is reached: zero if it is
     /// already past. Never more than `u64::MAX`, which stands for "not in this lifetime".
-    pub fn instructions_until(&self, moment: VirtTime) -> u64 {
-        let nanos = u128::from(moment.0.saturating_sub(self.base.0));
+    pub fn instructions_until(&self, time: VirtTime) -> u64 {
+        let nanos = u128::from(time.0.saturating_sub(self.base.0));
         let needed = (nanos * u128::from(self.rate)).div_ceil(NANOS_PER_MICRO);
         invariant!(
             self.base_retired <= self.retired,
@@ -85,9 +85,9 @@ impl Clock {
     }
 
     /// Jumps to `moment` because every vCPU is idle. A moment in the past changes nothing.
-    pub fn jump(&mut self, moment: VirtTime) {
-        if moment > self.now() {
-            self.base = moment;
+    pub fn jump(&mut self, time: VirtTime) {
+        if time > self.now() {
+            self.base = time;
             self.base_retired = self.retired;
         }
     }
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn one_instruction_is_one_nanosecond_at_the_default_rate() {
-        let mut clock = Clock::new(1000);
+        let mut clock = MachineClock::new(1000);
         clock.advance(12_345);
         assert_eq!(clock.now(), VirtTime(12_345));
     }
@@ -108,17 +108,17 @@ mod tests {
     fn budget_is_the_least_count_that_reaches_the_moment() {
         for rate in [1, 3, 7, 999, 1000, 1001, 4096, 3_000_000] {
             for start in [0u64, 1, 17, 1000, 123_457] {
-                let mut clock = Clock::new(rate);
+                let mut clock = MachineClock::new(rate);
                 clock.advance(start);
                 for ahead in [0u64, 1, 2, 999, 1000, 1001, 123_456_789] {
-                    let moment = clock.now().after(ahead);
-                    let budget = clock.instructions_until(moment);
+                    let time = clock.now().after(ahead);
+                    let budget = clock.instructions_until(time);
                     assert!(
-                        clock.at(start + budget) >= moment,
+                        clock.at(start + budget) >= time,
                         "rate {rate} ahead {ahead}"
                     );
                     assert!(
-                        budget == 0 || clock.at(start + budget - 1) < moment,
+                        budget == 0 || clock.at(start + budget - 1) < time,
                         "rate {rate} start {start} ahead {ahead}: {budget} is not the least"
                     );
                 }
@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn another_rate_counts_from_the_moment_of_the_change() {
-        let mut clock = Clock::new(1000);
+        let mut clock = MachineClock::new(1000);
         clock.advance(5000);
         clock.set_rate(100);
         assert_eq!(clock.now(), VirtTime(5000));
@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn idle_jump_lands_on_the_deadline_and_counts_on_from_there() {
-        let mut clock = Clock::new(300);
+        let mut clock = MachineClock::new(300);
         clock.advance(1000);
         clock.jump(VirtTime(1_000_000));
         assert_eq!(clock.now(), VirtTime(1_000_000));
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn jumping_in_two_steps_equals_jumping_once() {
-        let mut once = Clock::new(700);
+        let mut once = MachineClock::new(700);
         once.advance(999);
         let mut twice = once.clone();
         once.jump(VirtTime(5_000_001));
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn jump_into_the_past_changes_nothing() {
-        let mut clock = Clock::new(1000);
+        let mut clock = MachineClock::new(1000);
         clock.advance(50);
         let before = clock.clone();
         clock.jump(VirtTime(49));
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn end_of_time_saturates() {
-        let mut clock = Clock::new(u64::MAX);
+        let mut clock = MachineClock::new(u64::MAX);
         assert_eq!(clock.instructions_until(VirtTime(u64::MAX)), u64::MAX);
         clock.jump(VirtTime(u64::MAX));
         clock.advance(u64::MAX);

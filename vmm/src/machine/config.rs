@@ -5,11 +5,11 @@ use std::sync::Arc;
 use chaosrun_x86::{CodeStore, CpuModel};
 
 use super::acpi::{AcpiError, IOAPIC_ID, VirtioSlot};
-use super::attention::AttentionState;
 use super::boot::BootError;
-use super::clock::Clock;
+use super::clock::MachineClock;
 use super::image::ImageId;
-use super::platform::{PlatformState, Signals};
+use super::lockup::LockupWatchdog;
+use super::platform::{PlatformState, VcpuSignals};
 use super::sched::{Interleaving, VCPUS_MAX};
 use crate::devices::ioapic::IoapicState;
 use crate::devices::lapic::LapicState;
@@ -17,12 +17,12 @@ use crate::devices::pic::PicState;
 use crate::devices::pit::PitState;
 use crate::devices::reset::ResetState;
 use crate::devices::rtc::{self, RtcState};
-use crate::devices::sdk::{SdkState, WallClock};
+use crate::devices::sdk::{RealtimeClock, SdkState};
 use crate::devices::serial::SerialState;
-use crate::devices::virtio::{Parts, VirtioState};
-use crate::disk::Disk;
+use crate::devices::virtio::{VirtioDeviceSet, VirtioState};
+use crate::disk::VirtualDisk;
 use crate::engine::{EngineError, EngineKind, EngineOptions};
-use crate::ram::MemoryError;
+use crate::ram::GuestRamError;
 use crate::tape::Tape;
 use crate::time::{TscClock, VirtTime};
 
@@ -66,7 +66,7 @@ pub struct MachineConfig<'a> {
     pub interleaving: Interleaving,
     /// The disks, in the order of /dev/vda, /dev/vdb and so on. The machine gets copies, which share
     /// all pages with these until they write.
-    pub disks: Vec<Disk>,
+    pub disks: Vec<VirtualDisk>,
     /// The Ethernet addresses of the network interfaces, in the order of eth0, eth1 and so on.
     pub nics: Vec<[u8; 6]>,
     /// Whether there is a control console, /dev/hvc0.
@@ -127,7 +127,7 @@ impl MachineConfig<'_> {
     }
 
     /// The disks, with faults that are decided by the machine's tape.
-    pub(super) fn attached_disks(&self) -> Vec<Disk> {
+    pub(super) fn attached_disks(&self) -> Vec<VirtualDisk> {
         let mut disks = self.disks.clone();
         for (index, disk) in disks.iter_mut().enumerate() {
             disk.attach(&self.tape, &format!("{}/disk{index}/faults", self.name));
@@ -136,14 +136,14 @@ impl MachineConfig<'_> {
     }
 
     /// The image that the machine boots without knowing more, if it does.
-    pub(super) fn anonymous(&self) -> Option<ImageId> {
+    pub(super) fn boot_image(&self) -> Option<ImageId> {
         self.identity.as_ref()?;
         Some(self.image.unwrap_or_else(|| ImageId::of(self)))
     }
 
     /// The virtio devices: control console, source of random numbers, disks, network interfaces.
-    fn parts(&self) -> Parts<'_> {
-        Parts {
+    fn virtio_devices(&self) -> VirtioDeviceSet<'_> {
+        VirtioDeviceSet {
             console: self.control,
             entropy: self.entropy,
             disks: &self.disks,
@@ -152,7 +152,7 @@ impl MachineConfig<'_> {
     }
 
     /// The identity of its processors.
-    pub(super) fn processor(&self) -> CpuModel {
+    pub(super) fn cpu_model(&self) -> CpuModel {
         CpuModel {
             cpus: self.vcpus,
             ..self.model.clone()
@@ -161,7 +161,7 @@ impl MachineConfig<'_> {
 
     /// Where the firmware announces them.
     pub(super) fn virtio(&self) -> Vec<VirtioSlot> {
-        let count = self.parts().count();
+        let count = self.virtio_devices().count();
         (0..)
             .take(count)
             .map(|index| VirtioSlot { index })
@@ -180,7 +180,7 @@ pub enum MachineError {
     },
     /// The guest RAM could not be made.
     #[error(transparent)]
-    Memory(#[from] MemoryError),
+    Memory(#[from] GuestRamError),
     /// Kernel, initrd or command line can't be booted.
     #[error(transparent)]
     Boot(#[from] BootError),
@@ -197,18 +197,18 @@ pub(super) fn power_on(config: &MachineConfig<'_>) -> PlatformState {
     let tsc = TscClock::new(config.model.tsc_khz);
     let lapic = |index| LapicState::new(index, config.model.crystal_hz, tsc);
     let mut lapics: Vec<LapicState> = (0..config.vcpus).map(lapic).collect();
-    lapics[0].wire_virtual();
-    let wall = WallClock::new(config.date_ns, config.moved_ns);
+    lapics[0].enable_virtual_wire();
+    let wall = RealtimeClock::new(config.date_ns, config.moved_ns);
     let introduced = config.identity.is_none();
     let shown = if introduced {
         wall.at(VirtTime(0))
     } else {
         IMAGE_DATE_NS
     };
-    let mut virtio = VirtioState::for_model(&config.parts(), config.tape.model());
+    let mut virtio = VirtioState::for_model(&config.virtio_devices(), config.tape.model());
     virtio.set_hidden(!introduced);
     PlatformState {
-        clock: Clock::new(config.rate),
+        clock: MachineClock::new(config.rate),
         tsc,
         lapics,
         ioapic: IoapicState::new(IOAPIC_ID),
@@ -220,11 +220,11 @@ pub(super) fn power_on(config: &MachineConfig<'_>) -> PlatformState {
         virtio,
         sdk: SdkState::new(&config.name),
         reset: ResetState::new(),
-        signals: vec![Signals::default(); config.vcpus as usize],
+        signals: vec![VcpuSignals::default(); config.vcpus as usize],
         shutdown: None,
         unclaimed: 0,
         timer_delay: 0,
-        attention: AttentionState::default(),
+        attention: LockupWatchdog::default(),
         tsc_read: None,
         introduced,
         introduced_at: 0,

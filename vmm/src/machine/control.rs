@@ -1,14 +1,14 @@
 //! What the world around a machine does to it.
 
-use super::io::{Input, Output};
-use super::node::Machine;
+use super::io::{MachineInput, MachineOutput};
+use super::run_loop::Machine;
 use crate::devices::ioapic;
-use crate::disk::Disk;
+use crate::disk::VirtualDisk;
 use crate::time::VirtTime;
 
 impl Machine {
     /// Takes what the machine gave out since the last call, in the order of the times.
-    pub fn take_outputs(&mut self) -> Vec<Output> {
+    pub fn take_outputs(&mut self) -> Vec<MachineOutput> {
         self.platform.outputs.take()
     }
 
@@ -19,27 +19,27 @@ impl Machine {
 
     /// Gives the machine an input at the present moment. One for a part that it does not have is
     /// ignored.
-    pub fn input(&mut self, input: Input) {
+    pub fn input(&mut self, input: MachineInput) {
         match input {
-            Input::Frame { nic, bytes } => {
+            MachineInput::Frame { nic, bytes } => {
                 self.platform
                     .with_virtio(&mut self.ram, |virtio, env, effects| {
                         virtio.receive_frame(nic, &bytes, env, effects);
                     });
             }
-            Input::Control(bytes) => {
+            MachineInput::Control(bytes) => {
                 self.platform
                     .with_virtio(&mut self.ram, |virtio, env, effects| {
                         virtio.receive_control(&bytes, env, effects);
                     });
             }
-            Input::Irq { line } => self.platform.pulse(line),
-            Input::Nmi { vcpu } => {
+            MachineInput::Irq { line } => self.platform.pulse(line),
+            MachineInput::Nmi { vcpu } => {
                 if let Some(signals) = self.platform.state.signals.get_mut(vcpu as usize) {
                     signals.nmi = true;
                 }
             }
-            Input::TimerNow { vcpu } => {
+            MachineInput::TimerNow { vcpu } => {
                 if let Some(lapic) = self.platform.state.lapics.get_mut(vcpu as usize) {
                     lapic.fire_timer();
                 }
@@ -55,10 +55,10 @@ impl Machine {
 
     /// Stands still until `moment`: time passes and nothing is executed. What becomes due in between
     /// happens afterwards. A moment in the past changes nothing.
-    pub fn skip_to(&mut self, moment: VirtTime) {
-        self.platform.state.clock.jump(moment);
+    pub fn skip_to(&mut self, time: VirtTime) {
+        self.platform.state.clock.jump(time);
         let now = self.now();
-        self.platform.state.attention.stood_still(now);
+        self.platform.state.attention.restart_after_pause(now);
     }
 
     /// From now on, timers of the local APICs expire `by_ns` nanoseconds late; zero ends that.
@@ -68,9 +68,9 @@ impl Machine {
 
     /// From now on faults have moved the date so many nanoseconds from what it would be without them, and
     /// the CMOS clock as well. A kernel that runs looks at neither by itself.
-    pub fn move_wall(&mut self, moved_ns: i64) {
+    pub fn set_realtime_offset(&mut self, moved_ns: i64) {
         self.platform.step(|state, effects| {
-            let by = state.wall.set_moved(moved_ns);
+            let by = state.wall.set_offset(moved_ns);
             if state.introduced {
                 state.rtc.shift(by, state.clock.now(), effects);
             }
@@ -78,12 +78,12 @@ impl Machine {
     }
 
     /// Disk number `index`.
-    pub fn disk_mut(&mut self, index: usize) -> Option<&mut Disk> {
+    pub fn disk_mut(&mut self, index: usize) -> Option<&mut VirtualDisk> {
         self.platform.disks.get_mut(index)
     }
 
     /// Ends the machine and gives back its disks. Writes under way are interrupted.
-    pub fn into_disks(mut self) -> Vec<Disk> {
+    pub fn into_disks(mut self) -> Vec<VirtualDisk> {
         self.platform.with_virtio(&mut self.ram, |virtio, env, _| {
             virtio.interrupt_disks(env.memory, env.disks);
         });
@@ -93,7 +93,7 @@ impl Machine {
     /// When something happens in the machine next if it gets no input: `None` if a vCPU runs now,
     /// the end of time if nothing is due.
     pub fn next_event(&self) -> Option<VirtTime> {
-        if self.is_over() {
+        if self.has_stopped() {
             return Some(VirtTime(u64::MAX));
         }
         if self.is_busy() {
@@ -103,7 +103,7 @@ impl Machine {
     }
 }
 
-impl super::platform::Platform {
+impl super::platform::MachinePlatform {
     /// A pulse on an interrupt line, unless a device asserts it.
     fn pulse(&mut self, line: u32) {
         if line >= ioapic::PINS || self.state.ioapic.asserted(ioapic::pin_of_line(line)) {
@@ -111,7 +111,7 @@ impl super::platform::Platform {
         }
         self.step(|_, effects| {
             for asserted in [true, false] {
-                effects.push(crate::devices::Effect::Irq { line, asserted });
+                effects.push(crate::devices::DeviceEffect::Irq { line, asserted });
             }
         });
     }

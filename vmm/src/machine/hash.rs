@@ -9,11 +9,11 @@ use crate::time::VirtTime;
 
 /// Bytes that are gathered before they are hashed: a CPU tells its state in thousands of parts of a few
 /// bytes, and the hasher has its work with each call.
-const GATHERED: usize = 4096;
+const BUFFER_SIZE: usize = 4096;
 
 /// The digest of one part of a machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Component {
+pub struct HashComponent {
     /// The part: `vcpu0`, `lapic0`, `clock`, `ram`, ...
     pub name: String,
     /// Its digest.
@@ -28,16 +28,16 @@ pub struct StateHash {
     /// The hash of the link before, the time and the components.
     pub chain: u128,
     /// The parts, by which a divergence can be named.
-    pub components: Vec<Component>,
+    pub components: Vec<HashComponent>,
 }
 
 impl StateHash {
     /// Chains the components of a state at `time` to the link before, zero for the first.
-    pub(crate) fn chained(before: u128, time: VirtTime, components: Vec<Component>) -> Self {
+    pub(crate) fn chained(before: u128, time: VirtTime, components: Vec<HashComponent>) -> Self {
         let mut hasher = XxHash3_128::new();
         hasher.write(&before.to_le_bytes());
         hasher.write(&time.0.to_le_bytes());
-        for Component { name, digest } in &components {
+        for HashComponent { name, digest } in &components {
             hasher.write(&(name.len() as u64).to_le_bytes());
             hasher.write(name.as_bytes());
             hasher.write(&digest.to_le_bytes());
@@ -50,7 +50,7 @@ impl StateHash {
     }
 
     /// The hash of this state alone, whatever links come before it.
-    pub fn alone(&self) -> u128 {
+    pub fn unchained(&self) -> u128 {
         Self::chained(0, self.time, self.components.clone()).chain
     }
 
@@ -82,13 +82,13 @@ pub(super) fn digest_of(state: &impl Serialize) -> u128 {
 }
 
 /// The digest of what `feed` passes to its sink.
-pub(super) fn digest_fed<E>(
+pub(super) fn digest_streamed<E>(
     feed: impl FnOnce(&mut dyn FnMut(&[u8])) -> Result<(), E>,
 ) -> Result<u128, E> {
     let mut hasher = XxHash3_128::new();
-    let (mut gathered, mut len) = ([0; GATHERED], 0);
+    let (mut gathered, mut len) = ([0; BUFFER_SIZE], 0);
     feed(&mut |bytes| {
-        if bytes.len() > GATHERED - len {
+        if bytes.len() > BUFFER_SIZE - len {
             hasher.write(&gathered[..len]);
             len = 0;
         }
@@ -118,8 +118,8 @@ fn put(room: &mut [u8], bytes: &[u8]) {
 mod tests {
     use super::*;
 
-    fn component(name: &str, digest: u128) -> Component {
-        Component {
+    fn component(name: &str, digest: u128) -> HashComponent {
+        HashComponent {
             name: name.to_owned(),
             digest,
         }

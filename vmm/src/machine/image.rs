@@ -56,7 +56,7 @@ impl ImageId {
             cmdline,
             (memory, rate, devices),
             interleaving,
-            config.processor(),
+            config.cpu_model(),
         );
         let bytes = postcard::to_allocvec(&parts).expect("an image has a postcard form");
         Self(blake3::derive_key(ID_CONTEXT, &bytes))

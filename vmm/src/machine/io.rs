@@ -16,16 +16,16 @@ const LINE_MAX: usize = 4096;
 
 /// Something that a machine gave out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Output {
+pub struct MachineOutput {
     /// When, in the machine's own time; the moment of the first byte for the console.
     pub time: VirtTime,
     /// What.
-    pub kind: OutputKind,
+    pub kind: MachineOutputKind,
 }
 
 /// What a machine gives out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum OutputKind {
+pub enum MachineOutputKind {
     /// An Ethernet frame without its check sequence.
     Frame {
         /// The index of the network interface.
@@ -48,7 +48,7 @@ pub enum MachineEvent {
     Console(Vec<u8>),
     /// A call to the SDK port that was refused, and why.
     BadSdkCall(String),
-    /// A vCPU has executed with interrupts off for [`super::PATIENCE_NS`] of the machine's time and longer.
+    /// A vCPU has executed with interrupts off for [`super::LOCKUP_CHECK_INTERVAL_NS`] of the machine's time and longer.
     IgnoresInterrupts {
         /// The index of the vCPU.
         vcpu: u32,
@@ -64,7 +64,7 @@ pub enum MachineEvent {
 
 /// Something that a machine takes at the present moment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Input {
+pub enum MachineInput {
     /// An Ethernet frame without its check sequence arrives. It is dropped and counted if the guest
     /// has no buffer for it.
     Frame {
@@ -94,7 +94,7 @@ pub enum Input {
     },
 }
 
-impl Input {
+impl MachineInput {
     /// Whether it is an interrupt, which no device of the guest has asked for.
     pub fn is_interrupt(&self) -> bool {
         match self {
@@ -106,8 +106,8 @@ impl Input {
 
 /// Outputs that nobody has taken yet. Too many are dropped and counted, which the guest can't see.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(super) struct Outputs {
-    waiting: Vec<Output>,
+pub(super) struct OutputBuffer {
+    waiting: Vec<MachineOutput>,
     bytes: usize,
     console_bytes: usize,
     dropped: u64,
@@ -116,25 +116,25 @@ pub(super) struct Outputs {
     apart: bool,
 }
 
-impl Outputs {
+impl OutputBuffer {
     /// From now on each piece of console output stays by itself, with its moment.
-    pub fn keep_bytes_apart(&mut self) {
+    pub fn disable_coalescing(&mut self) {
         self.apart = true;
     }
 
     /// Adds an output.
-    pub fn push(&mut self, time: VirtTime, kind: OutputKind) {
+    pub fn push(&mut self, time: VirtTime, kind: MachineOutputKind) {
         let len = kind.bytes().len();
         if self.waiting.len() >= OUTPUTS_MAX || self.bytes + len > BYTES_MAX {
             self.dropped += 1;
             return;
         }
         self.bytes += len;
-        self.add(Output { time, kind });
+        self.add(MachineOutput { time, kind });
     }
 
     /// Adds an output behind the others, which are in the order of their times.
-    fn add(&mut self, output: Output) {
+    fn add(&mut self, output: MachineOutput) {
         invariant!(
             self.waiting
                 .last()
@@ -161,20 +161,20 @@ impl Outputs {
         // Lines are no longer told apart once there are too many.
         let full = self.waiting.len() >= OUTPUTS_MAX;
         match self.waiting.last_mut().map(|output| &mut output.kind) {
-            Some(OutputKind::Event(MachineEvent::Console(line)))
-                if full || !self.apart && goes_on(line, kept) =>
+            Some(MachineOutputKind::Event(MachineEvent::Console(line)))
+                if full || !self.apart && continues_line(line, kept) =>
             {
                 line.extend_from_slice(kept);
             }
             _ => {
-                let kind = OutputKind::Event(MachineEvent::Console(kept.to_vec()));
-                self.add(Output { time, kind });
+                let kind = MachineOutputKind::Event(MachineEvent::Console(kept.to_vec()));
+                self.add(MachineOutput { time, kind });
             }
         }
     }
 
     /// Takes all outputs in the order of their times.
-    pub fn take(&mut self) -> Vec<Output> {
+    pub fn take(&mut self) -> Vec<MachineOutput> {
         (self.bytes, self.console_bytes) = (0, 0);
         std::mem::take(&mut self.waiting)
     }
@@ -184,7 +184,7 @@ impl Outputs {
         self.console_bytes = 0;
         let mut console = Vec::new();
         self.waiting.retain(|output| match &output.kind {
-            OutputKind::Event(MachineEvent::Console(bytes)) => {
+            MachineOutputKind::Event(MachineEvent::Console(bytes)) => {
                 console.extend_from_slice(bytes);
                 false
             }
@@ -205,11 +205,11 @@ impl Outputs {
 }
 
 /// Whether `bytes` belong to the same piece of console output as `line`.
-fn goes_on(line: &[u8], bytes: &[u8]) -> bool {
+fn continues_line(line: &[u8], bytes: &[u8]) -> bool {
     line.len() + bytes.len() <= LINE_MAX && line.last() != Some(&b'\n')
 }
 
-impl OutputKind {
+impl MachineOutputKind {
     fn bytes(&self) -> &[u8] {
         match self {
             Self::Frame { bytes, .. } => bytes,
@@ -236,8 +236,8 @@ mod tests {
     #[test]
     #[should_panic(expected = "came before the last one")]
     fn outputs_never_come_out_of_order() {
-        let mut outputs = Outputs::default();
-        let kind = || OutputKind::Event(MachineEvent::Sdk(Vec::new()));
+        let mut outputs = OutputBuffer::default();
+        let kind = || MachineOutputKind::Event(MachineEvent::Sdk(Vec::new()));
         outputs.push(VirtTime(2), kind());
         outputs.push(VirtTime(2), kind());
         outputs.push(VirtTime(1), kind());
@@ -245,13 +245,13 @@ mod tests {
 
     #[test]
     fn a_flood_of_outputs_between_console_output_stays_bounded() {
-        let mut outputs = Outputs::default();
+        let mut outputs = OutputBuffer::default();
         for time in 0..OUTPUTS_MAX as u64 {
-            let kind = OutputKind::Event(MachineEvent::Sdk(Vec::new()));
+            let kind = MachineOutputKind::Event(MachineEvent::Sdk(Vec::new()));
             outputs.push(VirtTime(time), kind);
         }
         for time in (0..OUTPUTS_MAX as u64).map(|more| OUTPUTS_MAX as u64 + more) {
-            let kind = OutputKind::Event(MachineEvent::Sdk(Vec::new()));
+            let kind = MachineOutputKind::Event(MachineEvent::Sdk(Vec::new()));
             outputs.print(VirtTime(time), b"x\n");
             outputs.push(VirtTime(time), kind);
         }

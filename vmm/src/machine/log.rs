@@ -2,25 +2,25 @@
 
 use std::io::Write;
 
-use crate::dlog::{DlogError, Event, Writer};
+use crate::dlog::{DlogError, DlogEvent, DlogWriter};
 use crate::time::VirtTime;
 
 /// A log that a machine writes. The first error ends it and is kept, so that a full disk does not
 /// change what the guest does.
-pub(super) struct Log {
-    writer: Option<Writer<Box<dyn Write + Send>>>,
+pub(super) struct MachineLog {
+    writer: Option<DlogWriter<Box<dyn Write + Send>>>,
     error: Option<DlogError>,
 }
 
-impl Log {
+impl MachineLog {
     pub fn new(out: Box<dyn Write + Send>, title: &str) -> Result<Self, DlogError> {
         Ok(Self {
-            writer: Some(Writer::new(out, title)?),
+            writer: Some(DlogWriter::new(out, title)?),
             error: None,
         })
     }
 
-    pub fn write(&mut self, time: VirtTime, retired: u64, event: &Event) {
+    pub fn write(&mut self, time: VirtTime, retired: u64, event: &DlogEvent) {
         if let Some(writer) = &mut self.writer
             && let Err(error) = writer.write(time, retired, event)
         {

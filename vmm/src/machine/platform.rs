@@ -2,39 +2,39 @@
 
 use std::sync::Arc;
 
-use chaosrun_x86::{Access, CpuState, Memory};
+use chaosrun_x86::{BusAccess, CpuMemory, CpuState};
 use serde::{Deserialize, Serialize};
 
-use super::attention::AttentionState;
-use super::clock::Clock;
+use super::clock::MachineClock;
 use super::config::IMAGE_DATE_NS;
-use super::io::{MachineEvent, OutputKind, Outputs};
-use super::log::Log;
+use super::io::{MachineEvent, MachineOutputKind, OutputBuffer};
+use super::lockup::LockupWatchdog;
+use super::log::MachineLog;
 use crate::devices::ioapic::{self, IoapicState};
-use crate::devices::lapic::{self, Accepted, LapicState};
+use crate::devices::lapic::{self, IpiOutcome, LapicState};
 use crate::devices::pic::PicState;
 use crate::devices::pit::PitState;
 use crate::devices::reset::ResetState;
 use crate::devices::rtc::RtcState;
-use crate::devices::sdk::{self, SdkState, WallClock};
+use crate::devices::sdk::{self, RealtimeClock, SdkState};
 use crate::devices::serial::SerialState;
-use crate::devices::virtio::{Environment, VirtioState};
-use crate::devices::{Deadline, Effect};
-use crate::disk::Disk;
-use crate::dlog::Event;
+use crate::devices::virtio::{VirtioContext, VirtioState};
+use crate::devices::{DeviceDeadline, DeviceEffect};
+use crate::disk::VirtualDisk;
+use crate::dlog::DlogEvent;
 use crate::invariant::invariant;
 use crate::tape::{Stream, Tape};
 use crate::time::{TscClock, VirtTime};
 
 /// The stream of RDRAND and RDSEED until the guest has asked who it is.
-const IMAGE_RANDOM: &str = "boot/rdrand";
+const BOOT_RDRAND_STREAM: &str = "boot/rdrand";
 
 /// ISA interrupts, which reach the PIC as well as the I/O APIC.
 const ISA_LINES: u32 = 16;
 
 /// What a vCPU has to be told as soon as it does not run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Signals {
+pub struct VcpuSignals {
     /// A non-maskable interrupt waits to be delivered.
     pub nmi: bool,
     /// The vCPU has to be reset.
@@ -45,7 +45,7 @@ pub struct Signals {
 
 /// How the guest ended the machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Shutdown {
+pub enum ShutdownRequest {
     /// It switched the machine off.
     PowerOff,
     /// It asked for a reset.
@@ -56,7 +56,7 @@ pub enum Shutdown {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlatformState {
     /// Virtual time.
-    pub clock: Clock,
+    pub clock: MachineClock,
     /// The time stamp counter of all vCPUs.
     pub tsc: TscClock,
     /// The local APICs in the order of the vCPUs.
@@ -70,7 +70,7 @@ pub struct PlatformState {
     /// The CMOS clock.
     pub rtc: RtcState,
     /// The date, which the CMOS clock shows too coarsely.
-    pub wall: WallClock,
+    pub wall: RealtimeClock,
     /// The serial port.
     pub serial: SerialState,
     /// The virtio devices.
@@ -80,15 +80,15 @@ pub struct PlatformState {
     /// Reset and power-off.
     pub reset: ResetState,
     /// What the vCPUs have to be told.
-    pub signals: Vec<Signals>,
+    pub signals: Vec<VcpuSignals>,
     /// Whether and how the guest ended the machine.
-    pub shutdown: Option<Shutdown>,
+    pub shutdown: Option<ShutdownRequest>,
     /// Accesses that no device claimed.
     pub unclaimed: u64,
     /// How much later than they should the timers of the local APICs expire, in nanoseconds.
     pub timer_delay: u64,
     /// Whether the vCPUs let interrupts in.
-    pub attention: AttentionState,
+    pub attention: LockupWatchdog,
     /// When the guest last read the time stamp counter, if the engine sees that.
     pub tsc_read: Option<VirtTime>,
     /// Whether the guest has asked who it is, or has known from the beginning. Before that, nothing of the
@@ -100,11 +100,11 @@ pub struct PlatformState {
 
 /// What the machine knows when it lets a vCPU run, by which the bus decides whether to stop it.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Plan {
+pub(super) struct TimeslicePlan {
     /// What to add to the vCPU's instruction count to get the machine's.
     pub skew: u64,
     /// The deadline up to which the budget reaches.
-    pub deadline: Deadline,
+    pub deadline: DeviceDeadline,
     /// Whether the vCPU already stops as soon as it can be interrupted.
     pub window: bool,
     /// The vCPUs that wait for an interrupt and would take one.
@@ -117,17 +117,17 @@ pub(super) fn entropy_stream(tape: &Tape, name: &str) -> Stream {
 }
 
 /// The state with what surrounds it while the machine runs.
-pub(super) struct Platform {
+pub(super) struct MachinePlatform {
     pub state: PlatformState,
     /// Answers of RDRAND and RDSEED.
     pub random: Stream,
     /// How often the time stamp counter was read, which decides nothing and is for people.
     pub tsc_reads: u64,
-    pub log: Option<Log>,
-    pub plan: Plan,
+    pub log: Option<MachineLog>,
+    pub plan: TimeslicePlan,
     /// What nobody has taken yet.
-    pub outputs: Outputs,
-    pub disks: Vec<Disk>,
+    pub outputs: OutputBuffer,
+    pub disks: Vec<VirtualDisk>,
     /// Random numbers of the virtio device.
     pub entropy: Stream,
     /// From which programs' random numbers come.
@@ -136,12 +136,12 @@ pub(super) struct Platform {
     pub image_tape: Tape,
     /// The node's description.
     pub identity: Option<Arc<[u8]>>,
-    pub(super) effects: Vec<Effect>,
+    pub(super) effects: Vec<DeviceEffect>,
 }
 
-impl Platform {
-    pub fn new(state: PlatformState, disks: Vec<Disk>, tape: &Tape, name: &str) -> Self {
-        let plan = Plan {
+impl MachinePlatform {
+    pub fn new(state: PlatformState, disks: Vec<VirtualDisk>, tape: &Tape, name: &str) -> Self {
+        let plan = TimeslicePlan {
             skew: 0,
             deadline: None,
             window: false,
@@ -153,7 +153,7 @@ impl Platform {
             tsc_reads: 0,
             log: None,
             plan,
-            outputs: Outputs::default(),
+            outputs: OutputBuffer::default(),
             disks,
             entropy: entropy_stream(tape, name),
             tape: tape.clone(),
@@ -166,7 +166,7 @@ impl Platform {
     /// With a description of the node for a guest that asks. Until then all comes from the image's tape.
     pub fn with_identity(self, identity: Arc<[u8]>, image_tape: Tape) -> Self {
         Self {
-            random: image_tape.stream(IMAGE_RANDOM),
+            random: image_tape.stream(BOOT_RDRAND_STREAM),
             image_tape,
             identity: Some(identity),
             ..self
@@ -174,7 +174,7 @@ impl Platform {
     }
 
     /// The guest has asked who it is: from now on the node and its life reach it.
-    pub fn introduce(&mut self) {
+    pub fn assign_identity(&mut self) {
         self.state.introduced = true;
         self.state.introduced_at = self.state.clock.retired();
         self.random = self
@@ -188,7 +188,7 @@ impl Platform {
     }
 
     /// The tape from which decisions come that are about the machine.
-    pub fn tape_now(&self) -> &Tape {
+    pub fn active_tape(&self) -> &Tape {
         if self.state.introduced {
             &self.tape
         } else {
@@ -201,7 +201,7 @@ impl Platform {
     }
 
     /// The machine's instruction count at an access.
-    pub fn retired_at(&self, at: &Access) -> u64 {
+    pub fn retired_at(&self, at: &BusAccess) -> u64 {
         let retired = at.retired.wrapping_add(self.plan.skew);
         invariant!(
             retired >= self.state.clock.retired(),
@@ -211,12 +211,12 @@ impl Platform {
     }
 
     /// The moment of an access.
-    pub fn moment(&self, at: &Access) -> VirtTime {
+    pub fn access_time(&self, at: &BusAccess) -> VirtTime {
         self.state.clock.at(self.retired_at(at))
     }
 
     /// Writes `event` to the log, if there is one.
-    pub fn note(&mut self, event: impl FnOnce() -> Event) {
+    pub fn log_event(&mut self, event: impl FnOnce() -> DlogEvent) {
         let clock = &self.state.clock;
         if let Some(log) = &mut self.log {
             log.write(clock.now(), clock.retired(), &event());
@@ -224,11 +224,11 @@ impl Platform {
     }
 
     /// The next moment at which a device has to be stepped.
-    pub fn deadline(&self) -> Deadline {
+    pub fn deadline(&self) -> DeviceDeadline {
         let state = &self.state;
         let lapics = state.lapics.iter().filter_map(LapicState::deadline).min();
-        let lapics = lapics.map(|moment| moment.after(state.timer_delay));
-        let sooner = |one: Deadline, other: Deadline| match (one, other) {
+        let lapics = lapics.map(|time| time.after(state.timer_delay));
+        let sooner = |one: DeviceDeadline, other: DeviceDeadline| match (one, other) {
             (Some(one), Some(other)) => Some(one.min(other)),
             _ => one.or(other),
         };
@@ -237,17 +237,17 @@ impl Platform {
     }
 
     /// Steps the devices whose deadline has come. Returns the next deadline.
-    pub fn expire(&mut self) -> Deadline {
+    pub fn expire(&mut self) -> DeviceDeadline {
         let now = self.now();
         let due = match self.deadline() {
             Some(due) if due <= now => due,
             later => return later,
         };
-        self.note(|| Event::Timer { due });
-        let is_due = |deadline: Deadline| deadline.is_some_and(|moment| moment <= now);
+        self.log_event(|| DlogEvent::Timer { due });
+        let is_due = |deadline: DeviceDeadline| deadline.is_some_and(|time| time <= now);
         let delay = self.state.timer_delay;
         for lapic in &mut self.state.lapics {
-            if is_due(lapic.deadline().map(|moment| moment.after(delay))) {
+            if is_due(lapic.deadline().map(|time| time.after(delay))) {
                 lapic.expire(now);
             }
         }
@@ -262,7 +262,7 @@ impl Platform {
     }
 
     /// Whether `vcpu` has a maskable interrupt to take.
-    pub fn wants(&self, vcpu: u32) -> bool {
+    pub fn has_interrupt(&self, vcpu: u32) -> bool {
         let lapic = &self.state.lapics[vcpu as usize];
         lapic.extint_pending() || lapic.pending().is_some()
     }
@@ -290,10 +290,10 @@ impl Platform {
     /// Lets the virtio devices work with the guest's RAM, and carries out the effects.
     pub fn with_virtio<T>(
         &mut self,
-        memory: &mut Memory,
-        step: impl FnOnce(&mut VirtioState, &mut Environment<'_>, &mut Vec<Effect>) -> T,
+        memory: &mut CpuMemory,
+        step: impl FnOnce(&mut VirtioState, &mut VirtioContext<'_>, &mut Vec<DeviceEffect>) -> T,
     ) -> T {
-        let mut env = Environment {
+        let mut env = VirtioContext {
             now: self.state.clock.now(),
             memory,
             disks: &mut self.disks,
@@ -305,8 +305,8 @@ impl Platform {
     }
 
     /// Serves the SDK call that waits. `caller` is the state of the vCPU that made it.
-    pub fn serve_sdk(&mut self, caller: &CpuState, memory: &mut Memory) {
-        let world = sdk::Surroundings {
+    pub fn serve_sdk(&mut self, caller: &CpuState, memory: &mut CpuMemory) {
+        let world = sdk::SdkContext {
             tape: &self.tape,
             wall: &self.state.wall,
             tsc_read: self.state.tsc_read,
@@ -320,7 +320,10 @@ impl Platform {
     }
 
     /// Lets a device do something and carries out the effects, outside of any access.
-    pub fn step<T>(&mut self, step: impl FnOnce(&mut PlatformState, &mut Vec<Effect>) -> T) -> T {
+    pub fn step<T>(
+        &mut self,
+        step: impl FnOnce(&mut PlatformState, &mut Vec<DeviceEffect>) -> T,
+    ) -> T {
         let result = step(&mut self.state, &mut self.effects);
         self.apply(self.now(), self.state.clock.retired());
         result
@@ -330,14 +333,14 @@ impl Platform {
     /// notice.
     pub fn serve<T>(
         &mut self,
-        at: &mut Access,
-        step: impl FnOnce(&mut PlatformState, VirtTime, &mut Vec<Effect>) -> T,
+        at: &mut BusAccess,
+        step: impl FnOnce(&mut PlatformState, VirtTime, &mut Vec<DeviceEffect>) -> T,
     ) -> T {
         invariant!(
             self.effects.is_empty(),
             "effects of another step are left over"
         );
-        let now = self.moment(at);
+        let now = self.access_time(at);
         let result = step(&mut self.state, now, &mut self.effects);
         self.apply(now, self.retired_at(at));
         at.stop |= self.must_stop(at.vcpu);
@@ -347,19 +350,19 @@ impl Platform {
     /// Whether `vcpu`, which runs by the plan, has to stop because of what it did.
     fn must_stop(&self, vcpu: u32) -> bool {
         let state = &self.state;
-        let signalled = |signals: &Signals| *signals != Signals::default();
-        let wakes = |other: u32| self.plan.wakeable >> other & 1 != 0 && self.wants(other);
+        let signalled = |signals: &VcpuSignals| *signals != VcpuSignals::default();
+        let wakes = |other: u32| self.plan.wakeable >> other & 1 != 0 && self.has_interrupt(other);
         state.virtio.is_notified()
             || state.sdk.caller().is_some()
             || state.shutdown.is_some()
             || state.signals.iter().any(signalled)
-            || (!self.plan.window && self.wants(vcpu))
+            || (!self.plan.window && self.has_interrupt(vcpu))
             || (self.plan.wakeable != 0 && (0..state.lapics.len() as u32).any(wakes))
-            || self.is_sooner()
+            || self.has_earlier_deadline()
     }
 
     /// Whether there is a deadline before the one that was planned for.
-    fn is_sooner(&self) -> bool {
+    fn has_earlier_deadline(&self) -> bool {
         match (self.deadline(), self.plan.deadline) {
             (Some(new), Some(planned)) => new < planned,
             (new, planned) => new.is_some() && planned.is_none(),
@@ -370,17 +373,17 @@ impl Platform {
     fn apply(&mut self, now: VirtTime, retired: u64) {
         let mut next = 0;
         while let Some(effect) = self.effects.get_mut(next) {
-            let effect = std::mem::replace(effect, Effect::PowerOff);
+            let effect = std::mem::replace(effect, DeviceEffect::PowerOff);
             next += 1;
-            self.carry_out(effect, now, retired);
+            self.apply_effect(effect, now, retired);
         }
         self.effects.clear();
     }
 
-    fn carry_out(&mut self, effect: Effect, now: VirtTime, retired: u64) {
+    fn apply_effect(&mut self, effect: DeviceEffect, now: VirtTime, retired: u64) {
         let state = &mut self.state;
         match effect {
-            Effect::Irq { line, asserted } => {
+            DeviceEffect::Irq { line, asserted } => {
                 if line < ISA_LINES {
                     state.pic.set_line(line, asserted, &mut self.effects);
                 }
@@ -388,40 +391,41 @@ impl Platform {
                     .ioapic
                     .set_line(ioapic::pin_of_line(line), asserted, &mut self.effects);
             }
-            Effect::Ipi(ipi) => {
+            DeviceEffect::Ipi(ipi) => {
                 for (vcpu, accepted) in lapic::deliver(&mut state.lapics, &ipi) {
                     signal(&mut state.signals[vcpu], accepted);
                 }
             }
-            Effect::Intr { asserted } => {
+            DeviceEffect::Intr { asserted } => {
                 for (lapic, signals) in state.lapics.iter_mut().zip(&mut state.signals) {
                     signal(signals, lapic.set_lint(0, asserted));
                 }
             }
-            Effect::Eoi { vector } => state.ioapic.eoi(vector, &mut self.effects),
-            Effect::Console(bytes) => self.print(&bytes, now, retired),
-            Effect::Frame { nic, bytes } => {
-                self.outputs.push(now, OutputKind::Frame { nic, bytes });
+            DeviceEffect::Eoi { vector } => state.ioapic.eoi(vector, &mut self.effects),
+            DeviceEffect::Console(bytes) => self.print(&bytes, now, retired),
+            DeviceEffect::Frame { nic, bytes } => {
+                self.outputs
+                    .push(now, MachineOutputKind::Frame { nic, bytes });
             }
-            Effect::Control(bytes) => self
+            DeviceEffect::Control(bytes) => self
                 .outputs
-                .push(now, OutputKind::Event(MachineEvent::Control(bytes))),
-            Effect::Sdk(payload) => self
+                .push(now, MachineOutputKind::Event(MachineEvent::Control(bytes))),
+            DeviceEffect::Sdk(payload) => self
                 .outputs
-                .push(now, OutputKind::Event(MachineEvent::Sdk(payload))),
-            Effect::BadSdkCall(why) => self.outputs.push(
+                .push(now, MachineOutputKind::Event(MachineEvent::Sdk(payload))),
+            DeviceEffect::BadSdkCall(why) => self.outputs.push(
                 now,
-                OutputKind::Event(MachineEvent::BadSdkCall(why.to_owned())),
+                MachineOutputKind::Event(MachineEvent::BadSdkCall(why.to_owned())),
             ),
-            Effect::PowerOff => state.shutdown = Some(Shutdown::PowerOff),
+            DeviceEffect::PowerOff => state.shutdown = Some(ShutdownRequest::PowerOff),
             // A guest that asks for both at once is off.
-            Effect::Reset => state.shutdown = state.shutdown.or(Some(Shutdown::Reset)),
+            DeviceEffect::Reset => state.shutdown = state.shutdown.or(Some(ShutdownRequest::Reset)),
         }
     }
 
     fn print(&mut self, bytes: &[u8], now: VirtTime, retired: u64) {
         if let Some(log) = &mut self.log {
-            log.write(now, retired, &Event::Console(bytes.to_vec()));
+            log.write(now, retired, &DlogEvent::Console(bytes.to_vec()));
         }
         self.outputs.print(now, bytes);
     }
@@ -429,17 +433,17 @@ impl Platform {
 
 /// Notes what an interrupt message demands of a vCPU besides a maskable interrupt, which its local
 /// APIC remembers.
-fn signal(signals: &mut Signals, accepted: Accepted) {
+fn signal(signals: &mut VcpuSignals, accepted: IpiOutcome) {
     match accepted {
-        Accepted::Nmi => signals.nmi = true,
-        Accepted::Init => {
-            *signals = Signals {
+        IpiOutcome::Nmi => signals.nmi = true,
+        IpiOutcome::Init => {
+            *signals = VcpuSignals {
                 init: true,
-                ..Signals::default()
+                ..VcpuSignals::default()
             }
         }
-        Accepted::Startup(page) => signals.startup = Some(page),
+        IpiOutcome::Startup(page) => signals.startup = Some(page),
         // There is no system management mode to enter: a machine without firmware has no handler.
-        Accepted::Smi | Accepted::Ignored | Accepted::Interrupt | Accepted::ExtInt => {}
+        IpiOutcome::Smi | IpiOutcome::Ignored | IpiOutcome::Interrupt | IpiOutcome::ExtInt => {}
     }
 }

@@ -11,11 +11,11 @@ mod ranks;
 
 use serde::{Deserialize, Serialize};
 
-use crate::engine::Contact;
+use crate::engine::PreemptionPoint;
 use crate::invariant::invariant;
 use crate::tape::{Stream, StreamState, Tape};
-use pass::{Pass, STEPS_MAX};
-use pct::Epoch;
+use pass::{PctPass, STEPS_MAX};
+use pct::PctEpoch;
 
 /// The most vCPUs of a machine.
 pub const VCPUS_MAX: u32 = 8;
@@ -36,14 +36,14 @@ pub enum Interleaving {
         max: u64,
     },
     /// What brings threads into each other's way. In some phases slices are short and end anywhere. In
-    /// others they are of all lengths, and most go on up to a [`Contact`],
+    /// others they are of all lengths, and most go on up to a [`PreemptionPoint`],
     /// so that another vCPU goes on in front of it.
     Races {
         /// The most instructions of a slice, and the most that it goes on.
         max: u64,
     },
     /// By priorities that are drawn for an epoch, and change at fewer than `depth` points of it. Most
-    /// points are in front of a [`Contact`].
+    /// points are in front of a [`PreemptionPoint`].
     Pct {
         /// How many orderings a bug may need.
         depth: u8,
@@ -53,8 +53,8 @@ pub enum Interleaving {
 }
 
 impl Interleaving {
-    /// Whether slices may end in front of a [`Contact`].
-    pub fn has_contacts(self) -> bool {
+    /// Whether slices may end in front of a [`PreemptionPoint`].
+    pub fn uses_preemption_points(self) -> bool {
         matches!(self, Self::Races { .. } | Self::Pct { .. })
     }
 }
@@ -68,22 +68,26 @@ impl Default for Interleaving {
 
 /// What is left of the slice in which a vCPU runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-enum Slice {
+enum SliceBudget {
     /// Nobody else can run, so that the slice has no end.
     Solo,
     /// So many instructions are left.
     Left(u64),
     /// After so many instructions it goes on up to a contact, or for so many more.
-    Sharp { left: u64, more: u64, to: Contact },
+    Sharp {
+        left: u64,
+        more: u64,
+        to: PreemptionPoint,
+    },
 }
 
-impl Slice {
+impl SliceBudget {
     /// So many instructions, after which three of four go on up to a contact, for at most `more`.
     fn draw(left: u64, more: u64, draws: &mut Stream) -> Self {
         let to = match draws.below(4) {
             0 => return Self::Left(left),
-            1 => Contact::SharedStore,
-            _ => Contact::Synchronization,
+            1 => PreemptionPoint::SharedStore,
+            _ => PreemptionPoint::Synchronization,
         };
         Self::Sharp { left, more, to }
     }
@@ -97,23 +101,23 @@ const SHORT: u64 = 2_000;
 
 /// What lasts for many slices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-enum Phase {
+enum SchedPhase {
     /// So many slices of all lengths are to come.
     Mixed(u32),
     /// So many short ones.
     Short(u32),
     /// An epoch of [`Interleaving::Pct`].
-    Ranked(Epoch),
+    Ranked(PctEpoch),
     /// A pass, which stands in for the machine's own interleaving until it is over.
-    Stepped(Pass),
+    Stepped(PctPass),
 }
 
 /// The scheduler's state, all of which a snapshot needs besides the tape.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SchedState {
     current: u32,
-    slice: Slice,
-    phase: Phase,
+    slice: SliceBudget,
+    phase: SchedPhase,
     switches: u64,
     lengths: StreamState,
     picks: StreamState,
@@ -121,11 +125,11 @@ pub struct SchedState {
 
 /// Chooses vCPUs.
 #[derive(Debug)]
-pub struct Scheduler {
+pub struct VcpuScheduler {
     interleaving: Interleaving,
     current: u32,
-    slice: Slice,
-    phase: Phase,
+    slice: SliceBudget,
+    phase: SchedPhase,
     switches: u64,
     lengths: Stream,
     picks: Stream,
@@ -135,18 +139,18 @@ pub struct Scheduler {
 
 /// A turn that the scheduler gives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Turn {
+pub struct Timeslice {
     /// The vCPU that runs.
     pub vcpu: u32,
     /// The most instructions that it may run before the scheduler has to be asked again.
     pub budget: u64,
     /// In front of what its slice ends sooner.
-    pub pauses: Option<Contact>,
+    pub pauses: Option<PreemptionPoint>,
     /// Whether another vCPU ran before.
     pub switched: bool,
 }
 
-impl Scheduler {
+impl VcpuScheduler {
     /// A scheduler that starts with vCPU 0 and draws from the streams `{name}/slice` and
     /// `{name}/pick` of `tape`.
     pub fn new(interleaving: Interleaving, tape: &Tape, name: &str) -> Self {
@@ -154,8 +158,8 @@ impl Scheduler {
         Self {
             interleaving,
             current: 0,
-            slice: Slice::Solo,
-            phase: Phase::Mixed(0),
+            slice: SliceBudget::Solo,
+            phase: SchedPhase::Mixed(0),
             switches: 0,
             lengths,
             picks,
@@ -164,7 +168,7 @@ impl Scheduler {
     }
 
     /// From now on draws from other streams, from their first decisions on.
-    pub fn draw_from(&mut self, tape: &Tape, name: &str) {
+    pub fn switch_streams(&mut self, tape: &Tape, name: &str) {
         [self.lengths, self.picks] = streams(tape, name);
     }
 
@@ -192,7 +196,7 @@ impl Scheduler {
     }
 
     /// How far the lengths of slices are drawn, if they are.
-    pub fn drawn(&self) -> Option<StreamState> {
+    pub fn stream_position(&self) -> Option<StreamState> {
         let random = !matches!(self.interleaving, Interleaving::RoundRobin { .. });
         random.then(|| self.lengths.state().clone())
     }
@@ -202,13 +206,13 @@ impl Scheduler {
         self.switches
     }
 
-    /// See [`Interleaving::has_contacts`].
-    pub fn has_contacts(&self) -> bool {
-        self.interleaving.has_contacts()
+    /// See [`Interleaving::uses_preemption_points`].
+    pub fn uses_preemption_points(&self) -> bool {
+        self.interleaving.uses_preemption_points()
     }
 
-    /// See [`Machine::set_pass`](super::Machine::set_pass).
-    pub fn set_pass(&mut self, steps: Option<u32>) {
+    /// See [`Machine::set_pct_pass`](super::Machine::set_pass).
+    pub fn set_pct_pass(&mut self, steps: Option<u32>) {
         let depth = match self.interleaving {
             Interleaving::Pct { depth, .. } => depth,
             _ => pass::DEPTH,
@@ -216,34 +220,38 @@ impl Scheduler {
         match steps {
             Some(steps) => {
                 self.had_pass = true;
-                let pass = Pass::new(steps, depth, &mut self.picks);
-                (self.phase, self.slice) = (Phase::Stepped(pass), Slice::Solo);
+                let pass = PctPass::new(steps, depth, &mut self.picks);
+                (self.phase, self.slice) = (SchedPhase::Stepped(pass), SliceBudget::Solo);
             }
-            None if matches!(self.phase, Phase::Stepped(_)) => self.end_pass(),
+            None if matches!(self.phase, SchedPhase::Stepped(_)) => self.end_pass(),
             None => {}
         }
     }
 
-    /// See [`Machine::steps`](super::Machine::steps).
-    pub fn steps(&self) -> u32 {
+    /// See [`Machine::pct_steps`](super::Machine::steps).
+    pub fn pct_steps(&self) -> u32 {
         match self.phase {
-            Phase::Stepped(pass) => pass.taken(),
+            SchedPhase::Stepped(pass) => pass.taken(),
             _ if self.had_pass => STEPS_MAX,
             _ => 0,
         }
     }
 
     fn end_pass(&mut self) {
-        (self.phase, self.slice) = (Phase::Mixed(0), Slice::Solo);
+        (self.phase, self.slice) = (SchedPhase::Mixed(0), SliceBudget::Solo);
     }
 
     /// Tells a pass if the slice of the vCPU that ran last is over.
     fn count_step(&mut self) {
-        if let Phase::Stepped(pass) = &mut self.phase
-            && matches!(self.slice, Slice::Left(0) | Slice::Sharp { more: 0, .. })
+        if let SchedPhase::Stepped(pass) = &mut self.phase
+            && matches!(
+                self.slice,
+                SliceBudget::Left(0) | SliceBudget::Sharp { more: 0, .. }
+            )
         {
-            let is_step = std::mem::replace(&mut self.slice, Slice::Solo) == Slice::Left(0);
-            if !pass.note(self.current, is_step, &mut self.lengths) {
+            let is_step =
+                std::mem::replace(&mut self.slice, SliceBudget::Solo) == SliceBudget::Left(0);
+            if !pass.end_slice(self.current, is_step, &mut self.lengths) {
                 self.end_pass();
             }
         }
@@ -251,7 +259,7 @@ impl Scheduler {
 
     /// Gives the next turn to one of the vCPUs whose bits are set in `runnable`, or to nobody if no
     /// bit is. Asking again without having run anything gives the same answer.
-    pub fn turn(&mut self, runnable: u32) -> Option<Turn> {
+    pub fn next_timeslice(&mut self, runnable: u32) -> Option<Timeslice> {
         if runnable == 0 {
             return None;
         }
@@ -259,26 +267,26 @@ impl Scheduler {
         self.count_step();
         if runnable.is_power_of_two() {
             self.current = runnable.trailing_zeros();
-            let slice = std::mem::replace(&mut self.slice, Slice::Solo);
-            if let Phase::Ranked(epoch) = &mut self.phase {
+            let slice = std::mem::replace(&mut self.slice, SliceBudget::Solo);
+            if let SchedPhase::Ranked(epoch) = &mut self.phase {
                 epoch.parked.get_or_insert(slice);
             }
-        } else if let Phase::Stepped(pass) = &mut self.phase {
+        } else if let SchedPhase::Stepped(pass) = &mut self.phase {
             let (vcpu, slice) = pass.choose(runnable);
-            if self.slice == Slice::Solo || vcpu != self.current {
+            if self.slice == SliceBudget::Solo || vcpu != self.current {
                 (self.current, self.slice) = (vcpu, slice);
             }
         } else if let Interleaving::Pct { depth, max } = self.interleaving {
-            self.rank(runnable, (depth, max));
+            self.pick_by_priority(runnable, (depth, max));
         } else {
-            self.contend(runnable);
+            self.pick_vcpu(runnable);
         }
         let switched = self.current != before;
         self.switches += u64::from(switched);
         let (budget, pauses) = match self.slice {
-            Slice::Solo => (u64::MAX, None),
-            Slice::Sharp { left: 0, more, to } => (more, Some(to)),
-            Slice::Left(left) | Slice::Sharp { left, .. } => (left, None),
+            SliceBudget::Solo => (u64::MAX, None),
+            SliceBudget::Sharp { left: 0, more, to } => (more, Some(to)),
+            SliceBudget::Left(left) | SliceBudget::Sharp { left, .. } => (left, None),
         };
         // A vCPU that halted or waits for its start would execute what is not its program.
         assert!(
@@ -287,7 +295,7 @@ impl Scheduler {
             self.current
         );
         invariant!(budget > 0, "a turn without instructions would stop time");
-        Some(Turn {
+        Some(Timeslice {
             vcpu: self.current,
             budget,
             pauses,
@@ -296,48 +304,48 @@ impl Scheduler {
     }
 
     /// Tells that the current vCPU ran `instructions`.
-    pub fn ran(&mut self, instructions: u64) {
+    pub fn charge(&mut self, instructions: u64) {
         match &mut self.slice {
-            Slice::Solo => {}
-            Slice::Sharp {
+            SliceBudget::Solo => {}
+            SliceBudget::Sharp {
                 left: 0,
                 more: left,
                 ..
             }
-            | Slice::Left(left)
-            | Slice::Sharp { left, .. } => *left = left.saturating_sub(instructions),
+            | SliceBudget::Left(left)
+            | SliceBudget::Sharp { left, .. } => *left = left.saturating_sub(instructions),
         }
     }
 
     /// Tells that the current vCPU is where its slice ends.
-    pub fn pause(&mut self) {
-        self.slice = Slice::Left(0);
+    pub fn preempt(&mut self) {
+        self.slice = SliceBudget::Left(0);
     }
 
     /// Chooses among several vCPUs that can run.
-    fn contend(&mut self, runnable: u32) {
+    fn pick_vcpu(&mut self, runnable: u32) {
         let can_stay = runnable & (1 << self.current) != 0;
         match self.slice {
-            Slice::Left(1..) | Slice::Sharp { more: 1.., .. } if can_stay => return,
+            SliceBudget::Left(1..) | SliceBudget::Sharp { more: 1.., .. } if can_stay => return,
             // The slice of a vCPU that was alone is cut now that it is no longer.
-            Slice::Solo if can_stay => {}
+            SliceBudget::Solo if can_stay => {}
             _ => self.current = self.successor(runnable & !(1 << self.current)),
         }
         self.slice = self.draw_slice();
     }
 
     /// Chooses among them by their priorities. A slice is the way to the next change of these, whoever runs.
-    fn rank(&mut self, runnable: u32, bounds: (u8, u64)) {
+    fn pick_by_priority(&mut self, runnable: u32, bounds: (u8, u64)) {
         let mut epoch = match self.phase {
-            Phase::Ranked(epoch) => epoch,
-            _ => Epoch::default(),
+            SchedPhase::Ranked(epoch) => epoch,
+            _ => PctEpoch::default(),
         };
         self.slice = match epoch.parked.take().unwrap_or(self.slice) {
-            slice @ (Slice::Left(1..) | Slice::Sharp { more: 1.., .. }) => slice,
+            slice @ (SliceBudget::Left(1..) | SliceBudget::Sharp { more: 1.., .. }) => slice,
             _ => epoch.next(self.current, bounds, &mut self.lengths, &mut self.picks),
         };
         self.current = epoch.first(runnable);
-        self.phase = Phase::Ranked(epoch);
+        self.phase = SchedPhase::Ranked(epoch);
     }
 
     /// One of the vCPUs in `others`, which is not empty.
@@ -362,8 +370,8 @@ impl Scheduler {
         }
     }
 
-    fn draw_slice(&mut self) -> Slice {
-        Slice::Left(match self.interleaving {
+    fn draw_slice(&mut self) -> SliceBudget {
+        SliceBudget::Left(match self.interleaving {
             Interleaving::RoundRobin { quantum } => {
                 self.lengths.range(quantum.max(1), quantum.max(1))
             }
@@ -373,19 +381,19 @@ impl Scheduler {
         })
     }
 
-    fn draw_race(&mut self, max: u64) -> Slice {
+    fn draw_race(&mut self, max: u64) -> SliceBudget {
         self.phase = match self.phase {
-            Phase::Short(left @ 1..) => Phase::Short(left - 1),
-            Phase::Mixed(left @ 1..) => Phase::Mixed(left - 1),
-            _ if self.lengths.below(2) == 0 => Phase::Short(PHASES[0] - 1),
-            _ => Phase::Mixed(PHASES[1] - 1),
+            SchedPhase::Short(left @ 1..) => SchedPhase::Short(left - 1),
+            SchedPhase::Mixed(left @ 1..) => SchedPhase::Mixed(left - 1),
+            _ if self.lengths.below(2) == 0 => SchedPhase::Short(PHASES[0] - 1),
+            _ => SchedPhase::Mixed(PHASES[1] - 1),
         };
-        if let Phase::Short(_) = self.phase {
-            return Slice::Left(self.lengths.range(1, SHORT.min(max)));
+        if let SchedPhase::Short(_) = self.phase {
+            return SliceBudget::Left(self.lengths.range(1, SHORT.min(max)));
         }
         let magnitudes = u64::from(max.ilog2()) + 1;
         let most = 1 << self.lengths.below(magnitudes);
-        Slice::draw(self.lengths.range(1, most), max, &mut self.lengths)
+        SliceBudget::draw(self.lengths.range(1, most), max, &mut self.lengths)
     }
 }
 
@@ -398,18 +406,18 @@ fn streams(tape: &Tape, name: &str) -> [Stream; 2] {
 mod tests {
     use super::*;
 
-    fn run(scheduler: &mut Scheduler, runnable: u32, turns: usize) -> Vec<(u32, u64)> {
+    fn run(scheduler: &mut VcpuScheduler, runnable: u32, turns: usize) -> Vec<(u32, u64)> {
         (0..turns)
             .map(|_| {
-                let turn = scheduler.turn(runnable).unwrap();
-                scheduler.ran(turn.budget);
+                let turn = scheduler.next_timeslice(runnable).unwrap();
+                scheduler.charge(turn.budget);
                 (turn.vcpu, turn.budget)
             })
             .collect()
     }
 
-    fn random(seed: u64) -> Scheduler {
-        Scheduler::new(
+    fn random(seed: u64) -> VcpuScheduler {
+        VcpuScheduler::new(
             Interleaving::Random { min: 1, max: 1000 },
             &Tape::new(seed),
             "n/sched",
@@ -418,7 +426,7 @@ mod tests {
 
     #[test]
     fn round_robin_goes_round_in_equal_slices() {
-        let mut scheduler = Scheduler::new(
+        let mut scheduler = VcpuScheduler::new(
             Interleaving::RoundRobin { quantum: 10 },
             &Tape::new(1),
             "n/sched",
@@ -431,8 +439,8 @@ mod tests {
     fn a_vcpu_that_is_alone_is_never_cut_and_draws_nothing() {
         let mut scheduler = random(1);
         assert_eq!(
-            scheduler.turn(0b100),
-            Some(Turn {
+            scheduler.next_timeslice(0b100),
+            Some(Timeslice {
                 vcpu: 2,
                 budget: u64::MAX,
                 pauses: None,
@@ -440,24 +448,24 @@ mod tests {
             })
         );
         assert_eq!(scheduler.state().lengths.next, 0);
-        assert_eq!(scheduler.turn(0), None);
+        assert_eq!(scheduler.next_timeslice(0), None);
     }
 
     #[test]
     fn asking_again_without_running_changes_nothing() {
         let mut scheduler = random(4);
-        let first = scheduler.turn(0b11).unwrap();
+        let first = scheduler.next_timeslice(0b11).unwrap();
         let state = scheduler.state();
-        assert_eq!(scheduler.turn(0b11).unwrap().budget, first.budget);
+        assert_eq!(scheduler.next_timeslice(0b11).unwrap().budget, first.budget);
         assert_eq!(scheduler.state(), state);
     }
 
     #[test]
-    fn a_slice_that_is_interrupted_goes_on_where_it_was() {
+    fn an_interrupted_slice_resumes() {
         let mut scheduler = random(4);
-        let first = scheduler.turn(0b11).unwrap();
-        scheduler.ran(1);
-        let rest = scheduler.turn(0b11).unwrap();
+        let first = scheduler.next_timeslice(0b11).unwrap();
+        scheduler.charge(1);
+        let rest = scheduler.next_timeslice(0b11).unwrap();
         assert_eq!((rest.vcpu, rest.budget), (first.vcpu, first.budget - 1));
     }
 
@@ -470,7 +478,7 @@ mod tests {
 
     #[test]
     fn random_slices_stay_in_their_range_and_reach_every_vcpu() {
-        let mut scheduler = Scheduler::new(
+        let mut scheduler = VcpuScheduler::new(
             Interleaving::Random { min: 1, max: 3 },
             &Tape::new(8),
             "n/sched",
@@ -484,34 +492,34 @@ mod tests {
     #[test]
     fn slices_are_short_or_of_all_lengths_and_end_anywhere_or_at_atomic_instructions() {
         let races = Interleaving::Races { max: 1 << 20 };
-        let mut scheduler = Scheduler::new(races, &Tape::new(2), "n/sched");
+        let mut scheduler = VcpuScheduler::new(races, &Tape::new(2), "n/sched");
         let (mut sharp, mut given_up, mut long) = (0, 0, 0);
         let mut time = [0, 0];
         for round in 0..50_000 {
-            let first = scheduler.turn(0b11).unwrap();
+            let first = scheduler.next_timeslice(0b11).unwrap();
             assert!(first.pauses.is_none(), "it gets past where it paused");
-            time[usize::from(matches!(scheduler.phase, Phase::Short(_)))] += first.budget;
+            time[usize::from(matches!(scheduler.phase, SchedPhase::Short(_)))] += first.budget;
             long += u64::from(first.budget > SHORT);
-            scheduler.ran(first.budget);
-            let next = scheduler.turn(0b11).unwrap();
+            scheduler.charge(first.budget);
+            let next = scheduler.next_timeslice(0b11).unwrap();
             if next.vcpu != first.vcpu {
                 continue;
             }
             assert!(next.pauses.is_some());
-            scheduler.ran(next.budget / 2);
+            scheduler.charge(next.budget / 2);
             match round % 2 {
                 0 => {
-                    scheduler.pause();
+                    scheduler.preempt();
                     sharp += 1;
                 }
                 _ => {
-                    let rest = scheduler.turn(0b11).unwrap();
+                    let rest = scheduler.next_timeslice(0b11).unwrap();
                     assert_eq!((rest.vcpu, rest.pauses), (next.vcpu, next.pauses));
-                    scheduler.ran(rest.budget);
+                    scheduler.charge(rest.budget);
                     given_up += 1;
                 }
             }
-            assert_ne!(scheduler.turn(0b11).unwrap().vcpu, next.vcpu);
+            assert_ne!(scheduler.next_timeslice(0b11).unwrap().vcpu, next.vcpu);
         }
         assert!(
             sharp > 50 && given_up > 50 && long > 100,
@@ -523,12 +531,12 @@ mod tests {
         );
     }
 
-    fn pct(seed: u64) -> Scheduler {
+    fn pct(seed: u64) -> VcpuScheduler {
         let pct = Interleaving::Pct {
             depth: 3,
             max: 1 << 20,
         };
-        Scheduler::new(pct, &Tape::new(seed), "n/sched")
+        VcpuScheduler::new(pct, &Tape::new(seed), "n/sched")
     }
 
     #[test]
@@ -536,14 +544,14 @@ mod tests {
         let mut firsts = 0;
         for seed in 0..40 {
             let mut scheduler = pct(seed);
-            let first = scheduler.turn(0b1111).unwrap();
+            let first = scheduler.next_timeslice(0b1111).unwrap();
             firsts |= 1 << first.vcpu;
-            let second = scheduler.turn(0b1111 ^ 1 << first.vcpu).unwrap();
-            scheduler.ran(1);
+            let second = scheduler.next_timeslice(0b1111 ^ 1 << first.vcpu).unwrap();
+            scheduler.charge(1);
             // What it executes alone does not count.
-            scheduler.turn(1 << second.vcpu);
-            scheduler.ran(1 << 30);
-            let again = scheduler.turn(0b1111).unwrap();
+            scheduler.next_timeslice(1 << second.vcpu);
+            scheduler.charge(1 << 30);
+            let again = scheduler.next_timeslice(0b1111).unwrap();
             assert_eq!((again.vcpu, again.budget), (first.vcpu, first.budget - 1));
         }
         assert_eq!(firsts, 0b1111);
@@ -558,8 +566,10 @@ mod tests {
     #[test]
     fn a_halted_vcpu_is_skipped() {
         let mut scheduler = random(1);
-        let first = scheduler.turn(0b11).unwrap();
-        let next = scheduler.turn(0b110 & !(1 << first.vcpu)).unwrap();
+        let first = scheduler.next_timeslice(0b11).unwrap();
+        let next = scheduler
+            .next_timeslice(0b110 & !(1 << first.vcpu))
+            .unwrap();
         assert_ne!(next.vcpu, first.vcpu);
     }
 
@@ -568,19 +578,19 @@ mod tests {
         let mut tape = Tape::new(1);
         tape.set("n/sched/slice", 1, 7);
         let mut scheduler =
-            Scheduler::new(Interleaving::Random { min: 1, max: 1000 }, &tape, "n/sched");
+            VcpuScheduler::new(Interleaving::Random { min: 1, max: 1000 }, &tape, "n/sched");
         assert_eq!(run(&mut scheduler, 0b11, 3)[1].1, 7);
     }
 
     #[test]
-    fn restored_state_takes_the_same_turns() {
+    fn restored_state_gives_the_same_schedule() {
         let tape = Tape::new(77);
         let interleaving = Interleaving::Random { min: 1, max: 500 };
-        let mut scheduler = Scheduler::new(interleaving, &tape, "n/sched");
+        let mut scheduler = VcpuScheduler::new(interleaving, &tape, "n/sched");
         run(&mut scheduler, 0b111, 20);
         let state = scheduler.state();
         let expected = run(&mut scheduler, 0b111, 20);
-        let mut other = Scheduler::new(interleaving, &tape, "n/sched");
+        let mut other = VcpuScheduler::new(interleaving, &tape, "n/sched");
         other.set_state(&state, &tape);
         assert_eq!(run(&mut other, 0b111, 20), expected);
     }

@@ -2,16 +2,16 @@
 
 use std::fmt;
 
-use chaosrun_x86::{Activity, Unimplemented};
+use chaosrun_x86::{ActivityState, Unimplemented};
 use serde::{Deserialize, Serialize};
 
 /// Where a vCPU is when a machine can't go on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct VcpuAt {
+pub struct VcpuPosition {
     /// The index of the vCPU.
     pub vcpu: u32,
     /// What it is doing.
-    pub activity: Activity,
+    pub activity: ActivityState,
     /// Its instruction pointer.
     pub rip: u64,
     /// Whether it would take a maskable interrupt.
@@ -20,7 +20,7 @@ pub struct VcpuAt {
 
 /// Why [`super::Machine::run_until`] returned.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Stop {
+pub enum MachineStop {
     /// The moment asked for is reached.
     Reached,
     /// The guest switched the machine off.
@@ -41,11 +41,11 @@ pub enum Stop {
     /// No vCPU runs, and nothing can wake one.
     HaltedForever {
         /// All vCPUs.
-        vcpus: Vec<VcpuAt>,
+        vcpus: Vec<VcpuPosition>,
     },
 }
 
-impl fmt::Display for Stop {
+impl fmt::Display for MachineStop {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Reached => f.write_str("the moment asked for is reached"),
@@ -60,7 +60,7 @@ impl fmt::Display for Stop {
             Self::Unimplemented(what) => what.fmt(f),
             Self::HaltedForever { vcpus } => {
                 f.write_str("all vCPUs are halted and nothing can wake one:")?;
-                for VcpuAt {
+                for VcpuPosition {
                     vcpu,
                     activity,
                     rip,

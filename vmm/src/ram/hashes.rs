@@ -39,7 +39,7 @@ impl PageHashes {
 }
 
 /// Has the host begin to fetch a page that is hashed next. Most of its lines are in no cache.
-pub(super) fn fetch(page: &[u8]) {
+pub(super) fn prefetch(page: &[u8]) {
     use std::arch::x86_64::{_MM_HINT_NTA, _mm_prefetch};
     for line in page.chunks(64) {
         // SAFETY: it is only a hint, and all hosts have SSE.

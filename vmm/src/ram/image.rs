@@ -7,27 +7,27 @@ use std::fs::File;
 use std::io::{self, BufWriter, Seek, SeekFrom, Write};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use chaosrun_x86::{CodeCache, CodeStore, Memory, PAGE_SIZE, PageBytes};
+use chaosrun_x86::{CodeCache, CodeStore, CpuMemory, PAGE_SIZE, PageBytes};
 use vm_memory::mmap::MmapRegionError;
 use vm_memory::{FileOffset, MmapRegion};
 
 use super::hashes::PageHashes;
-use super::page::Whole;
-use super::pages::Pages;
-use super::{Known, offset};
+use super::page::WholePage;
+use super::pages::RamSnapshot;
+use super::{PageTracker, offset};
 
 /// The most pages that the host has found for mappings that wait to be used again, 64 MiB: a run of many
 /// scenarios has many images.
-const SPARE_PAGES: usize = 1 << 14;
+const POOL_PAGES_MAX: usize = 1 << 14;
 
 /// The most such mappings, each of which may have megabytes of decoded code.
-const SPARES: usize = 16;
+const POOL_MAPPINGS_MAX: usize = 16;
 
 /// In bytes: a system call for each page would take longer than to copy it.
-const WRITTEN_AT_ONCE: usize = 128 << 10;
+const WRITE_BUFFER_SIZE: usize = 128 << 10;
 
 /// What an engine has learnt of a RAM, which saves the next one time and has no effect on results.
-pub struct Heritage {
+pub struct WarmCaches {
     /// What was decoded of it.
     pub code: CodeCache,
     /// The CPUs that executed that, with their large tables. Only the engine knows what they are.
@@ -35,21 +35,21 @@ pub struct Heritage {
 }
 
 /// A mapping of the image that nobody uses any more, and what it holds.
-pub(super) struct Spare {
+pub(super) struct PooledMapping {
     pub mapping: MmapRegion<()>,
-    pub known: Known,
+    pub tracker: PageTracker,
     /// The same as processors used it, which knows where code was decoded.
-    pub memory: Memory,
-    pub heritage: Option<Heritage>,
+    pub memory: CpuMemory,
+    pub caches: Option<WarmCaches>,
 }
 
 /// The content of a RAM, which never changes.
 pub(super) struct RamImage {
     file: Arc<File>,
     /// The same content.
-    pub pages: Pages,
+    pub pages: RamSnapshot,
     pub hashes: PageHashes,
-    spares: Mutex<Vec<Spare>>,
+    pool: Mutex<Vec<PooledMapping>>,
 }
 
 impl fmt::Debug for RamImage {
@@ -60,9 +60,9 @@ impl fmt::Debug for RamImage {
 
 /// A mapping of an image for reading.
 #[derive(Debug)]
-pub struct View(MmapRegion<()>);
+pub struct ImageMapping(MmapRegion<()>);
 
-impl View {
+impl ImageMapping {
     /// # Panics
     /// If there is no such page.
     pub fn page(&self, index: u32) -> &PageBytes {
@@ -73,9 +73,9 @@ impl View {
     }
 }
 
-/// Makes pages that are [settled](Pages::settle) from the beginning, and so are never in memory twice. All of
+/// Makes pages that are [settled](RamSnapshot::settle) from the beginning, and so are never in memory twice. All of
 /// its errors say that the host has no room for that.
-pub struct Draft {
+pub struct RamImageBuilder {
     out: BufWriter<File>,
     count: usize,
     /// The indices of the pages so far.
@@ -83,13 +83,13 @@ pub struct Draft {
     hashes: PageHashes,
 }
 
-impl Draft {
+impl RamImageBuilder {
     /// `count` pages of zeros.
     pub fn new(count: usize) -> io::Result<Self> {
         let file = memory_file()?;
         file.set_len(count as u64 * PAGE_SIZE)?;
         Ok(Self {
-            out: BufWriter::with_capacity(WRITTEN_AT_ONCE, file),
+            out: BufWriter::with_capacity(WRITE_BUFFER_SIZE, file),
             count,
             held: Vec::new(),
             hashes: PageHashes::new(count as u64),
@@ -107,50 +107,50 @@ impl Draft {
     }
 
     /// All that were added, and zeros.
-    pub fn finish(self) -> io::Result<Pages> {
+    pub fn finish(self) -> io::Result<RamSnapshot> {
         let file = Arc::new(self.out.into_inner()?);
         seal(&file)?;
         let view = map(&file, self.count, libc::PROT_READ).map_err(io::Error::other)?;
-        let (view, mut pages) = (Arc::new(View(view)), Pages::zeros(self.count));
+        let (view, mut pages) = (Arc::new(ImageMapping(view)), RamSnapshot::zeros(self.count));
         for index in self.held {
-            pages.set(index, Whole::InImage(Arc::clone(&view), index));
+            pages.set(index, WholePage::InImage(Arc::clone(&view), index));
         }
-        Ok(Pages::of(RamImage {
+        Ok(RamSnapshot::from_image(RamImage {
             file,
             pages,
             hashes: self.hashes,
-            spares: Mutex::default(),
+            pool: Mutex::default(),
         }))
     }
 }
 
 impl RamImage {
     /// Keeps a mapping for whoever maps the image next, as far as there is room.
-    pub fn keep_spare(&self, spare: Spare) {
-        let mut spares = self.spares();
-        let pages = |spare: &Spare| spare.known.touched.list.len();
-        if spares.iter().map(pages).sum::<usize>() + pages(&spare) <= SPARE_PAGES
-            && spares.len() < SPARES
+    pub fn return_to_pool(&self, pooled: PooledMapping) {
+        let mut pool = self.pool();
+        let pages = |pooled: &PooledMapping| pooled.tracker.touched.list.len();
+        if pool.iter().map(pages).sum::<usize>() + pages(&pooled) <= POOL_PAGES_MAX
+            && pool.len() < POOL_MAPPINGS_MAX
         {
-            spares.push(spare);
+            pool.push(pooled);
         }
     }
 
     /// A mapping that somebody has used, at best with code of this store.
-    pub fn take_spare(&self, store: &CodeStore) -> Option<Spare> {
-        let mut spares = self.spares();
-        let fits = |spare: &Spare| {
-            spare
-                .heritage
+    pub fn take_from_pool(&self, store: &CodeStore) -> Option<PooledMapping> {
+        let mut pool = self.pool();
+        let fits = |pooled: &PooledMapping| {
+            pooled
+                .caches
                 .as_ref()
-                .is_some_and(|left| left.code.is_of(store))
+                .is_some_and(|left| left.code.is_backed_by(store))
         };
-        let best = (0..spares.len()).max_by_key(|index| fits(&spares[*index]))?;
-        Some(spares.remove(best))
+        let best = (0..pool.len()).max_by_key(|index| fits(&pool[*index]))?;
+        Some(pool.remove(best))
     }
 
-    fn spares(&self) -> std::sync::MutexGuard<'_, Vec<Spare>> {
-        self.spares.lock().unwrap_or_else(PoisonError::into_inner)
+    fn pool(&self) -> std::sync::MutexGuard<'_, Vec<PooledMapping>> {
+        self.pool.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Maps it. What is written to the mapping is not written to the image.
@@ -177,7 +177,7 @@ fn map(file: &Arc<File>, pages: usize, protection: i32) -> Result<MmapRegion<()>
 
 /// Makes it an error of the call, and no longer the end of the process, that a file would be larger than
 /// `ulimit -f` allows. That limit is about files of memory, too, without which machines are only slower.
-pub fn survive_file_size_limit() {
+pub fn ignore_sigxfsz() {
     // SAFETY: to ignore a signal installs no handler.
     unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
 }

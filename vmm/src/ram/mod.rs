@@ -1,7 +1,7 @@
 //! The memory of a machine, and its map.
 //!
 //! [`GuestRam`] is one lazily touched host mapping, which loaders, devices and processors see as
-//! [`chaosrun_x86::Memory`]. Its state hash and its checkpoints both need to know what was written since they
+//! [`chaosrun_x86::CpuMemory`]. Its state hash and its checkpoints both need to know what was written since they
 //! last looked; each has a list of its own, which are filled from the one of the memory.
 
 mod hashes;
@@ -12,11 +12,11 @@ mod pages;
 
 use std::ops::{Deref, DerefMut};
 
-use chaosrun_x86::{CodeStore, Memory, PAGE_SIZE};
+use chaosrun_x86::{CodeStore, CpuMemory, PAGE_SIZE};
 use hashes::PageHashes;
-use image::Spare;
-pub use image::{Draft, Heritage, survive_file_size_limit};
-pub use pages::Pages;
+use image::PooledMapping;
+pub use image::{RamImageBuilder, WarmCaches, ignore_sigxfsz};
+pub use pages::RamSnapshot;
 use vm_memory::MmapRegion;
 
 /// The least RAM of a machine, enough for the boot structures of the first mebibyte and a program.
@@ -26,7 +26,7 @@ pub const RAM_MAX: u64 = 1 << 40;
 
 /// Why guest RAM could not be made.
 #[derive(Debug, thiserror::Error)]
-pub enum MemoryError {
+pub enum GuestRamError {
     /// The size is not a multiple of 4 KiB, or outside the range that a machine can have.
     #[error(
         "a machine can't have {size} bytes of RAM; use a multiple of 4 KiB from {RAM_MIN} to {RAM_MAX}"
@@ -47,13 +47,13 @@ pub enum MemoryError {
 
 /// Indices of pages, each once.
 #[derive(Default)]
-struct Indices {
+struct PageSet {
     /// A bit for each page that is in the list.
     members: Vec<u64>,
     list: Vec<u32>,
 }
 
-impl Indices {
+impl PageSet {
     fn new(pages: usize) -> Self {
         Self {
             members: vec![0; pages.div_ceil(64)],
@@ -85,26 +85,26 @@ impl Indices {
 
 /// What is known of what a mapping holds.
 #[derive(Default)]
-struct Known {
+struct PageTracker {
     /// The pages that may hold something else than when the state hash last looked.
-    unhashed: Indices,
+    unhashed: PageSet,
     /// The pages that may hold something else than `saved` has.
-    unsaved: Indices,
+    unsaved: PageSet,
     /// The pages that were ever written, for which the host had to find memory.
-    touched: Indices,
+    touched: PageSet,
     /// What was saved or put back last.
-    saved: Pages,
+    saved: RamSnapshot,
     hashes: PageHashes,
 }
 
-impl Known {
+impl PageTracker {
     /// A mapping that nobody has written, which holds `saved` with these hashes.
-    fn new(saved: Pages, hashes: PageHashes) -> Self {
+    fn new(saved: RamSnapshot, hashes: PageHashes) -> Self {
         let pages = saved.count();
         Self {
-            unhashed: Indices::new(pages),
-            unsaved: Indices::new(pages),
-            touched: Indices::new(pages),
+            unhashed: PageSet::new(pages),
+            unsaved: PageSet::new(pages),
+            touched: PageSet::new(pages),
             saved,
             hashes,
         }
@@ -113,13 +113,13 @@ impl Known {
 
 /// The RAM of one machine.
 pub struct GuestRam {
-    memory: Memory,
+    memory: CpuMemory,
     low: u64,
-    known: Known,
+    tracker: PageTracker,
     /// Whether another RAM may go on with the mapping.
-    retired: bool,
+    recycle: bool,
     /// What was learnt of it, on its way from one machine to the next.
-    heritage: Option<Heritage>,
+    caches: Option<WarmCaches>,
     // `memory` points into this mapping, which is there as long as the RAM is.
     mapping: Option<MmapRegion<()>>,
 }
@@ -129,15 +129,15 @@ impl GuestRam {
     ///
     /// # Errors
     /// If the size is impossible or the host refuses the mapping.
-    pub fn new(size: u64) -> Result<Self, MemoryError> {
+    pub fn new(size: u64) -> Result<Self, GuestRamError> {
         if !size.is_multiple_of(PAGE_SIZE) || !(RAM_MIN..=RAM_MAX).contains(&size) {
-            return Err(MemoryError::Size { size });
+            return Err(GuestRamError::Size { size });
         }
-        let failed = |source| MemoryError::Map { size, source };
+        let failed = |source| GuestRamError::Map { size, source };
         let mapping = MmapRegion::<()>::new(size as usize).map_err(failed)?;
         let pages = (size / PAGE_SIZE) as usize;
-        let known = Known::new(Pages::zeros(pages), PageHashes::new(pages as u64));
-        Ok(Self::over(mapping, known))
+        let tracker = PageTracker::new(RamSnapshot::zeros(pages), PageHashes::new(pages as u64));
+        Ok(Self::from_mapping(mapping, tracker))
     }
 
     /// Makes RAM that holds what was saved of another one. It shares what that was mapped over, so that its
@@ -146,27 +146,27 @@ impl GuestRam {
     ///
     /// # Errors
     /// If the host refuses the mapping.
-    pub fn of(pages: &Pages, store: &CodeStore) -> Result<Self, MemoryError> {
+    pub fn from_pages(pages: &RamSnapshot, store: &CodeStore) -> Result<Self, GuestRamError> {
         let size = pages.count() as u64 * PAGE_SIZE;
         let mut ram = match pages.image() {
-            Some(image) => match image.take_spare(store) {
-                Some(Spare {
+            Some(image) => match image.take_from_pool(store) {
+                Some(PooledMapping {
                     mapping,
-                    known,
+                    tracker,
                     memory,
-                    heritage,
+                    caches,
                 }) => Self {
                     memory,
                     low: size.min(map::LOW_RAM_MAX),
-                    known,
-                    retired: false,
-                    heritage,
+                    tracker,
+                    recycle: false,
+                    caches,
                     mapping: Some(mapping),
                 },
                 None => {
-                    let failed = |source| MemoryError::Map { size, source };
-                    let known = Known::new(image.pages.clone(), image.hashes.clone());
-                    Self::over(image.map().map_err(failed)?, known)
+                    let failed = |source| GuestRamError::Map { size, source };
+                    let tracker = PageTracker::new(image.pages.clone(), image.hashes.clone());
+                    Self::from_mapping(image.map().map_err(failed)?, tracker)
                 }
             },
             None => Self::new(size)?,
@@ -176,19 +176,19 @@ impl GuestRam {
     }
 
     /// The RAM in a mapping of which this is known.
-    fn over(mapping: MmapRegion<()>, known: Known) -> Self {
+    fn from_mapping(mapping: MmapRegion<()>, tracker: PageTracker) -> Self {
         let size = mapping.size() as u64;
         let low = size.min(map::LOW_RAM_MAX);
         let high = size - low;
         // SAFETY: the mapping is `low + high` bytes, readable and writable, and lives as long as the
         // result, through which alone it is written.
-        let memory = unsafe { Memory::new(mapping.as_ptr(), low, high) };
+        let memory = unsafe { CpuMemory::new(mapping.as_ptr(), low, high) };
         Self {
             memory,
             low,
-            known,
-            retired: false,
-            heritage: None,
+            tracker,
+            recycle: false,
+            caches: None,
             mapping: Some(mapping),
         }
     }
@@ -197,22 +197,22 @@ impl GuestRam {
     /// memory for thousands of pages again takes the host longer than to put back what they held. Whoever
     /// calls this has told memory all that was written, and writes no more. What was learnt of it goes
     /// with it.
-    pub fn retire(&mut self, heritage: Option<Heritage>) {
-        self.retired = true;
-        self.heritage = heritage;
+    pub fn recycle_on_drop(&mut self, caches: Option<WarmCaches>) {
+        self.recycle = true;
+        self.caches = caches;
     }
 
     /// What was learnt of it by a machine that is gone.
-    pub fn take_heritage(&mut self) -> Option<Heritage> {
-        self.heritage.take()
+    pub fn take_warm_caches(&mut self) -> Option<WarmCaches> {
+        self.caches.take()
     }
 
     /// Takes over what memory knows to be written. An engine that knows more has told memory before.
-    fn collect(&mut self) {
+    fn collect_dirty(&mut self) {
         for index in self.memory.take_written() {
-            self.known.unhashed.insert(index);
-            self.known.unsaved.insert(index);
-            self.known.touched.insert(index);
+            self.tracker.unhashed.insert(index);
+            self.tracker.unsaved.insert(index);
+            self.tracker.touched.insert(index);
         }
     }
 
@@ -220,40 +220,40 @@ impl GuestRam {
     /// another one than the last time, in ascending order. Its cost is that of what was written or put back
     /// since then.
     pub fn digest(&mut self, mut changed: impl FnMut(u64, u128)) -> u128 {
-        self.collect();
-        let all = self.known.unhashed.take();
+        self.collect_dirty();
+        let all = self.tracker.unhashed.take();
         for (number, &index) in all.iter().enumerate() {
             if let Some(next) = all.get(number + 1) {
-                hashes::fetch(self.memory.page(offset(*next)));
+                hashes::prefetch(self.memory.page(offset(*next)));
             }
             let bytes = self.memory.page(offset(index));
-            if let Some(hash) = self.known.hashes.update(index.into(), bytes) {
+            if let Some(hash) = self.tracker.hashes.update(index.into(), bytes) {
                 changed(index.into(), hash);
             }
         }
-        self.known.hashes.digest()
+        self.tracker.hashes.digest()
     }
 
     /// How many pages were written since it was saved or put back last.
-    pub fn unsaved(&mut self) -> usize {
-        self.collect();
-        self.known.unsaved.list.len()
+    pub fn dirty_pages(&mut self) -> usize {
+        self.collect_dirty();
+        self.tracker.unsaved.list.len()
     }
 
     /// What it holds, shared with what was saved before as far as that is the same. Its cost is that of what
     /// was written since then.
-    pub fn save(&mut self) -> Pages {
-        self.collect();
-        self.known
+    pub fn save(&mut self) -> RamSnapshot {
+        self.collect_dirty();
+        self.tracker
             .saved
-            .update(&self.known.unsaved.take(), &self.memory);
-        self.known.saved.clone()
+            .update(&self.tracker.unsaved.take(), &self.memory);
+        self.tracker.saved.clone()
     }
 
     /// Has RAMs that are made of what is saved from now on share with each other what this one holds now.
-    pub fn settle(&mut self) {
+    pub fn share(&mut self) {
         self.save();
-        self.known.saved.settle();
+        self.tracker.saved.share();
     }
 
     /// Puts back what was saved of this RAM, or of another one of its size. Its cost is that of what was
@@ -261,11 +261,11 @@ impl GuestRam {
     ///
     /// # Panics
     /// If it was saved of a RAM of another size.
-    pub fn restore(&mut self, pages: &Pages) {
-        self.collect();
-        let known = &mut self.known;
-        let unsaved = &mut known.unsaved;
-        (known.saved).differences(pages, &mut |index| {
+    pub fn restore(&mut self, pages: &RamSnapshot) {
+        self.collect_dirty();
+        let tracker = &mut self.tracker;
+        let unsaved = &mut tracker.unsaved;
+        (tracker.saved).differences(pages, &mut |index| {
             unsaved.insert(index);
         });
         let indices = unsaved.take();
@@ -273,7 +273,7 @@ impl GuestRam {
             let new = indices
                 .iter()
                 .copied()
-                .filter(|index| known.touched.insert(*index));
+                .filter(|index| tracker.touched.insert(*index));
             populate(mapping, &new.collect::<Vec<_>>());
         }
         let all: Vec<_> = indices
@@ -282,13 +282,13 @@ impl GuestRam {
             .collect();
         for (number, &(index, content)) in all.iter().enumerate() {
             if let Some((next, content)) = all.get(number + 1) {
-                content.fetch_beside(self.memory.page(offset(*next)));
+                content.prefetch_with(self.memory.page(offset(*next)));
             }
-            if self.memory.put_back(offset(index), content) {
-                known.unhashed.insert(index);
+            if self.memory.restore_page(offset(index), content) {
+                tracker.unhashed.insert(index);
             }
         }
-        known.saved.clone_from(pages);
+        tracker.saved.clone_from(pages);
     }
 
     /// Bytes of RAM below the device hole.
@@ -304,24 +304,24 @@ impl GuestRam {
 
 impl Drop for GuestRam {
     fn drop(&mut self) {
-        let mapping = self.mapping.take().filter(|_| self.retired);
-        let image = self.known.saved.image().cloned();
+        let mapping = self.mapping.take().filter(|_| self.recycle);
+        let image = self.tracker.saved.image().cloned();
         if let (Some(mapping), Some(image)) = (mapping, image) {
-            self.collect();
-            let mut known = std::mem::take(&mut self.known);
+            self.collect_dirty();
+            let mut tracker = std::mem::take(&mut self.tracker);
             // An image must not keep itself.
-            known.saved = known.saved.alone();
+            tracker.saved = tracker.saved.without_image();
             // SAFETY: memory without any bytes needs no mapping.
-            let none = unsafe { Memory::new(std::ptr::null_mut(), 0, 0) };
-            let (memory, heritage) = (
+            let none = unsafe { CpuMemory::new(std::ptr::null_mut(), 0, 0) };
+            let (memory, caches) = (
                 std::mem::replace(&mut self.memory, none),
-                self.heritage.take(),
+                self.caches.take(),
             );
-            image.keep_spare(Spare {
+            image.return_to_pool(PooledMapping {
                 mapping,
-                known,
+                tracker,
                 memory,
-                heritage,
+                caches,
             });
         }
     }
@@ -349,15 +349,15 @@ fn offset(index: u32) -> u64 {
 }
 
 impl Deref for GuestRam {
-    type Target = Memory;
+    type Target = CpuMemory;
 
-    fn deref(&self) -> &Memory {
+    fn deref(&self) -> &CpuMemory {
         &self.memory
     }
 }
 
 impl DerefMut for GuestRam {
-    fn deref_mut(&mut self) -> &mut Memory {
+    fn deref_mut(&mut self) -> &mut CpuMemory {
         &mut self.memory
     }
 }
@@ -365,7 +365,7 @@ impl DerefMut for GuestRam {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shelf::{Packing, Shelf};
+    use crate::page_store::{PageStore, PageStoreWriter};
     use crate::tape::Tape;
 
     const GIB: u64 = 1 << 30;
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn any_saved_content_can_be_put_back_at_any_time() {
+    fn any_snapshot_can_be_restored_at_any_time() {
         let mut stream = Tape::new(8).stream("ram");
         let mut ram = GuestRam::new(RAM_MIN).unwrap();
         let mut other = GuestRam::new(RAM_MIN).unwrap();
@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn the_state_hash_hears_of_what_was_written_and_of_what_was_put_back() {
+    fn digest_sees_written_and_restored_pages() {
         let mut ram = GuestRam::new(RAM_MIN).unwrap();
         let changed = |ram: &mut GuestRam| {
             let mut pages = Vec::new();
@@ -452,7 +452,7 @@ mod tests {
         };
         write(&mut plain, &mut stream);
         let mut settled = plain.save();
-        settled.settle();
+        settled.share();
         assert!(settled.image().is_some(), "the host has files of memory");
         let is_in_image = |index| {
             let view = settled.get(index).base.map(|bytes| bytes.as_ptr() as usize);
@@ -462,13 +462,13 @@ mod tests {
             settled.held() > 10 && (0..512).all(is_in_image),
             "its pages are not kept besides"
         );
-        let mut rams = vec![GuestRam::of(&settled, &CodeStore::default()).unwrap()];
+        let mut rams = vec![GuestRam::from_pages(&settled, &CodeStore::default()).unwrap()];
         for round in 0..40 {
             let from = stream.below(rams.len() as u64) as usize;
             write(&mut rams[from], &mut stream);
             let saved = rams[from].save();
             assert!(saved.image().is_some(), "what is saved knows its image");
-            let mut other = GuestRam::of(&saved, &CodeStore::default()).unwrap();
+            let mut other = GuestRam::from_pages(&saved, &CodeStore::default()).unwrap();
             let mut copy = GuestRam::new(RAM_MIN).unwrap();
             copy.restore(&saved);
             let digest = copy.digest(|_, _| {});
@@ -481,24 +481,29 @@ mod tests {
                 // Whoever comes next goes on with its mapping.
                 let mut gone = rams.swap_remove(from);
                 write(&mut gone, &mut stream);
-                gone.retire(None);
+                gone.recycle_on_drop(None);
                 drop(gone);
                 let image = settled.image().unwrap();
-                image.keep_spare(image.take_spare(&CodeStore::default()).expect("it is kept"));
+                image.return_to_pool(
+                    image
+                        .take_from_pool(&CodeStore::default())
+                        .expect("it is kept"),
+                );
             }
         }
         assert!(
-            content(&GuestRam::of(&settled, &CodeStore::default()).unwrap()) == content(&plain)
+            content(&GuestRam::from_pages(&settled, &CodeStore::default()).unwrap())
+                == content(&plain)
         );
     }
 
     #[test]
-    fn changes_lead_from_what_was_settled_to_the_same_content() {
+    fn a_diff_against_the_shared_image_round_trips() {
         let mut ram = GuestRam::new(RAM_MIN).unwrap();
         (0..5).for_each(|page| assert!(ram.write(page * PAGE_SIZE, &[1; PAGE_SIZE as usize])));
-        let mut packing = Packing::default();
-        assert!(ram.save().pack_changes(&mut packing).is_none());
-        ram.settle();
+        let mut writer = PageStoreWriter::default();
+        assert!(ram.save().pack_changes(&mut writer).is_none());
+        ram.share();
         let settled = ram.save();
         // One page is changed and changed back, one is emptied, one has another line, and one is new.
         ram.write(0, &[2; PAGE_SIZE as usize]);
@@ -507,14 +512,14 @@ mod tests {
         ram.write(PAGE_SIZE, &[0; PAGE_SIZE as usize]);
         ram.write(2 * PAGE_SIZE, &[3]);
         ram.write(9 * PAGE_SIZE, &[4]);
-        let places = ram.save().pack_changes(&mut packing).unwrap();
+        let places = ram.save().pack_changes(&mut writer).unwrap();
         assert_eq!(places.0, [(1, 0), (2, 1), (9, 2)]);
         let mut bytes = Vec::new();
-        packing.write(&mut bytes).unwrap();
-        let shelf = Shelf::read(&mut &bytes[..], 3).unwrap();
-        let pages = settled.unpack(&places, &shelf).unwrap();
+        writer.write(&mut bytes).unwrap();
+        let store = PageStore::read(&mut &bytes[..], 3).unwrap();
+        let pages = settled.unpack(&places, &store).unwrap();
         assert!(pages.image().is_some() && pages.held() == 5);
-        let mut other = GuestRam::of(&pages, &CodeStore::default()).unwrap();
+        let mut other = GuestRam::from_pages(&pages, &CodeStore::default()).unwrap();
         assert!(content(&other) == content(&ram));
         assert_eq!(other.digest(|_, _| {}), ram.digest(|_, _| {}));
     }
@@ -538,7 +543,7 @@ mod tests {
     fn impossible_sizes_are_refused() {
         for size in [0, 4096, RAM_MIN + 1, RAM_MAX + PAGE_SIZE, u64::MAX] {
             assert!(
-                matches!(GuestRam::new(size), Err(MemoryError::Size { .. })),
+                matches!(GuestRam::new(size), Err(GuestRamError::Size { .. })),
                 "{size}"
             );
         }

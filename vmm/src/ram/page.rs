@@ -6,28 +6,28 @@ use std::sync::Arc;
 
 use chaosrun_x86::{LineBytes, PageBytes, PageContent};
 
-use super::image::View;
-use crate::tree::Shared;
+use super::image::ImageMapping;
+use crate::radix_tree::PtrEq;
 
 /// Lines of a page that are kept apart; a page with more is kept whole.
 const LINES_MAX: u32 = 24;
 
 /// The content of a page that is not all zeros.
 #[derive(Debug, Clone)]
-pub enum Page {
-    Whole(Whole),
-    Patched(Arc<Patch>),
+pub enum PageSnapshot {
+    Whole(WholePage),
+    Patched(Arc<PagePatch>),
 }
 
 /// All bytes of a page, which never change.
 #[derive(Debug, Clone)]
-pub enum Whole {
+pub enum WholePage {
     Own(Arc<PageBytes>),
     /// The one with this index of what RAMs are mapped over, which is in memory anyway.
-    InImage(Arc<View>, u32),
+    InImage(Arc<ImageMapping>, u32),
 }
 
-impl Deref for Whole {
+impl Deref for WholePage {
     type Target = PageBytes;
 
     fn deref(&self) -> &PageBytes {
@@ -40,17 +40,17 @@ impl Deref for Whole {
 
 /// What another page holds, but for some lines.
 #[derive(Debug)]
-pub struct Patch {
+pub struct PagePatch {
     /// Zeros if there is none.
-    base: Option<Whole>,
+    base: Option<WholePage>,
     /// A bit for each line that is another one.
     patched: u64,
     /// Those lines.
     lines: Box<[LineBytes]>,
 }
 
-impl Shared for Page {
-    fn is(&self, other: &Self) -> bool {
+impl PtrEq for PageSnapshot {
+    fn ptr_eq(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Whole(a), Self::Whole(b)) => std::ptr::eq(&**a, &**b),
             (Self::Patched(a), Self::Patched(b)) => Arc::ptr_eq(a, b),
@@ -59,10 +59,10 @@ impl Shared for Page {
     }
 }
 
-impl Page {
+impl PageSnapshot {
     /// What a page is now that it holds `bytes`. It shares as much as possible with what it was, and is that
     /// again if nothing has changed.
-    pub fn after(before: Option<&Self>, bytes: &PageBytes) -> Option<Self> {
+    pub fn updated(before: Option<&Self>, bytes: &PageBytes) -> Option<Self> {
         let base = match before {
             Some(Self::Whole(bytes)) => Some(bytes),
             Some(Self::Patched(patch)) => patch.base.as_ref(),
@@ -73,10 +73,10 @@ impl Page {
             ..PageContent::default()
         };
         let lines: &[LineBytes] = bytes.as_chunks().0;
-        let near = Some(below).filter(|below| !below.is_far_from(bytes));
+        let near = Some(below).filter(|below| !below.looks_unrelated_to(bytes));
         let Some(patched) = near.and_then(|near| near.differences(bytes, LINES_MAX)) else {
             let is_zero = PageContent::default().differences(bytes, 0) == Some(0);
-            return (!is_zero).then(|| Self::Whole(Whole::Own(shared(bytes))));
+            return (!is_zero).then(|| Self::Whole(WholePage::Own(shared(bytes))));
         };
         if patched == 0 {
             return base.cloned().map(Self::Whole);
@@ -96,7 +96,7 @@ impl Page {
         {
             return before.cloned();
         }
-        Some(Self::Patched(Arc::new(Patch {
+        Some(Self::Patched(Arc::new(PagePatch {
             base: base.cloned(),
             patched,
             lines: own().map(|line| lines[line]).collect(),
@@ -121,7 +121,7 @@ impl Page {
     /// What it holds, in one piece.
     pub fn bytes(&self) -> Arc<PageBytes> {
         match self {
-            Self::Whole(Whole::Own(bytes)) => Arc::clone(bytes),
+            Self::Whole(WholePage::Own(bytes)) => Arc::clone(bytes),
             _ => Arc::new(self.content().bytes()),
         }
     }
@@ -137,11 +137,11 @@ fn shared(bytes: &PageBytes) -> Arc<PageBytes> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::radix_tree::same;
     use crate::tape::Tape;
-    use crate::tree::same;
 
     #[test]
-    fn any_page_is_what_it_was_told_whatever_it_was_before() {
+    fn an_updated_page_holds_the_new_bytes() {
         let mut stream = Tape::new(2).stream("page");
         let mut bytes = [0; 4096];
         let mut page = None;
@@ -153,14 +153,14 @@ mod tests {
                 1 => bytes = [stream.below(3) as u8; 4096],
                 _ => bytes[stream.below(4096) as usize] = stream.below(3) as u8,
             }
-            let after = Page::after(page.as_ref(), &bytes);
+            let after = PageSnapshot::updated(page.as_ref(), &bytes);
             let held = after.as_ref().map_or([0; 4096], |page| *page.bytes());
             assert!(held == bytes);
             let same = same(page.as_ref(), after.as_ref());
             assert!(same || before != bytes, "what is equal is shared");
             match &after {
-                Some(Page::Whole(_)) => wholes += 1,
-                Some(Page::Patched(_)) => patches += 1,
+                Some(PageSnapshot::Whole(_)) => wholes += 1,
+                Some(PageSnapshot::Patched(_)) => patches += 1,
                 None => {}
             }
             page = after;

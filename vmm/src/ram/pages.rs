@@ -2,28 +2,28 @@
 
 use std::sync::Arc;
 
-use chaosrun_x86::{Memory, PageBytes, PageContent};
+use chaosrun_x86::{CpuMemory, PageBytes, PageContent};
 
-use super::image::{Draft, RamImage};
+use super::image::{RamImage, RamImageBuilder};
 use super::offset;
-use super::page::{Page, Whole};
-use crate::shelf::{Packing, Places, Shelf, UnpackError};
-use crate::tree::{Tree, same};
+use super::page::{PageSnapshot, WholePage};
+use crate::page_store::{PageList, PageStore, PageStoreWriter, SnapshotReadError};
+use crate::radix_tree::{RadixTree, same};
 
 /// The pages of a RAM, of which those of zeros are not there.
 #[derive(Debug, Clone, Default)]
-pub struct Pages {
-    held: Tree<Page>,
+pub struct RamSnapshot {
+    held: RadixTree<PageSnapshot>,
     count: usize,
     /// What new RAMs are mapped over, which held something similar.
     image: Option<Arc<RamImage>>,
 }
 
-impl Pages {
+impl RamSnapshot {
     /// `count` pages of zeros.
     pub fn zeros(count: usize) -> Self {
         Self {
-            held: Tree::default(),
+            held: RadixTree::default(),
             count,
             image: None,
         }
@@ -31,12 +31,12 @@ impl Pages {
 
     /// Has RAMs that begin with this content share it until they write, which costs once what it holds.
     /// Without room for that, they copy it as before.
-    pub fn settle(&mut self) {
-        let Ok(mut draft) = Draft::new(self.count) else {
+    pub fn share(&mut self) {
+        let Ok(mut draft) = RamImageBuilder::new(self.count) else {
             return;
         };
         let mut added = Ok(());
-        self.each(&mut |index, bytes| {
+        self.for_each(&mut |index, bytes| {
             if added.is_ok() {
                 added = draft.add(index, bytes);
             }
@@ -47,14 +47,14 @@ impl Pages {
     }
 
     /// What an image holds.
-    pub(super) fn of(image: RamImage) -> Self {
+    pub(super) fn from_image(image: RamImage) -> Self {
         let pages = image.pages.clone();
         let image = Some(Arc::new(image));
         Self { image, ..pages }
     }
 
     /// The same, without what new RAMs are mapped over.
-    pub(super) fn alone(&self) -> Self {
+    pub(super) fn without_image(&self) -> Self {
         Self {
             held: self.held.clone(),
             count: self.count,
@@ -73,37 +73,37 @@ impl Pages {
     }
 
     /// Calls `page` with the index and the bytes of each page that is not one of zeros, in ascending order.
-    pub fn each(&self, page: &mut impl FnMut(u32, &PageBytes)) {
+    pub fn for_each(&self, page: &mut impl FnMut(u32, &PageBytes)) {
         self.held
-            .each(&mut |index, held| page(index as u32, &held.bytes()));
+            .for_each(&mut |index, held| page(index as u32, &held.bytes()));
     }
 
     /// What a page holds.
     pub(super) fn get(&self, index: u32) -> PageContent<'_> {
         let held = self.held.get(index.into());
-        held.map_or_else(PageContent::default, Page::content)
+        held.map_or_else(PageContent::default, PageSnapshot::content)
     }
 
     /// How many pages are not of zeros.
     pub fn held(&self) -> usize {
         let mut held = 0;
-        self.held.each(&mut |_, _| held += 1);
+        self.held.for_each(&mut |_, _| held += 1);
         held
     }
 
     /// Sets a page to a copy of some bytes.
     pub fn copy_in(&mut self, index: u32, bytes: &PageBytes) {
-        self.set(index, Whole::Own(Arc::new(*bytes)));
+        self.set(index, WholePage::Own(Arc::new(*bytes)));
     }
 
     /// Sets a page.
-    pub(super) fn set(&mut self, index: u32, bytes: Whole) {
-        *self.held.place(index.into()) = Some(Page::Whole(bytes));
+    pub(super) fn set(&mut self, index: u32, bytes: WholePage) {
+        *self.held.entry(index.into()) = Some(PageSnapshot::Whole(bytes));
     }
 
     /// Notes what pages of memory hold now, whose indices ascend. What did not change is shared with what it
     /// was.
-    pub(super) fn update(&mut self, indices: &[u32], memory: &Memory) {
+    pub(super) fn update(&mut self, indices: &[u32], memory: &CpuMemory) {
         let all: Vec<_> = indices
             .iter()
             .map(|index| (*index, self.held.get((*index).into())))
@@ -111,11 +111,11 @@ impl Pages {
         let mut changes = Vec::with_capacity(all.len());
         for (number, &(index, before)) in all.iter().enumerate() {
             if let Some((next, page)) = all.get(number + 1) {
-                page.map(Page::content)
+                page.map(PageSnapshot::content)
                     .unwrap_or_default()
-                    .fetch_beside(memory.page(offset(*next)));
+                    .prefetch_with(memory.page(offset(*next)));
             }
-            let after = Page::after(before, memory.page(offset(index)));
+            let after = PageSnapshot::updated(before, memory.page(offset(index)));
             if !same(before, after.as_ref()) {
                 changes.push((index.into(), after));
             }
@@ -124,35 +124,42 @@ impl Pages {
     }
 
     /// What it holds, for a file.
-    pub fn pack(&self, packing: &mut Packing) -> Places {
+    pub fn pack(&self, writer: &mut PageStoreWriter) -> PageList {
         let mut places = Vec::new();
         self.held
-            .each(&mut |index, page| places.push((index, packing.add(page.bytes()))));
-        Places(places)
+            .for_each(&mut |index, page| places.push((index, writer.add(page.bytes()))));
+        PageList(places)
     }
 
-    /// What it holds where that is not what it was [settled](Self::settle) with, for a file. None if it was
+    /// What it holds where that is not what it was [settled](Self::share) with, for a file. None if it was
     /// not settled.
-    pub fn pack_changes(&self, packing: &mut Packing) -> Option<Places> {
+    pub fn pack_changes(&self, writer: &mut PageStoreWriter) -> Option<PageList> {
         let (before, mut places) = (&self.image()?.pages, Vec::new());
         self.differences(before, &mut |index| {
             let bytes = self.get(index).bytes();
             if before.get(index).differences(&bytes, 0).is_none() {
-                places.push((index.into(), packing.add(Arc::new(bytes))));
+                places.push((index.into(), writer.add(Arc::new(bytes))));
             }
         });
-        Some(Places(places))
+        Some(PageList(places))
     }
 
     /// The same, with the pages that were packed in their places.
     ///
     /// # Errors
     /// A page has no place, or is not there.
-    pub fn unpack(mut self, places: &Places, shelf: &Shelf) -> Result<Self, UnpackError> {
+    pub fn unpack(
+        mut self,
+        places: &PageList,
+        store: &PageStore,
+    ) -> Result<Self, SnapshotReadError> {
         let mut changes = Vec::new();
-        places.each(self.count as u64, shelf, |index, page| {
+        places.for_each(self.count as u64, store, |index, page| {
             let is_zero = PageContent::default().differences(&page, 0).is_some();
-            changes.push((index, (!is_zero).then_some(Page::Whole(Whole::Own(page)))));
+            changes.push((
+                index,
+                (!is_zero).then_some(PageSnapshot::Whole(WholePage::Own(page))),
+            ));
         })?;
         self.held.set_all(changes);
         Ok(self)

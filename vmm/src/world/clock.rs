@@ -106,9 +106,9 @@ mod tests {
         let mut clock = NodeClock::new(0);
         let mut stream = stream();
         for _ in 0..1000 {
-            let moment = VirtTime(stream.any());
-            assert_eq!(clock.local_at(moment), moment);
-            assert_eq!(clock.world_at(moment), moment);
+            let time = VirtTime(stream.any());
+            assert_eq!(clock.local_at(time), time);
+            assert_eq!(clock.world_at(time), time);
         }
         clock.set_drift(VirtTime(12_345), 0);
         assert_eq!(clock.local_at(VirtTime(99_999)), VirtTime(99_999));

@@ -2,18 +2,18 @@
 
 use super::fabric::{Chance, LinkFault};
 use crate::disk::DiskFault;
-use crate::machine::Input;
+use crate::machine::MachineInput;
 
 /// Something to be done now. What concerns a node that there is not, or a node in a state in which
 /// it makes no sense, does nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Command {
+pub enum WorldCommand {
     /// A node stops at once: RAM is lost, and so is what its disks had not made durable.
     Kill {
         /// The node.
         node: usize,
     },
-    /// A node loses power: as [`Command::Kill`], and what was not durable is torn in part. For a node
+    /// A node loses power: as [`WorldCommand::Kill`], and what was not durable is torn in part. For a node
     /// that is already down only the disks change.
     PowerLoss {
         /// The node.
@@ -66,7 +66,7 @@ pub enum Command {
         /// The node.
         node: usize,
         /// What.
-        input: Input,
+        input: MachineInput,
     },
     /// Bytes for a machine's control console.
     Control {

@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
-use chaosrun_x86::{CodeStore, Covered, CpuModel};
+use chaosrun_x86::{CodeStore, CoverageScope, CpuModel};
 
-use super::boots::Boots;
-use super::code::Code;
-pub use super::fabric::{Chance, Layer, LinkRule, LinkShape, Mac, NetworkConfig, Reach};
+use super::boot_cache::BootCache;
+use super::code_pool::CodeLease;
+pub use super::fabric::{
+    Chance, LinkFaultLayer, LinkRule, LinkShape, MacAddress, NetworkConfig, Reachability,
+};
 use crate::devices::rtc;
-use crate::disk::Disk;
+use crate::disk::VirtualDisk;
 use crate::engine::{EngineKind, EngineOptions};
 use crate::machine::{Interleaving, MachineConfig};
 use crate::tape::Tape;
@@ -19,7 +21,7 @@ pub struct NicConfig {
     /// The index of the network.
     pub network: usize,
     /// The Ethernet address.
-    pub mac: Mac,
+    pub mac: MacAddress,
 }
 
 /// A node: everything that is needed to make its machine, again and again.
@@ -57,7 +59,7 @@ pub struct NodeConfig {
     /// How many billionths the node's clock runs fast.
     pub drift_ppb: i64,
     /// Its disks when the world begins, in the order of /dev/vda, /dev/vdb and so on.
-    pub disks: Vec<Disk>,
+    pub disks: Vec<VirtualDisk>,
     /// Its network cards, in the order of eth0, eth1 and so on.
     pub nics: Vec<NicConfig>,
     /// Whether there is a control console, /dev/hvc0.
@@ -108,31 +110,31 @@ pub struct WorldConfig {
     /// The networks.
     pub networks: Vec<NetworkConfig>,
     /// Which boots are known; no effect on results.
-    pub boots: Boots,
+    pub boots: BootCache,
     /// How many nodes run at once; no effect on results.
     pub jobs: usize,
 }
 
 impl WorldConfig {
     /// Of what coverage is noted, which is the same for machines that share code.
-    fn covered(&self) -> Covered {
+    fn coverage_scope(&self) -> CoverageScope {
         let each = self.nodes.iter().map(|node| node.engine_options.coverage);
         each.max().unwrap_or_default()
     }
 
     /// Whether any node pauses in front of atomic instructions, which the code of all is made for then.
-    fn has_pauses(&self) -> bool {
+    fn uses_preemption_points(&self) -> bool {
         let mut nodes = self.nodes.iter();
-        nodes.any(|node| node.interleaving.has_contacts())
+        nodes.any(|node| node.interleaving.uses_preemption_points())
     }
 
     /// A place for compiled code, in which there is what the world `beside` it has, if that can be shared.
-    pub(super) fn code(&self, beside: Option<&CodeStore>) -> Code {
-        Code::like(self.new_code(), beside, self.boots.left_code())
+    pub(super) fn lease_code(&self, parent: Option<&CodeStore>) -> CodeLease {
+        CodeLease::acquire(self.new_code(), parent, self.boots.code_pool())
     }
 
     /// One in which there is nothing.
     pub(super) fn new_code(&self) -> CodeStore {
-        CodeStore::new(self.covered(), self.has_pauses())
+        CodeStore::new(self.coverage_scope(), self.uses_preemption_points())
     }
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::machine::{MachineEvent, Stop};
+use crate::machine::{MachineEvent, MachineStop};
 use crate::time::VirtTime;
 
 /// Something that happened.
@@ -22,11 +22,11 @@ pub enum WorldEventKind {
     /// The node's machine gave something out that is not for another machine.
     Machine(MachineEvent),
     /// The machine ended by itself. It is down until it is started again.
-    Stopped(Stop),
+    Stopped(MachineStop),
     /// The machine was switched on, for the first time or again.
     Started,
     /// Its disks have writes that a loss of power would take. That is told only on
-    /// [request](super::World::tell_unflushed).
+    /// [request](super::World::report_unflushed).
     Unflushed {
         /// How many bytes.
         bytes: u64,

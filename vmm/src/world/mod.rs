@@ -6,55 +6,59 @@
 //! of the configuration, the tape and the commands with their moments; neither the number of threads
 //! nor where steps end has any effect on it.
 
-mod body;
-mod boots;
-mod checkpoint;
+mod backend;
+mod boot_cache;
 pub mod clock;
-mod code;
+mod code_pool;
 mod command;
 pub mod config;
-mod crew;
+mod dispatch;
 mod event;
 pub mod fabric;
-mod life;
-mod machine;
+mod factory;
 mod node;
 pub mod pcap;
-mod pool;
+mod snapshot;
 #[cfg(test)]
 mod tests;
+mod thread_pool;
+mod vm_backend;
 mod window;
 
 use std::sync::Arc;
 
-use code::Code;
+use code_pool::CodeLease;
 use serde::Serialize;
 use twox_hash::XxHash3_128;
 
-pub use boots::{BootFiles, Boots, BootsCounters};
-pub use checkpoint::Checkpoint;
-pub use command::Command;
-pub use config::{Layer, LinkRule, NetworkConfig, NicConfig, NodeConfig, Reach, WorldConfig};
-pub use crew::Crew;
+pub use boot_cache::{BootCache, BootCacheStats, BootFileStore};
+pub use command::WorldCommand;
+pub use config::{
+    LinkFaultLayer, LinkRule, NetworkConfig, NicConfig, NodeConfig, Reachability, WorldConfig,
+};
 pub use event::{WorldEvent, WorldEventKind};
 pub use fabric::{
-    Chance, LATENCY_MIN_NS, LinkCounters, LinkFault, LinkFaultKind, LinkShape, NetworkCounters,
-    Underway,
+    Chance, InFlightInfo, LATENCY_MIN_NS, LinkCounters, LinkFault, LinkFaultKind, LinkShape,
+    NetworkCounters,
 };
-pub use node::{NodeCounters, Status};
+pub use node::{NodeCounters, PowerState};
+pub use snapshot::WorldSnapshot;
+pub use thread_pool::ThreadPool;
 pub use window::WINDOW_MAX_NS;
 
-use crate::affinity::{self, NoProcessor};
-use crate::engine::{EngineError, Gone};
-use crate::machine::{Awaited, Component, Hit, Input, Machine, MachineError, StateHash};
-pub use crate::shelf::UnpackError;
+use crate::affinity::{self, AffinityError};
+use crate::engine::{EdgeHit, EngineError};
+use crate::machine::{
+    BreakpointHit, BreakpointSet, HashComponent, Machine, MachineError, MachineInput, StateHash,
+};
+pub use crate::page_store::SnapshotReadError;
 use crate::tape::{StreamState, Tape};
 use crate::time::VirtTime;
-use body::{Body, Maker};
-use fabric::{Arrival, Fabric, Member};
-use node::Node;
-use pool::Pool;
-use window::{Emission, Pending};
+use backend::{MachineFactory, NodeBackend};
+use dispatch::NodeDispatcher;
+use fabric::{Fabric, FabricMember, FrameArrival};
+use node::WorldNode;
+use window::{NodeEmission, PendingEmission};
 
 /// Why a world could not be made or could not go on as it was.
 #[derive(Debug, thiserror::Error)]
@@ -91,7 +95,7 @@ pub enum WorldError {
         /// The node's name.
         node: String,
         /// The processor, and what the operating system says.
-        source: NoProcessor,
+        source: AffinityError,
     },
     /// A name is given twice, so that streams of decisions could not be told apart.
     #[error("there are two {what} called `{name}`")]
@@ -108,7 +112,7 @@ pub enum WorldError {
 
 /// What happened on all networks and nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct Counters {
+pub struct WorldCounters {
     /// The networks.
     pub networks: Vec<NetworkCounters>,
     /// The nodes.
@@ -116,26 +120,26 @@ pub struct Counters {
 }
 
 /// A node before it is switched on, as the parts of a world see it.
-struct Blueprint {
+struct NodeBlueprint {
     name: String,
     nics: Vec<usize>,
     drift_ppb: i64,
     pin: Arc<[u32]>,
-    disks: Vec<crate::disk::Disk>,
-    maker: Box<dyn Maker>,
+    disks: Vec<crate::disk::VirtualDisk>,
+    factory: Box<dyn MachineFactory>,
 }
 
 /// The running cluster.
 pub struct World {
     now: VirtTime,
-    nodes: Vec<Node>,
+    nodes: Vec<WorldNode>,
     fabric: Fabric,
     tape: Arc<Tape>,
-    pool: Pool,
+    dispatcher: NodeDispatcher,
     /// Where the exact engine keeps compiled code.
-    code: Code,
+    code: CodeLease,
     /// What nodes gave out at or behind the present moment.
-    pending: Vec<Pending>,
+    pending: Vec<PendingEmission>,
     /// How many things nodes gave out so far.
     emitted: u64,
     events: Vec<WorldEvent>,
@@ -143,11 +147,11 @@ pub struct World {
     /// Whether nodes were switched on or off since `reach` was found.
     lifecycle_changed: bool,
     /// For each node how soon a frame from it can be at another one that runs.
-    reach: Vec<Option<u64>>,
+    lookahead: Vec<Option<u64>>,
     /// When each node can do something by itself, as of the beginning of the present window.
     earliest: Vec<Option<VirtTime>>,
     /// The frames that nodes get in the present window.
-    arriving: Vec<Vec<Arrival>>,
+    arriving: Vec<Vec<FrameArrival>>,
     /// Whether a checkpoint was put back in part only.
     poisoned: bool,
 }
@@ -158,27 +162,31 @@ impl World {
     /// # Errors
     /// If the configuration is not possible or a machine can't be made.
     pub fn new(config: WorldConfig) -> Result<Self, WorldError> {
-        let pool = Pool::new(config.jobs);
-        Self::on(config, pool)
+        let dispatcher = NodeDispatcher::new(config.jobs);
+        Self::powered_on(config, dispatcher)
     }
 
     /// As [`World::new`], with the threads of a crew instead of `config.jobs`.
     ///
     /// # Errors
     /// As [`World::new`].
-    pub fn with_crew(config: WorldConfig, crew: &Crew) -> Result<Self, WorldError> {
-        Self::on(config, Pool::with_crew(crew.clone()))
+    pub fn with_thread_pool(config: WorldConfig, pool: &ThreadPool) -> Result<Self, WorldError> {
+        Self::powered_on(config, NodeDispatcher::with_pool(pool.clone()))
     }
 
-    fn on(config: WorldConfig, pool: Pool) -> Result<Self, WorldError> {
-        let code = config.code(None);
-        let mut world = Self::off(config, pool, code)?;
+    fn powered_on(config: WorldConfig, dispatcher: NodeDispatcher) -> Result<Self, WorldError> {
+        let code = config.lease_code(None);
+        let mut world = Self::powered_off(config, dispatcher, code)?;
         world.start_all()?;
         Ok(world)
     }
 
     /// A world whose nodes are all off, with compiled code in `code`.
-    fn off(config: WorldConfig, pool: Pool, code: Code) -> Result<Self, WorldError> {
+    fn powered_off(
+        config: WorldConfig,
+        dispatcher: NodeDispatcher,
+        code: CodeLease,
+    ) -> Result<Self, WorldError> {
         let WorldConfig {
             tape,
             nodes,
@@ -191,28 +199,28 @@ impl World {
             .into_iter()
             .map(|node| node.blueprint(&tape, &code, &boots))
             .collect();
-        let mut world = Self::assemble(blueprints, networks, &tape, pool)?;
+        let mut world = Self::assemble(blueprints, networks, &tape, dispatcher)?;
         world.code = code;
         Ok(world)
     }
 
     fn assemble(
-        blueprints: Vec<Blueprint>,
+        blueprints: Vec<NodeBlueprint>,
         networks: Vec<NetworkConfig>,
         tape: &Arc<Tape>,
-        pool: Pool,
+        dispatcher: NodeDispatcher,
     ) -> Result<Self, WorldError> {
         check_names("nodes", blueprints.iter().map(|node| &node.name))?;
         check_names("networks", networks.iter().map(|network| &network.name))?;
         let (mut members, mut nodes) = (Vec::new(), Vec::new());
         for blueprint in blueprints {
-            let Blueprint {
+            let NodeBlueprint {
                 name,
                 nics,
                 drift_ppb,
                 pin,
                 disks,
-                maker,
+                factory,
             } = blueprint;
             if let Some(&network) = nics.iter().find(|network| **network >= networks.len()) {
                 return Err(WorldError::NoNetwork {
@@ -224,21 +232,21 @@ impl World {
             if let Err(source) = affinity::check(&pin) {
                 return Err(WorldError::Pin { node: name, source });
             }
-            nodes.push(Node::new(&name, drift_ppb, maker, disks, pin, tape));
-            members.push(Member { name, nics });
+            nodes.push(WorldNode::new(&name, drift_ppb, factory, disks, pin, tape));
+            members.push(FabricMember { name, nics });
         }
         Ok(Self {
             now: VirtTime(0),
             fabric: Fabric::new(networks, &members, tape),
             tape: Arc::clone(tape),
-            pool,
-            code: Code::default(),
+            dispatcher,
+            code: CodeLease::default(),
             pending: Vec::new(),
             emitted: 0,
             events: Vec::new(),
             chain: 0,
             lifecycle_changed: true,
-            reach: Vec::new(),
+            lookahead: Vec::new(),
             earliest: Vec::new(),
             arriving: nodes.iter().map(|_| Vec::new()).collect(),
             nodes,
@@ -253,12 +261,12 @@ impl World {
 
     /// How many nodes run at once from now on; no effect on results.
     pub fn set_jobs(&mut self, jobs: usize) {
-        self.pool = Pool::new(jobs);
+        self.dispatcher = NodeDispatcher::new(jobs);
     }
 
     /// Has the threads of a crew help from now on, which other worlds may have, too; no effect on results.
-    pub fn set_crew(&mut self, crew: &Crew) {
-        self.pool = Pool::with_crew(crew.clone());
+    pub fn set_thread_pool(&mut self, pool: &ThreadPool) {
+        self.dispatcher = NodeDispatcher::with_pool(pool.clone());
     }
 
     /// Takes what happened before the present moment and was not taken yet, in the order of time,
@@ -268,7 +276,7 @@ impl World {
     }
 
     /// Adds an event at the present moment for each node whose disks have writes that are not flushed.
-    pub fn tell_unflushed(&mut self) {
+    pub fn report_unflushed(&mut self) {
         for (index, node) in self.nodes.iter_mut().enumerate() {
             let disks = (0..).map_while(|disk| Some(node.disk_mut(disk)?.unflushed()));
             if let bytes @ 1.. = disks.flatten().map(|(_, length)| length).sum() {
@@ -282,14 +290,14 @@ impl World {
     }
 
     /// What a node is doing.
-    pub fn status(&self, node: usize) -> Option<Status> {
-        self.nodes.get(node).map(Node::status)
+    pub fn status(&self, node: usize) -> Option<PowerState> {
+        self.nodes.get(node).map(WorldNode::status)
     }
 
     /// What the engines of the nodes can't promise on this host, or could not, with the node.
     pub fn caveats(&self) -> Vec<(usize, String)> {
         let bodies = self.nodes.iter().enumerate();
-        let of = |(index, node): (usize, &Node)| {
+        let of = |(index, node): (usize, &WorldNode)| {
             let caveats = node.caveats().into_iter();
             caveats.map(move |caveat| (index, caveat))
         };
@@ -305,87 +313,96 @@ impl World {
 
     /// Instructions that all nodes together have retired.
     pub fn retired(&self) -> u64 {
-        self.nodes.iter().map(Node::retired).sum()
+        self.nodes.iter().map(WorldNode::retired).sum()
     }
 
     /// Those of them that have to be executed: all but the beginnings that follow from images. It is the same
-    /// with [`Boots::fresh`], which executes those, too.
+    /// with [`BootCache::disabled`], which executes those, too.
     pub fn executed(&self) -> u64 {
-        self.retired() - self.nodes.iter().map(Node::spared).sum::<u64>()
+        self.retired()
+            - self
+                .nodes
+                .iter()
+                .map(WorldNode::boot_instructions)
+                .sum::<u64>()
     }
 
-    /// Begins a pass of PCT on all machines that can have one, or ends theirs: see [`Machine::set_pass`].
-    pub fn set_pass(&mut self, steps: Option<u32>) {
+    /// Begins a pass of PCT on all machines that can have one, or ends theirs: see [`Machine::set_pct_pass`].
+    pub fn set_pct_pass(&mut self, steps: Option<u32>) {
         for node in 0..self.nodes.len() {
-            if let Some(machine) = self.executing(node) {
-                machine.set_pass(steps);
+            if let Some(machine) = self.machine_mut(node) {
+                machine.set_pct_pass(steps);
             }
         }
     }
 
     /// The most steps that a machine has taken in the pass that was begun last.
-    pub fn steps(&mut self) -> u32 {
-        let steps = (0..self.nodes.len()).filter_map(|node| Some(self.executing(node)?.steps()));
+    pub fn pct_steps(&mut self) -> u32 {
+        let steps =
+            (0..self.nodes.len()).filter_map(|node| Some(self.machine_mut(node)?.pct_steps()));
         steps.max().unwrap_or(0)
     }
 
     /// The ways that the nodes' code went since the last time, ascending, as far as
     /// [`EngineOptions::coverage`](crate::engine::EngineOptions::coverage) says. What is executed since the
     /// world was made or put back decides them, and nothing else.
-    pub fn take_coverage(&mut self) -> Vec<Gone> {
+    pub fn take_coverage(&mut self) -> Vec<EdgeHit> {
         self.code.take_coverage()
     }
 
     /// Looks at the machine of a node as it is now; none if the node is down. A machine whose boot is known,
-    /// and is not executed, is executed for that: go back to a [`Checkpoint`] before the world goes on.
+    /// and is not executed, is executed for that: go back to a [`WorldSnapshot`] before the world goes on.
     ///
     /// # Errors
     /// If an engine failed.
-    pub fn look<R>(
+    pub fn inspect<R>(
         &mut self,
         node: usize,
         look: impl FnOnce(&Machine) -> R,
     ) -> Result<Option<R>, WorldError> {
-        let body = self.present(node)?;
-        Ok(body.and_then(|body| body.look()).map(look))
+        let body = self.current_backend(node)?;
+        Ok(body.and_then(|body| body.inspect()).map(look))
     }
 
     /// What a node runs on, as it is now; none if the node is down, or there is none.
-    fn present(&mut self, node: usize) -> Result<Option<&mut Box<dyn Body>>, WorldError> {
-        self.check()?;
+    fn current_backend(
+        &mut self,
+        node: usize,
+    ) -> Result<Option<&mut Box<dyn NodeBackend>>, WorldError> {
+        self.check_not_poisoned()?;
         if node >= self.nodes.len() {
             return Ok(None);
         }
         self.catch_up(node)?;
-        Ok(self.nodes[node].body.as_mut())
+        Ok(self.nodes[node].backend.as_mut())
     }
 
     /// Changes the machine of a node as it is now; none if the node is down or boots. Whoever does that goes
-    /// back to a [`Checkpoint`] before the world goes on as a run.
+    /// back to a [`WorldSnapshot`] before the world goes on as a run.
     ///
     /// # Errors
     /// If an engine failed.
-    pub fn alter<R>(
+    pub fn modify<R>(
         &mut self,
         node: usize,
         alter: impl FnOnce(&mut Machine) -> R,
     ) -> Result<Option<R>, WorldError> {
-        let body = self.present(node)?;
-        Ok(body.and_then(|body| body.executing()).map(alter))
+        let body = self.current_backend(node)?;
+        Ok(body.and_then(|body| body.machine_mut()).map(alter))
     }
 
     /// Has a node wait for instructions and data from now on, until the world is put back to a
-    /// [`Checkpoint`]. To be said again before each step, since a node that starts knows nothing of it. Of a
+    /// [`WorldSnapshot`]. To be said again before each step, since a node that starts knows nothing of it. Of a
     /// boot that is known, nothing is waited for.
     ///
     /// # Errors
     /// If its engine can't wait.
-    pub fn watch(&mut self, node: usize, awaited: &Awaited) -> Result<(), WorldError> {
+    pub fn watch(&mut self, node: usize, breakpoints: &BreakpointSet) -> Result<(), WorldError> {
         let Some(node) = self.nodes.get_mut(node) else {
             return Ok(());
         };
-        let body = node.body.as_mut();
-        let waits = body.map_or(Ok(()), |body| body.watch(awaited));
+        let body = node.backend.as_mut();
+        let waits = body.map_or(Ok(()), |body| body.watch(breakpoints));
         waits.map_err(|source| WorldError::Engine {
             node: node.name.clone(),
             source,
@@ -393,32 +410,33 @@ impl World {
     }
 
     /// Notes from now on whether a node writes to the pages of these linear addresses, until the world is put
-    /// back to a [`Checkpoint`].
-    pub fn glance(&mut self, node: usize, addresses: &[u64]) {
-        if let Some(machine) = self.executing(node) {
-            machine.glance(addresses);
+    /// back to a [`WorldSnapshot`].
+    pub fn track_page_writes(&mut self, node: usize, addresses: &[u64]) {
+        if let Some(machine) = self.machine_mut(node) {
+            machine.track_page_writes(addresses);
         }
     }
 
     /// Whether a node may have done so since the last time. One that starts knows nothing of it.
-    pub fn glimpsed(&mut self, node: usize) -> bool {
-        self.executing(node).is_none_or(Machine::glimpsed)
+    pub fn take_pages_written(&mut self, node: usize) -> bool {
+        self.machine_mut(node)
+            .is_none_or(Machine::take_pages_written)
     }
 
     /// The machine of a node, if it is one that executes.
-    fn executing(&mut self, node: usize) -> Option<&mut Machine> {
-        self.nodes.get_mut(node)?.body.as_mut()?.executing()
+    fn machine_mut(&mut self, node: usize) -> Option<&mut Machine> {
+        self.nodes.get_mut(node)?.backend.as_mut()?.machine_mut()
     }
 
     /// Takes notice of what came of what a node waits for, in the order of time, which is the world's.
-    pub fn take_hits(&mut self, node: usize) -> Vec<Hit> {
+    pub fn take_hits(&mut self, node: usize) -> Vec<BreakpointHit> {
         let Some(node) = self.nodes.get_mut(node) else {
             return Vec::new();
         };
-        let machine = node.body.as_mut().and_then(|body| body.executing());
+        let machine = node.backend.as_mut().and_then(|body| body.machine_mut());
         let hits = machine.map(Machine::take_hits).unwrap_or_default();
-        let in_world = |hit: Hit| Hit {
-            time: node.world(hit.time),
+        let in_world = |hit: BreakpointHit| BreakpointHit {
+            time: node.world_time(hit.time),
             ..hit
         };
         hits.into_iter().map(in_world).collect()
@@ -426,22 +444,22 @@ impl World {
 
     /// How far the streams are from which a node's programs and the turns of its processors are drawn. A node
     /// that is off or boots has none.
-    pub fn drawn(&mut self, node: usize) -> Vec<StreamState> {
-        self.executing(node)
-            .map(|machine| machine.drawn())
+    pub fn stream_positions(&mut self, node: usize) -> Vec<StreamState> {
+        self.machine_mut(node)
+            .map(|machine| machine.stream_positions())
             .unwrap_or_default()
     }
 
     /// The frames that travel, in the order in which they arrive.
-    pub fn underway(&self) -> Vec<Underway> {
-        self.fabric.underway()
+    pub fn frames_in_flight(&self) -> Vec<InFlightInfo> {
+        self.fabric.frames_in_flight()
     }
 
     /// What happened so far on all networks and nodes.
-    pub fn counters(&mut self) -> Counters {
-        Counters {
+    pub fn counters(&mut self) -> WorldCounters {
+        WorldCounters {
             networks: self.fabric.counters(),
-            nodes: self.nodes.iter_mut().map(Node::counters).collect(),
+            nodes: self.nodes.iter_mut().map(WorldNode::counters).collect(),
         }
     }
 
@@ -462,19 +480,19 @@ impl World {
     /// # Errors
     /// If an engine failed.
     pub fn state_hash(&mut self) -> Result<StateHash, WorldError> {
-        self.check()?;
+        self.check_not_poisoned()?;
         let mut parts = Vec::new();
         for index in 0..self.nodes.len() {
             self.catch_up(index)?;
         }
-        let components = self.each(|node| node.components(XxHash3_128::oneshot));
+        let components = self.for_each_node(|node| node.components(XxHash3_128::oneshot));
         for (node, own) in self.nodes.iter().zip(components) {
             parts.extend(own.map_err(|source| WorldError::Engine {
                 node: node.name.clone(),
                 source,
             })?);
         }
-        let mut part = |name: String, digest| parts.push(Component { name, digest });
+        let mut part = |name: String, digest| parts.push(HashComponent { name, digest });
         let fabric = self.fabric.state();
         for (counters, state) in self.fabric.counters().iter().zip(&fabric.networks) {
             part(format!("net/{}", counters.name), digest_of(state));
@@ -493,8 +511,10 @@ impl World {
             .pending
             .iter()
             .filter_map(|pending| match &pending.what {
-                Emission::Frame { nic, bytes } => Some((pending.time, pending.node, *nic, bytes)),
-                Emission::Event(_) => None,
+                NodeEmission::Frame { nic, bytes } => {
+                    Some((pending.time, pending.node, *nic, bytes))
+                }
+                NodeEmission::Event(_) => None,
             })
             .collect();
         // What a node sends at one moment is already in its order.
@@ -507,24 +527,24 @@ impl World {
     /// # Errors
     /// If a machine can't be made or its engine failed; nothing has changed then, except that the
     /// node may be down.
-    pub fn command(&mut self, command: Command) -> Result<(), WorldError> {
-        self.check()?;
+    pub fn command(&mut self, command: WorldCommand) -> Result<(), WorldError> {
+        self.check_not_poisoned()?;
         match command {
-            Command::ArmLink { id, fault } => self.fabric.arm(id, fault, self.now),
-            Command::DisarmLink { id } => self.fabric.disarm(id),
-            Command::Kill { node }
-            | Command::PowerLoss { node, .. }
-            | Command::Start { node }
-            | Command::Pause { node }
-            | Command::Resume { node }
-            | Command::Throttle { node, .. }
-            | Command::Drift { node, .. }
-            | Command::MoveWall { node, .. }
-            | Command::Input { node, .. }
-            | Command::Control { node, .. }
-            | Command::DelayTimers { node, .. }
-            | Command::ArmDisk { node, .. }
-            | Command::DisarmDisk { node, .. } => {
+            WorldCommand::ArmLink { id, fault } => self.fabric.arm(id, fault, self.now),
+            WorldCommand::DisarmLink { id } => self.fabric.disarm(id),
+            WorldCommand::Kill { node }
+            | WorldCommand::PowerLoss { node, .. }
+            | WorldCommand::Start { node }
+            | WorldCommand::Pause { node }
+            | WorldCommand::Resume { node }
+            | WorldCommand::Throttle { node, .. }
+            | WorldCommand::Drift { node, .. }
+            | WorldCommand::MoveWall { node, .. }
+            | WorldCommand::Input { node, .. }
+            | WorldCommand::Control { node, .. }
+            | WorldCommand::DelayTimers { node, .. }
+            | WorldCommand::ArmDisk { node, .. }
+            | WorldCommand::DisarmDisk { node, .. } => {
                 if node < self.nodes.len() {
                     self.catch_up(node)?;
                     self.command_node(node, command)?;
@@ -534,38 +554,38 @@ impl World {
         Ok(())
     }
 
-    fn command_node(&mut self, index: usize, command: Command) -> Result<(), WorldError> {
+    fn command_node(&mut self, index: usize, command: WorldCommand) -> Result<(), WorldError> {
         let now = self.now;
         let node = &mut self.nodes[index];
         match command {
-            Command::Kill { .. } => node.power_loss(Chance::NEVER),
-            Command::PowerLoss { torn, .. } => node.power_loss(torn),
-            Command::Start { .. } => return self.start(index),
-            Command::Pause { .. } => node.pause(),
-            Command::Resume { .. } => node.resume(now),
-            Command::Throttle { num, den, .. } => node.throttle(num, den),
-            Command::Drift { ppb, .. } => node.state.clock.set_drift(now, ppb),
-            Command::MoveWall { moved_ns, .. } => node.move_wall(moved_ns),
-            Command::Input { input, .. } => {
+            WorldCommand::Kill { .. } => node.power_loss(Chance::NEVER),
+            WorldCommand::PowerLoss { torn, .. } => node.power_loss(torn),
+            WorldCommand::Start { .. } => return self.start(index),
+            WorldCommand::Pause { .. } => node.pause(),
+            WorldCommand::Resume { .. } => node.resume(now),
+            WorldCommand::Throttle { num, den, .. } => node.throttle(num, den),
+            WorldCommand::Drift { ppb, .. } => node.state.clock.set_drift(now, ppb),
+            WorldCommand::MoveWall { moved_ns, .. } => node.set_realtime_offset(moved_ns),
+            WorldCommand::Input { input, .. } => {
                 node.input(input);
             }
-            Command::Control { bytes, .. } => {
-                node.input(Input::Control(bytes));
+            WorldCommand::Control { bytes, .. } => {
+                node.input(MachineInput::Control(bytes));
             }
-            Command::DelayTimers { by_ns, .. } => node.delay_timers(by_ns),
-            Command::ArmDisk {
+            WorldCommand::DelayTimers { by_ns, .. } => node.delay_timers(by_ns),
+            WorldCommand::ArmDisk {
                 disk, id, fault, ..
             } => {
                 if let Some(disk) = node.disk_mut(disk) {
                     disk.arm(id, fault);
                 }
             }
-            Command::DisarmDisk { disk, id, .. } => {
+            WorldCommand::DisarmDisk { disk, id, .. } => {
                 if let Some(disk) = node.disk_mut(disk) {
                     disk.disarm(id);
                 }
             }
-            Command::ArmLink { .. } | Command::DisarmLink { .. } => {}
+            WorldCommand::ArmLink { .. } | WorldCommand::DisarmLink { .. } => {}
         }
         self.lifecycle_changed = true;
         Ok(())
@@ -573,8 +593,8 @@ impl World {
 
     /// Switches all nodes on, at time zero.
     fn start_all(&mut self) -> Result<(), WorldError> {
-        self.each(|node| node.maker.prepare(&node.disks));
-        let results = self.each(|node| node.start(VirtTime(0)));
+        self.for_each_node(|node| node.factory.prepare(&node.disks));
+        let results = self.for_each_node(|node| node.start(VirtTime(0)));
         for (index, result) in results.into_iter().enumerate() {
             self.started(index, result)?;
         }
@@ -582,10 +602,14 @@ impl World {
     }
 
     /// Does something with all nodes, and returns what came of it in their order.
-    fn each<R: Send + 'static>(&mut self, work: fn(&mut Node) -> R) -> Vec<R> {
+    fn for_each_node<R: Send + 'static>(&mut self, work: fn(&mut WorldNode) -> R) -> Vec<R> {
         let nodes = std::mem::take(&mut self.nodes);
         let count = nodes.len();
-        let (nodes, results) = self.pool.each(nodes, work).into_iter().unzip();
+        let (nodes, results) = self
+            .dispatcher
+            .for_each_node(nodes, work)
+            .into_iter()
+            .unzip();
         self.nodes = nodes;
         assert_eq!(self.nodes.len(), count, "a node was lost");
         results
@@ -608,20 +632,20 @@ impl World {
             node: self.nodes[index].name.clone(),
             source,
         })?;
-        let started = Emission::Event(WorldEventKind::Started);
+        let started = NodeEmission::Event(WorldEventKind::Started);
         self.push(index, self.now, started);
         Ok(())
     }
 
     /// Lets a node that was left out of the last windows, because it had nothing to do, run up to now.
     fn catch_up(&mut self, index: usize) -> Result<(), WorldError> {
-        if self.nodes[index].status() != Status::Running {
+        if self.nodes[index].status() != PowerState::Running {
             return Ok(());
         }
         match self.job(index, Vec::new(), self.now) {
             Some(job) => {
                 let done = job.run();
-                self.absorb(done)
+                self.finish_job(done)
             }
             None => Ok(()),
         }

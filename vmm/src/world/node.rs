@@ -6,23 +6,23 @@ use std::sync::Arc;
 use chaosrun_chance::Chance;
 use serde::{Deserialize, Serialize};
 
-use super::body::{Body, Life, Maker};
+use super::backend::{Incarnation, MachineFactory, NodeBackend};
 use super::clock::NodeClock;
-use super::crew::Lane;
-use crate::disk::{Disk, DiskCounters};
+use super::thread_pool::WorkerId;
+use crate::disk::{DiskCounters, VirtualDisk};
 use crate::engine::EngineError;
-use crate::machine::{Component, Input, MachineError};
+use crate::machine::{HashComponent, MachineError, MachineInput};
 use crate::tape::{Stream, Tape};
 use crate::time::VirtTime;
 
 /// The most inputs that wait for a node that stands still, and the most bytes in them: about what
 /// the queue of a virtual network card holds.
-const HELD_MAX: usize = 1000;
-const HELD_MAX_BYTES: usize = 1 << 20;
+const QUEUED_INPUTS_MAX: usize = 1000;
+const QUEUED_BYTES_MAX: usize = 1 << 20;
 
 /// What a node is doing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Status {
+pub enum PowerState {
     /// It is on.
     Running,
     /// It is on and stands still.
@@ -58,9 +58,9 @@ pub struct NodeCounters {
 
 /// What a node is at a moment, besides its machine, its disks and its decisions.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct NodeState {
+pub(super) struct WorldNodeState {
     pub clock: NodeClock,
-    pub status: Status,
+    pub status: PowerState,
     /// How often it was switched on.
     pub life: u64,
     /// What the clock showed then.
@@ -69,47 +69,47 @@ pub(super) struct NodeState {
     pub moved_ns: i64,
     pub throttle: (u64, u64),
     pub timer_delay_ns: u64,
-    pub held: Vec<Input>,
+    pub held: Vec<MachineInput>,
     pub held_bytes: usize,
     /// What the engines of machines that are no more could not promise.
     pub caveats: BTreeSet<String>,
-    /// What those were [spared](Body::spared).
+    /// What those were [spared](NodeBackend::spared).
     pub spared: u64,
     pub counters: NodeCounters,
 }
 
 /// A node.
-pub(super) struct Node {
+pub(super) struct WorldNode {
     pub name: String,
-    pub state: NodeState,
-    pub(super) maker: Box<dyn Maker>,
-    pub(super) body: Option<Box<dyn Body>>,
+    pub state: WorldNodeState,
+    pub(super) factory: Box<dyn MachineFactory>,
+    pub(super) backend: Option<Box<dyn NodeBackend>>,
     /// The disks while there is no machine that has them.
-    pub(super) disks: Vec<Disk>,
+    pub(super) disks: Vec<VirtualDisk>,
     pub(super) power: Stream,
     /// Instructions that it ran in its last window.
     pub weight: u64,
     /// Which thread had it last.
-    pub lane: Lane,
+    pub worker: WorkerId,
     /// The host's processors that execute it; none for any.
     pub pin: Arc<[u32]>,
 }
 
-impl Node {
+impl WorldNode {
     /// A node that is down.
     pub fn new(
         name: &str,
         drift_ppb: i64,
-        maker: Box<dyn Maker>,
-        disks: Vec<Disk>,
+        factory: Box<dyn MachineFactory>,
+        disks: Vec<VirtualDisk>,
         pin: Arc<[u32]>,
         tape: &Tape,
     ) -> Self {
         Self {
             name: name.to_owned(),
-            state: NodeState {
+            state: WorldNodeState {
                 clock: NodeClock::new(drift_ppb),
-                status: Status::Down,
+                status: PowerState::Down,
                 life: 0,
                 born: VirtTime(0),
                 moved_ns: 0,
@@ -124,27 +124,27 @@ impl Node {
                     ..NodeCounters::default()
                 },
             },
-            maker,
-            body: None,
+            factory,
+            backend: None,
             disks,
             power: tape.stream(&format!("{name}/power-loss")),
             weight: 0,
-            lane: 0,
+            worker: 0,
             pin,
         }
     }
 
-    pub fn status(&self) -> Status {
+    pub fn status(&self) -> PowerState {
         self.state.status
     }
 
     /// The machine, if it is on, also if it stands still.
-    pub fn body(&self) -> Option<&dyn Body> {
-        self.body.as_deref()
+    pub fn backend(&self) -> Option<&dyn NodeBackend> {
+        self.backend.as_deref()
     }
 
     /// The machine's own moment at `world`.
-    pub fn moment(&self, world: VirtTime) -> VirtTime {
+    pub fn machine_time(&self, world: VirtTime) -> VirtTime {
         VirtTime(
             self.state
                 .clock
@@ -155,29 +155,29 @@ impl Node {
     }
 
     /// The first moment of the world at which the machine's own is `moment`.
-    pub fn world(&self, moment: VirtTime) -> VirtTime {
-        self.state.clock.world_at(self.state.born.after(moment.0))
+    pub fn world_time(&self, time: VirtTime) -> VirtTime {
+        self.state.clock.world_at(self.state.born.after(time.0))
     }
 
     /// The earliest moment of the world at which the machine can do something by itself, or `None` if
     /// it does not run. It is in the past if the machine was not asked to run up to now.
     pub fn earliest(&self) -> Option<VirtTime> {
         let body = self
-            .body()
-            .filter(|_| self.state.status == Status::Running)?;
-        Some(self.world(body.next_event().unwrap_or_else(|| body.now())))
+            .backend()
+            .filter(|_| self.state.status == PowerState::Running)?;
+        Some(self.world_time(body.next_event().unwrap_or_else(|| body.now())))
     }
 
     /// Switches it on at `now`, or resets it.
     pub fn start(&mut self, now: VirtTime) -> Result<(), MachineError> {
-        self.take_apart();
+        self.power_off();
         self.state.born = self.state.clock.local_at(now);
-        let life = Life {
+        let incarnation = Incarnation {
             number: self.state.life,
             born: self.state.born,
             moved_ns: self.state.moved_ns,
         };
-        let mut body = self.maker.make(life, self.disks.clone())?;
+        let mut body = self.factory.create(incarnation, self.disks.clone())?;
         self.disks.clear();
         self.state.life += 1;
         self.state.counters.starts += 1;
@@ -185,8 +185,8 @@ impl Node {
         if self.state.timer_delay_ns != 0 {
             body.delay_timers(self.state.timer_delay_ns);
         }
-        self.body = Some(body);
-        self.state.status = Status::Running;
+        self.backend = Some(body);
+        self.state.status = PowerState::Running;
         if self.state.throttle != (1, 1) {
             self.apply_throttle();
         }
@@ -195,8 +195,8 @@ impl Node {
 
     /// The power fails: what is not durable is lost or, in part, torn.
     pub fn power_loss(&mut self, torn: Chance) {
-        self.state.counters.kills += u64::from(self.state.status != Status::Down);
-        self.take_apart();
+        self.state.counters.kills += u64::from(self.state.status != PowerState::Down);
+        self.power_off();
         for disk in &mut self.disks {
             disk.power_loss(torn, &mut self.power);
         }
@@ -205,21 +205,21 @@ impl Node {
     /// The machine ended by itself.
     pub fn stopped(&mut self) {
         self.state.counters.stops += 1;
-        self.take_apart();
+        self.power_off();
     }
 
     /// Switches the machine off and keeps its disks as they are.
-    fn take_apart(&mut self) {
-        self.state.status = Status::Down;
+    fn power_off(&mut self) {
+        self.state.status = PowerState::Down;
         self.state.held.clear();
         self.state.held_bytes = 0;
         self.weight = 0;
-        if let Some(body) = self.body.take() {
-            let (outputs, console) = body.lost();
+        if let Some(body) = self.backend.take() {
+            let (outputs, console) = body.dropped_output();
             self.state.counters.outputs_lost += outputs;
             self.state.counters.console_lost += console;
             self.state.counters.retired += body.retired();
-            self.state.spared += body.spared();
+            self.state.spared += body.boot_instructions();
             self.state.caveats.extend(body.caveats());
             self.disks = body.into_disks();
         }
@@ -227,22 +227,22 @@ impl Node {
 
     /// Stands still from now on. The machine has to have run up to now.
     pub fn pause(&mut self) {
-        if self.state.status == Status::Running {
-            self.state.status = Status::Paused;
+        if self.state.status == PowerState::Running {
+            self.state.status = PowerState::Paused;
             self.state.counters.pauses += 1;
         }
     }
 
     /// Goes on at `now`, with what has come in the meantime.
     pub fn resume(&mut self, now: VirtTime) {
-        if self.state.status != Status::Paused {
+        if self.state.status != PowerState::Paused {
             return;
         }
-        self.state.status = Status::Running;
-        let moment = self.moment(now);
+        self.state.status = PowerState::Running;
+        let time = self.machine_time(now);
         self.state.held_bytes = 0;
-        if let Some(body) = &mut self.body {
-            body.skip_to(moment);
+        if let Some(body) = &mut self.backend {
+            body.skip_to(time);
             for input in self.state.held.drain(..) {
                 body.input(input);
             }
@@ -262,9 +262,9 @@ impl Node {
 
     fn apply_throttle(&mut self) {
         let (num, den) = self.state.throttle;
-        let rate = u128::from(self.maker.rate()) * u128::from(num) / u128::from(den);
+        let rate = u128::from(self.factory.rate()) * u128::from(num) / u128::from(den);
         let rate = u64::try_from(rate).unwrap_or(u64::MAX).max(1);
-        if let Some(body) = &mut self.body {
+        if let Some(body) = &mut self.backend {
             body.set_rate(rate);
         }
     }
@@ -272,34 +272,34 @@ impl Node {
     /// Timers come late from now on.
     pub fn delay_timers(&mut self, by_ns: u64) {
         self.state.timer_delay_ns = by_ns;
-        if let Some(body) = &mut self.body {
+        if let Some(body) = &mut self.backend {
             body.delay_timers(by_ns);
         }
     }
 
     /// From now on faults have moved the date so many nanoseconds from what it would be without them, also
     /// while the node is down.
-    pub fn move_wall(&mut self, moved_ns: i64) {
+    pub fn set_realtime_offset(&mut self, moved_ns: i64) {
         self.state.moved_ns = moved_ns;
-        if let Some(body) = &mut self.body {
-            body.move_wall(moved_ns);
+        if let Some(body) = &mut self.backend {
+            body.set_realtime_offset(moved_ns);
         }
     }
 
     /// Gives the machine `input`, now or when it goes on. Returns whether it takes it.
-    pub fn input(&mut self, input: Input) -> bool {
-        match (self.state.status, &mut self.body) {
-            (Status::Running, Some(body)) => {
+    pub fn input(&mut self, input: MachineInput) -> bool {
+        match (self.state.status, &mut self.backend) {
+            (PowerState::Running, Some(body)) => {
                 body.input(input);
                 true
             }
-            (Status::Paused, Some(_)) => {
-                let bytes = length(&input);
+            (PowerState::Paused, Some(_)) => {
+                let bytes = input_size(&input);
                 // Commands come from the runner, one or two for a fault, so that they are few; and a fault
                 // whose end got lost would go on.
-                let fits = matches!(input, Input::Control(_))
-                    || self.state.held.len() < HELD_MAX
-                        && self.state.held_bytes + bytes <= HELD_MAX_BYTES;
+                let fits = matches!(input, MachineInput::Control(_))
+                    || self.state.held.len() < QUEUED_INPUTS_MAX
+                        && self.state.held_bytes + bytes <= QUEUED_BYTES_MAX;
                 if fits {
                     self.state.held_bytes += bytes;
                     self.state.held.push(input);
@@ -313,36 +313,40 @@ impl Node {
     }
 
     /// One of the disks, in the machine or not.
-    pub fn disk_mut(&mut self, index: usize) -> Option<&mut Disk> {
-        match &mut self.body {
+    pub fn disk_mut(&mut self, index: usize) -> Option<&mut VirtualDisk> {
+        match &mut self.backend {
             Some(body) => body.disk_mut(index),
             None => self.disks.get_mut(index),
         }
     }
 
     /// Takes the machine out to run it.
-    pub fn lend(&mut self) -> Option<Box<dyn Body>> {
-        self.body.take()
+    pub fn take_backend(&mut self) -> Option<Box<dyn NodeBackend>> {
+        self.backend.take()
     }
 
     /// Puts the machine back.
-    pub fn give_back(&mut self, body: Box<dyn Body>) {
+    pub fn return_backend(&mut self, body: Box<dyn NodeBackend>) {
         // One of the two would be lost, with its disks.
-        assert!(self.body.is_none(), "node {} has two machines", self.name);
-        self.body = Some(body);
+        assert!(
+            self.backend.is_none(),
+            "node {} has two machines",
+            self.name
+        );
+        self.backend = Some(body);
     }
 
     /// What the engines of all its machines can't promise.
     pub fn caveats(&self) -> BTreeSet<String> {
-        let now = self.body().map_or(Vec::new(), |body| body.caveats());
+        let now = self.backend().map_or(Vec::new(), |body| body.caveats());
         self.state.caveats.iter().cloned().chain(now).collect()
     }
 
     /// What happened so far.
     pub fn counters(&mut self) -> NodeCounters {
         let mut counters = self.state.counters.clone();
-        if let Some(body) = self.body() {
-            let (outputs, console) = body.lost();
+        if let Some(body) = self.backend() {
+            let (outputs, console) = body.dropped_output();
             counters.outputs_lost += outputs;
             counters.console_lost += console;
         }
@@ -354,23 +358,26 @@ impl Node {
 
     /// Instructions retired in all lives.
     pub fn retired(&self) -> u64 {
-        self.state.counters.retired + self.body().map_or(0, |body| body.retired())
+        self.state.counters.retired + self.backend().map_or(0, |body| body.retired())
     }
 
     /// Those of them that follow from its image.
-    pub fn spared(&self) -> u64 {
-        self.state.spared + self.body().map_or(0, |body| body.spared())
+    pub fn boot_instructions(&self) -> u64 {
+        self.state.spared + self.backend().map_or(0, |body| body.boot_instructions())
     }
 
     /// The digests of everything that decides what the node does next. The machine has to have run up
     /// to now, unless it stands still.
-    pub fn components(&mut self, digest: fn(&[u8]) -> u128) -> Result<Vec<Component>, EngineError> {
+    pub fn components(
+        &mut self,
+        digest: fn(&[u8]) -> u128,
+    ) -> Result<Vec<HashComponent>, EngineError> {
         // All fields are named here, so that a new one can't be forgotten, and each counter is hashed by
         // itself.
-        let NodeState {
+        let WorldNodeState {
             clock,
             status,
-            life,
+            life: incarnation,
             born,
             moved_ns,
             throttle,
@@ -402,7 +409,7 @@ impl Node {
         let own = (
             clock,
             status,
-            life,
+            incarnation,
             born,
             moved_ns,
             throttle,
@@ -412,18 +419,18 @@ impl Node {
             (kills, pauses, stops, inputs_lost),
         );
         let bytes = postcard::to_allocvec(&own).expect("this state has a postcard form");
-        let mut parts = vec![Component {
+        let mut parts = vec![HashComponent {
             name: "life".to_owned(),
             digest: digest(&bytes),
         }];
-        match &mut self.body {
+        match &mut self.backend {
             Some(body) => parts.extend(body.components()?),
             None => {
                 parts.extend(
                     self.disks
                         .iter_mut()
                         .enumerate()
-                        .map(|(index, disk)| Component {
+                        .map(|(index, disk)| HashComponent {
                             name: format!("disk{index}"),
                             digest: disk.digest(),
                         }),
@@ -438,9 +445,9 @@ impl Node {
 }
 
 /// About how much memory an input takes.
-fn length(input: &Input) -> usize {
+fn input_size(input: &MachineInput) -> usize {
     match input {
-        Input::Frame { bytes, .. } | Input::Control(bytes) => bytes.len(),
-        Input::Irq { .. } | Input::Nmi { .. } | Input::TimerNow { .. } => 0,
+        MachineInput::Frame { bytes, .. } | MachineInput::Control(bytes) => bytes.len(),
+        MachineInput::Irq { .. } | MachineInput::Nmi { .. } | MachineInput::TimerNow { .. } => 0,
     }
 }

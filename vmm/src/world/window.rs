@@ -10,13 +10,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::fabric::Arrival;
-use super::node::{Node, Status};
-use super::pool::{Done, Job};
+use super::dispatch::{WindowJob, WindowResult};
+use super::fabric::FrameArrival;
+use super::node::{PowerState, WorldNode};
 use super::{World, WorldError, WorldEvent, WorldEventKind};
-use crate::engine::Covered;
+use crate::engine::CoverageScope;
 use crate::invariant::invariant;
-use crate::machine::{Input, Output, OutputKind, Stop};
+use crate::machine::{MachineInput, MachineOutput, MachineOutputKind, MachineStop};
 use crate::time::VirtTime;
 
 /// The longest that any node runs at once, in nanoseconds, even if no frame can reach it.
@@ -24,16 +24,16 @@ pub const WINDOW_MAX_NS: u64 = 10_000_000;
 
 /// Something that a node gave out and that has not been merged yet, by world time, node and number.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Pending {
+pub(super) struct PendingEmission {
     pub time: VirtTime,
     pub node: usize,
     pub number: u64,
-    pub what: Emission,
+    pub what: NodeEmission,
 }
 
 /// What a node gave out.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) enum Emission {
+pub(super) enum NodeEmission {
     Frame { nic: usize, bytes: Vec<u8> },
     Event(WorldEventKind),
 }
@@ -44,11 +44,11 @@ impl World {
     /// # Errors
     /// If an engine failed; that node is then down, and the others have run. The world can go on.
     pub fn step(&mut self, until: VirtTime) -> Result<(), WorldError> {
-        self.check()?;
+        self.check_not_poisoned()?;
         if until <= self.now {
             return Ok(());
         }
-        let end = self.horizon(until);
+        let end = self.window_end(until);
         // A window of no length would be the same one for ever.
         assert!(
             self.now < end && end <= until,
@@ -57,28 +57,29 @@ impl World {
         );
         let jobs = self.prepare(end);
         // Code can only settle while none is executed, which hardly ever happens once several threads run.
-        self.code.settle_waiting();
+        self.code.flush_patches();
         let done = match self.code.covered() {
-            Covered::Nothing | Covered::Told => self.pool.run(jobs),
+            CoverageScope::Nothing | CoverageScope::Told => self.dispatcher.run(jobs),
             // All count in one place, where threads would lose each other's counts.
-            _ => jobs.into_iter().map(Job::run).collect(),
+            _ => jobs.into_iter().map(WindowJob::run).collect(),
         };
         let mut result = Ok(());
         for done in done {
-            result = result.and(self.absorb(done));
+            result = result.and(self.finish_job(done));
         }
         self.now = end;
         self.merge();
-        self.settle_late();
+        self.deliver_to_stopped_nodes();
         result
     }
 
     /// The end of the next window.
-    fn horizon(&mut self, until: VirtTime) -> VirtTime {
-        self.look_ahead();
+    fn window_end(&mut self, until: VirtTime) -> VirtTime {
+        self.update_lookahead();
         let mut end = until;
         self.earliest.clear();
-        self.earliest.extend(self.nodes.iter().map(Node::earliest));
+        self.earliest
+            .extend(self.nodes.iter().map(WorldNode::earliest));
         for (index, own) in self.earliest.iter().enumerate() {
             let Some(own) = *own else {
                 continue;
@@ -87,36 +88,37 @@ impl World {
             let earliest = arrival
                 .map_or(own, |arrival| own.min(arrival))
                 .max(self.now);
-            let reach = self.reach[index]
+            let lookahead = self.lookahead[index]
                 .unwrap_or(WINDOW_MAX_NS)
                 .min(WINDOW_MAX_NS);
-            end = end.min(earliest.after(reach));
+            end = end.min(earliest.after(lookahead));
         }
         for pending in &self.pending {
-            if let (Emission::Frame { .. }, Some(reach)) = (&pending.what, self.reach[pending.node])
+            if let (NodeEmission::Frame { .. }, Some(lookahead)) =
+                (&pending.what, self.lookahead[pending.node])
             {
-                end = end.min(pending.time.after(reach));
+                end = end.min(pending.time.after(lookahead));
             }
         }
         end
     }
 
     /// Finds for each node how soon a frame from it can be at another node that runs.
-    fn look_ahead(&mut self) {
+    fn update_lookahead(&mut self) {
         if !self.lifecycle_changed {
             return;
         }
         self.lifecycle_changed = false;
         let (nodes, fabric) = (&self.nodes, &self.fabric);
-        let runs = |node: usize| nodes[node].status() == Status::Running;
-        self.reach = (0..nodes.len())
+        let runs = |node: usize| nodes[node].status() == PowerState::Running;
+        self.lookahead = (0..nodes.len())
             .map(|node| fabric.lookahead(node, runs))
             .collect();
     }
 
-    /// Hands out the frames that arrive before `end`, which is the [`Self::horizon`], and collects the
+    /// Hands out the frames that arrive before `end`, which is the [`Self::window_end`], and collects the
     /// nodes that have something to do until then.
-    fn prepare(&mut self, end: VirtTime) -> Vec<Job> {
+    fn prepare(&mut self, end: VirtTime) -> Vec<WindowJob> {
         let mut jobs = Vec::new();
         for index in 0..self.nodes.len() {
             let arrivals = match self.fabric.next_arrival(index) {
@@ -124,7 +126,7 @@ impl World {
                 _ => Vec::new(),
             };
             match self.earliest[index] {
-                None => self.hold(index, arrivals),
+                None => self.deliver_to_stopped_node(index, arrivals),
                 Some(earliest) if arrivals.is_empty() && earliest >= end => {}
                 Some(_) => jobs.extend(self.job(index, arrivals, end)),
             }
@@ -134,9 +136,9 @@ impl World {
 
     /// Frames that were sent in the window that just ended, and have arrived in it as well, go to nodes
     /// that did not run: for those no window is kept short.
-    fn settle_late(&mut self) {
+    fn deliver_to_stopped_nodes(&mut self) {
         for index in 0..self.nodes.len() {
-            let runs = self.nodes[index].status() == Status::Running;
+            let runs = self.nodes[index].status() == PowerState::Running;
             if !runs
                 && self
                     .fabric
@@ -144,17 +146,17 @@ impl World {
                     .is_some_and(|first| first < self.now)
             {
                 let arrivals = self.fabric.take_arrivals(index, self.now);
-                self.hold(index, arrivals);
+                self.deliver_to_stopped_node(index, arrivals);
             }
         }
     }
 
     /// Frames come to a node that stands still or is down.
-    fn hold(&mut self, index: usize, arrivals: Vec<Arrival>) {
-        for Arrival { nic, frame, .. } in arrivals {
+    fn deliver_to_stopped_node(&mut self, index: usize, arrivals: Vec<FrameArrival>) {
+        for FrameArrival { nic, frame, .. } in arrivals {
             let bytes = frame.bytes.0.to_vec();
-            let taken = self.nodes[index].input(Input::Frame { nic, bytes });
-            self.fabric.settle(&frame, taken);
+            let taken = self.nodes[index].input(MachineInput::Frame { nic, bytes });
+            self.fabric.record_delivery(&frame, taken);
         }
     }
 
@@ -162,63 +164,70 @@ impl World {
     pub(super) fn job(
         &mut self,
         index: usize,
-        arrivals: Vec<Arrival>,
+        arrivals: Vec<FrameArrival>,
         end: VirtTime,
-    ) -> Option<Job> {
+    ) -> Option<WindowJob> {
         let node = &mut self.nodes[index];
         // The node has run up to now. A frame from before would come late by however long the window before
         // happened to be, and the run would depend on where windows end.
-        for Arrival { time, .. } in &arrivals {
+        for FrameArrival { time, .. } in &arrivals {
             assert!(
                 *time >= self.now,
                 "a frame arrives at {time:?}, before {:?}",
                 self.now
             );
         }
-        let body = node.lend()?;
-        let inputs = arrivals.iter().map(|Arrival { time, nic, frame }| {
+        let body = node.take_backend()?;
+        let inputs = arrivals.iter().map(|FrameArrival { time, nic, frame }| {
             let bytes = frame.bytes.0.to_vec();
-            (node.moment(*time), Input::Frame { nic: *nic, bytes })
+            (
+                node.machine_time(*time),
+                MachineInput::Frame { nic: *nic, bytes },
+            )
         });
-        let job = Job {
+        let job = WindowJob {
             node: index,
             inputs: inputs.collect(),
-            until: node.moment(end),
+            until: node.machine_time(end),
             weight: node.weight,
-            lane: node.lane,
+            worker: node.worker,
             pin: Arc::clone(&node.pin),
-            body,
+            backend: body,
         };
         self.arriving[index] = arrivals;
         Some(job)
     }
 
     /// Puts the machine of a node that has run back and keeps what it gave out.
-    pub(super) fn absorb(&mut self, done: Done) -> Result<(), WorldError> {
-        let Done {
+    pub(super) fn finish_job(&mut self, done: WindowResult) -> Result<(), WorldError> {
+        let WindowResult {
             node: index,
-            body,
+            backend: body,
             outputs,
             taken,
             ran,
-            lane,
+            worker,
             stop,
         } = done;
-        let over = self.nodes[index].world(body.now());
-        self.nodes[index].give_back(body);
+        let over = self.nodes[index].world_time(body.now());
+        self.nodes[index].return_backend(body);
         self.nodes[index].weight = ran;
-        self.nodes[index].lane = lane;
+        self.nodes[index].worker = worker;
         for (number, arrival) in self.arriving[index].drain(..).enumerate() {
-            self.fabric.settle(&arrival.frame, number < taken);
+            self.fabric.record_delivery(&arrival.frame, number < taken);
         }
         for output in outputs {
-            self.keep(index, output);
+            self.queue_output(index, output);
         }
         match stop {
-            Ok(Stop::Reached) => Ok(()),
+            Ok(MachineStop::Reached) => Ok(()),
             Ok(stop) => {
                 self.end_node(index);
-                self.push(index, over, Emission::Event(WorldEventKind::Stopped(stop)));
+                self.push(
+                    index,
+                    over,
+                    NodeEmission::Event(WorldEventKind::Stopped(stop)),
+                );
                 Ok(())
             }
             Err(source) => {
@@ -235,20 +244,20 @@ impl World {
     }
 
     /// Keeps an output until it is merged.
-    fn keep(&mut self, index: usize, output: Output) {
-        let time = self.nodes[index].world(output.time);
+    fn queue_output(&mut self, index: usize, output: MachineOutput) {
+        let time = self.nodes[index].world_time(output.time);
         let what = match output.kind {
-            OutputKind::Frame { nic, bytes } => Emission::Frame { nic, bytes },
-            OutputKind::Event(event) => Emission::Event(WorldEventKind::Machine(event)),
+            MachineOutputKind::Frame { nic, bytes } => NodeEmission::Frame { nic, bytes },
+            MachineOutputKind::Event(event) => NodeEmission::Event(WorldEventKind::Machine(event)),
         };
         self.push(index, time, what);
     }
 
     /// Adds something that happens at `time`, or now if that has passed: a clock that was changed
     /// within an instruction may put the instruction's end before the change.
-    pub(super) fn push(&mut self, node: usize, time: VirtTime, what: Emission) {
+    pub(super) fn push(&mut self, node: usize, time: VirtTime, what: NodeEmission) {
         self.emitted += 1;
-        self.pending.push(Pending {
+        self.pending.push(PendingEmission {
             time: time.max(self.now),
             node,
             number: self.emitted,
@@ -263,13 +272,13 @@ impl World {
         let ready = self
             .pending
             .partition_point(|pending| pending.time < self.now);
-        for Pending {
+        for PendingEmission {
             time, node, what, ..
         } in self.pending.drain(..ready)
         {
             match what {
-                Emission::Frame { nic, bytes } => self.fabric.send(time, node, nic, bytes),
-                Emission::Event(kind) => {
+                NodeEmission::Frame { nic, bytes } => self.fabric.send(time, node, nic, bytes),
+                NodeEmission::Event(kind) => {
                     invariant!(
                         self.events.last().is_none_or(|last| last.time <= time),
                         "an event came before the last one"

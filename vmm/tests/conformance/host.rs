@@ -5,11 +5,11 @@ use std::io::Write;
 use std::sync::OnceLock;
 
 use chaosrun_vmm::engine::EngineKind;
-use chaosrun_vmm::engine::doctor::{self, Grade};
+use chaosrun_vmm::engine::doctor::{self, ProbeGrade};
 
 /// The lines of the suite that a measurement changes: the probe, what it then measures, the beginning of the
 /// line, and its end.
-const DEPARTURES: [(&str, &str, &str, &str); 1] = [(
+const QUIRKS: [(&str, &str, &str, &str); 1] = [(
     "addresses",
     "LSTAR",
     "address register that is not canonical",
@@ -19,20 +19,20 @@ const DEPARTURES: [(&str, &str, &str, &str); 1] = [(
 /// The console that the suite has, of which `exact` is the exact engine's and `engine` says which engine runs
 /// after so many marks.
 pub fn console(exact: &str, engine: impl Fn(usize) -> EngineKind) -> String {
-    with(departures(), exact, engine)
+    with(quirks(), exact, engine)
 }
 
 /// A line of the suite, by its beginning, and how it ends on this host's KVM.
-type Departure = (&'static str, &'static str);
+type HostQuirk = (&'static str, &'static str);
 
-fn with(departures: &[Departure], exact: &str, engine: impl Fn(usize) -> EngineKind) -> String {
+fn with(quirks: &[HostQuirk], exact: &str, engine: impl Fn(usize) -> EngineKind) -> String {
     let mut mark = 0;
     let mut console = String::new();
     for line in exact.lines() {
-        let departure = departures
+        let quirk = quirks
             .iter()
             .find(|(name, _)| engine(mark) == EngineKind::Kvm && line.starts_with(name));
-        match departure {
+        match quirk {
             Some((name, end)) => console += &format!("{name}{end}\n"),
             None => console += &format!("{line}\n"),
         }
@@ -44,26 +44,26 @@ fn with(departures: &[Departure], exact: &str, engine: impl Fn(usize) -> EngineK
 }
 
 /// The lines that are others on this host, found out once.
-fn departures() -> &'static [Departure] {
-    static FOUND: OnceLock<Vec<Departure>> = OnceLock::new();
+fn quirks() -> &'static [HostQuirk] {
+    static FOUND: OnceLock<Vec<HostQuirk>> = OnceLock::new();
     FOUND.get_or_init(|| {
         let mut found = Vec::new();
-        for (probe, what, line, end) in DEPARTURES {
+        for (probe, what, line, end) in QUIRKS {
             let measurement = doctor::run(probe).expect("there is this probe");
             assert_ne!(
                 measurement.grade,
-                Grade::Unknown,
+                ProbeGrade::Unknown,
                 "{}",
                 measurement.measured
             );
             let _ = writeln!(
                 std::io::stderr(),
                 "KVM on {}, {}: {}",
-                make(),
+                vendor(),
                 measurement.subject,
                 measurement.measured
             );
-            if measurement.grade != Grade::Good && measurement.measured.contains(what) {
+            if measurement.grade != ProbeGrade::Good && measurement.measured.contains(what) {
                 found.push((line, end));
             }
         }
@@ -72,7 +72,7 @@ fn departures() -> &'static [Departure] {
 }
 
 /// The make of this host's processor, as it says itself.
-fn make() -> String {
+fn vendor() -> String {
     let leaf = std::arch::x86_64::__cpuid(0);
     let bytes = [leaf.ebx, leaf.edx, leaf.ecx]
         .map(u32::to_le_bytes)
@@ -82,7 +82,7 @@ fn make() -> String {
 
 #[test]
 fn a_measurement_changes_its_line_and_no_other_and_only_on_kvm() {
-    let (_, _, line, end) = DEPARTURES[0];
+    let (_, _, line, end) = QUIRKS[0];
     let found = [(line, end)];
     let exact =
         format!("{line}: exception d error 0\n(first)\n{line}: exception d error 0\nother\n");

@@ -5,15 +5,15 @@ mod host;
 mod suite;
 
 use chaosrun_vmm::engine::{EngineKind, EngineOptions};
-use chaosrun_vmm::machine::Component;
-use suite::{Mark, has, run, run_with};
+use chaosrun_vmm::machine::HashComponent;
+use suite::{SuiteMark, has, run, run_with};
 
 /// How often each engine runs the suite.
 const RUNS: usize = 10;
 
 /// The digests of the devices: everything but processors, RAM, and what an engine's notion of progress
 /// decides: the scheduler, the clock, and when it is looked whether processors let interrupts in.
-fn devices(mark: &Mark) -> Vec<&Component> {
+fn devices(mark: &SuiteMark) -> Vec<&HashComponent> {
     let of_engine = |name: &str| {
         // The wall clock notes when the counter was last read, which KVM does not tell.
         let of_progress = matches!(name, "scheduler" | "clock" | "attention" | "wall");
@@ -98,7 +98,7 @@ fn a_machine_that_is_restored_at_every_mark_is_the_same_as_one_that_never_stoppe
 }
 
 #[test]
-fn a_machine_goes_on_on_the_other_engine() {
+fn a_machine_continues_on_the_other_engine() {
     if !has(EngineKind::Kvm) {
         return;
     }

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 use chaosrun_vmm::engine::{EngineError, EngineKind, EngineOptions};
-use chaosrun_vmm::machine::{Machine, MachineConfig, MachineError, StateHash, Stop};
+use chaosrun_vmm::machine::{Machine, MachineConfig, MachineError, MachineStop, StateHash};
 use chaosrun_vmm::time::VirtTime;
 
 /// The machine is looked at this often, in nanoseconds of virtual time.
@@ -48,16 +48,16 @@ fn build() -> Vec<u8> {
 
 /// The state at a mark.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Mark {
+pub struct SuiteMark {
     pub name: String,
     pub hash: StateHash,
 }
 
 /// What came of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Outcome {
+pub struct SuiteOutcome {
     pub console: String,
-    pub marks: Vec<Mark>,
+    pub marks: Vec<SuiteMark>,
     pub retired: u64,
     pub end: VirtTime,
 }
@@ -99,13 +99,13 @@ fn not_checked(why: &str) {
 }
 
 /// Runs the suite to its end.
-pub fn run(engine: EngineKind) -> Outcome {
+pub fn run(engine: EngineKind) -> SuiteOutcome {
     run_with(engine, |_, _| {})
 }
 
 /// Runs the suite to its end, and has `at_mark` do something to the machine at each mark, after its
 /// state was noted. `at_mark` is told the number of the mark.
-pub fn run_with(engine: EngineKind, mut at_mark: impl FnMut(&mut Machine, usize)) -> Outcome {
+pub fn run_with(engine: EngineKind, mut at_mark: impl FnMut(&mut Machine, usize)) -> SuiteOutcome {
     let mut machine = machine(engine).unwrap();
     let mut console = String::new();
     let mut marks = Vec::new();
@@ -115,13 +115,13 @@ pub fn run_with(engine: EngineKind, mut at_mark: impl FnMut(&mut Machine, usize)
             .run_until(until)
             .unwrap_or_else(|error| panic!("{error}\n{console}"));
         console += &String::from_utf8_lossy(&machine.take_console());
-        if stop != Stop::Reached {
-            assert_eq!(stop, Stop::PowerOff, "{stop}\n{console}");
+        if stop != MachineStop::Reached {
+            assert_eq!(stop, MachineStop::PowerOff, "{stop}\n{console}");
             break;
         }
         assert!(machine.now().0 < END, "the suite does not end:\n{console}");
         if let Some(name) = waiting(&console) {
-            marks.push(Mark {
+            marks.push(SuiteMark {
                 name: name.to_owned(),
                 hash: machine.state_hash().unwrap(),
             });
@@ -130,7 +130,7 @@ pub fn run_with(engine: EngineKind, mut at_mark: impl FnMut(&mut Machine, usize)
             assert_eq!(machine.type_console(b"\n"), 1);
         }
     }
-    Outcome {
+    SuiteOutcome {
         console,
         marks,
         retired: machine.retired(),

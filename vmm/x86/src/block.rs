@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use crate::op::{At, Op};
+use crate::op::{Op, OpPtr};
 
 /// A decoded basic block in the cache: this header, and its operations right behind it. It does not
 /// depend on the linear address that it is executed at.
@@ -11,12 +11,12 @@ use crate::op::{At, Op};
 /// how often the host's processor has to wait for memory. So the header is half a cache line, the first
 /// operation is in the same line, and the others follow.
 #[repr(C, align(32))]
-pub(crate) struct Block {
-    /// What identifies the block: see `Blocks`.
+pub(crate) struct BasicBlock {
+    /// What identifies the block: see `BlockCache`.
     pub key: u64,
     /// Blocks to go on with: behind a branch not taken or a call that returned, and taken. To a block in
     /// the same page they lead for good; to others they are guesses that have to be checked.
-    pub links: [Cell<*const Block>; 2],
+    pub links: [Cell<*const BasicBlock>; 2],
     /// Length of the code in bytes.
     pub bytes: u16,
     /// Instructions that are retired when the block runs to its end.
@@ -28,24 +28,24 @@ pub(crate) struct Block {
     /// Cleared when the code changed.
     pub valid: Cell<bool>,
     /// How often it is to be executed until it is compiled; 0 if that is past, or never happens.
-    pub heat: Cell<u8>,
+    pub jit_countdown: Cell<u8>,
 }
 
-const _: () = assert!(size_of::<Block>() == 32 && size_of::<Op>() == 32);
+const _: () = assert!(size_of::<BasicBlock>() == 32 && size_of::<Op>() == 32);
 
 /// What a block is like: equal for blocks that were decoded from the same bytes in the same mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Shape {
+pub(crate) struct BlockShape {
     bytes: u16,
     len: u8,
     count: u8,
     spans: bool,
 }
 
-impl Block {
+impl BasicBlock {
     /// What it is like.
-    pub(crate) fn shape(&self) -> Shape {
-        Shape {
+    pub(crate) fn shape(&self) -> BlockShape {
+        BlockShape {
             bytes: self.bytes,
             len: self.len,
             count: self.count,
@@ -55,12 +55,12 @@ impl Block {
 
     /// Asks the host to fetch what is likely to be needed next.
     #[inline(always)]
-    pub(crate) fn fetch_ahead(&self) {
+    pub(crate) fn prefetch(&self) {
         use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
-        let place: *const i8 = (&raw const *self).cast();
+        let header: *const i8 = (&raw const *self).cast();
         // SAFETY: prefetching reads nothing, whatever the address.
         unsafe {
-            _mm_prefetch(place.wrapping_add(64), _MM_HINT_T0);
+            _mm_prefetch(header.wrapping_add(64), _MM_HINT_T0);
             _mm_prefetch(self.links[0].get().cast(), _MM_HINT_T0);
             _mm_prefetch(self.links[1].get().cast(), _MM_HINT_T0);
         }
@@ -71,9 +71,9 @@ impl Block {
     /// # Safety
     /// `block` is a block of the cache.
     #[inline(always)]
-    pub(crate) unsafe fn start(block: *const Self) -> At {
+    pub(crate) unsafe fn start(block: *const Self) -> OpPtr {
         // SAFETY: the operations follow the header and end with a terminator.
-        unsafe { At::new(block.add(1).cast::<Op>()) }
+        unsafe { OpPtr::new(block.add(1).cast::<Op>()) }
     }
 
     /// The operations.

@@ -10,13 +10,13 @@ use crate::memory::PAGE_SIZE;
 /// The binary logarithm of how many branches are told apart. Two share a number now and then.
 const BRANCHES_LOG2: u32 = 16;
 /// How many ways the processor tells apart, and how many guests can tell of.
-const WAYS: usize = 2 << BRANCHES_LOG2;
+const EDGES: usize = 2 << BRANCHES_LOG2;
 /// At which of the open ports guests tell of ways, counted from the first.
-pub(crate) const TELLING_PORT: u16 = 4;
+pub(crate) const COVERAGE_PORT: u16 = 4;
 
 /// Of which code it is noted how it went. Each has all that those before it have.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Covered {
+pub enum CoverageScope {
     /// Of none.
     #[default]
     Nothing,
@@ -33,82 +33,82 @@ pub enum Covered {
     Kernel,
 }
 
-impl Covered {
+impl CoverageScope {
     /// Whether the processor counts the branches of programs, or those of the kernel.
-    pub(crate) fn counts(self, is_program: bool) -> bool {
-        self == Self::Kernel || self >= Self::Chosen && is_program
+    pub(crate) fn counts(self, is_user: bool) -> bool {
+        self == Self::Kernel || self >= Self::Chosen && is_user
     }
 }
 
 /// A way that was gone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Gone {
+pub struct EdgeHit {
     /// `2 n` if branch `n` was not taken and `2 n + 1` if it was, or a number that a guest told plus 2^17.
     pub way: u32,
     /// How often, modulo 2^32; of what is told, the highest count.
     pub times: u32,
 }
 
-impl Gone {
+impl EdgeHit {
     /// The number that a guest told, if it did.
-    pub fn told(self) -> Option<u32> {
-        self.way.checked_sub(WAYS as u32)
+    pub fn guest_id(self) -> Option<u32> {
+        self.way.checked_sub(EDGES as u32)
     }
 }
 
 /// A counter for each way, one for each number that can be told, and again one for each way, at which nobody
 /// looks. Copies are the same one. Counts are exact as long as one thread counts at a time.
 #[derive(Clone, Default)]
-pub(crate) struct Coverage {
-    pub of: Covered,
+pub(crate) struct CoverageMap {
+    pub scope: CoverageScope,
     counters: Arc<[AtomicU32]>,
 }
 
-impl Coverage {
-    pub(crate) fn new(of: Covered) -> Self {
-        let parts = match of {
-            Covered::Nothing => 0,
-            Covered::Told => 2,
-            Covered::Chosen | Covered::Programs | Covered::Kernel => 3,
+impl CoverageMap {
+    pub(crate) fn new(scope: CoverageScope) -> Self {
+        let parts = match scope {
+            CoverageScope::Nothing => 0,
+            CoverageScope::Told => 2,
+            CoverageScope::Chosen | CoverageScope::Programs | CoverageScope::Kernel => 3,
         };
-        let counters = (0..parts * WAYS).map(|_| AtomicU32::new(0)).collect();
-        Self { of, counters }
+        let counters = (0..parts * EDGES).map(|_| AtomicU32::new(0)).collect();
+        Self { scope, counters }
     }
 
     /// Where the processor counts ways, each at its number; null if it does not.
     pub(crate) fn counters(&self, is_ignored: bool) -> *const AtomicU32 {
-        match self.of {
-            Covered::Nothing | Covered::Told => std::ptr::null(),
-            _ if is_ignored => self.counters[2 * WAYS..].as_ptr(),
+        match self.scope {
+            CoverageScope::Nothing | CoverageScope::Told => std::ptr::null(),
+            _ if is_ignored => self.counters[2 * EDGES..].as_ptr(),
             _ => self.counters.as_ptr(),
         }
     }
 
-    /// A guest tells of a way: see [`Covered::Told`].
-    pub(crate) fn hear(&self, told: u32) {
-        if let Some(counter) = self.counters.get(WAYS + told as usize % WAYS) {
-            counter.fetch_max(told >> 24, Ordering::Relaxed);
+    /// A guest tells of a way: see [`CoverageScope::Told`].
+    pub(crate) fn record_guest_edge(&self, report: u32) {
+        if let Some(counter) = self.counters.get(EDGES + report as usize % EDGES) {
+            counter.fetch_max(report >> 24, Ordering::Relaxed);
         }
     }
 
     /// The ways since the last time, ascending.
-    pub(crate) fn take(&self) -> Vec<Gone> {
-        let mut ways = Vec::new();
-        for (way, counter) in (0..2 * WAYS as u32).zip(self.counters.iter()) {
+    pub(crate) fn take(&self) -> Vec<EdgeHit> {
+        let mut edges = Vec::new();
+        for (way, counter) in (0..2 * EDGES as u32).zip(self.counters.iter()) {
             if let times @ 1.. = counter.load(Ordering::Relaxed) {
                 counter.store(0, Ordering::Relaxed);
-                ways.push(Gone { way, times });
+                edges.push(EdgeHit { way, times });
             }
         }
-        ways
+        edges
     }
 }
 
 /// The number of a way. The branch is known by what does not depend on where its program was loaded, which
 /// differs in each life of a node: the position in its page of what is `behind` it, and how far from there it
 /// leads when it is taken.
-pub(crate) fn way(behind: u64, distance: u64, taken: bool) -> usize {
-    let branch = (behind % PAGE_SIZE) | (distance << PAGE_SIZE.trailing_zeros());
+pub(crate) fn edge_id(next_rip: u64, distance: u64, taken: bool) -> usize {
+    let branch = (next_rip % PAGE_SIZE) | (distance << PAGE_SIZE.trailing_zeros());
     let mixed = branch.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - BRANCHES_LOG2);
     (mixed as usize) << 1 | usize::from(taken)
 }
@@ -118,14 +118,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_way_is_told_apart_by_its_place_in_the_page_and_where_it_leads() {
-        let number = way(0x40_1010, 0x20, true);
-        assert_eq!(number, way(0x7f00_0000_1010, 0x20, true));
+    fn edge_ids_depend_on_page_offset_and_distance() {
+        let number = edge_id(0x40_1010, 0x20, true);
+        assert_eq!(number, edge_id(0x7f00_0000_1010, 0x20, true));
         let others = [
-            way(0x40_1010, 0x20, false),
-            way(0x40_1011, 0x20, true),
-            way(0x40_1010, 0x21, true),
-            way(0x40_1010, 0x20_u64.wrapping_neg(), true),
+            edge_id(0x40_1010, 0x20, false),
+            edge_id(0x40_1011, 0x20, true),
+            edge_id(0x40_1010, 0x21, true),
+            edge_id(0x40_1010, 0x20_u64.wrapping_neg(), true),
         ];
         assert!(!others.contains(&number), "{number} is one of {others:?}");
     }

@@ -3,16 +3,16 @@
 use std::ptr::{NonNull, null};
 use std::sync::atomic::AtomicU32;
 
-use crate::block::Block;
-use crate::flags::{self, Lazy};
-use crate::jit::{CodeCache, Landings, Running};
+use crate::block::BasicBlock;
+use crate::flags::{self, LazyFlags};
+use crate::jit::{CodeCache, JitState, JumpCache};
 use crate::memory::PAGE_SIZE;
 use crate::memory::ProtectionCursor;
-use crate::mode::Mode;
-use crate::op::At;
-use crate::state::{Activity, CpuState, Msrs, Segment, TableRegister, X87};
+use crate::mode::CpuMode;
+use crate::op::OpPtr;
+use crate::state::{ActivityState, CpuState, Msrs, SegmentRegister, TableRegister, X87};
 use crate::tlb::{self, Tlb};
-use crate::{Access, Bus, CpuModel, Memory};
+use crate::{Bus, BusAccess, CpuMemory, CpuModel};
 
 /// Positions in [`Cpu::regs`] behind the sixteen general registers.
 pub(crate) mod slot {
@@ -50,7 +50,7 @@ pub(crate) mod seg {
 
 /// What stopped an instruction.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub(crate) enum PendingFault {
     /// An exception with its vector, its error code if it has one, and CR2 for a page fault.
     Exception { vector: u8, error: Option<u32> },
     /// A memory operand with a non-canonical address: #SS or #GP, as the operand decides.
@@ -63,10 +63,10 @@ pub(crate) enum Fault {
 
 /// System registers that no hot path reads.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct System {
-    pub segments: [Segment; 6],
-    pub ldtr: Segment,
-    pub tr: Segment,
+pub(crate) struct SystemRegisters {
+    pub segments: [SegmentRegister; 6],
+    pub ldtr: SegmentRegister,
+    pub tr: SegmentRegister,
     pub gdtr: TableRegister,
     pub idtr: TableRegister,
     pub cr0: u64,
@@ -76,7 +76,7 @@ pub(crate) struct System {
     pub xcr0: u64,
     pub dr: [u64; 8],
     pub msrs: Msrs,
-    pub activity: Activity,
+    pub activity: ActivityState,
     pub interrupt_shadow: u8,
     pub nmi_blocked: bool,
 }
@@ -86,43 +86,43 @@ pub(crate) struct System {
 pub struct Cpu {
     /// The general registers and the slots behind them.
     pub(crate) regs: [u64; slot::COUNT],
-    pub(crate) lazy: Lazy,
+    pub(crate) lazy: LazyFlags,
     /// Instructions left in the current chunk; a block takes its length when it starts.
     pub(crate) budget: i64,
     /// What to add to a linear address in the page that instructions come from to get its place in the store
     /// of compiled code; that place is below the size of a page if the page is not bound.
-    pub(crate) code_place: u64,
+    pub(crate) store_delta: u64,
     /// The operand of the last shift by a constant, from which its flags can be computed later in the block.
-    pub(crate) shifted: u64,
+    pub(crate) shift_operand: u64,
     /// What compiled code has in a form of its own while it runs.
-    pub(crate) running: Running,
+    pub(crate) jit_state: JitState,
     /// Host address of offset 0 of guest RAM. Like the next pointers, set by `attach`.
     pub(crate) ram: *mut u8,
-    pub(crate) tlb_read: *const tlb::Entry,
-    pub(crate) tlb_write: *const tlb::Entry,
-    pub(crate) tlb_execute: *const tlb::Entry,
+    pub(crate) tlb_read: *const tlb::TlbEntry,
+    pub(crate) tlb_write: *const tlb::TlbEntry,
+    pub(crate) tlb_execute: *const tlb::TlbEntry,
     /// The block being executed.
-    pub(crate) block: *const Block,
+    pub(crate) block: *const BasicBlock,
     /// The page that instructions come from, or `u64::MAX`.
     pub(crate) code_page: u64,
     /// What to add to a linear address in it to get its offset in the host mapping.
     pub(crate) code_add: u64,
     /// Where it is counted which ways branches go, or null.
-    pub(crate) covered: *const AtomicU32,
+    pub(crate) coverage_counters: *const AtomicU32,
     /// All ones in 64-bit mode; 32 bits otherwise.
     pub(crate) linear_mask: u64,
-    pub(crate) mode: Mode,
+    pub(crate) mode: CpuMode,
     /// `mode.key()`, which every branch out of its page needs.
     pub(crate) mode_key: u64,
     pub(crate) cpl: u8,
     /// Segments that refuse some accesses, a bit for each: see `exec::guard`.
-    pub(crate) rough_segments: u8,
+    pub(crate) non_flat_segments: u8,
     /// A slow path wants the block to end after the current instruction.
-    pub(crate) leave: bool,
+    pub(crate) exit_block: bool,
     /// The bus wants `run` to return.
     pub(crate) stop: bool,
     /// Something has to be looked at before each block: a shadow, single-stepping, a window.
-    pub(crate) attention: bool,
+    pub(crate) needs_checks: bool,
     /// The instruction pointer while no block runs.
     pub(crate) rip: u64,
     /// RFLAGS but for the arithmetic flags; bit 1 is set.
@@ -131,7 +131,7 @@ pub struct Cpu {
     pub(crate) rest: u8,
     /// Whether an operation with a handler of its own follows the one that is being executed from its decoded
     /// form.
-    pub(crate) next_is_plain: bool,
+    pub(crate) next_is_specialized: bool,
     /// The link of `block` to be set once the next block is known.
     pub(crate) link: Option<usize>,
     /// The budget that is not in the current chunk.
@@ -147,15 +147,15 @@ pub struct Cpu {
     pub(crate) v3: bool,
     pub(crate) mxcsr: u32,
     pub(crate) x87: X87,
-    pub(crate) system: System,
-    pub(crate) fault: Fault,
+    pub(crate) system: SystemRegisters,
+    pub(crate) fault: PendingFault,
     pub(crate) fault_is_stack: bool,
     pub(crate) window_wanted: bool,
     /// Whether an interrupt came since the last IRET or SYSRET, and since it was put back. Only coverage
     /// depends on it.
-    pub(crate) is_interrupted: bool,
+    pub(crate) in_interrupt_handler: bool,
     /// Whether its branches count as coverage at all.
-    pub(crate) is_covered: bool,
+    pub(crate) coverage_enabled: bool,
     /// Accesses to the bus since power-on; only differences count.
     pub(crate) bus_calls: u64,
     /// Data breakpoints that the current instruction has hit, or a MOV SS in front of it.
@@ -163,30 +163,30 @@ pub struct Cpu {
     /// The current instruction (SYSCALL, INT n) swallows the single-step trap behind it.
     pub(crate) no_step_trap: bool,
     /// Whether it pauses in front of the next atomic instruction of a program.
-    pub(crate) pauses: bool,
+    pub(crate) pause_on_atomics: bool,
     /// The offsets of the pages in front of stores to which it pauses, ascending.
-    pub(crate) contested: Vec<u64>,
+    pub(crate) shared_pages: Vec<u64>,
     /// A single-step trap is due because of what SYSCALL or SYSRET put into TF.
     pub(crate) trap_due: bool,
     /// The #DB being delivered does not set RF in its frame.
     pub(crate) debug_trap: bool,
     /// A walk of the page tables fails where it would change code.
-    pub(crate) spares_code: bool,
+    pub(crate) walk_must_not_write_code: bool,
     pub(crate) tlb: Box<Tlb>,
     pub(crate) cursor: ProtectionCursor,
     /// Addresses of instructions for which somebody outside waits.
-    pub(crate) watched: Option<Box<[u64]>>,
+    pub(crate) host_breakpoints: Option<Box<[u64]>>,
     /// The pages of which it is noted whether they are written to, by their linear addresses.
-    pub(crate) glanced: Box<[u64]>,
+    pub(crate) tracked_pages: Box<[u64]>,
     /// Whether one of them was.
-    pub(crate) glimpsed: bool,
+    pub(crate) tracked_page_written: bool,
     pub(crate) model: CpuModel,
     pub(crate) id: u32,
-    pub(crate) memory: Option<NonNull<Memory>>,
+    pub(crate) memory: Option<NonNull<CpuMemory>>,
     pub(crate) code: Option<NonNull<CodeCache>>,
     pub(crate) bus: Option<NonNull<dyn Bus>>,
     /// Where returns to compiled code lead.
-    pub(crate) landings: Landings,
+    pub(crate) jump_cache: JumpCache,
 }
 
 // SAFETY: the pointers are set by `attach` and used only while the borrows it was given last; they
@@ -209,34 +209,34 @@ impl Cpu {
         let tlb = Tlb::new();
         let mut cpu = Self {
             regs: [0; slot::COUNT],
-            lazy: Lazy::default(),
+            lazy: LazyFlags::default(),
             budget: 0,
             ram: std::ptr::null_mut(),
             tlb_read: null(),
             tlb_write: null(),
             tlb_execute: null(),
             block: null(),
-            landings: Landings::new(),
+            jump_cache: JumpCache::new(),
             code_page: u64::MAX,
             code_add: 0,
-            code_place: 0,
-            shifted: 0,
-            running: Running::default(),
-            covered: null(),
-            is_interrupted: false,
-            is_covered: true,
+            store_delta: 0,
+            shift_operand: 0,
+            jit_state: JitState::default(),
+            coverage_counters: null(),
+            in_interrupt_handler: false,
+            coverage_enabled: true,
             linear_mask: u64::from(u32::MAX),
-            mode: Mode::default(),
+            mode: CpuMode::default(),
             mode_key: 0,
             cpl: 0,
-            rough_segments: 0,
-            leave: false,
+            non_flat_segments: 0,
+            exit_block: false,
             stop: false,
-            attention: false,
+            needs_checks: false,
             rip: 0,
             rflags: 2,
             rest: 0,
-            next_is_plain: false,
+            next_is_specialized: false,
             link: None,
             reserve: 0,
             retired_end: 0,
@@ -246,23 +246,23 @@ impl Cpu {
             v3: model.avx2,
             mxcsr: 0x1f80,
             x87: X87::default(),
-            system: System::default(),
-            fault: Fault::NotCanonical,
+            system: SystemRegisters::default(),
+            fault: PendingFault::NotCanonical,
             fault_is_stack: false,
             window_wanted: false,
             bus_calls: 0,
             watch_hits: 0,
             no_step_trap: false,
-            pauses: false,
-            contested: Vec::new(),
+            pause_on_atomics: false,
+            shared_pages: Vec::new(),
             trap_due: false,
             debug_trap: false,
-            spares_code: false,
+            walk_must_not_write_code: false,
             tlb,
             cursor: ProtectionCursor::default(),
-            watched: None,
-            glanced: Box::default(),
-            glimpsed: false,
+            host_breakpoints: None,
+            tracked_pages: Box::default(),
+            tracked_page_written: false,
             model,
             id,
             memory: None,
@@ -271,7 +271,7 @@ impl Cpu {
         };
         let mut state = crate::reset::power_on(&cpu.model);
         if id != 0 {
-            state.activity = Activity::WaitForSipi;
+            state.activity = ActivityState::WaitForSipi;
         }
         cpu.set_state(&state);
         cpu
@@ -292,7 +292,7 @@ impl Cpu {
     /// [`Self::interruptible`] is true, or withdraws that wish.
     pub fn request_interrupt_window(&mut self, wanted: bool) {
         self.window_wanted = wanted;
-        self.refresh_attention();
+        self.update_needs_checks();
     }
 
     /// INIT: resets the CPU and leaves it waiting for a start-up IPI (Intel SDM vol. 3, table 10-1
@@ -305,7 +305,7 @@ impl Cpu {
     /// A start-up IPI: a CPU in `WaitForSipi` starts in real mode at `vector << 12`; any other
     /// ignores it.
     pub fn sipi(&mut self, vector: u8) {
-        if self.system.activity != Activity::WaitForSipi {
+        if self.system.activity != ActivityState::WaitForSipi {
             return;
         }
         let mut state = self.state();
@@ -321,7 +321,7 @@ impl Cpu {
     }
 
     /// Whether the CPU runs, is halted, waits for a start-up IPI or is shut down.
-    pub fn activity(&self) -> Activity {
+    pub fn activity(&self) -> ActivityState {
         self.system.activity
     }
 
@@ -375,7 +375,7 @@ impl Cpu {
         self.regs = [0; slot::COUNT];
         self.regs[..16].copy_from_slice(&state.gpr);
         self.rip = state.rip;
-        self.system = System {
+        self.system = SystemRegisters {
             segments: state.segments,
             ldtr: state.ldtr,
             tr: state.tr,
@@ -401,8 +401,8 @@ impl Cpu {
         self.no_step_trap = false;
         self.trap_due = false;
         self.debug_trap = false;
-        self.watched = None;
-        self.glanced = Box::default();
+        self.host_breakpoints = None;
+        self.tracked_pages = Box::default();
         self.retired_end = state.retired;
         self.budget = 0;
         self.reserve = 0;
@@ -443,32 +443,32 @@ impl Cpu {
             | flags::VIF
             | flags::VIP
             | flags::ID;
-        self.lazy = Lazy::from_bits(value);
+        self.lazy = LazyFlags::from_bits(value);
         self.rflags = value & known & !flags::ARITHMETIC | 2;
-        self.refresh_attention();
+        self.update_needs_checks();
     }
 
     /// Recomputes `attention`.
-    pub(crate) fn refresh_attention(&mut self) {
-        self.attention = self.window_wanted
+    pub(crate) fn update_needs_checks(&mut self) {
+        self.needs_checks = self.window_wanted
             || self.system.interrupt_shadow != 0
             || self.rflags & (flags::TF | flags::RF) != 0
             || self.system.dr[7] & 0xff != 0
-            || self.watched.is_some();
+            || self.host_breakpoints.is_some();
     }
 
     /// Lends the CPU its memory and its bus until the next call of `detach`.
-    pub(crate) fn attach(&mut self, memory: &mut Memory, bus: &mut dyn Bus) {
+    pub(crate) fn attach(&mut self, memory: &mut CpuMemory, bus: &mut dyn Bus) {
         if self.ram != memory.base() {
             self.ram = memory.base();
-            self.tlb.forget_shortcuts();
+            self.tlb.clear_fast_data();
         }
         self.block = null();
         self.link = None;
         self.memory = Some(NonNull::from(memory));
-        self.follow_protections();
+        self.sync_protections();
         debug_assert!(
-            self.tlb_agrees(),
+            self.tlb_is_consistent(),
             "a store that nobody looks at is of a page that is dirty and has no code"
         );
         let bus: NonNull<dyn Bus + '_> = NonNull::from(bus);
@@ -481,32 +481,32 @@ impl Cpu {
     /// Lends the CPU the code that it executes, too, which is dropped as far as memory has changed. Without
     /// that it executes nothing.
     pub(crate) fn attach_code(&mut self, code: &mut CodeCache) {
-        code.follow(self.memory());
+        code.sync(self.memory());
         self.mode.pauses = code.jit.store().has_pauses();
         self.code = Some(NonNull::from(code));
-        self.choose_counters();
+        self.select_counters();
     }
 
     /// Gets ready for executing compiled code, which does not change meanwhile.
     pub(crate) fn enter_code(&mut self) {
         if self.code().jit.is_outdated() {
-            self.code().jit.start_over();
+            self.code().jit.detach_all();
         }
         let generation = self.code().jit.generation();
-        self.landings.follow(generation);
-        self.find_place();
+        self.jump_cache.sync(generation);
+        self.update_store_delta();
     }
 
     /// Forgets the shortcuts to pages that were unbound. Between that and the next block nobody takes one:
     /// whoever overwrites code leaves the block that it is in.
     #[inline]
-    pub(crate) fn follow_bindings(&mut self) {
+    pub(crate) fn sync_bindings(&mut self) {
         let mut code = self.code.expect("a running CPU has code");
         // SAFETY: as in `memory`; the TLB is no part of it.
         let jit = &mut unsafe { code.as_mut() }.jit;
-        if self.landings.bindings != jit.bindings() {
-            self.landings.bindings = jit.bindings();
-            jit.counts.shortcuts_forgotten += self.tlb.forget_unbound(|index| jit.bound(index));
+        if self.jump_cache.binding_epoch != jit.binding_epoch() {
+            self.jump_cache.binding_epoch = jit.binding_epoch();
+            jit.counts.shortcuts_forgotten += self.tlb.clear_unbound_code(|index| jit.bound(index));
         }
     }
 
@@ -515,7 +515,7 @@ impl Cpu {
     /// well. The run loop then finds anew what the page is bound to, as compiled code relies on that.
     #[cold]
     pub(crate) fn code_overwritten(&mut self) {
-        self.leave = true;
+        self.exit_block = true;
         self.reserve += self.budget;
         self.budget = 0;
         // Without code, the CPU delivers an interrupt or the like: the next run drops what was overwritten.
@@ -527,7 +527,7 @@ impl Cpu {
 
     /// Finds what the page that instructions come from is bound to.
     #[inline]
-    pub(crate) fn find_place(&mut self) {
+    pub(crate) fn update_store_delta(&mut self) {
         let page = self.code_page;
         if page != u64::MAX {
             debug_assert!(
@@ -536,16 +536,16 @@ impl Cpu {
             );
             let index = page.wrapping_add(self.code_add) / PAGE_SIZE;
             let bound = self.code().jit.bound(index);
-            self.code_place = (u64::from(bound) << PAGE_SIZE.trailing_zeros()).wrapping_sub(page);
+            self.store_delta = (u64::from(bound) << PAGE_SIZE.trailing_zeros()).wrapping_sub(page);
         }
     }
 
     /// Whether the TLB leads to RAM, and past the slow path only where nothing has to be noted.
-    fn tlb_agrees(&mut self) -> bool {
+    fn tlb_is_consistent(&mut self) -> bool {
         let memory = self.memory.expect("a running CPU has memory");
         // SAFETY: as in `follow_protections`.
         let memory = unsafe { memory.as_ref() };
-        self.tlb.agrees_with(
+        self.tlb.is_consistent(
             |offset| offset < memory.size(),
             |offset| memory.is_dirty_data(offset),
         )
@@ -561,7 +561,7 @@ impl Cpu {
 
     /// The memory lent by `attach`.
     #[inline]
-    pub(crate) fn memory(&mut self) -> &mut Memory {
+    pub(crate) fn memory(&mut self) -> &mut CpuMemory {
         let mut memory = self.memory.expect("a running CPU has memory");
         // SAFETY: `attach` got it from a unique borrow that lasts until `detach`; the result borrows
         // the CPU, so that no second reference can be made from it.
@@ -585,7 +585,7 @@ impl Cpu {
     }
 
     /// Both the code and the memory.
-    pub(crate) fn code_and_memory(&mut self) -> (&mut CodeCache, &mut Memory) {
+    pub(crate) fn code_and_memory(&mut self) -> (&mut CodeCache, &mut CpuMemory) {
         let mut code = self.code.expect("a running CPU has code");
         let mut memory = self.memory.expect("a running CPU has memory");
         // SAFETY: as in `memory`, and the two were borrowed apart from each other.
@@ -593,11 +593,11 @@ impl Cpu {
     }
 
     /// Carries the protections that memory asks for over to the TLB.
-    pub(crate) fn follow_protections(&mut self) {
+    pub(crate) fn sync_protections(&mut self) {
         let memory = self.memory.expect("a running CPU has memory");
         // SAFETY: as in `memory`; only a shared reference is made, and none other lives meanwhile.
         let memory = unsafe { memory.as_ref() };
-        if memory.has_news(&self.cursor) {
+        if memory.has_new_protections(&self.cursor) {
             match memory.protections_since(&mut self.cursor) {
                 None => self.tlb.protect_all(),
                 Some(pages) => pages.iter().for_each(|&page| self.tlb.protect(page)),
@@ -606,8 +606,11 @@ impl Cpu {
     }
 
     /// Calls the bus for the instruction that is being executed.
-    pub(crate) fn on_bus<T>(&mut self, call: impl FnOnce(&mut dyn Bus, &mut Access) -> T) -> T {
-        let mut access = Access {
+    pub(crate) fn with_bus<T>(
+        &mut self,
+        call: impl FnOnce(&mut dyn Bus, &mut BusAccess) -> T,
+    ) -> T {
+        let mut access = BusAccess {
             vcpu: self.id,
             retired: self.retired().wrapping_sub(u64::from(self.rest)),
             stop: false,
@@ -618,19 +621,19 @@ impl Cpu {
         let result = call(unsafe { bus.as_mut() }, &mut access);
         if access.stop {
             self.stop = true;
-            self.leave = true;
+            self.exit_block = true;
         }
         result
     }
 
     /// The instruction pointer of the operation at `at`.
-    pub(crate) fn rip_at(&self, at: At) -> u64 {
+    pub(crate) fn rip_at(&self, at: OpPtr) -> u64 {
         self.mode
             .wrap(self.regs[slot::RIP].wrapping_add(u64::from(at.at)))
     }
 
     /// The instruction pointer behind the operation at `at`.
-    pub(crate) fn rip_after(&self, at: At) -> u64 {
+    pub(crate) fn rip_after(&self, at: OpPtr) -> u64 {
         self.mode
             .wrap(self.regs[slot::RIP].wrapping_add(u64::from(at.at) + u64::from(at.len)))
     }

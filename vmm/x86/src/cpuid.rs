@@ -35,14 +35,14 @@ const FEATURES_1C: u32 =
     1 << 0 | 1 << 9 | 1 << 13 | 1 << 19 | 1 << 20 | 1 << 21 | 1 << 23 | 1 << 24 | 1 << 26;
 const OSXSAVE: u32 = 1 << 27;
 /// Leaf 1, ECX: PCLMULQDQ FMA MOVBE AES AVX F16C.
-const NEW_1C: u32 = 1 << 1 | 1 << 12 | 1 << 22 | 1 << 25 | 1 << 28 | 1 << 29;
+const V3_1C: u32 = 1 << 1 | 1 << 12 | 1 << 22 | 1 << 25 | 1 << 28 | 1 << 29;
 
 /// Leaf 7, EBX: TSC_ADJUST, ERMS (fast REP MOVSB and STOSB), and bit 13: FCS and FDS deprecated.
 const FEATURES_7B: u32 = 1 << 1 | 1 << 9 | 1 << 13;
 /// Leaf 7, EBX: BMI1 AVX2 BMI2 ADX SHA.
-const NEW_7B: u32 = 1 << 3 | 1 << 5 | 1 << 8 | 1 << 19 | 1 << 29;
+const V3_7B: u32 = 1 << 3 | 1 << 5 | 1 << 8 | 1 << 19 | 1 << 29;
 /// Leaf 7, ECX: RDPID.
-const NEW_7C: u32 = 1 << 22;
+const V3_7C: u32 = 1 << 22;
 /// Leaf 8000_0001, ECX: LZCNT.
 const LZCNT: u32 = 1 << 5;
 /// Leaf 7, EDX: fast short REP MOV, SPEC_CTRL (for enhanced IBRS), ARCH_CAPABILITIES, SSBD.
@@ -124,7 +124,7 @@ pub(crate) fn cpuid(model: &CpuModel, id: u32, leaf: u32, subleaf: u32, osxsave:
         2 => [0x00ff_ff01, 0, 0, 0],
         4 => caches(model, subleaf),
         6 => [1 << 2, 0, 0, 0],
-        7 if subleaf == 0 && model.avx2 => [0, FEATURES_7B | NEW_7B, NEW_7C, FEATURES_7D],
+        7 if subleaf == 0 && model.avx2 => [0, FEATURES_7B | V3_7B, V3_7C, FEATURES_7D],
         7 if subleaf == 0 => [0, FEATURES_7B, 0, FEATURES_7D],
         0xb => topology(model, id, subleaf),
         0xd => xsave(model, subleaf),
@@ -170,7 +170,7 @@ fn leaf_1(model: &CpuModel, id: u32, osxsave: bool) -> [u32; 4] {
     [
         signature(model),
         clflush | width(model.cpus) << 16 | id << 24,
-        FEATURES_1C | if osxsave { OSXSAVE } else { 0 } | if model.avx2 { NEW_1C } else { 0 },
+        FEATURES_1C | if osxsave { OSXSAVE } else { 0 } | if model.avx2 { V3_1C } else { 0 },
         FEATURES_1D | several,
     ]
 }

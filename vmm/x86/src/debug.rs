@@ -52,19 +52,19 @@ impl Cpu {
 
     /// Notes which I/O breakpoints an access to `size` ports from `port` hits. Without CR4.DE there
     /// are none.
-    pub(crate) fn note_port(&mut self, port: u16, size: u8) {
+    pub(crate) fn check_io_breakpoints(&mut self, port: u16, size: u8) {
         if self.system.cr4 & cr4::DE == 0 {
             return;
         }
         for n in 0..4 {
             if self.breakpoint_enabled(n) && self.breakpoint_kind(n) == 2 {
-                self.note_overlap(n, u64::from(port), u64::from(size));
+                self.check_overlap(n, u64::from(port), u64::from(size));
             }
         }
     }
 
     /// Notes that breakpoint `n` is hit if it overlaps with an access.
-    fn note_overlap(&mut self, n: usize, address: u64, size: u64) {
+    fn check_overlap(&mut self, n: usize, address: u64, size: u64) {
         let length = self.breakpoint_size(n);
         let start = self.system.dr[n] & !(length - 1);
         if address < start.wrapping_add(length) && start < address.wrapping_add(size) {
@@ -73,20 +73,20 @@ impl Cpu {
     }
 
     /// Notes which data breakpoints an access hits; the trap comes behind the instruction.
-    pub(crate) fn note_watched(&mut self, linear: u64, size: u64, write: bool) {
+    pub(crate) fn check_data_breakpoints(&mut self, linear: u64, size: u64, write: bool) {
         for n in 0..4 {
             let kind = self.breakpoint_kind(n);
             let wanted = kind == 3 || kind == 1 && write;
             if !self.breakpoint_enabled(n) || !wanted {
                 continue;
             }
-            self.note_overlap(n, linear, size);
+            self.check_overlap(n, linear, size);
         }
     }
 
     /// The #DB of INT1 is delivered: data breakpoints whose traps a MOV SS in front of it held off are
     /// told by the same exception.
-    pub(crate) fn merge_held_traps(&mut self) {
+    pub(crate) fn merge_delayed_traps(&mut self) {
         let hits = std::mem::take(&mut self.watch_hits);
         if hits != 0 {
             self.system.dr[6] = self.system.dr[6] & !0xf | DR6_ONES | u64::from(hits);

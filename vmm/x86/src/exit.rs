@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// The reason for which [`crate::Cpu::run`] returned.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Exit {
+pub enum CpuExit {
     /// The instruction budget is used up, to the exact instruction.
     Budget,
     /// The bus asked the CPU to stop after an instruction that accessed it.

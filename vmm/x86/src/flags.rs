@@ -4,7 +4,7 @@
 //! the vector of carries between bit positions, and a flag is computed when something asks for it.
 //! One representation serves every instruction, and every combination of flags can be expressed.
 
-use crate::word::Word;
+use crate::word::OperandInt;
 
 /// Carry flag.
 pub(crate) const CF: u64 = 1 << 0;
@@ -40,7 +40,7 @@ pub(crate) const VIF: u64 = 1 << 19;
 pub(crate) const VIP: u64 = 1 << 20;
 /// CPUID can be used.
 pub(crate) const ID: u64 = 1 << 21;
-/// The six arithmetic flags, which [`Lazy`] holds.
+/// The six arithmetic flags, which [`LazyFlags`] holds.
 pub(crate) const ARITHMETIC: u64 = CF | PF | AF | ZF | SF | OF;
 
 /// SF is what the result says, and not the opposite.
@@ -48,7 +48,7 @@ pub(crate) const SIGN: u8 = 1 << 0;
 /// PF is what the result says, and not the opposite.
 pub(crate) const PARITY: u8 = 1 << 1;
 /// The bits that the index of a top bit always has, so that there is room for other things.
-pub(crate) const IN_TOPS: u8 = 7;
+pub(crate) const TOP_LOW_BITS: u8 = 7;
 /// The index of the top bit.
 pub(crate) const TOP: u8 = 63;
 /// `carry` is the second operand of an addition.
@@ -61,7 +61,7 @@ pub(crate) const NO_CARRIES: u8 = OF_ADD | OF_SUB;
 /// The arithmetic flags in lazy form.
 #[derive(Debug, Clone, Copy)]
 #[repr(C)]
-pub(crate) struct Lazy {
+pub(crate) struct LazyFlags {
     /// The sign-extended result: gives ZF, SF and PF.
     pub(crate) result: u64,
     /// Bit n is the carry out of bit n: gives CF, OF and AF. Or the second operand that these carries
@@ -72,16 +72,16 @@ pub(crate) struct Lazy {
     pub(crate) meta: u8,
 }
 
-impl Default for Lazy {
+impl Default for LazyFlags {
     fn default() -> Self {
         Self::from_bits(0)
     }
 }
 
-impl Lazy {
+impl LazyFlags {
     /// The flags of an addition or subtraction with its carry (or borrow) vector.
     #[inline(always)]
-    pub(crate) fn arith<T: Word>(result: T, carry: T) -> Self {
+    pub(crate) fn arith<T: OperandInt>(result: T, carry: T) -> Self {
         Self {
             result: result.sign() as u64,
             carry: carry.wide(),
@@ -91,7 +91,7 @@ impl Lazy {
 
     /// The flags of an addition of `b` without a carry.
     #[inline(always)]
-    pub(crate) fn added<T: Word>(result: T, b: T) -> Self {
+    pub(crate) fn added<T: OperandInt>(result: T, b: T) -> Self {
         Self {
             result: result.sign() as u64,
             carry: b.wide(),
@@ -101,7 +101,7 @@ impl Lazy {
 
     /// The flags of a subtraction of `b` without a borrow.
     #[inline(always)]
-    pub(crate) fn subtracted<T: Word>(result: T, b: T) -> Self {
+    pub(crate) fn subtracted<T: OperandInt>(result: T, b: T) -> Self {
         Self {
             result: result.sign() as u64,
             carry: b.wide(),
@@ -124,12 +124,12 @@ impl Lazy {
     /// The index of the top bit.
     #[inline(always)]
     fn top(self) -> u8 {
-        self.meta & TOP | IN_TOPS
+        self.meta & TOP | TOP_LOW_BITS
     }
 
     /// The flags of a logical operation: CF, OF and AF are clear.
     #[inline(always)]
-    pub(crate) fn logic<T: Word>(result: T) -> Self {
+    pub(crate) fn logic<T: OperandInt>(result: T) -> Self {
         Self {
             result: result.sign() as u64,
             carry: 0,
@@ -139,7 +139,7 @@ impl Lazy {
 
     /// ZF, SF and PF of `result`, CF and OF as given, AF clear.
     #[inline(always)]
-    pub(crate) fn with_carry<T: Word>(result: T, cf: bool, of: bool) -> Self {
+    pub(crate) fn with_carry<T: OperandInt>(result: T, cf: bool, of: bool) -> Self {
         Self {
             result: result.sign() as u64,
             carry: u64::from(cf) << 63 | u64::from(cf ^ of) << 62,
@@ -252,13 +252,13 @@ impl Lazy {
 
 /// The carry vector of `a + b (+ carry) = r`.
 #[inline(always)]
-pub(crate) fn carries<T: Word>(a: T, b: T, r: T) -> T {
+pub(crate) fn carries<T: OperandInt>(a: T, b: T, r: T) -> T {
     a & b | (a | b) & !r
 }
 
 /// The borrow vector of `a - b (- borrow) = r`.
 #[inline(always)]
-pub(crate) fn borrows<T: Word>(a: T, b: T, r: T) -> T {
+pub(crate) fn borrows<T: OperandInt>(a: T, b: T, r: T) -> T {
     !a & b | (!a | b) & r
 }
 
@@ -267,36 +267,36 @@ mod tests {
     use super::*;
 
     /// Flags in every representation and combination.
-    fn all() -> Vec<Lazy> {
+    fn all() -> Vec<LazyFlags> {
         let values = [0u8, 1, 2, 0x7f, 0x80, 0x81, 0xfe, 0xff];
         let pairs = values.map(|a| values.map(|b| (a, b)));
         let made = pairs.as_flattened().iter().flat_map(|&(a, b)| {
             let (sum, difference) = (a.wrapping_add(b), a.wrapping_sub(b));
             [
-                Lazy::added(sum, b),
-                Lazy::subtracted(difference, b),
-                Lazy::arith(sum, carries(a, b, sum)),
-                Lazy::logic(a & b),
+                LazyFlags::added(sum, b),
+                LazyFlags::subtracted(difference, b),
+                LazyFlags::arith(sum, carries(a, b, sum)),
+                LazyFlags::logic(a & b),
                 // As compiled code leaves it.
-                Lazy {
+                LazyFlags {
                     carry: !0,
-                    ..Lazy::logic(a | b)
+                    ..LazyFlags::logic(a | b)
                 },
-                Lazy::with_carry(a, b & 1 != 0, b & 2 != 0),
+                LazyFlags::with_carry(a, b & 1 != 0, b & 2 != 0),
             ]
         });
-        let given = (0..1 << 12).map(Lazy::from_bits);
+        let given = (0..1 << 12).map(LazyFlags::from_bits);
         made.chain(given).collect()
     }
 
     #[test]
-    fn logic_has_no_carries_whatever_there_was() {
+    fn logic_ignores_a_stale_carry_vector() {
         for value in [0u64, 1, 2, 1 << 63] {
-            let left = Lazy {
+            let left = LazyFlags {
                 carry: !0,
-                ..Lazy::logic(value)
+                ..LazyFlags::logic(value)
             };
-            assert_eq!(left.bits(), Lazy::logic(value).bits());
+            assert_eq!(left.bits(), LazyFlags::logic(value).bits());
             assert_eq!(left.bits() & (CF | OF | AF), 0);
         }
     }

@@ -1,16 +1,16 @@
 //! Delivery of interrupts and exceptions through the IDT (Intel SDM vol. 3, 6.10 to 6.14).
 
-use crate::coverage::{Covered, TELLING_PORT};
-use crate::cpu::{Cpu, Fault, gpr, seg};
+use crate::coverage::{COVERAGE_PORT, CoverageScope};
+use crate::cpu::{Cpu, PendingFault, gpr, seg};
 use crate::flags;
-use crate::mmu::{Raised, Res, vector};
+use crate::mmu::{ExecResult, FaultRaised, vector};
 use crate::mode::{access, cr0};
-use crate::state::{Activity, Segment};
-use crate::{Bus, Exit, Memory};
+use crate::state::{ActivityState, SegmentRegister};
+use crate::{Bus, CpuExit, CpuMemory};
 
 /// What is delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Source {
+pub(crate) enum InterruptSource {
     /// A fault, trap or abort with its error code.
     Exception(Option<u32>),
     /// INT n, INT3 or INTO: the gate's DPL is checked.
@@ -25,100 +25,102 @@ impl Cpu {
     /// is `Some` only if that ends in a triple fault or in something unimplemented.
     pub fn inject_interrupt(
         &mut self,
-        memory: &mut Memory,
+        memory: &mut CpuMemory,
         bus: &mut dyn Bus,
         vector: u8,
-    ) -> Option<Exit> {
+    ) -> Option<CpuExit> {
         // Otherwise the guest would be interrupted where it has forbidden that.
         assert!(self.interruptible(), "the CPU takes interrupts");
         self.with_attached(memory, bus, |cpu| {
             cpu.wake();
-            cpu.deliver_or_fault(vector, Source::External).err()
+            cpu.deliver_or_fault(vector, InterruptSource::External)
+                .err()
         })
     }
 
     /// Delivers a non-maskable interrupt, as [`Self::inject_interrupt`] does.
-    pub fn inject_nmi(&mut self, memory: &mut Memory, bus: &mut dyn Bus) -> Option<Exit> {
+    pub fn inject_nmi(&mut self, memory: &mut CpuMemory, bus: &mut dyn Bus) -> Option<CpuExit> {
         self.with_attached(memory, bus, |cpu| {
             cpu.wake();
             cpu.system.nmi_blocked = true;
-            cpu.deliver_or_fault(2, Source::External).err()
+            cpu.deliver_or_fault(2, InterruptSource::External).err()
         })
     }
 
     /// A handler of an interrupt is over, if there was one, and another program may go on.
     #[inline]
-    pub(crate) fn cover_again(&mut self) {
-        self.is_interrupted = false;
-        if !self.covered.is_null() {
-            self.choose_counters();
+    pub(crate) fn leave_interrupt_handler(&mut self) {
+        self.in_interrupt_handler = false;
+        if !self.coverage_counters.is_null() {
+            self.select_counters();
         }
     }
 
     /// Says whether its branches count as coverage in the next runs, as they do by default. Where they begin
     /// to, it is as if the CPU had been put back there.
-    pub fn cover(&mut self, counts: bool) {
-        self.is_interrupted &= self.is_covered;
-        self.is_covered = counts;
+    pub fn set_coverage_enabled(&mut self, enabled: bool) {
+        self.in_interrupt_handler &= self.coverage_enabled;
+        self.coverage_enabled = enabled;
     }
 
     /// Has branches counted where somebody looks, or where nobody does.
-    pub(crate) fn choose_counters(&mut self) {
+    pub(crate) fn select_counters(&mut self) {
         let is_ignored = match self.code().jit.store().covered() {
-            _ if !self.is_covered => true,
-            Covered::Programs => false,
-            Covered::Chosen => self.has_telling_port() != Some(true),
-            _ => self.is_interrupted,
+            _ if !self.coverage_enabled => true,
+            CoverageScope::Programs => false,
+            CoverageScope::Chosen => self.has_coverage_port() != Some(true),
+            _ => self.in_interrupt_handler,
         };
-        self.covered = self.code().jit.store().coverage().counters(is_ignored);
+        self.coverage_counters = self.code().jit.store().coverage().counters(is_ignored);
     }
 
-    /// See [`Covered::Chosen`], and Intel SDM vol. 1, 19.5.2. None if the bitmap does not say.
-    fn has_telling_port(&mut self) -> Option<bool> {
+    /// See [`CoverageScope::Chosen`], and Intel SDM vol. 1, 19.5.2. None if the bitmap does not say.
+    fn has_coverage_port(&mut self) -> Option<bool> {
         let port = self
             .model
             .open_ports
             .as_ref()?
             .from
-            .wrapping_add(TELLING_PORT);
+            .wrapping_add(COVERAGE_PORT);
         let tss = self.system.tr;
         let mut byte = |at: u64| {
-            (at < tss.limit.into()).then(|| self.read_unnoticed(tss.base.wrapping_add(at)))?
+            (at < tss.limit.into()).then(|| self.peek_linear(tss.base.wrapping_add(at)))?
         };
         let map = u16::from_le_bytes([byte(0x66)?, byte(0x67)?]);
         Some(byte(u64::from(map) + u64::from(port / 8))? >> (port % 8) & 1 == 0)
     }
 
     fn wake(&mut self) {
-        self.is_interrupted = true;
-        if self.system.activity == Activity::Halted {
-            self.system.activity = Activity::Running;
+        self.in_interrupt_handler = true;
+        if self.system.activity == ActivityState::Halted {
+            self.system.activity = ActivityState::Running;
         }
     }
 
-    fn deliver_or_fault(&mut self, vector: u8, source: Source) -> Result<(), Exit> {
+    fn deliver_or_fault(&mut self, vector: u8, source: InterruptSource) -> Result<(), CpuExit> {
         match self.deliver(vector, source) {
             Ok(()) => Ok(()),
-            Err(Raised) => self.deliver_fault(),
+            Err(FaultRaised) => self.deliver_fault(),
         }
     }
 
     /// Delivers the exception in `Cpu::fault`, and those that this leads to.
-    pub(crate) fn deliver_fault(&mut self) -> Result<(), Exit> {
+    pub(crate) fn deliver_fault(&mut self) -> Result<(), CpuExit> {
         let mut first: Option<u8> = None;
         loop {
-            let (vector, error) = match std::mem::replace(&mut self.fault, Fault::NotCanonical) {
-                Fault::Exception { vector, error } => (vector, error),
-                Fault::NotCanonical if self.fault_is_stack => (vector::SS, Some(0)),
-                Fault::NotCanonical => (vector::GP, Some(0)),
-                Fault::Contested => return Err(Exit::Paused),
-                Fault::Unimplemented(what) => return Err(self.unimplemented(what)),
-            };
+            let (vector, error) =
+                match std::mem::replace(&mut self.fault, PendingFault::NotCanonical) {
+                    PendingFault::Exception { vector, error } => (vector, error),
+                    PendingFault::NotCanonical if self.fault_is_stack => (vector::SS, Some(0)),
+                    PendingFault::NotCanonical => (vector::GP, Some(0)),
+                    PendingFault::Contested => return Err(CpuExit::Paused),
+                    PendingFault::Unimplemented(what) => return Err(self.unimplemented(what)),
+                };
             let (vector, error) = match first {
                 None => (vector, error),
                 Some(vector::DF) => {
-                    self.system.activity = Activity::Shutdown;
-                    return Err(Exit::TripleFault);
+                    self.system.activity = ActivityState::Shutdown;
+                    return Err(CpuExit::TripleFault);
                 }
                 Some(previous) if makes_double_fault(previous, vector) => (vector::DF, Some(0)),
                 Some(_) => (vector, error),
@@ -127,14 +129,17 @@ impl Cpu {
             let trap = vector == vector::DB && self.debug_trap;
             self.debug_trap = trap;
             self.fault_is_stack = false;
-            if self.deliver(vector, Source::Exception(error)).is_ok() {
+            if self
+                .deliver(vector, InterruptSource::Exception(error))
+                .is_ok()
+            {
                 return Ok(());
             }
         }
     }
 
     /// Enters the handler of `vector`. Nothing has changed if that raises an exception.
-    pub(crate) fn deliver(&mut self, vector: u8, source: Source) -> Res<()> {
+    pub(crate) fn deliver(&mut self, vector: u8, source: InterruptSource) -> ExecResult<()> {
         self.link = None;
         if !self.mode.protected {
             return self.deliver_real(vector);
@@ -145,7 +150,7 @@ impl Cpu {
             )));
         }
         // Bit 1 of an error code says that the IDT is meant, bit 0 that the event was external.
-        let code = u32::from(vector) * 8 + 2 + u32::from(source != Source::Software);
+        let code = u32::from(vector) * 8 + 2 + u32::from(source != InterruptSource::Software);
         let idtr = self.system.idtr;
         if u64::from(vector) * 16 + 15 > u64::from(idtr.limit) {
             return Err(self.raise_error(vector::GP, code));
@@ -157,21 +162,25 @@ impl Cpu {
         if kind != 14 && kind != 15 {
             return Err(self.raise_error(vector::GP, code));
         }
-        if source == Source::Software && (low >> 45 & 3) < u64::from(self.cpl) {
+        if source == InterruptSource::Software && (low >> 45 & 3) < u64::from(self.cpl) {
             return Err(self.raise_error(vector::GP, code));
         }
         if low >> 47 & 1 == 0 {
             return Err(self.raise_error(vector::NP, code));
         }
         let target = low & 0xffff | low >> 32 & 0xffff_0000 | high << 32;
-        let external = u32::from(source != Source::Software);
+        let external = u32::from(source != InterruptSource::Software);
         let cs = self.interrupt_code_segment((low >> 16) as u16, external)?;
         let ist = (low >> 32 & 7) as u8;
         self.enter_handler(source, cs, target, ist, kind == 14)
     }
 
     /// Checks and returns the code segment of a gate.
-    fn interrupt_code_segment(&mut self, selector: u16, external: u32) -> Res<Segment> {
+    fn interrupt_code_segment(
+        &mut self,
+        selector: u16,
+        external: u32,
+    ) -> ExecResult<SegmentRegister> {
         let code = u32::from(selector & 0xfffc) + external;
         if selector & 0xfffc == 0 {
             return Err(self.raise_error(vector::GP, external));
@@ -179,7 +188,7 @@ impl Cpu {
         let Some((_, descriptor)) = self.read_descriptor(selector)? else {
             return Err(self.raise_error(vector::GP, code));
         };
-        let mut cs = Segment::described(selector, descriptor);
+        let mut cs = SegmentRegister::from_descriptor(selector, descriptor);
         let dpl = (cs.access >> 5 & 3) as u8;
         let is_code = cs.access & access::SYSTEM != 0 && cs.access & 8 != 0;
         let long = cs.access & access::LONG != 0 && cs.access & access::BIG == 0;
@@ -197,15 +206,15 @@ impl Cpu {
     /// Switches the stack, pushes the frame and goes to the handler.
     fn enter_handler(
         &mut self,
-        source: Source,
-        cs: Segment,
+        source: InterruptSource,
+        cs: SegmentRegister,
         target: u64,
         ist: u8,
         masks: bool,
-    ) -> Res<()> {
+    ) -> ExecResult<()> {
         let level = (cs.selector & 3) as u8;
         let changes = level < self.cpl;
-        let external = u32::from(source != Source::Software);
+        let external = u32::from(source != InterruptSource::Software);
         let rsp = if ist != 0 {
             self.read_tss_stack(0x1c + 8 * u64::from(ist), external)?
         } else if changes {
@@ -215,15 +224,15 @@ impl Cpu {
         };
         let mut top = rsp & !15;
         let error = match source {
-            Source::Exception(error) => error,
+            InterruptSource::Exception(error) => error,
             _ => None,
         };
         let ss = self.system.segments[seg::SS].selector;
         let mut pushed = self.rflags();
-        if matches!(source, Source::Exception(_)) && !self.is_trap() {
+        if matches!(source, InterruptSource::Exception(_)) && !self.is_trap() {
             pushed |= flags::RF;
         }
-        if source == Source::Software {
+        if source == InterruptSource::Software {
             // The instruction has completed, which ends the effect of RF.
             pushed &= !flags::RF;
         }
@@ -269,7 +278,7 @@ impl Cpu {
         self.debug_trap
     }
 
-    fn read_tss_stack(&mut self, offset: u64, external: u32) -> Res<u64> {
+    fn read_tss_stack(&mut self, offset: u64, external: u32) -> ExecResult<u64> {
         let tr = self.system.tr;
         if offset + 7 > u64::from(tr.limit) {
             let code = u32::from(tr.selector & 0xfffc) + external;
@@ -279,7 +288,7 @@ impl Cpu {
     }
 
     /// Real-address mode: the interrupt vector table at the IDTR's base (Intel SDM vol. 3, 21.1.4).
-    fn deliver_real(&mut self, vector: u8) -> Res<()> {
+    fn deliver_real(&mut self, vector: u8) -> ExecResult<()> {
         let idtr = self.system.idtr;
         if u32::from(vector) * 4 + 3 > u32::from(idtr.limit) {
             return Err(self.raise_error(vector::GP, 0));
@@ -303,7 +312,7 @@ impl Cpu {
     }
 
     /// Raises #NM or #UD if the x87 or SSE unit is switched off.
-    pub(crate) fn check_fpu(&mut self) -> Res<()> {
+    pub(crate) fn check_fpu(&mut self) -> ExecResult<()> {
         if self.system.cr0 & (cr0::EM | cr0::TS) != 0 {
             return Err(self.raise(vector::NM));
         }
@@ -311,7 +320,7 @@ impl Cpu {
     }
 
     /// As [`Self::check_fpu`], for SSE.
-    pub(crate) fn check_sse(&mut self) -> Res<()> {
+    pub(crate) fn check_sse(&mut self) -> ExecResult<()> {
         if self.system.cr0 & cr0::EM != 0 || self.system.cr4 & crate::mode::cr4::OSFXSR == 0 {
             return Err(self.raise(vector::UD));
         }
@@ -323,8 +332,8 @@ impl Cpu {
 }
 
 /// The null SS of 64-bit mode at a privilege level.
-pub(crate) fn null_stack(level: u8) -> Segment {
-    Segment {
+pub(crate) fn null_stack(level: u8) -> SegmentRegister {
+    SegmentRegister {
         selector: u16::from(level),
         access: u16::from(level) << 5,
         limit: 0,

@@ -1,8 +1,8 @@
 //! A deterministic software x86-64 CPU.
 //!
-//! A [`Cpu`] executes instructions out of a [`Memory`], keeps what it makes of them in a [`CodeCache`], and
+//! A [`Cpu`] executes instructions out of a [`CpuMemory`], keeps what it makes of them in a [`CodeCache`], and
 //! reaches everything else through a [`Bus`]. Nothing but its arguments decides what it does: it has no
-//! clock, no host identity and no randomness of its own. Several CPUs may share one `Memory`; they run one at
+//! clock, no host identity and no randomness of its own. Several CPUs may share one `CpuMemory`; they run one at
 //! a time.
 //!
 //! # The order of the parts
@@ -41,39 +41,39 @@ mod exec;
 mod exit;
 mod flags;
 mod fpu;
-mod hosted;
 mod interrupt;
 mod jit;
 mod lower;
-#[cfg(test)]
-mod make;
 mod memory;
 mod mmu;
 mod mode;
 mod model;
 mod msr;
+mod native;
 mod op;
 mod reset;
 mod run;
-mod saved;
 mod simd;
+mod snapshot;
 mod state;
 mod tlb;
-mod watched;
+#[cfg(test)]
+mod vendor;
+mod watch;
 mod word;
 
-pub use bus::{Access, Bus};
-pub use coverage::{Covered, Gone};
+pub use bus::{Bus, BusAccess};
+pub use coverage::{CoverageScope, EdgeHit};
 pub use cpu::Cpu;
 pub use cpuid::PHYSICAL_BITS;
-pub use exit::{Exit, Unimplemented};
+pub use exit::{CpuExit, Unimplemented};
 pub use fpu::forms as x87_forms;
-pub use jit::{CodeCache, CodeCounts, CodeStore};
+pub use jit::{CodeCache, CodeStore, JitStats};
 pub use lower::is_implemented;
-pub use memory::{LineBytes, Memory, PAGE_SIZE, PageBytes, PageContent};
+pub use memory::{CpuMemory, LineBytes, PAGE_SIZE, PageBytes, PageContent};
 pub use model::{CpuModel, OpenPorts};
 pub use msr::MsrAccess;
-pub use saved::SavedCpu;
 pub use simd::forms as simd_forms;
-pub use state::{Activity, CpuState, F80, Msrs, Segment, TableRegister, X87};
-pub use watched::{Watched, WatchedData};
+pub use snapshot::CpuSnapshot;
+pub use state::{ActivityState, CpuState, F80, Msrs, SegmentRegister, TableRegister, X87};
+pub use watch::{WatchSet, Watchpoint};

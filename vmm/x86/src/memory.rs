@@ -3,7 +3,7 @@
 //!
 //! Memory knows where decoded instructions lie and nothing of what was made of them. That is in a code
 //! cache, which is somebody else's and asks which pages were overwritten before it executes anything. So
-//! memory can be copied and put back without code, and whoever puts it back calls [`Memory::forget_code`].
+//! memory can be copied and put back without code, and whoever puts it back calls [`CpuMemory::forget_code`].
 
 /// The size of a page in bytes.
 pub const PAGE_SIZE: u64 = 4096;
@@ -29,19 +29,19 @@ impl PageContent<'_> {
     /// The content in one piece.
     pub fn bytes(&self) -> PageBytes {
         let mut bytes = *self.base.unwrap_or(&ZEROS);
-        self.put_into(&mut bytes);
+        self.write_to(&mut bytes);
         bytes
     }
 
     /// The lines in which a page holds something else, a bit for each; `None` if they are more than `most`.
-    pub fn differences(&self, page: &PageBytes, most: u32) -> Option<u64> {
+    pub fn differences(&self, page: &PageBytes, limit: u32) -> Option<u64> {
         let (mut all, mut count) = (0, 0);
         let lines = page.as_chunks().0.iter().zip(self.wanted());
         for (index, (line, wanted)) in lines.enumerate() {
             if differ(line, wanted) {
                 all |= 1 << index;
                 count += 1;
-                if count > most {
+                if count > limit {
                     return None;
                 }
             }
@@ -50,14 +50,14 @@ impl PageContent<'_> {
     }
 
     /// Whether a page holds something else all over, as far as a few samples tell.
-    pub fn is_far_from(&self, page: &PageBytes) -> bool {
+    pub fn looks_unrelated_to(&self, page: &PageBytes) -> bool {
         let base = self.base.unwrap_or(&ZEROS).as_chunks().0;
         let differs = |line: &usize| differ(&page.as_chunks().0[*line], &base[*line]);
         self.patched == 0 && SAMPLES.iter().all(differs)
     }
 
     /// Has the host begin to fetch this and a page with which it will soon be compared.
-    pub fn fetch_beside(&self, page: &PageBytes) {
+    pub fn prefetch_with(&self, page: &PageBytes) {
         use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
         for bytes in self.base.into_iter().chain([page]) {
             for line in SAMPLES {
@@ -68,7 +68,7 @@ impl PageContent<'_> {
     }
 
     /// Makes a page hold this. Returns whether it held something else.
-    fn put_into(&self, page: &mut PageBytes) -> bool {
+    fn write_to(&self, page: &mut PageBytes) -> bool {
         if self.patched == 0 {
             // By far the fastest if much has changed.
             let wanted = self.base.unwrap_or(&ZEROS);
@@ -124,7 +124,7 @@ const HIGH_START: u64 = 1 << 32;
 ///
 /// RAM occupies guest-physical `0..low` and, if there is more than fits below the device hole,
 /// `4 GiB..4 GiB + high`. In the host it is one contiguous mapping; an *offset* is a position in it.
-pub struct Memory {
+pub struct CpuMemory {
     base: *mut u8,
     low: u64,
     high: u64,
@@ -139,7 +139,7 @@ pub struct Memory {
     /// decodes, so that no page is in here twice.
     overwritten: Vec<u64>,
     /// The number of the code cache that `code` and `overwritten` are about; 0 for none.
-    decoder: u64,
+    cache_id: u64,
     /// Pages whose stores every CPU must send through the slow path, in the order in which that was
     /// asked for. A CPU remembers how far it has followed the log.
     protections: Vec<u64>,
@@ -157,11 +157,11 @@ pub(crate) struct ProtectionCursor {
 /// Protections that are kept as a list; beyond that everything is protected.
 const PROTECTIONS: usize = 4096;
 
-// SAFETY: the mapping is owned by whoever made the `Memory`, outlives it by the contract of `new`,
-// and is only touched through `&mut self` or by the CPU that borrows the `Memory` mutably.
-unsafe impl Send for Memory {}
+// SAFETY: the mapping is owned by whoever made the `CpuMemory`, outlives it by the contract of `new`,
+// and is only touched through `&mut self` or by the CPU that borrows the `CpuMemory` mutably.
+unsafe impl Send for CpuMemory {}
 
-impl std::fmt::Debug for Memory {
+impl std::fmt::Debug for CpuMemory {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Memory")
             .field("low", &self.low)
@@ -170,12 +170,12 @@ impl std::fmt::Debug for Memory {
     }
 }
 
-impl Memory {
+impl CpuMemory {
     /// Wraps a host mapping of `low + high` bytes. Both sizes are multiples of [`PAGE_SIZE`].
     ///
     /// # Safety
     /// `base` points to a readable and writable mapping of `low + high` bytes that stays valid as
-    /// long as the `Memory` lives, and that nobody else writes while a CPU runs.
+    /// long as the `CpuMemory` lives, and that nobody else writes while a CPU runs.
     ///
     /// # Panics
     /// If `base` or a size is not a multiple of the page size, or `low` reaches past 4 GiB.
@@ -196,7 +196,7 @@ impl Memory {
             written: Vec::new(),
             code: vec![0; pages],
             overwritten: Vec::new(),
-            decoder: 0,
+            cache_id: 0,
             protections: Vec::new(),
             epoch: 0,
         }
@@ -219,7 +219,7 @@ impl Memory {
     }
 
     /// Notes that `len` bytes of RAM from guest-physical address `gpa` on were written by other means than
-    /// this `Memory`: marks the pages dirty, and code that was decoded there is dropped. Returns `false`,
+    /// this `CpuMemory`: marks the pages dirty, and code that was decoded there is dropped. Returns `false`,
     /// having done nothing, if part of the range is not RAM.
     pub fn mark_written(&mut self, gpa: u64, len: u64) -> bool {
         let Some(offset) = usize::try_from(len)
@@ -296,7 +296,7 @@ impl Memory {
     ///
     /// # Panics
     /// If there is no such page, or it was written and nobody has asked since.
-    pub fn put_back(&mut self, offset: u64, content: PageContent<'_>) -> bool {
+    pub fn restore_page(&mut self, offset: u64, content: PageContent<'_>) -> bool {
         let page = offset / PAGE_SIZE;
         assert!(
             offset.is_multiple_of(PAGE_SIZE) && offset < self.size(),
@@ -308,7 +308,7 @@ impl Memory {
         );
         // SAFETY: the page lies in the mapping, which nobody else uses meanwhile.
         let bytes = unsafe { &mut *self.base.add(offset as usize).cast::<PageBytes>() };
-        let changed = content.put_into(bytes);
+        let changed = content.write_to(bytes);
         if changed {
             self.drop_code(page, u64::MAX);
         }
@@ -377,7 +377,7 @@ impl Memory {
         let from = offset % PAGE_SIZE;
         // What is not marked here may be overwritten without anybody dropping the code.
         assert!(
-            self.decoder != 0 && len > 0 && from + len <= PAGE_SIZE,
+            self.cache_id != 0 && len > 0 && from + len <= PAGE_SIZE,
             "a cache has the code that was decoded, which is marked page by page"
         );
         let lines = &mut self.code[page as usize];
@@ -409,24 +409,24 @@ impl Memory {
     }
 
     /// The number of the code cache that knows what was decoded; 0 for none.
-    pub(crate) fn decoder(&self) -> u64 {
-        self.decoder
+    pub(crate) fn cache_id(&self) -> u64 {
+        self.cache_id
     }
 
     /// From now on the code cache with this number knows what was decoded, which is nothing yet.
-    pub(crate) fn set_decoder(&mut self, decoder: u64) {
-        assert_ne!(decoder, 0, "0 stands for no cache");
+    pub(crate) fn set_cache_id(&mut self, cache_id: u64) {
+        assert_ne!(cache_id, 0, "0 stands for no cache");
         self.forget_code();
-        self.decoder = decoder;
+        self.cache_id = cache_id;
     }
 
     /// Forgets where decoded instructions lie, since memory has become another than what was decoded:
     /// whatever cache has them drops them before the next instruction.
     pub fn forget_code(&mut self) {
-        if self.decoder != 0 {
+        if self.cache_id != 0 {
             self.code.fill(0);
             self.overwritten.clear();
-            self.decoder = 0;
+            self.cache_id = 0;
         }
     }
 
@@ -457,7 +457,7 @@ impl Memory {
     }
 
     /// Whether there are protections that `cursor` has not seen.
-    pub(crate) fn has_news(&self, cursor: &ProtectionCursor) -> bool {
+    pub(crate) fn has_new_protections(&self, cursor: &ProtectionCursor) -> bool {
         cursor.epoch != self.epoch || cursor.position != self.protections.len()
     }
 

@@ -2,8 +2,8 @@
 
 use crate::cpu::{Cpu, seg, slot};
 use crate::flags;
-use crate::state::Segment;
-use crate::tlb::{ALWAYS_MISS, Kind};
+use crate::state::SegmentRegister;
+use crate::tlb::{ALWAYS_MISS, AccessKind};
 
 /// CR0 bits.
 pub(crate) mod cr0 {
@@ -55,7 +55,7 @@ pub(crate) mod access {
 
 /// How code is decoded and how wide the stack is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Mode {
+pub(crate) struct CpuMode {
     /// Default operand and address size: 16, 32 or 64.
     pub bits: u8,
     /// Width of the stack pointer: 16, 32 or 64.
@@ -66,7 +66,7 @@ pub(crate) struct Mode {
     pub pauses: bool,
 }
 
-impl Default for Mode {
+impl Default for CpuMode {
     fn default() -> Self {
         Self {
             bits: 16,
@@ -79,10 +79,10 @@ impl Default for Mode {
 
 /// The type of a descriptor: code, expand-down (or conforming code), and writable data or readable code.
 pub(crate) const CODE: u16 = 8;
-pub(crate) const DOWNWARDS: u16 = 4;
+pub(crate) const EXPAND_DOWN: u16 = 4;
 pub(crate) const WRITABLE: u16 = 2;
 
-impl Mode {
+impl CpuMode {
     /// The part of a block's key that the mode makes up, four bits.
     pub(crate) const fn key(self) -> u64 {
         self.bits as u64 >> 5 | ((self.stack_bits == 32) as u64) << 2 | (self.protected as u64) << 3
@@ -131,7 +131,7 @@ impl Cpu {
             _ if protected && ss.access & access::BIG != 0 => 32,
             _ => 16,
         };
-        self.mode = Mode {
+        self.mode = CpuMode {
             bits,
             stack_bits,
             protected,
@@ -152,26 +152,26 @@ impl Cpu {
             let ignored = bits == 64 && index < seg::FS;
             self.regs[slot::SEGMENTS + index] = if ignored { 0 } else { segment.base };
         }
-        self.rough_segments = rough_segments(self.mode, &self.system.segments);
+        self.non_flat_segments = non_flat_segments(self.mode, &self.system.segments);
         self.code_page = u64::MAX;
         self.update_tables();
-        self.refresh_attention();
+        self.update_needs_checks();
     }
 
     /// Chooses the translation tables for the privilege level. If every access has to be looked at
     /// (alignment checks, data breakpoints), they are tables in which nothing is found.
     pub(crate) fn update_tables(&mut self) {
         let user = self.cpl == 3;
-        self.tlb_execute = self.tlb.table(Kind::Execute, user);
+        self.tlb_execute = self.tlb.table(AccessKind::Execute, user);
         if self.watches_data() || self.checks_alignment() {
             if self.tlb_read != ALWAYS_MISS.as_ptr() {
-                self.tlb.forget_shortcuts();
+                self.tlb.clear_fast_data();
             }
             self.tlb_read = ALWAYS_MISS.as_ptr();
             self.tlb_write = ALWAYS_MISS.as_ptr();
         } else {
-            self.tlb_read = self.tlb.table(Kind::Read, user);
-            self.tlb_write = self.tlb.table(Kind::Write, user);
+            self.tlb_read = self.tlb.table(AccessKind::Read, user);
+            self.tlb_write = self.tlb.table(AccessKind::Write, user);
         }
     }
 
@@ -196,11 +196,11 @@ impl Cpu {
     pub(crate) fn flush_address_space(&mut self) {
         self.tlb.flush_address_space();
         self.code_page = u64::MAX;
-        self.thin_tlb();
+        self.flush_tlb_if_crowded();
     }
 
     /// Forgets all translations if they are many, as the CPU turns to something else.
-    pub(crate) fn thin_tlb(&mut self) {
+    pub(crate) fn flush_tlb_if_crowded(&mut self) {
         if self.tlb.is_crowded() {
             self.flush_tlb();
         }
@@ -211,23 +211,23 @@ impl Cpu {
 const FLAT: u16 = access::PRESENT | access::SYSTEM | WRITABLE;
 
 /// Whether nothing within reach of 32 bits is refused by a segment.
-fn is_flat(index: usize, segment: &Segment) -> bool {
-    let kind = segment.access & (FLAT | CODE | DOWNWARDS);
+fn is_flat(index: usize, segment: &SegmentRegister) -> bool {
+    let kind = segment.access & (FLAT | CODE | EXPAND_DOWN);
     // What is read through CS is data of a readable code segment, conforming or not.
     let permits = match index {
-        seg::CS => kind & !DOWNWARDS == FLAT | CODE,
+        seg::CS => kind & !EXPAND_DOWN == FLAT | CODE,
         _ => kind == FLAT,
     };
     permits && segment.limit == u32::MAX
 }
 
 /// The segments that are not flat, a bit for each; none where segments are not checked.
-fn rough_segments(mode: Mode, segments: &[Segment; 6]) -> u8 {
+fn non_flat_segments(mode: CpuMode, segments: &[SegmentRegister; 6]) -> u8 {
     if mode.bits == 64 || !mode.protected {
         return 0;
     }
-    let rough = segments.iter().enumerate();
-    rough
+    let non_flat = segments.iter().enumerate();
+    non_flat
         .filter(|(index, segment)| !is_flat(*index, segment))
         .fold(0, |bits, (index, _)| bits | 1 << index)
 }

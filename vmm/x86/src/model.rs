@@ -49,7 +49,7 @@ pub struct OpenPorts {
 
 impl OpenPorts {
     /// Whether all `size` ports from `port` on are among them.
-    pub(crate) fn cover(&self, port: u16, size: u8) -> bool {
+    pub(crate) fn contains(&self, port: u16, size: u8) -> bool {
         let from = port.checked_sub(self.from);
         from.is_some_and(|from| u32::from(from) + u32::from(size) <= u32::from(self.count))
     }

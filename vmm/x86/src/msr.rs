@@ -2,9 +2,9 @@
 
 use crate::cpu::{Cpu, seg, slot};
 use crate::cpuid::ARCH_CAPABILITIES;
-use crate::mmu::Res;
+use crate::mmu::ExecResult;
 use crate::mode::{cr0, efer};
-use crate::{Bus, Memory};
+use crate::{Bus, CpuMemory};
 
 /// Register numbers (Intel SDM vol. 4).
 mod index {
@@ -92,14 +92,14 @@ const NEWEST_MICROCODE: u64 = 0x49;
 
 impl Cpu {
     /// Does what RDMSR of register `number` would do now, without an instruction.
-    pub fn rdmsr(&mut self, memory: &mut Memory, bus: &mut dyn Bus, number: u32) -> MsrAccess {
+    pub fn rdmsr(&mut self, memory: &mut CpuMemory, bus: &mut dyn Bus, number: u32) -> MsrAccess {
         self.access_msr(memory, bus, |cpu| cpu.read_msr(number))
     }
 
     /// Does what WRMSR of register `number` would do now, without an instruction.
     pub fn wrmsr(
         &mut self,
-        memory: &mut Memory,
+        memory: &mut CpuMemory,
         bus: &mut dyn Bus,
         number: u32,
         value: u64,
@@ -111,9 +111,9 @@ impl Cpu {
 
     fn access_msr(
         &mut self,
-        memory: &mut Memory,
+        memory: &mut CpuMemory,
         bus: &mut dyn Bus,
-        access: impl FnOnce(&mut Self) -> Res<u64>,
+        access: impl FnOnce(&mut Self) -> ExecResult<u64>,
     ) -> MsrAccess {
         self.stop = false;
         let value = self.with_attached(memory, bus, |cpu| access(cpu).ok());
@@ -123,7 +123,7 @@ impl Cpu {
         }
     }
 
-    pub(crate) fn read_msr(&mut self, number: u32) -> Res<u64> {
+    pub(crate) fn read_msr(&mut self, number: u32) -> ExecResult<u64> {
         use index::*;
         let msrs = &self.system.msrs;
         Ok(match number {
@@ -161,7 +161,7 @@ impl Cpu {
                 if let Some(position) = MTRR_FIXED.iter().position(|&fixed| fixed == number) {
                     return Ok(msrs.mtrr_fixed[position]);
                 }
-                return match self.on_bus(|bus, at| bus.read_msr(at, number)) {
+                return match self.with_bus(|bus, at| bus.read_msr(at, number)) {
                     Some(value) => Ok(value),
                     None => Err(self.raise_gp()),
                 };
@@ -169,7 +169,7 @@ impl Cpu {
         })
     }
 
-    pub(crate) fn write_msr(&mut self, number: u32, value: u64) -> Res<()> {
+    pub(crate) fn write_msr(&mut self, number: u32, value: u64) -> ExecResult<()> {
         use index::*;
         match number {
             SYSENTER_ESP | SYSENTER_EIP | LSTAR | CSTAR | FS_BASE | GS_BASE | KERNEL_GS_BASE => {
@@ -180,12 +180,12 @@ impl Cpu {
                 let now = self.read_tsc();
                 let msrs = &mut self.system.msrs;
                 msrs.tsc_adjust = msrs.tsc_adjust.wrapping_add(value.wrapping_sub(now));
-                self.tell_adjustment();
+                self.notify_tsc_adjust();
                 Ok(())
             }
             TSC_ADJUST => {
                 self.system.msrs.tsc_adjust = value;
-                self.tell_adjustment();
+                self.notify_tsc_adjust();
                 Ok(())
             }
             EFER => self.write_efer(value),
@@ -196,13 +196,13 @@ impl Cpu {
         }
     }
 
-    fn tell_adjustment(&mut self) {
+    fn notify_tsc_adjust(&mut self) {
         let adjust = self.system.msrs.tsc_adjust;
-        self.on_bus(|bus, at| bus.tsc_adjusted(at, adjust));
+        self.with_bus(|bus, at| bus.tsc_adjusted(at, adjust));
     }
 
     /// Registers that take what they are given, within their writable bits.
-    fn write_plain(&mut self, number: u32, value: u64) -> Res<()> {
+    fn write_plain(&mut self, number: u32, value: u64) -> ExecResult<()> {
         use index::*;
         let msrs = &mut self.system.msrs;
         let (register, writable) = match number {
@@ -229,7 +229,7 @@ impl Cpu {
                     msrs.mtrr_fixed[position] = value;
                     return Ok(());
                 }
-                return match self.on_bus(|bus, at| bus.write_msr(at, number, value)) {
+                return match self.with_bus(|bus, at| bus.write_msr(at, number, value)) {
                     true => Ok(()),
                     false => Err(self.raise_gp()),
                 };
@@ -243,7 +243,7 @@ impl Cpu {
     }
 
     /// Registers that hold linear addresses, which have to be canonical.
-    fn write_address(&mut self, number: u32, value: u64) -> Res<()> {
+    fn write_address(&mut self, number: u32, value: u64) -> ExecResult<()> {
         use index::*;
         if !crate::mmu::is_canonical(value) {
             return Err(self.raise_gp());
@@ -264,7 +264,7 @@ impl Cpu {
         Ok(())
     }
 
-    fn write_efer(&mut self, value: u64) -> Res<()> {
+    fn write_efer(&mut self, value: u64) -> ExecResult<()> {
         let known = efer::SCE | efer::LME | efer::LMA | efer::NXE;
         let old = self.system.msrs.efer;
         let changes_lme = (value ^ old) & efer::LME != 0;
@@ -279,7 +279,7 @@ impl Cpu {
     }
 
     /// Memory types change nothing on a machine without caches, but are checked and kept.
-    fn write_memory_type(&mut self, number: u32, value: u64) -> Res<()> {
+    fn write_memory_type(&mut self, number: u32, value: u64) -> ExecResult<()> {
         use index::*;
         let valid = match number {
             PAT => value

@@ -1,12 +1,12 @@
 //! A decoded operation: a handler with its operands ready.
 
 use crate::cpu::{Cpu, slot};
-pub(crate) use crate::mmu::{Fast, Path, Slow};
+pub(crate) use crate::mmu::{AccessPath, FastAccess, SlowAccess};
 
 /// What a handler tells the run loop when it leaves the chain of handlers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-pub(crate) enum Flow {
+pub(crate) enum BlockFlow {
     /// `rip` and the budget are exact; find the next block.
     Block,
     /// An exception, or something unimplemented, is described in `Cpu::fault`; `rip` is the
@@ -21,7 +21,7 @@ pub(crate) enum Flow {
 /// A handler. It executes one operation and then calls the next one's handler; compilers turn that
 /// into a jump, and nothing depends on it, since a chain is never longer than a chunk of the
 /// budget.
-pub(crate) type OpFn = extern "sysv64-unwind" fn(&mut Cpu, At) -> Flow;
+pub(crate) type OpFn = extern "sysv64-unwind" fn(&mut Cpu, OpPtr) -> BlockFlow;
 
 /// What `Op::aux` is in instructions that are executed from their decoded form, so that nobody takes them for
 /// others.
@@ -35,7 +35,7 @@ pub(crate) const DECODED: u8 = 0xfe;
 pub(crate) struct Op {
     /// The handler.
     pub func: OpFn,
-    /// Immediate operand, relative branch target, or the address of a `Decoded`.
+    /// Immediate operand, relative branch target, or the address of a `DecodedInsn`.
     pub imm: u64,
     /// Displacement of the memory operand.
     pub disp: i32,
@@ -67,12 +67,12 @@ pub(crate) struct Op {
 impl Op {
     /// Whether it is an instruction that has a handler of its own: not one that is executed from its decoded
     /// form, and not what ends a block behind its last instruction.
-    pub(crate) fn is_plain(&self) -> bool {
+    pub(crate) fn is_specialized(&self) -> bool {
         self.len != 0 && self.aux != DECODED
     }
 
     /// The distance from the start of its block to what is behind it, in bytes.
-    pub(crate) fn behind(&self) -> i64 {
+    pub(crate) fn end_offset(&self) -> i64 {
         i64::from(self.at) + i64::from(self.len)
     }
 
@@ -115,9 +115,9 @@ pub(crate) fn plain(func: OpFn) -> Op {
 /// terminator.
 #[derive(Clone, Copy)]
 #[repr(transparent)]
-pub(crate) struct At(*const Op);
+pub(crate) struct OpPtr(*const Op);
 
-impl At {
+impl OpPtr {
     /// # Safety
     /// `first` points to operations that end with a terminator and outlive their execution.
     #[inline(always)]
@@ -133,14 +133,14 @@ impl At {
     }
 }
 
-impl At {
+impl OpPtr {
     /// Whether an instruction of the same block follows that has a handler of its own.
-    pub(crate) fn next_is_plain(self) -> bool {
-        self.following().is_plain()
+    pub(crate) fn next_is_specialized(self) -> bool {
+        self.following().is_specialized()
     }
 }
 
-impl std::ops::Deref for At {
+impl std::ops::Deref for OpPtr {
     type Target = Op;
 
     #[inline(always)]
@@ -152,20 +152,20 @@ impl std::ops::Deref for At {
 
 /// Runs the operation at `at`.
 #[inline(always)]
-pub(crate) fn dispatch(cpu: &mut Cpu, at: At) -> Flow {
+pub(crate) fn dispatch(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     (at.func)(cpu, at)
 }
 
 /// Goes on with the operation behind `at`.
 #[inline(always)]
-pub(crate) fn next(cpu: &mut Cpu, at: At) -> Flow {
+pub(crate) fn next(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     dispatch(cpu, at.following())
 }
 
 /// Goes on behind an operation that may have gone through the slow path, which may want to stop.
 #[inline(always)]
-pub(crate) fn next_after<P: Path>(cpu: &mut Cpu, at: At) -> Flow {
-    if P::SLOW && cpu.leave {
+pub(crate) fn next_after<P: AccessPath>(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
+    if P::SLOW && cpu.exit_block {
         return leave_after(cpu, at);
     }
     next(cpu, at)
@@ -173,21 +173,21 @@ pub(crate) fn next_after<P: Path>(cpu: &mut Cpu, at: At) -> Flow {
 
 /// Leaves the block behind the operation at `at`, which is retired.
 #[cold]
-pub(crate) fn leave_after(cpu: &mut Cpu, at: At) -> Flow {
-    cpu.leave = false;
+pub(crate) fn leave_after(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
+    cpu.exit_block = false;
     cpu.rip = cpu.rip_after(at);
     cpu.budget += i64::from(at.rest) - 1;
     if at.rest == 1 && cpu.mode.bits == 64 {
         // As the end of a page does: why the block is left may depend on what is compiled.
-        cpu.locate(cpu.rip);
+        cpu.block_key_at(cpu.rip);
     }
-    Flow::Block
+    BlockFlow::Block
 }
 
 /// Starts the operation over in its slow body. Out of line, so that the fast body stays small.
 #[cold]
 #[inline(never)]
-pub(crate) fn slow(cpu: &mut Cpu, at: At, body: OpFn) -> Flow {
+pub(crate) fn slow(cpu: &mut Cpu, at: OpPtr, body: OpFn) -> BlockFlow {
     cpu.rest = at.rest;
     body(cpu, at)
 }
@@ -195,12 +195,12 @@ pub(crate) fn slow(cpu: &mut Cpu, at: At, body: OpFn) -> Flow {
 /// Ends the block at `at` because of `Cpu::fault`; the operation is not retired.
 #[cold]
 #[inline(never)]
-pub(crate) fn fault(cpu: &mut Cpu, at: At) -> Flow {
-    cpu.leave = false;
+pub(crate) fn fault(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
+    cpu.exit_block = false;
     cpu.fault_is_stack = at.asize & 0x80 != 0;
     cpu.rip = cpu.rip_at(at);
     cpu.budget += i64::from(at.rest);
-    Flow::Fault
+    BlockFlow::Fault
 }
 
 /// Unwraps an access: on failure the fast body starts over in `$slow`, the slow body faults.
@@ -208,7 +208,7 @@ macro_rules! access {
     ($cpu:ident, $at:ident, $path:ident, $slow:expr, $access:expr) => {
         match $access {
             Ok(value) => value,
-            Err(crate::mmu::Raised) => {
+            Err(crate::mmu::FaultRaised) => {
                 return if $path::SLOW {
                     crate::op::fault($cpu, $at)
                 } else {

@@ -2,13 +2,13 @@
 
 use crate::mode::cr0;
 use crate::model::CpuModel;
-use crate::state::{Activity, CpuState, Msrs, Segment, TableRegister, X87};
+use crate::state::{ActivityState, CpuState, Msrs, SegmentRegister, TableRegister, X87};
 
 /// The value of IA32_PAT after reset.
 const PAT: u64 = 0x0007_0406_0007_0406;
 
 /// A real-mode data segment.
-const DATA: Segment = Segment {
+const DATA: SegmentRegister = SegmentRegister {
     selector: 0,
     access: 0x93,
     limit: 0xffff,
@@ -23,7 +23,7 @@ pub(crate) fn power_on(model: &CpuModel) -> CpuState {
     let mut gpr = [0; 16];
     gpr[2] = u64::from(crate::cpuid::signature(model));
     let mut segments = [DATA; 6];
-    segments[1] = Segment {
+    segments[1] = SegmentRegister {
         selector: 0xf000,
         access: 0x9b,
         limit: 0xffff,
@@ -34,15 +34,15 @@ pub(crate) fn power_on(model: &CpuModel) -> CpuState {
         rip: 0xfff0,
         rflags: 2,
         segments,
-        ldtr: Segment {
+        ldtr: SegmentRegister {
             access: 0x82,
             limit: 0xffff,
-            ..Segment::default()
+            ..SegmentRegister::default()
         },
-        tr: Segment {
+        tr: SegmentRegister {
             access: 0x8b,
             limit: 0xffff,
-            ..Segment::default()
+            ..SegmentRegister::default()
         },
         gdtr: TableRegister {
             base: 0,
@@ -72,7 +72,7 @@ pub(crate) fn power_on(model: &CpuModel) -> CpuState {
             misc_enable: 1,
             ..Msrs::default()
         },
-        activity: Activity::Running,
+        activity: ActivityState::Running,
         interrupt_shadow: 0,
         nmi_blocked: false,
         pending_breakpoints: 0,
@@ -93,7 +93,7 @@ pub(crate) fn init(model: &CpuModel, before: &CpuState) -> CpuState {
     state.x87 = before.x87;
     state.msrs = before.msrs.clone();
     state.msrs.efer = 0;
-    state.activity = Activity::WaitForSipi;
+    state.activity = ActivityState::WaitForSipi;
     state.retired = before.retired;
     state.string_bytes = before.string_bytes;
     state
@@ -105,5 +105,5 @@ pub(crate) fn start_up(state: &mut CpuState, vector: u8) {
     cs.selector = u16::from(vector) << 8;
     cs.base = u64::from(vector) << 12;
     state.rip = 0;
-    state.activity = Activity::Running;
+    state.activity = ActivityState::Running;
 }

@@ -1,46 +1,46 @@
 //! The run loop.
 
-use crate::block::Block;
+use crate::block::BasicBlock;
 use crate::code::{self, DecodedBlock};
-use crate::cpu::{Cpu, Fault, slot};
+use crate::cpu::{Cpu, PendingFault, slot};
 use crate::exit::Unimplemented;
 use crate::flags;
-use crate::jit::{self, Target};
+use crate::jit::{self, JumpTarget};
 use crate::memory::PAGE_SIZE;
-use crate::mmu::{Place, Raised, Res, vector};
-use crate::op::{Flow, dispatch};
-use crate::state::Activity;
-use crate::tlb::Kind;
-use crate::{Bus, CodeCache, CodeStore, Exit, Memory};
+use crate::mmu::{ExecResult, FaultRaised, PhysicalTarget, vector};
+use crate::op::{BlockFlow, dispatch};
+use crate::state::ActivityState;
+use crate::tlb::AccessKind;
+use crate::{Bus, CodeCache, CodeStore, CpuExit, CpuMemory};
 
 /// The longest chain of handlers. It bounds the depth of the stack if a compiler does not turn
 /// their last calls into jumps.
 const CHUNK: i64 = if cfg!(debug_assertions) { 1024 } else { 8192 };
 
 /// What is executed next.
-enum Found {
+enum NextBlock {
     /// A block of the store that the budget covers.
-    Compiled(Target),
+    Compiled(JumpTarget),
     /// A block of the cache.
-    Decoded(*const Block),
+    Decoded(*const BasicBlock),
 }
 
 impl Cpu {
     /// Runs at most `budget` instructions and returns why it stopped. The delivery of a fault counts
-    /// as one, so that a guest that does nothing but fault comes to an end. With [`Exit::Budget`]
+    /// as one, so that a guest that does nothing but fault comes to an end. With [`CpuExit::Budget`]
     /// exactly `budget` instructions were retired. A CPU that is not `Running` does not run; it returns
-    /// [`Exit::Halt`].
+    /// [`CpuExit::Halt`].
     ///
     /// What is made of the instructions is kept in `code`, which all CPUs of a machine should share.
     pub fn run(
         &mut self,
-        memory: &mut Memory,
+        memory: &mut CpuMemory,
         code: &mut CodeCache,
         bus: &mut dyn Bus,
         budget: u64,
-    ) -> Exit {
-        if self.system.activity != Activity::Running {
-            return Exit::Halt;
+    ) -> CpuExit {
+        if self.system.activity != ActivityState::Running {
+            return CpuExit::Halt;
         }
         let budget = budget.min(i64::MAX as u64 >> 8);
         self.attach(memory, bus);
@@ -53,12 +53,12 @@ impl Cpu {
         let exit = self.run_attached(&store);
         self.age_traces(self.retired().wrapping_sub(before));
         self.detach();
-        self.contested.clear();
+        self.shared_pages.clear();
         // Virtual time is made of this number, so that one instruction too many would change what the guest
         // sees.
         let retired = self.retired().wrapping_sub(before);
         assert!(
-            retired <= budget && (exit != Exit::Budget || retired == budget),
+            retired <= budget && (exit != CpuExit::Budget || retired == budget),
             "{retired} instructions were retired of {budget}, and the exit is {exit:?}"
         );
         // What is left was not retired.
@@ -68,50 +68,50 @@ impl Cpu {
         exit
     }
 
-    /// Has [`Cpu::run`] return with [`Exit::Paused`] in front of the next atomic instruction or call of
+    /// Has [`Cpu::run`] return with [`CpuExit::Paused`] in front of the next atomic instruction or call of
     /// futex of a program (CPL 3, 64-bit mode), if the CPU runs from a [`CodeStore`] with pauses.
     pub fn pause_at_atomics(&mut self, wanted: bool) {
-        self.pauses = wanted;
+        self.pause_on_atomics = wanted;
     }
 
-    /// Has the next [`Cpu::run`] return with [`Exit::Paused`] in front of a program's store to a page that a
+    /// Has the next [`Cpu::run`] return with [`CpuExit::Paused`] in front of a program's store to a page that a
     /// program has lately used on one of the `others`, as their TLBs tell.
     pub fn pause_at_stores<'a>(&mut self, others: impl Iterator<Item = &'a Self>) {
-        self.contested = others
-            .flat_map(|other| other.tlb.data_of_programs())
+        self.shared_pages = others
+            .flat_map(|other| other.tlb.user_data_pages())
             .collect();
-        self.contested.sort_unstable();
-        self.tlb.protect_among(&self.contested);
+        self.shared_pages.sort_unstable();
+        self.tlb.protect_among(&self.shared_pages);
     }
 
-    fn run_attached(&mut self, store: &CodeStore) -> Exit {
+    fn run_attached(&mut self, store: &CodeStore) -> CpuExit {
         self.stop = false;
         let mut entered = store.enter();
         self.enter_code();
         loop {
-            if store.waiting() {
+            if store.has_pending_patches() {
                 drop(entered);
-                store.settle();
+                store.apply_pending();
                 entered = store.enter();
                 self.enter_code();
             }
             if self.stop {
-                return Exit::Stop;
+                return CpuExit::Stop;
             }
-            if self.attention
-                && let Some(exit) = self.attend()
+            if self.needs_checks
+                && let Some(exit) = self.check_pending_events()
             {
                 return exit;
             }
             let left = self.budget + self.reserve;
             debug_assert!(left >= 0, "a run retires no more than its budget");
             if left <= 0 {
-                return Exit::Budget;
+                return CpuExit::Budget;
             }
-            if self.attention && self.meets_watched() {
-                return Exit::Watched(None);
+            if self.needs_checks && self.hits_host_breakpoint() {
+                return CpuExit::Watched(None);
             }
-            if self.attention && self.hits_code_breakpoint() {
+            if self.needs_checks && self.hits_code_breakpoint() {
                 if let Some(exit) = self.deliver_debug() {
                     return exit;
                 }
@@ -119,14 +119,14 @@ impl Cpu {
                 self.budget -= 1;
                 continue;
             }
-            let single = self.attention && self.steps();
+            let single = self.needs_checks && self.must_single_step();
             self.budget = if single { 1 } else { left.min(CHUNK) };
             self.reserve = left - self.budget;
             self.no_step_trap = false;
             // Whoever overwrote code in between was in no block that could be left for it.
-            self.leave = false;
+            self.exit_block = false;
             let found = self.find(single);
-            if self.leave && found.is_ok() {
+            if self.exit_block && found.is_ok() {
                 // To note that the page is accessed has overwritten code, perhaps what was found, and
                 // has taken the budget from whatever comes next.
                 continue;
@@ -136,23 +136,23 @@ impl Cpu {
                 // RF covers one instruction, which itself finds it cleared.
                 self.rflags &= !flags::RF;
             }
-            self.follow_bindings();
+            self.sync_bindings();
             let flow = match found {
-                Ok(Found::Compiled(target)) => jit::start(self, target),
-                Ok(Found::Decoded(block)) => self.enter_block(block),
-                Err(Raised) => Flow::Fault,
+                Ok(NextBlock::Compiled(target)) => jit::start(self, target),
+                Ok(NextBlock::Decoded(block)) => self.enter_block(block),
+                Err(FaultRaised) => BlockFlow::Fault,
             };
             // What was not executed has been given back to the budget.
             self.rest = 0;
             let exit = match flow {
-                Flow::Block if single => self.stepped(before),
-                Flow::Block => None,
-                Flow::Halt => self.halted(single, before.1),
-                Flow::Fault => self.faulted(),
-                Flow::Pause => {
+                BlockFlow::Block if single => self.finish_single_step(before),
+                BlockFlow::Block => None,
+                BlockFlow::Halt => self.halted(single, before.1),
+                BlockFlow::Fault => self.faulted(),
+                BlockFlow::Pause => {
                     // Nothing was executed since it was looked at.
                     self.rflags |= before.1 & flags::RF;
-                    Some(Exit::Paused)
+                    Some(CpuExit::Paused)
                 }
             };
             if let Some(exit) = exit {
@@ -162,30 +162,30 @@ impl Cpu {
     }
 
     /// HLT was executed, with these flags before it.
-    fn halted(&mut self, single: bool, before: u64) -> Option<Exit> {
+    fn halted(&mut self, single: bool, before: u64) -> Option<CpuExit> {
         self.system.interrupt_shadow = 0;
-        self.refresh_attention();
+        self.update_needs_checks();
         // A trap that is due keeps the CPU from halting.
         if single && self.take_debug_traps(before & flags::TF != 0) {
             return self.deliver_debug();
         }
-        self.system.activity = Activity::Halted;
-        self.thin_tlb();
-        Some(Exit::Halt)
+        self.system.activity = ActivityState::Halted;
+        self.flush_tlb_if_crowded();
+        Some(CpuExit::Halt)
     }
 
     /// An instruction faulted, or could not be fetched.
-    fn faulted(&mut self) -> Option<Exit> {
+    fn faulted(&mut self) -> Option<CpuExit> {
         self.system.interrupt_shadow = 0;
         self.watch_hits = 0;
-        self.refresh_attention();
+        self.update_needs_checks();
         // A delivery can't be given up, and may store to a program's stack.
-        let contested = std::mem::take(&mut self.contested);
+        let shared_pages = std::mem::take(&mut self.shared_pages);
         if let Err(exit) = self.deliver_fault() {
             return Some(exit);
         }
-        self.tlb.protect_among(&contested);
-        self.contested = contested;
+        self.tlb.protect_among(&shared_pages);
+        self.shared_pages = shared_pages;
         // A handler that cannot execute its first instruction would otherwise be entered again and again
         // without end.
         self.budget -= 1;
@@ -193,24 +193,24 @@ impl Cpu {
     }
 
     /// Looks at what may change before the next instruction.
-    fn attend(&mut self) -> Option<Exit> {
+    fn check_pending_events(&mut self) -> Option<CpuExit> {
         if self.trap_due && self.take_debug_traps(false) {
             return self.deliver_debug();
         }
         if self.window_wanted && self.interruptible() {
             self.window_wanted = false;
-            self.refresh_attention();
-            return Some(Exit::InterruptWindow);
+            self.update_needs_checks();
+            return Some(CpuExit::InterruptWindow);
         }
         None
     }
 
     /// Delivers the #DB that DR6 describes.
-    fn deliver_debug(&mut self) -> Option<Exit> {
-        if let Some(data) = self.takes_watched() {
-            return Some(Exit::Watched(Some(data)));
+    fn deliver_debug(&mut self) -> Option<CpuExit> {
+        if let Some(data) = self.take_watchpoint_hit() {
+            return Some(CpuExit::Watched(Some(data)));
         }
-        self.fault = Fault::Exception {
+        self.fault = PendingFault::Exception {
             vector: vector::DB,
             error: None,
         };
@@ -218,20 +218,20 @@ impl Cpu {
     }
 
     /// Whether instructions have to be executed one at a time.
-    fn steps(&self) -> bool {
+    fn must_single_step(&self) -> bool {
         self.system.interrupt_shadow != 0
             || self.rflags & (flags::TF | flags::RF) != 0
             || self.system.dr[7] & 0xff != 0
-            || self.watched.is_some()
+            || self.host_breakpoints.is_some()
     }
 
     /// A single instruction was executed, or an iteration of one that is repeated; `before` is the interrupt
     /// shadow and RFLAGS before it. A shadow lasts for one instruction.
-    fn stepped(&mut self, before: (u8, u64)) -> Option<Exit> {
+    fn finish_single_step(&mut self, before: (u8, u64)) -> Option<CpuExit> {
         if before.0 != 0 {
             self.system.interrupt_shadow = 0;
         }
-        self.refresh_attention();
+        self.update_needs_checks();
         if self.system.interrupt_shadow & 2 != 0 {
             // MOV SS and POP SS hold debug traps off until behind the next instruction.
             return None;
@@ -244,13 +244,13 @@ impl Cpu {
 
     /// Finds what to execute at `rip`. For a `single` step it is a decoded block, since compiled code may
     /// come back without having executed anything.
-    fn find(&mut self, single: bool) -> Res<Found> {
+    fn find(&mut self, single: bool) -> ExecResult<NextBlock> {
         let link = self.link.take();
         let linear = self.code_linear(self.rip);
         let page = linear & !(PAGE_SIZE - 1);
         let stays = page == self.code_page;
         if stays {
-            self.find_place();
+            self.update_store_delta();
         } else {
             self.enter_page(linear)?;
         }
@@ -258,19 +258,24 @@ impl Cpu {
         // A link is worth a block that the machine has anyway.
         if self.mode_key == jit::MODE
             && !single
-            && (link.is_none() || self.code().blocks.fast(key).is_none())
+            && (link.is_none() || self.code().blocks.find_fast(key).is_none())
             && let Some(target) = self.compiled_at(linear, key)
             && self.budget >= i64::from(target.len)
         {
-            return Ok(Found::Compiled(target));
+            return Ok(NextBlock::Compiled(target));
         }
         self.find_block(linear, key, link.filter(|_| stays))
-            .map(Found::Decoded)
+            .map(NextBlock::Decoded)
     }
 
     /// Finds or decodes the block with `key` at `linear`, where `link` of the last block leads.
-    fn find_block(&mut self, linear: u64, key: u64, link: Option<usize>) -> Res<*const Block> {
-        if let Some(block) = self.code().blocks.fast(key) {
+    fn find_block(
+        &mut self,
+        linear: u64,
+        key: u64,
+        link: Option<usize>,
+    ) -> ExecResult<*const BasicBlock> {
+        if let Some(block) = self.code().blocks.find_fast(key) {
             self.link_to(link, block);
             return Ok(block);
         }
@@ -305,7 +310,7 @@ impl Cpu {
         Ok(block)
     }
 
-    fn link_to(&mut self, link: Option<usize>, block: *const Block) {
+    fn link_to(&mut self, link: Option<usize>, block: *const BasicBlock) {
         if let Some(link) = link
             && !self.block.is_null()
         {
@@ -316,38 +321,38 @@ impl Cpu {
     }
 
     /// Looks up the page that instructions are fetched from.
-    fn enter_page(&mut self, linear: u64) -> Res<()> {
+    fn enter_page(&mut self, linear: u64) -> ExecResult<()> {
         let offset = self.translate_code(linear)?;
         self.code_page = linear & !(PAGE_SIZE - 1);
         self.code_add = offset.wrapping_sub(linear);
-        self.find_place();
+        self.update_store_delta();
         Ok(())
     }
 
     /// The offset in RAM of the instruction byte at `linear`.
-    fn translate_code(&mut self, linear: u64) -> Res<u64> {
+    fn translate_code(&mut self, linear: u64) -> ExecResult<u64> {
         let user = self.cpl == 3;
-        match self.translate(linear, Kind::Execute, user)? {
-            Place::Ram(offset) => Ok(offset),
-            Place::Device(gpa) => Err(self.raise_unimplemented(format!(
+        match self.translate(linear, AccessKind::Execute, user)? {
+            PhysicalTarget::Ram(offset) => Ok(offset),
+            PhysicalTarget::Device(gpa) => Err(self.raise_unimplemented(format!(
                 "code at physical address {gpa:#x}, which is not RAM"
             ))),
         }
     }
 
     /// The offset of the page behind the one that `linear` is in.
-    fn second_page(&mut self, linear: u64) -> Res<u64> {
+    fn second_page(&mut self, linear: u64) -> ExecResult<u64> {
         let next = self.wrap_linear((linear & !(PAGE_SIZE - 1)).wrapping_add(PAGE_SIZE));
         self.translate_code(next)
     }
 
     /// Decodes a block, with the following page's bytes if the first instruction needs them.
-    fn decode(&mut self, linear: u64, key: u64) -> Res<*const Block> {
-        if self.code().blocks.full() {
+    fn decode(&mut self, linear: u64, key: u64) -> ExecResult<*const BasicBlock> {
+        if self.code().blocks.is_full() {
             self.block = std::ptr::null();
             let (code, memory) = self.code_and_memory();
             code.clear(memory);
-            self.find_place();
+            self.update_store_delta();
         }
         let offset = key >> 4;
         let in_page = PAGE_SIZE - offset % PAGE_SIZE;
@@ -393,7 +398,7 @@ impl Cpu {
     }
 
     /// The block with `key`, which does not span two pages. Nothing is dropped for it.
-    pub(crate) fn block_in_page(&mut self, key: u64) -> *const Block {
+    pub(crate) fn block_in_page(&mut self, key: u64) -> *const BasicBlock {
         if let Some(block) = self.code().blocks.find(key) {
             return block;
         }
@@ -404,26 +409,26 @@ impl Cpu {
     }
 
     /// Puts a block into the cache.
-    fn insert(&mut self, block: DecodedBlock) -> *const Block {
-        let is_program = self.cpl == 3;
+    fn insert(&mut self, block: DecodedBlock) -> *const BasicBlock {
+        let is_user = self.cpl == 3;
         let (code, memory) = self.code_and_memory();
-        let block = code.insert(block, memory, is_program);
-        self.find_place();
-        self.follow_protections();
+        let block = code.insert(block, memory, is_user);
+        self.update_store_delta();
+        self.sync_protections();
         block
     }
 
     /// Executes a block, or as much of it as the chunk's budget covers.
-    fn enter_block(&mut self, block: *const Block) -> Flow {
+    fn enter_block(&mut self, block: *const BasicBlock) -> BlockFlow {
         // SAFETY: the cache's blocks live until it is cleared, which only `decode` does.
         let len = unsafe { (*block).len };
         self.regs[slot::RIP] = self.rip;
         self.block = block;
         if self.budget >= i64::from(len) {
-            crate::exec::control::warm(self, block);
+            crate::exec::control::count_execution(self, block);
             self.budget -= i64::from(len);
             // SAFETY: as above.
-            return dispatch(self, unsafe { Block::start(block) });
+            return dispatch(self, unsafe { BasicBlock::start(block) });
         }
         // SAFETY: as above.
         let cut = {
@@ -432,9 +437,9 @@ impl Cpu {
             let all = self
                 .code()
                 .jit
-                .original(block, unsafe { Block::ops(block) });
+                .original_ops(block, unsafe { BasicBlock::ops(block) });
             // SAFETY: as above.
-            unsafe { code::cut(block, &all, count, ram, mode) }
+            unsafe { code::truncate(block, &all, count, ram, mode) }
         };
         self.budget -= i64::from(len);
         let flow = dispatch(self, cut.start());
@@ -445,13 +450,17 @@ impl Cpu {
     }
 
     /// The error for something that is not implemented, with the instruction's bytes.
-    pub(crate) fn unimplemented(&mut self, what: String) -> Exit {
+    pub(crate) fn unimplemented(&mut self, what: String) -> CpuExit {
         let mut bytes = Vec::new();
         let start = self.code_linear(self.rip);
         let user = self.cpl == 3;
         for n in 0..15 {
-            match self.translate(self.wrap_linear(start.wrapping_add(n)), Kind::Execute, user) {
-                Ok(Place::Ram(offset)) => {
+            match self.translate(
+                self.wrap_linear(start.wrapping_add(n)),
+                AccessKind::Execute,
+                user,
+            ) {
+                Ok(PhysicalTarget::Ram(offset)) => {
                     // SAFETY: `translate` returns offsets inside the mapping.
                     bytes.push(unsafe { *self.ram.add(offset as usize) });
                 }
@@ -469,11 +478,11 @@ impl Cpu {
             bytes.truncate(instruction.len());
         }
         let what = if what.is_empty() {
-            code::text(&instruction)
+            code::disassemble(&instruction)
         } else {
-            format!("{} ({what})", code::text(&instruction))
+            format!("{} ({what})", code::disassemble(&instruction))
         };
-        Exit::Unimplemented(Box::new(Unimplemented {
+        CpuExit::Unimplemented(Box::new(Unimplemented {
             vcpu: self.id,
             what,
             bytes,
@@ -487,14 +496,14 @@ impl Cpu {
 impl Cpu {
     pub(crate) fn with_attached<T>(
         &mut self,
-        memory: &mut Memory,
+        memory: &mut CpuMemory,
         bus: &mut dyn Bus,
         work: impl FnOnce(&mut Self) -> T,
     ) -> T {
         self.attach(memory, bus);
         self.rest = 0;
         let result = work(self);
-        self.leave = false;
+        self.exit_block = false;
         self.detach();
         result
     }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// A segment register with its hidden part (Intel SDM vol. 3, 3.4.3).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Segment {
+pub struct SegmentRegister {
     /// The visible selector.
     pub selector: u16,
     /// Access rights in the layout of a descriptor's bytes 5 and 6: type in bits 0-3, S 4, DPL 5-6,
@@ -17,9 +17,9 @@ pub struct Segment {
     pub base: u64,
 }
 
-impl Segment {
+impl SegmentRegister {
     /// What loading a selector makes of its descriptor (Intel SDM vol. 3, 3.4.5).
-    pub(crate) fn described(selector: u16, descriptor: u64) -> Self {
+    pub(crate) fn from_descriptor(selector: u16, descriptor: u64) -> Self {
         let limit = (descriptor & 0xffff | descriptor >> 32 & 0xf_0000) as u32;
         let granular = descriptor >> 55 & 1 != 0;
         Self {
@@ -43,7 +43,7 @@ pub struct TableRegister {
 /// What a CPU is doing (the SDM calls it the activity state).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[repr(u8)]
-pub enum Activity {
+pub enum ActivityState {
     /// It executes instructions.
     #[default]
     Running,
@@ -150,11 +150,11 @@ pub struct CpuState {
     /// RFLAGS, all of it materialised.
     pub rflags: u64,
     /// ES, CS, SS, DS, FS, GS: the encoding's order.
-    pub segments: [Segment; 6],
+    pub segments: [SegmentRegister; 6],
     /// The local descriptor table.
-    pub ldtr: Segment,
+    pub ldtr: SegmentRegister,
     /// The task register.
-    pub tr: Segment,
+    pub tr: SegmentRegister,
     /// The global descriptor table.
     pub gdtr: TableRegister,
     /// The interrupt descriptor table.
@@ -182,7 +182,7 @@ pub struct CpuState {
     /// Model-specific registers.
     pub msrs: Msrs,
     /// Running, halted, waiting or shut down.
-    pub activity: Activity,
+    pub activity: ActivityState,
     /// Interrupts are held off for one instruction: after STI (bit 0) or MOV SS / POP SS (bit 1).
     pub interrupt_shadow: u8,
     /// NMIs are blocked until the next IRET.
@@ -256,7 +256,7 @@ fn feed(state: &CpuState, sink: &mut dyn FnMut(&[u8])) {
     .into_iter()
     .for_each(&mut put);
     for segment in segments.iter().chain([ldtr, tr]) {
-        let Segment {
+        let SegmentRegister {
             selector,
             access,
             limit,

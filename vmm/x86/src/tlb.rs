@@ -4,14 +4,14 @@
 //! holds decides when page tables are read again, which the guest can observe through accessed and
 //! dirty bits.
 
-mod positions;
-mod saved;
-mod shortcuts;
+mod fast;
+mod index_set;
+mod snapshot;
 
 use crate::memory::PAGE_SIZE;
-use positions::Positions;
-pub(crate) use saved::SavedTlb;
-pub(crate) use shortcuts::{CODE_PAGES, Heat, Shortcut, Shortcuts};
+pub(crate) use fast::{BlockCounters, CODE_PAGES, FastTlb, FastTlbEntry};
+use index_set::IndexSet;
+pub(crate) use snapshot::TlbSnapshot;
 
 /// Entries per kind of access and privilege. Linux uses hundreds of pages all the time, which would keep
 /// displacing each other in fewer.
@@ -32,12 +32,12 @@ const SLOW: u64 = 1;
 /// One translation: `linear + add` is the offset of the byte in the host mapping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(C)]
-pub(crate) struct Entry {
+pub(crate) struct TlbEntry {
     pub tag: u64,
     pub add: u64,
 }
 
-const NONE: Entry = Entry { tag: EMPTY, add: 0 };
+const NONE: TlbEntry = TlbEntry { tag: EMPTY, add: 0 };
 
 /// Set in a page's size if its translation is the same in all address spaces, so that loading CR3 need
 /// not forget it (Intel SDM vol. 3, 4.10.2.4).
@@ -45,13 +45,13 @@ pub(crate) const GLOBAL: u8 = 0x80;
 
 /// What an access wants to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum AccessKind {
     Read = 0,
     Write = 1,
     Execute = 2,
 }
 
-impl Kind {
+impl AccessKind {
     /// That of the entry at a position among all.
     fn at(position: usize) -> Self {
         [Self::Read, Self::Write, Self::Execute][position / ENTRIES / 2]
@@ -61,16 +61,16 @@ impl Kind {
 /// The translations of one CPU.
 pub(crate) struct Tlb {
     /// By [`position`].
-    entries: Box<[Entry; ALL]>,
+    entries: Box<[TlbEntry; ALL]>,
     /// The binary logarithm of the size of the page that an entry is a part of: INVLPG forgets all
     /// of a large page. [`GLOBAL`] may be set beside it.
     spans: [u8; ALL],
     /// The entries in use. Like all below it only saves a search, and is kept up by [`Self::set`].
-    used: Positions,
+    used: IndexSet,
     /// Those that are not global.
-    local: Positions,
+    local: IndexSet,
     /// Those for stores that are not [`SLOW`].
-    open: Positions,
+    fast_stores: IndexSet,
     /// How many are in use, by privilege.
     counts: [usize; 2],
     /// The sum of their hashes.
@@ -78,7 +78,7 @@ pub(crate) struct Tlb {
     /// A bit for each [`region`] in which there may be large pages.
     large: u64,
     /// By privilege, once compiled code has run with it.
-    shortcuts: [Option<Box<Shortcuts>>; 2],
+    fast_tlb: [Option<Box<FastTlb>>; 2],
 }
 
 impl Tlb {
@@ -86,26 +86,26 @@ impl Tlb {
         Box::new(Self {
             entries: vec![NONE; ALL].try_into().expect("they are so many"),
             spans: [0; ALL],
-            used: Positions::NONE,
-            local: Positions::NONE,
-            open: Positions::NONE,
+            used: IndexSet::NONE,
+            local: IndexSet::NONE,
+            fast_stores: IndexSet::NONE,
             counts: [0; 2],
             digest: 0,
             large: 0,
-            shortcuts: [None, None],
+            fast_tlb: [None, None],
         })
     }
 
     /// Replaces an entry.
     #[inline]
-    fn set(&mut self, position: usize, entry: Entry, span: u8) {
-        if let Some(old) = self.held(position) {
+    fn set(&mut self, position: usize, entry: TlbEntry, span: u8) {
+        if let Some(old) = self.entry_snapshot(position) {
             self.digest = self.digest.wrapping_sub(old.digest());
             self.counts[privilege(position)] -= 1;
-            self.forget_shortcut(position);
+            self.clear_fast_entry(position);
         }
         (self.entries[position], self.spans[position]) = (entry, span);
-        if let Some(new) = self.held(position) {
+        if let Some(new) = self.entry_snapshot(position) {
             self.digest = self.digest.wrapping_add(new.digest());
             self.counts[privilege(position)] += 1;
             self.large |= large(entry.tag, span);
@@ -113,19 +113,19 @@ impl Tlb {
         self.used.set(position, entry.tag != EMPTY);
         self.local
             .set(position, entry.tag != EMPTY && span & GLOBAL == 0);
-        if Kind::at(position) == Kind::Write {
-            self.open.set(position, entry.tag & SLOW == 0);
+        if AccessKind::at(position) == AccessKind::Write {
+            self.fast_stores.set(position, entry.tag & SLOW == 0);
         }
     }
 
-    fn forget_shortcut(&mut self, position: usize) {
-        if let Some(shortcuts) = &mut self.shortcuts[privilege(position)] {
-            shortcuts.forget(Kind::at(position), position % ENTRIES);
+    fn clear_fast_entry(&mut self, position: usize) {
+        if let Some(fast_tlb) = &mut self.fast_tlb[privilege(position)] {
+            fast_tlb.clear(AccessKind::at(position), position % ENTRIES);
         }
     }
 
     /// Does something with the position of each of some entries, which may be to change it.
-    fn each(&mut self, of: impl Fn(&Self) -> &Positions, mut work: impl FnMut(&mut Self, usize)) {
+    fn each(&mut self, of: impl Fn(&Self) -> &IndexSet, mut work: impl FnMut(&mut Self, usize)) {
         let mut next = 0;
         while let Some(position) = of(self).first_from(next) {
             work(self, position);
@@ -166,42 +166,42 @@ impl Tlb {
         }
     }
 
-    pub(crate) fn table(&self, kind: Kind, user: bool) -> *const Entry {
+    pub(crate) fn table(&self, kind: AccessKind, user: bool) -> *const TlbEntry {
         self.entries[position(kind, user, 0)..].as_ptr()
     }
 
     /// What to add to `linear` to get its offset in the host mapping, if that is known.
     #[inline]
-    pub(crate) fn find(&self, kind: Kind, user: bool, linear: u64) -> Option<u64> {
+    pub(crate) fn find(&self, kind: AccessKind, user: bool, linear: u64) -> Option<u64> {
         let entry = &self.entries[position(kind, user, linear)];
         (entry.tag & !SLOW == linear & !(PAGE_SIZE - 1)).then_some(entry.add)
     }
 
     /// Whether nothing is where the translation of `linear` would be.
-    pub(crate) fn is_vacant(&self, kind: Kind, user: bool, linear: u64) -> bool {
+    pub(crate) fn is_vacant(&self, kind: AccessKind, user: bool, linear: u64) -> bool {
         self.entries[position(kind, user, linear)].tag == EMPTY
     }
 
     /// The offset of the page whose translation would have to go for that of `linear`.
     #[inline]
-    pub(crate) fn displaced_by(&self, kind: Kind, user: bool, linear: u64) -> Option<u64> {
-        let Entry { tag, add } = self.entries[position(kind, user, linear)];
+    pub(crate) fn displaced_by(&self, kind: AccessKind, user: bool, linear: u64) -> Option<u64> {
+        let TlbEntry { tag, add } = self.entries[position(kind, user, linear)];
         (tag != EMPTY && tag & !SLOW != linear & !(PAGE_SIZE - 1))
             .then(|| (tag & !SLOW).wrapping_add(add))
     }
 
     /// What the block with a number has counted at a privilege.
-    pub(crate) fn heat(&mut self, user: bool, number: u32) -> &mut Heat {
-        self.shortcuts[usize::from(user)]
-            .get_or_insert_with(Shortcuts::new)
-            .heat(number)
+    pub(crate) fn block_counters(&mut self, user: bool, number: u32) -> &mut BlockCounters {
+        self.fast_tlb[usize::from(user)]
+            .get_or_insert_with(FastTlb::new)
+            .block_counters(number)
     }
 
     /// Remembers a translation in a page of `1 << span` bytes, or a global one with [`GLOBAL`]. `fast` is
     /// whether stores may use it without further ado.
     pub(crate) fn insert(
         &mut self,
-        kind: Kind,
+        kind: AccessKind,
         user: bool,
         linear: u64,
         offset: u64,
@@ -214,7 +214,7 @@ impl Tlb {
             "a translation keeps the position in the page"
         );
         debug_assert!(
-            fast || kind == Kind::Write,
+            fast || kind == AccessKind::Write,
             "only stores have to be looked at"
         );
         debug_assert!(
@@ -224,17 +224,17 @@ impl Tlb {
         let page = linear & !(PAGE_SIZE - 1);
         let add = (offset & !(PAGE_SIZE - 1)).wrapping_sub(page);
         let tag = if fast { page } else { page | SLOW };
-        self.set(position(kind, user, linear), Entry { tag, add }, span);
+        self.set(position(kind, user, linear), TlbEntry { tag, add }, span);
     }
 
     /// Lets stores use the translation of the page at `linear` without further ado, if there is
     /// one.
     pub(crate) fn unprotect(&mut self, user: bool, linear: u64) {
         let page = linear & !(PAGE_SIZE - 1);
-        let position = position(Kind::Write, user, linear);
+        let position = position(AccessKind::Write, user, linear);
         if self.entries[position].tag == page | SLOW {
             self.entries[position].tag = page;
-            self.open.set(position, true);
+            self.fast_stores.set(position, true);
         }
     }
 
@@ -260,17 +260,17 @@ impl Tlb {
     }
 
     /// The offsets of the pages that it has for reads and writes at privilege level 3.
-    pub(crate) fn data_of_programs(&self) -> impl Iterator<Item = u64> {
+    pub(crate) fn user_data_pages(&self) -> impl Iterator<Item = u64> {
         let table = |kind| {
             let first = position(kind, true, 0);
             self.used
                 .all_from(first)
                 .take_while(move |position| *position < first + ENTRIES)
         };
-        let entries = table(Kind::Read)
-            .chain(table(Kind::Write))
+        let entries = table(AccessKind::Read)
+            .chain(table(AccessKind::Write))
             .map(|position| self.entries[position]);
-        entries.map(|Entry { tag, add }| (tag & !SLOW).wrapping_add(add))
+        entries.map(|TlbEntry { tag, add }| (tag & !SLOW).wrapping_add(add))
     }
 
     /// Makes stores to the page at a linear address take the slow path.
@@ -283,69 +283,76 @@ impl Tlb {
         self.protect_where(|_| true);
     }
 
-    fn protect_where(&mut self, chosen: impl Fn(Entry) -> bool) {
+    fn protect_where(&mut self, chosen: impl Fn(TlbEntry) -> bool) {
         let protect = |tlb: &mut Self, position: usize| {
             if chosen(tlb.entries[position]) {
                 tlb.entries[position].tag |= SLOW;
-                tlb.open.set(position, false);
-                tlb.forget_shortcut(position);
+                tlb.fast_stores.set(position, false);
+                tlb.clear_fast_entry(position);
             }
         };
-        self.each(|tlb| &tlb.open, protect);
+        self.each(|tlb| &tlb.fast_stores, protect);
     }
 
     /// The shortcuts of a privilege, for code that is executed at `linear`, in a page of the store, and was
     /// translated by `add`.
     #[inline]
-    pub(crate) fn shortcuts(
+    pub(crate) fn fast_tlb(
         &mut self,
         user: bool,
         page: u32,
         (linear, add): (u64, u64),
-    ) -> &Shortcuts {
-        let shortcuts = self.shortcuts[usize::from(user)].get_or_insert_with(Shortcuts::new);
-        if !shortcuts.has_code(page, linear)
-            && self.entries[position(Kind::Execute, user, linear)] == (Entry { tag: linear, add })
+    ) -> &FastTlb {
+        let fast_tlb = self.fast_tlb[usize::from(user)].get_or_insert_with(FastTlb::new);
+        if !fast_tlb.has_code(page, linear)
+            && self.entries[position(AccessKind::Execute, user, linear)]
+                == (TlbEntry { tag: linear, add })
         {
-            shortcuts.add_code(page, linear);
+            fast_tlb.add_code(page, linear);
         }
-        shortcuts
+        fast_tlb
     }
 
     /// Makes a shortcut to the data at `linear` if its entry can be used without further ado. `ram` is where
     /// the host has offset 0.
-    pub(crate) fn shorten(&mut self, kind: Kind, user: bool, linear: u64, ram: *mut u8) {
+    pub(crate) fn fill_fast_entry(
+        &mut self,
+        kind: AccessKind,
+        user: bool,
+        linear: u64,
+        ram: *mut u8,
+    ) {
         let linear = linear & !(PAGE_SIZE - 1);
         let entry = self.entries[position(kind, user, linear)];
-        if let Some(shortcuts) = &mut self.shortcuts[usize::from(user)]
+        if let Some(fast_tlb) = &mut self.fast_tlb[usize::from(user)]
             && entry.tag == linear
         {
             let host = ram as usize + linear.wrapping_add(entry.add) as usize;
-            shortcuts.add_data(kind, Shortcut { linear, host });
+            fast_tlb.add_data(kind, FastTlbEntry { linear, host });
         }
     }
 
     /// The host address of `size` bytes of data, at most a page, if a shortcut leads to all of them.
     #[inline]
-    pub(crate) fn by_shortcut(
+    pub(crate) fn lookup_fast(
         &self,
-        kind: Kind,
+        kind: AccessKind,
         user: bool,
         linear: u64,
         size: u64,
     ) -> Option<*mut u8> {
-        let shortcut = self.shortcuts[usize::from(user)]
+        let fast_entry = self.fast_tlb[usize::from(user)]
             .as_ref()?
             .data(kind, linear);
-        let distance = linear.wrapping_sub(shortcut.linear);
-        (distance <= PAGE_SIZE - size).then(|| (shortcut.host + distance as usize) as *mut u8)
+        let distance = linear.wrapping_sub(fast_entry.linear);
+        (distance <= PAGE_SIZE - size).then(|| (fast_entry.host + distance as usize) as *mut u8)
     }
 
     /// Forgets all shortcuts to data.
-    pub(crate) fn forget_shortcuts(&mut self) {
+    pub(crate) fn clear_fast_data(&mut self) {
         let forget = |tlb: &mut Self, position| {
-            if Kind::at(position) != Kind::Execute {
-                tlb.forget_shortcut(position);
+            if AccessKind::at(position) != AccessKind::Execute {
+                tlb.clear_fast_entry(position);
             }
         };
         self.each(|tlb| &tlb.used, forget);
@@ -353,33 +360,33 @@ impl Tlb {
 
     /// Forgets the shortcuts to pages of the store that are not what the page of RAM with an index is `bound`
     /// to any more, and tells how many.
-    pub(crate) fn forget_unbound(&mut self, bound: impl Fn(u64) -> u32) -> u64 {
-        let mut forgotten = 0;
-        for position in self.used.all_from(position(Kind::Execute, false, 0)) {
-            let Entry { tag, add } = self.entries[position];
-            if let Some(shortcuts) = &mut self.shortcuts[privilege(position)]
-                && let page @ 1.. = shortcuts.holder(position % ENTRIES)
+    pub(crate) fn clear_unbound_code(&mut self, bound: impl Fn(u64) -> u32) -> u64 {
+        let mut cleared = 0;
+        for position in self.used.all_from(position(AccessKind::Execute, false, 0)) {
+            let TlbEntry { tag, add } = self.entries[position];
+            if let Some(fast_tlb) = &mut self.fast_tlb[privilege(position)]
+                && let page @ 1.. = fast_tlb.store_page(position % ENTRIES)
                 && page != bound(tag.wrapping_add(add) / PAGE_SIZE)
             {
-                shortcuts.forget(Kind::Execute, position % ENTRIES);
-                forgotten += 1;
+                fast_tlb.clear(AccessKind::Execute, position % ENTRIES);
+                cleared += 1;
             }
         }
-        forgotten
+        cleared
     }
 
     /// Whether what it holds may be used as it is: all translations lead to pages that `is_ram`, and stores
     /// that are not looked at to pages that are `free` for that. It takes a while, and is there for
     /// assertions.
-    pub(crate) fn agrees_with(
+    pub(crate) fn is_consistent(
         &self,
         is_ram: impl Fn(u64) -> bool,
         free: impl Fn(u64) -> bool,
     ) -> bool {
         self.used.all_from(0).all(|position| {
-            let Entry { tag, add } = self.entries[position];
+            let TlbEntry { tag, add } = self.entries[position];
             let offset = (tag & !SLOW).wrapping_add(add);
-            let unwatched = Kind::at(position) == Kind::Write && tag & SLOW == 0;
+            let unwatched = AccessKind::at(position) == AccessKind::Write && tag & SLOW == 0;
             is_ram(offset) && (!unwatched || free(offset))
         })
     }
@@ -397,7 +404,7 @@ fn large(linear: u64, span: u8) -> u64 {
 
 /// Where among all entries the one for an access is.
 #[inline]
-fn position(kind: Kind, user: bool, linear: u64) -> usize {
+fn position(kind: AccessKind, user: bool, linear: u64) -> usize {
     (kind as usize * 2 + usize::from(user)) * ENTRIES + index(linear)
 }
 
@@ -412,4 +419,4 @@ pub(crate) fn index(linear: u64) -> usize {
 }
 
 /// A table in which nothing is ever found, for when every access has to be looked at.
-pub(crate) static ALWAYS_MISS: [Entry; ENTRIES] = [NONE; ENTRIES];
+pub(crate) static ALWAYS_MISS: [TlbEntry; ENTRIES] = [NONE; ENTRIES];

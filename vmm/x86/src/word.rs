@@ -1,7 +1,7 @@
 //! The four operand widths, so that one handler body serves all of them.
 
 /// An unsigned integer of operand width.
-pub(crate) trait Word:
+pub(crate) trait OperandInt:
     Copy
     + Eq
     + Ord
@@ -24,7 +24,7 @@ pub(crate) trait Word:
 
 macro_rules! word {
     ($t:ty, $s:ty) => {
-        impl Word for $t {
+        impl OperandInt for $t {
             const SIZE: u64 = size_of::<$t>() as u64;
             const TOP: u32 = <$t>::BITS - 1;
             #[inline(always)]

@@ -49,8 +49,8 @@ fn exported(lib: &str) -> BTreeMap<String, String> {
         .collect()
 }
 
-fn files(folder: &Path, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(folder).unwrap() {
+fn files(directory: &Path, found: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         match path.is_dir() {
             true if path.ends_with("tests") => {}
@@ -84,7 +84,7 @@ fn imports(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn no_part_imports_one_behind_it() {
+fn no_module_imports_a_higher_layer() {
     let lib = fs::read_to_string(source().join("lib.rs")).unwrap();
     let (order, exported) = (documented(&lib), exported(&lib));
     assert!(order["run"] == 10 && order["word"] == 1, "{order:?}");
@@ -105,8 +105,8 @@ fn no_part_imports_one_behind_it() {
         };
         for name in imports(&fs::read_to_string(&path).unwrap()) {
             let other = exported.get(&name).unwrap_or(&name).as_str();
-            let behind = order.get(other).is_some_and(|other| other > own);
-            if behind && !KNOWN.contains(&(part, other)) {
+            let is_higher = order.get(other).is_some_and(|other| other > own);
+            if is_higher && !KNOWN.contains(&(part, other)) {
                 wrong.push(format!("{} imports {other}", inside.display()));
             }
         }

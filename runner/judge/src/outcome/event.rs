@@ -16,7 +16,8 @@ const MAX_SUMMARY_CHARS: usize = 240;
 
 /// One event.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Event {
+#[schemars(rename = "Event")]
+pub struct RunEvent {
     /// Its place in the stream; events of the same moment are ordered by it.
     pub seq: u64,
     /// Virtual time in nanoseconds.
@@ -26,12 +27,12 @@ pub struct Event {
     pub node: Option<String>,
     /// What happened.
     #[serde(flatten)]
-    pub kind: EventKind,
+    pub kind: RunEventKind,
 }
 
-impl Event {
+impl RunEvent {
     /// An event of a node, or of the world if `node` is `None`.
-    pub fn new(seq: u64, vtime_ns: u64, node: Option<&str>, kind: EventKind) -> Self {
+    pub fn new(seq: u64, vtime_ns: u64, node: Option<&str>, kind: RunEventKind) -> Self {
         Self {
             seq,
             vtime_ns,
@@ -44,7 +45,8 @@ impl Event {
 /// What happened.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
-pub enum EventKind {
+#[schemars(rename = "EventKind")]
+pub enum RunEventKind {
     /// A line on a console.
     Console {
         /// The line, without its end; invalid UTF-8 is replaced.
@@ -53,7 +55,7 @@ pub enum EventKind {
     /// A node changed its state.
     Node {
         /// The new state.
-        state: NodeState,
+        state: NodeLifecycle,
         /// More about it, as in an exit code.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         detail: Option<String>,
@@ -103,22 +105,22 @@ pub enum EventKind {
     },
 }
 
-impl Event {
+impl RunEvent {
     /// What happened in one safe line of bounded length, as terminals and JUnit show it.
     pub fn summary(&self) -> String {
         let long = match &self.kind {
-            EventKind::Console { line } => return text::line(line, MAX_SUMMARY_CHARS),
-            EventKind::Node {
+            RunEventKind::Console { line } => return text::line(line, MAX_SUMMARY_CHARS),
+            RunEventKind::Node {
                 state,
                 detail: None,
-            } => format!("node {}", state.word()),
-            EventKind::Node {
+            } => format!("node {}", state.as_str()),
+            RunEventKind::Node {
                 state,
                 detail: Some(detail),
             } => {
-                format!("node {}: {detail}", state.word())
+                format!("node {}: {detail}", state.as_str())
             }
-            EventKind::Assertion {
+            RunEventKind::Assertion {
                 antithesis_assert: record,
             } => {
                 let held = match (record.hit, record.condition) {
@@ -128,23 +130,25 @@ impl Event {
                 };
                 format!("{} {held}: {}", record.display_type, record.message)
             }
-            EventKind::Setup { .. } => "set-up complete".to_owned(),
-            EventKind::Guest { name, details } => format!("{name} {details}"),
-            EventKind::Published { key, value } => format!("{key} = {value}"),
-            EventKind::Fault(record) => record.fault.summary(),
-            EventKind::Phase { phase } => format!("phase {phase}"),
-            EventKind::Checkpoint { state_hash } => format!("checkpoint {state_hash}"),
-            EventKind::Verdict { property, verdict } => format!("{property}: {}", verdict.word()),
+            RunEventKind::Setup { .. } => "set-up complete".to_owned(),
+            RunEventKind::Guest { name, details } => format!("{name} {details}"),
+            RunEventKind::Published { key, value } => format!("{key} = {value}"),
+            RunEventKind::Fault(record) => record.fault.summary(),
+            RunEventKind::Phase { phase } => format!("phase {phase}"),
+            RunEventKind::Checkpoint { state_hash } => format!("checkpoint {state_hash}"),
+            RunEventKind::Verdict { property, verdict } => {
+                format!("{property}: {}", verdict.as_str())
+            }
         };
         text::line(&long, MAX_SUMMARY_CHARS)
     }
 
     /// Whether it tells something by itself. Values that are published and assertions that hold are so many
     /// that nothing else would be left of a list.
-    pub const fn is_telling(&self) -> bool {
+    pub const fn is_notable(&self) -> bool {
         match &self.kind {
-            EventKind::Published { .. } | EventKind::Checkpoint { .. } => false,
-            EventKind::Assertion {
+            RunEventKind::Published { .. } | RunEventKind::Checkpoint { .. } => false,
+            RunEventKind::Assertion {
                 antithesis_assert: record,
             } => record.hit && !record.condition,
             _ => true,
@@ -154,11 +158,11 @@ impl Event {
     /// Whether it is about a fault or its consequence, and not the system's own doing.
     pub const fn is_disturbance(&self) -> bool {
         match &self.kind {
-            EventKind::Fault(_) => true,
-            EventKind::Node { state, .. } => {
+            RunEventKind::Fault(_) => true,
+            RunEventKind::Node { state, .. } => {
                 matches!(
                     state,
-                    NodeState::Crashed | NodeState::Paused | NodeState::Panicked
+                    NodeLifecycle::Crashed | NodeLifecycle::Paused | NodeLifecycle::Panicked
                 )
             }
             _ => false,
@@ -169,7 +173,8 @@ impl Event {
 /// The state of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum NodeState {
+#[schemars(rename = "NodeState")]
+pub enum NodeLifecycle {
     /// It was powered on.
     Booting,
     /// Its guest said that it is ready.
@@ -188,9 +193,9 @@ pub enum NodeState {
     Exited,
 }
 
-impl NodeState {
+impl NodeLifecycle {
     /// The word for it, as in JSON.
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::Booting => "booting",
             Self::Ready => "ready",
@@ -269,20 +274,20 @@ pub struct FaultRecord {
     /// Who says so.
     pub source: FaultSource,
     /// When it happened.
-    pub moment: FaultMoment,
+    pub moment: FaultTimestamp,
     /// What happened.
-    pub fault: Fault,
+    pub fault: InjectedFault,
 }
 
 impl FaultRecord {
     /// The record of a fault at a moment of virtual time.
-    pub fn new(vtime_ns: u64, fault: Fault) -> Self {
+    pub fn new(vtime_ns: u64, fault: InjectedFault) -> Self {
         let source = FaultSource {
             name: "fault_injector".to_owned(),
         };
         Self {
             source,
-            moment: FaultMoment {
+            moment: FaultTimestamp {
                 vtime_ticks: vtime_ticks(vtime_ns),
             },
             fault,
@@ -299,7 +304,8 @@ pub struct FaultSource {
 
 /// A moment in the unit of Antithesis's fault log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct FaultMoment {
+#[schemars(rename = "FaultMoment")]
+pub struct FaultTimestamp {
     /// Virtual time in ticks of 2⁻³² seconds.
     #[serde(rename = "_vtime_ticks")]
     pub vtime_ticks: u64,
@@ -313,7 +319,8 @@ pub fn vtime_ticks(vtime_ns: u64) -> u64 {
 
 /// One injected fault.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Fault {
+#[schemars(rename = "Fault")]
+pub struct InjectedFault {
     /// What is done, as in `partition`, `clog`, `restore`, `kill`, `pause`, `throttle`, `skip`.
     pub name: String,
     /// What it is done to: `network`, `node`, `disk`, `clock`, `process`, `memory`, `interrupt`.
@@ -359,7 +366,7 @@ pub enum FaultStage {
     WithoutEffect,
 }
 
-impl Fault {
+impl InjectedFault {
     /// A fault without an end.
     pub fn new(name: &str, class: &str, affected_nodes: &[&str]) -> Self {
         Self {
@@ -386,7 +393,7 @@ impl Fault {
             line.push_str(" of ");
             line.push_str(&self.affected_nodes.join(", "));
         }
-        let (words, duration_ns) = match self.details.stage {
+        let (preposition, duration_ns) = match self.details.stage {
             Some(FaultStage::End) => {
                 line.push_str(" ends");
                 let lasted = self.details.named.get("lasted_ns");
@@ -401,7 +408,7 @@ impl Fault {
             }
         };
         if let Some(duration_ns) = duration_ns {
-            line.push_str(words);
+            line.push_str(preposition);
             line.push_str(&time::human_duration(duration_ns));
         }
         // What did nothing must not read like what did something.
@@ -413,7 +420,7 @@ impl Fault {
     }
 
     /// Whether it begins here, or happens in this moment.
-    pub fn begins(&self) -> bool {
+    pub fn is_start(&self) -> bool {
         self.details.stage == Some(FaultStage::Begin)
     }
 
@@ -444,24 +451,24 @@ mod tests {
     }
 
     #[test]
-    fn a_stage_is_one_of_the_details_in_json_and_has_few_words() {
-        let fault = Fault::new("kill", "node", &["n1"]).with("source", "at 1");
+    fn stage_is_serialized_in_details_and_unknown_stages_are_rejected() {
+        let fault = InjectedFault::new("kill", "node", &["n1"]).with("source", "at 1");
         let json = serde_json::to_value(fault.clone().at_stage(FaultStage::LeftOut));
         let json = json.expect("a fault can be written");
         let details = serde_json::json!({ "source": "at 1", "stage": "left out" });
         assert_eq!(json["details"], details);
-        let read: Fault = serde_json::from_value(json.clone()).expect("and read");
+        let read: InjectedFault = serde_json::from_value(json.clone()).expect("and read");
         assert_eq!(read, fault.clone().at_stage(FaultStage::LeftOut));
         let json = serde_json::to_value(&fault).expect("a fault can be written");
         assert_eq!(json["details"].get("stage"), None);
         let mut unknown = json;
         unknown["details"]["stage"] = "later".into();
-        assert!(serde_json::from_value::<Fault>(unknown).is_err());
+        assert!(serde_json::from_value::<InjectedFault>(unknown).is_err());
     }
 
     #[test]
-    fn a_fault_that_did_nothing_reads_so() {
-        let fault = Fault::new("process-kill", "process", &["n1"]);
+    fn summary_reports_a_fault_without_effect() {
+        let fault = InjectedFault::new("process-kill", "process", &["n1"]);
         assert_eq!(fault.summary(), "process-kill of n1");
         let nothing = fault.with("why", "app does not run");
         let expected = "process-kill of n1 had no effect: app does not run";

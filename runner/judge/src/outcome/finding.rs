@@ -3,8 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::event::Event;
-use super::model::{Evidence, Moment};
+use super::event::RunEvent;
+use super::model::{Evidence, TimelinePoint};
 
 /// A violated property at a moment, with the way to reproduce it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -19,13 +19,13 @@ pub struct Finding {
     /// What happened, in one line that can be understood alone.
     pub summary: String,
     /// When and where.
-    pub moment: Moment,
+    pub moment: TimelinePoint,
     /// The seed of the timeline, a 64-bit number in decimal.
     pub seed: String,
     /// What was seen.
     pub evidence: Vec<Evidence>,
     /// The events of all nodes before the failure, oldest first, faults among them.
-    pub nearest_events: Vec<Event>,
+    pub nearest_events: Vec<RunEvent>,
     /// The faults that are needed.
     pub faults: FaultSchedule,
     /// The command that shows the failure again, on one line.
@@ -58,7 +58,7 @@ pub enum FindingKind {
 
 impl FindingKind {
     /// The word for it, as in JSON and in JUnit's `type`.
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::Invariant => "invariant",
             Self::Panic => "panic",

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 /// Operations of a history that no order explains, by themselves, each with the times that it had.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct HistoryPart {
+#[schemars(rename = "HistoryPart")]
+pub struct HistoryExcerpt {
     /// The operations, by when they began.
     pub operations: Vec<HistoryOperation>,
     /// Whether no order explains them whatever there was before them; if not, none does because the object

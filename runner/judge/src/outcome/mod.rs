@@ -4,23 +4,23 @@
 
 pub mod event;
 pub mod finding;
+pub mod heap_size;
 pub mod history;
 pub mod model;
 pub mod summary;
 pub mod text;
 pub mod time;
-pub mod weight;
 
 #[cfg(test)]
 pub(crate) mod sample;
 #[cfg(test)]
 mod tests;
 
-pub use event::{Event, EventKind};
+pub use event::{RunEvent, RunEventKind};
 pub use finding::{FaultSchedule, FaultStep, Finding, FindingKind};
-pub use history::{HistoryOperation, HistoryPart};
+pub use history::{HistoryExcerpt, HistoryOperation};
 pub use model::{
-    Attachment, Counts, Document, Evidence, ExitStatus, Exploration, FileLocation, Moment,
-    NetworkSummary, NodeSummary, Origin, Property, PropertyKind, Report, RunInfo, SkippedProperty,
-    ToolError, Verdict, WallClock,
+    EvaluationCounts, Evidence, ExplorationSummary, FileLocation, HostTiming, NetworkSummary,
+    NodeSummary, PropertyKind, PropertyOrigin, PropertyResult, ReportAttachment, ReportDocument,
+    ReportExitStatus, RunInfo, RunReport, SkippedProperty, TimelinePoint, ToolError, Verdict,
 };

@@ -9,8 +9,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::finding::Finding;
-use super::history::HistoryPart;
-pub use super::summary::{Attachment, Exploration, NetworkSummary, NodeSummary};
+use super::history::HistoryExcerpt;
+pub use super::summary::{ExplorationSummary, NetworkSummary, NodeSummary, ReportAttachment};
 
 /// The version of the shape of `report.json`. It grows when a field changes its meaning or goes;
 /// a new optional field does not change it.
@@ -19,7 +19,8 @@ pub const SCHEMA_VERSION: u32 = 1;
 /// Everything that one invocation of chaosrun reports: one or more scenarios.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Document {
+#[schemars(rename = "Document")]
+pub struct ReportDocument {
     /// The version of this document's shape.
     pub schema_version: u32,
     /// The version of chaosrun that wrote it.
@@ -27,15 +28,15 @@ pub struct Document {
     /// The verdict over all scenarios.
     pub verdict: Verdict,
     /// How many properties of all scenarios got which verdict.
-    pub totals: Totals,
+    pub totals: VerdictTotals,
     /// The reports, in the order in which the scenarios were given.
-    pub reports: Vec<Report>,
+    pub reports: Vec<RunReport>,
 }
 
-impl Document {
+impl ReportDocument {
     /// Joins reports into one document and sums them up.
-    pub fn new(chaosrun_version: impl Into<String>, reports: Vec<Report>) -> Self {
-        let mut totals = Totals::default();
+    pub fn new(chaosrun_version: impl Into<String>, reports: Vec<RunReport>) -> Self {
+        let mut totals = VerdictTotals::default();
         for report in &reports {
             totals.add(&report.totals);
         }
@@ -52,20 +53,20 @@ impl Document {
     ///
     /// Nondeterminism comes before everything else, because it puts the other verdicts in doubt; a
     /// failed property comes before an error, because it is certain.
-    pub fn exit_status(&self) -> ExitStatus {
-        let any = |test: &dyn Fn(&Report) -> bool| self.reports.iter().any(test);
-        if any(&Report::is_nondeterministic) {
-            ExitStatus::Nondeterminism
+    pub fn exit_status(&self) -> ReportExitStatus {
+        let any = |test: &dyn Fn(&RunReport) -> bool| self.reports.iter().any(test);
+        if any(&RunReport::is_nondeterministic) {
+            ReportExitStatus::Nondeterminism
         } else if self.totals.failed > 0 {
-            ExitStatus::PropertyFailed
+            ReportExitStatus::PropertyFailed
         } else if any(&|report| report.has_error(ErrorCause::Internal)) {
-            ExitStatus::Internal
+            ReportExitStatus::Internal
         } else if any(&|report| report.has_error(ErrorCause::Host)) {
-            ExitStatus::HostCannot
+            ReportExitStatus::HostCannot
         } else if self.verdict == Verdict::Pass {
-            ExitStatus::Passed
+            ReportExitStatus::Passed
         } else {
-            ExitStatus::Inconclusive
+            ReportExitStatus::Inconclusive
         }
     }
 
@@ -73,7 +74,7 @@ impl Document {
     ///
     /// It is the scenario's name, with the variant and the seed where they tell two reports apart.
     pub fn unique_names(&self) -> Vec<String> {
-        let plain: Vec<String> = self.reports.iter().map(Report::title).collect();
+        let plain: Vec<String> = self.reports.iter().map(RunReport::title).collect();
         let with_seed = plain.iter().zip(&self.reports).map(|(name, report)| {
             let shared = plain.iter().filter(|other| *other == name).count() > 1;
             if shared {
@@ -82,12 +83,12 @@ impl Document {
                 name.clone()
             }
         });
-        numbered(with_seed)
+        deduplicate_names(with_seed)
     }
 }
 
 /// Makes names unique by numbering the second and later uses of each.
-pub(crate) fn numbered(names: impl Iterator<Item = String>) -> Vec<String> {
+pub(crate) fn deduplicate_names(names: impl Iterator<Item = String>) -> Vec<String> {
     let mut uses: BTreeMap<String, u32> = BTreeMap::new();
     let mut unique: Vec<String> = Vec::new();
     for name in names {
@@ -107,7 +108,7 @@ pub(crate) fn numbered(names: impl Iterator<Item = String>) -> Vec<String> {
 
 /// How a process ends; the command line turns it into an exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ExitStatus {
+pub enum ReportExitStatus {
     /// All properties hold: exit code 0.
     Passed,
     /// A property failed: exit code 1.
@@ -125,15 +126,16 @@ pub enum ExitStatus {
 /// What running one scenario with one seed found.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Report {
+#[schemars(rename = "Report")]
+pub struct RunReport {
     /// The worst of the properties' verdicts; inconclusive if there are none, or after an error.
     pub verdict: Verdict,
     /// How many properties got which verdict.
-    pub totals: Totals,
+    pub totals: VerdictTotals,
     /// What ran.
     pub run: RunInfo,
     /// What was judged: the scenario's properties first, then the built-in ones.
-    pub properties: Vec<Property>,
+    pub properties: Vec<PropertyResult>,
     /// What was declared and not judged.
     pub skipped: Vec<SkippedProperty>,
     /// The failures, each with the way to reproduce it.
@@ -151,17 +153,17 @@ pub struct Report {
     /// How many faults of each kind were injected.
     pub faults_injected: BTreeMap<String, u64>,
     /// How much was explored, if the scenario asked for exploration.
-    pub exploration: Option<Exploration>,
+    pub exploration: Option<ExplorationSummary>,
     /// The files that belong to this report.
-    pub attachments: Vec<Attachment>,
+    pub attachments: Vec<ReportAttachment>,
 }
 
-impl Report {
-    /// Starts an empty report; fill the lists and then call [`Report::finish`].
+impl RunReport {
+    /// Starts an empty report; fill the lists and then call [`RunReport::finish`].
     pub fn new(run: RunInfo) -> Self {
         Self {
             verdict: Verdict::Inconclusive,
-            totals: Totals::default(),
+            totals: VerdictTotals::default(),
             run,
             properties: Vec::new(),
             skipped: Vec::new(),
@@ -181,9 +183,9 @@ impl Report {
     #[must_use]
     pub fn finish(mut self) -> Self {
         for kind in PropertyKind::BUILT_IN {
-            let judged = self.properties.iter().any(|property| property.kind == kind);
+            let checked = self.properties.iter().any(|property| property.kind == kind);
             let name = kind.name();
-            if !judged && !self.skipped.iter().any(|skipped| skipped.name == name) {
+            if !checked && !self.skipped.iter().any(|skipped| skipped.name == name) {
                 let reason = "this run did not check it".to_owned();
                 self.skipped.push(SkippedProperty {
                     name: name.to_owned(),
@@ -194,8 +196,8 @@ impl Report {
         }
         // A stable sort: the scenario's order stays, and the built-in properties come last.
         self.properties
-            .sort_by_key(|property| property.origin == Origin::BuiltIn);
-        self.totals = Totals::default();
+            .sort_by_key(|property| property.origin == PropertyOrigin::BuiltIn);
+        self.totals = VerdictTotals::default();
         for property in &self.properties {
             self.totals.count(property.verdict);
         }
@@ -220,15 +222,16 @@ impl Report {
     }
 
     /// The first finding about a property.
-    pub fn finding_of(&self, property: &Property) -> Option<&Finding> {
+    pub fn finding_of(&self, property: &PropertyResult) -> Option<&Finding> {
         self.findings
             .iter()
             .find(|finding| finding.property == property.name)
     }
 
     fn is_nondeterministic(&self) -> bool {
-        let broken =
-            |p: &Property| p.kind == PropertyKind::ReplayIsIdentical && p.verdict == Verdict::Fail;
+        let broken = |p: &PropertyResult| {
+            p.kind == PropertyKind::ReplayIsIdentical && p.verdict == Verdict::Fail
+        };
         self.properties.iter().any(broken)
     }
 
@@ -258,7 +261,7 @@ impl Verdict {
     }
 
     /// The word for it, as in JSON.
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::Pass => "pass",
             Self::Fail => "fail",
@@ -270,7 +273,8 @@ impl Verdict {
 /// How many properties got which verdict.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Totals {
+#[schemars(rename = "Totals")]
+pub struct VerdictTotals {
     /// Properties that hold.
     pub passed: u64,
     /// Properties that were violated.
@@ -283,9 +287,9 @@ pub struct Totals {
     pub errors: u64,
 }
 
-impl Totals {
+impl VerdictTotals {
     /// How many properties were judged.
-    pub const fn judged(&self) -> u64 {
+    pub const fn checked(&self) -> u64 {
         self.passed
             .saturating_add(self.failed)
             .saturating_add(self.inconclusive)
@@ -347,7 +351,7 @@ pub struct RunInfo {
     /// The last link of the state-hash chain, if one was taken.
     pub state_hash: Option<String>,
     /// When it ran and how long it took, on the host's clock.
-    pub wall: WallClock,
+    pub wall: HostTiming,
     /// The command that runs this again.
     pub command: String,
 }
@@ -355,7 +359,8 @@ pub struct RunInfo {
 /// Host time; the only part of a report that differs between two runs of the same inputs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct WallClock {
+#[schemars(rename = "WallClock")]
+pub struct HostTiming {
     /// The start, in milliseconds since 1970-01-01 UTC; 0 if it is not known.
     pub started_unix_ms: u64,
     /// The duration in nanoseconds.
@@ -365,13 +370,14 @@ pub struct WallClock {
 /// One judged property.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Property {
+#[schemars(rename = "Property")]
+pub struct PropertyResult {
     /// Its name, the same in every run.
     pub name: String,
     /// What it asks for.
     pub kind: PropertyKind,
     /// Who declared it.
-    pub origin: Origin,
+    pub origin: PropertyOrigin,
     /// What was decided.
     pub verdict: Verdict,
     /// Why it was decided so, in one line that can be understood alone.
@@ -381,23 +387,23 @@ pub struct Property {
     /// Where the guest's source declares it.
     pub guest_location: Option<FileLocation>,
     /// When it was decided: the first violation, or what made it hold.
-    pub moment: Option<Moment>,
+    pub moment: Option<TimelinePoint>,
     /// What was seen at that moment.
     pub evidence: Vec<Evidence>,
     /// How often it was looked at.
-    pub counts: Counts,
+    pub counts: EvaluationCounts,
     /// How much evidence was checked, as in `1,204 operations on 8 keys`. Empty if that is not known.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub checked: String,
 }
 
-impl Property {
+impl PropertyResult {
     /// Starts a property with nothing known but its verdict.
     pub fn new(name: impl Into<String>, kind: PropertyKind, verdict: Verdict) -> Self {
         let origin = if PropertyKind::BUILT_IN.contains(&kind) {
-            Origin::BuiltIn
+            PropertyOrigin::BuiltIn
         } else {
-            Origin::Scenario
+            PropertyOrigin::Scenario
         };
         Self {
             name: name.into(),
@@ -409,7 +415,7 @@ impl Property {
             guest_location: None,
             moment: None,
             evidence: Vec::new(),
-            counts: Counts::default(),
+            counts: EvaluationCounts::default(),
             checked: String::new(),
         }
     }
@@ -488,7 +494,8 @@ impl PropertyKind {
 /// Who declared a property.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum Origin {
+#[schemars(rename = "Origin")]
+pub enum PropertyOrigin {
     /// The scenario's `properties`.
     Scenario,
     /// An assertion in the guest's source.
@@ -544,14 +551,15 @@ impl std::fmt::Display for FileLocation {
 /// A moment of a timeline.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Moment {
+#[schemars(rename = "Moment")]
+pub struct TimelinePoint {
     /// Virtual time in nanoseconds.
     pub vtime_ns: u64,
     /// The node it is about, unless it is about the whole world.
     pub node: Option<String>,
 }
 
-impl Moment {
+impl TimelinePoint {
     /// A moment of a node.
     pub fn on(node: impl Into<String>, vtime_ns: u64) -> Self {
         Self {
@@ -579,7 +587,7 @@ pub struct Evidence {
     pub text: String,
     /// The part of a history that the text shows, where it shows one that no order explains.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub part: Option<HistoryPart>,
+    pub part: Option<HistoryExcerpt>,
 }
 
 impl Evidence {
@@ -597,14 +605,15 @@ impl Evidence {
 /// assertions these are lower bounds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Counts {
+#[schemars(rename = "Counts")]
+pub struct EvaluationCounts {
     /// Evaluations that held.
     pub passed: u64,
     /// Evaluations that did not hold.
     pub failed: u64,
 }
 
-impl Counts {
+impl EvaluationCounts {
     /// All evaluations.
     pub const fn evaluated(&self) -> u64 {
         self.passed.saturating_add(self.failed)

@@ -5,26 +5,27 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use super::event::{
-    AssertLocation, AssertType, AssertionRecord, Event, EventKind, Fault, FaultRecord, NodeState,
+    AssertLocation, AssertType, AssertionRecord, FaultRecord, InjectedFault, NodeLifecycle,
+    RunEvent, RunEventKind,
 };
 use super::finding::{FaultSchedule, FaultStep, Finding, FindingKind};
 use super::model::{
-    Attachment, Counts, Document, ErrorCause, Evidence, Exploration, FileLocation, Moment,
-    NetworkSummary, NodeSummary, Origin, Property, PropertyKind, Report, RunInfo, SkippedProperty,
-    ToolError, Verdict, WallClock,
+    ErrorCause, EvaluationCounts, Evidence, ExplorationSummary, FileLocation, HostTiming,
+    NetworkSummary, NodeSummary, PropertyKind, PropertyOrigin, PropertyResult, ReportAttachment,
+    ReportDocument, RunInfo, RunReport, SkippedProperty, TimelinePoint, ToolError, Verdict,
 };
 
 const SECOND: u64 = 1_000_000_000;
 
 /// A document with a failed, a passed, an undecided and a broken scenario.
-pub fn every_verdict() -> Document {
-    let reports = vec![passing(), failing(), undecided(), broken()];
-    Document::new("0.1.0", reports)
+pub fn every_verdict() -> ReportDocument {
+    let reports = vec![passing(), failing(), inconclusive(), host_error()];
+    ReportDocument::new("0.1.0", reports)
 }
 
 /// A document of one report.
-pub fn of(report: Report) -> Document {
-    Document::new("0.1.0", vec![report])
+pub fn of(report: RunReport) -> ReportDocument {
+    ReportDocument::new("0.1.0", vec![report])
 }
 
 fn run(scenario: &str) -> RunInfo {
@@ -41,7 +42,7 @@ fn run(scenario: &str) -> RunInfo {
         timelines: 1,
         virtual_time_ns: 30 * SECOND,
         instructions: 12_345_678_901,
-        wall: WallClock {
+        wall: HostTiming {
             started_unix_ms: 1_772_366_400_250,
             duration_ns: 4_211_000_000,
         },
@@ -64,16 +65,16 @@ fn node(name: &str) -> NodeSummary {
     }
 }
 
-fn built_ins(report: &mut Report, verdict: Verdict) {
+fn built_ins(report: &mut RunReport, verdict: Verdict) {
     for kind in PropertyKind::BUILT_IN {
-        let mut property = Property::new(kind.name(), kind, verdict);
+        let mut property = PropertyResult::new(kind.name(), kind, verdict);
         property.reason = match kind {
             PropertyKind::NoPanic => "no console shows a panic",
             PropertyKind::NoHang => "every node kept making progress",
             _ => "2 runs gave the same 31 state hashes",
         }
         .to_owned();
-        property.counts = Counts {
+        property.counts = EvaluationCounts {
             passed: 1,
             failed: 0,
         };
@@ -82,13 +83,14 @@ fn built_ins(report: &mut Report, verdict: Verdict) {
 }
 
 /// A scenario whose properties all hold.
-pub fn passing() -> Report {
-    let mut report = Report::new(run("boot"));
-    let mut shell = Property::new("the shell answers", PropertyKind::Eventually, Verdict::Pass);
+pub fn passing() -> RunReport {
+    let mut report = RunReport::new(run("boot"));
+    let mut shell =
+        PropertyResult::new("the shell answers", PropertyKind::Eventually, Verdict::Pass);
     shell.reason = "seen after 2.1 s".to_owned();
-    shell.moment = Some(Moment::on("n1", 2_100_000_000));
+    shell.moment = Some(TimelinePoint::on("n1", 2_100_000_000));
     shell.declared_at = Some(FileLocation::new("scenarios/boot.kdl", 8));
-    shell.counts = Counts {
+    shell.counts = EvaluationCounts {
         passed: 1,
         failed: 0,
     };
@@ -99,14 +101,14 @@ pub fn passing() -> Report {
 }
 
 /// A scenario with one violated property, its finding, and one undecided property.
-pub fn failing() -> Report {
+pub fn failing() -> RunReport {
     let mut info = run("raft");
     info.timelines = 200;
     info.virtual_time_ns = 6_000 * SECOND;
     info.wall.duration_ns = 41_200_000_000;
-    let mut report = Report::new(info);
-    let mut safety = Property::new("election safety", PropertyKind::Always, Verdict::Fail);
-    safety.origin = Origin::Sdk;
+    let mut report = RunReport::new(info);
+    let mut safety = PropertyResult::new("election safety", PropertyKind::Always, Verdict::Fail);
+    safety.origin = PropertyOrigin::Sdk;
     safety.reason = "false in 3 of 3,412 evaluations".to_owned();
     safety.declared_at = Some(FileLocation::new("scenarios/raft.kdl", 23));
     safety.guest_location = Some(FileLocation {
@@ -114,22 +116,23 @@ pub fn failing() -> Report {
         column: Some(9),
         ..FileLocation::new("guests/raft/src/node.rs", 211)
     });
-    safety.moment = Some(Moment::on("n3", 4_211_003_000));
-    safety.counts = Counts {
+    safety.moment = Some(TimelinePoint::on("n3", 4_211_003_000));
+    safety.counts = EvaluationCounts {
         passed: 3_409,
         failed: 3,
     };
-    let mut kv = Property::new(
+    let mut kv = PropertyResult::new(
         "kv is linearizable",
         PropertyKind::Linearizable,
         Verdict::Inconclusive,
     );
     kv.reason = "the search was stopped after 60 s with 1,024 operations left".to_owned();
     kv.declared_at = Some(FileLocation::new("scenarios/raft.kdl", 27));
-    let mut elected = Property::new("leader elected", PropertyKind::Eventually, Verdict::Pass);
+    let mut elected =
+        PropertyResult::new("leader elected", PropertyKind::Eventually, Verdict::Pass);
     elected.reason = "2.3 s after the quiet period began".to_owned();
     elected.declared_at = Some(FileLocation::new("scenarios/raft.kdl", 25));
-    elected.counts = Counts {
+    elected.counts = EvaluationCounts {
         passed: 200,
         failed: 0,
     };
@@ -150,7 +153,7 @@ pub fn failing() -> Report {
         bytes_delivered: 12_000_000,
     });
     report.faults_injected = [("kill".to_owned(), 10), ("partition".to_owned(), 4)].into();
-    report.exploration = Some(Exploration {
+    report.exploration = Some(ExplorationSummary {
         goals: vec![crate::outcome::summary::GoalSummary {
             goal: "highest lag".to_owned(),
             value: Some(7),
@@ -171,7 +174,7 @@ pub fn failing() -> Report {
         violations: Vec::new(),
         ended: "a property failed".to_owned(),
     });
-    report.attachments.push(Attachment {
+    report.attachments.push(ReportAttachment {
         name: "console of n3".to_owned(),
         path: "consoles/n3.log".to_owned(),
         content_type: "text/plain".to_owned(),
@@ -185,7 +188,7 @@ fn split_brain() -> Finding {
         property: "election safety".to_owned(),
         kind: FindingKind::Invariant,
         summary: "two leaders in term 4: n1 and n3".to_owned(),
-        moment: Moment::on("n3", 4_211_003_000),
+        moment: TimelinePoint::on("n3", 4_211_003_000),
         seed: "7".to_owned(),
         evidence: vec![
             Evidence::new(
@@ -221,21 +224,21 @@ fn split_brain() -> Finding {
 }
 
 /// One event of every kind, as they might come before a split brain.
-pub fn events() -> Vec<Event> {
-    let console = |line: &str| EventKind::Console {
+pub fn events() -> Vec<RunEvent> {
+    let console = |line: &str| RunEventKind::Console {
         line: line.to_owned(),
     };
-    let partition = Fault::new("partition", "network", &["n1", "n2", "n3"])
+    let partition = InjectedFault::new("partition", "network", &["n1", "n2", "n3"])
         .lasting(3 * SECOND)
         .with("disruption_type", "Stopped")
         .with("asymmetric", false)
         .with("partitions", json!([["n1"], ["n2", "n3"]]));
-    let fault = |at, fault| EventKind::Fault(FaultRecord::new(at, fault));
+    let fault = |at, fault| RunEventKind::Fault(FaultRecord::new(at, fault));
     let kinds = [
         (
             SECOND,
             None,
-            EventKind::Phase {
+            RunEventKind::Phase {
                 phase: "faults".to_owned(),
             },
         ),
@@ -248,27 +251,27 @@ pub fn events() -> Vec<Event> {
         (
             4 * SECOND,
             Some("n2"),
-            fault(4 * SECOND, Fault::new("kill", "node", &["n2"])),
+            fault(4 * SECOND, InjectedFault::new("kill", "node", &["n2"])),
         ),
         (
             4 * SECOND,
             Some("n2"),
-            EventKind::Node {
-                state: NodeState::Crashed,
+            RunEventKind::Node {
+                state: NodeLifecycle::Crashed,
                 detail: None,
             },
         ),
         (
             4_100_000_000,
             None,
-            EventKind::Checkpoint {
+            RunEventKind::Checkpoint {
                 state_hash: "3f9a12c4".to_owned(),
             },
         ),
         (
             4_210_900_000,
             Some("n3"),
-            EventKind::Guest {
+            RunEventKind::Guest {
                 name: "vote".to_owned(),
                 details: json!({ "term": 4, "from": "n2" }),
             },
@@ -281,14 +284,14 @@ pub fn events() -> Vec<Event> {
         (
             4_211_003_000,
             Some("n3"),
-            EventKind::Assertion {
+            RunEventKind::Assertion {
                 antithesis_assert: assertion(),
             },
         ),
     ];
     let numbered = kinds.into_iter().enumerate();
     numbered
-        .map(|(seq, (at, node, kind))| Event::new(seq as u64, at, node, kind))
+        .map(|(seq, (at, node, kind))| RunEvent::new(seq as u64, at, node, kind))
         .collect()
 }
 
@@ -313,9 +316,9 @@ fn assertion() -> AssertionRecord {
 }
 
 /// A scenario that could not be decided, and whose built-in properties were not checked.
-pub fn undecided() -> Report {
-    let mut report = Report::new(run("queue"));
-    let mut drained = Property::new(
+pub fn inconclusive() -> RunReport {
+    let mut report = RunReport::new(run("queue"));
+    let mut drained = PropertyResult::new(
         "queue drains",
         PropertyKind::Liveness,
         Verdict::Inconclusive,
@@ -327,11 +330,11 @@ pub fn undecided() -> Report {
 }
 
 /// A scenario that this host can't run.
-pub fn broken() -> Report {
+pub fn host_error() -> RunReport {
     let mut info = run("kcov");
     info.timelines = 0;
     info.virtual_time_ns = 0;
-    let mut report = Report::new(info);
+    let mut report = RunReport::new(info);
     report.errors.push(ToolError {
         cause: ErrorCause::Host,
         code: "chaosrun::host::no_kvm".to_owned(),
@@ -343,7 +346,7 @@ pub fn broken() -> Report {
 
 /// A report in which every text is hostile: controls, escapes, markup, workflow commands, bidi
 /// overrides, characters that XML forbids, and lines and blocks of great length.
-pub fn hostile() -> Report {
+pub fn hostile() -> RunReport {
     let nasty = "a]]>&<b>\"'\u{1b}[31mred\u{1b}]0;t\u{7}\u{0}\u{8}\u{202e}\u{fffe}\r\n\
         ::error::x\n```\n| @you `c` %0A";
     let long = format!("{nasty}{}", "x".repeat(200_000));
@@ -368,19 +371,19 @@ pub fn hostile() -> Report {
         Evidence::new("", nasty.repeat(2_000)),
     ];
     finding.faults.steps[0].fault = nasty.to_owned();
-    finding.moment = Moment::on(nasty, u64::MAX);
+    finding.moment = TimelinePoint::on(nasty, u64::MAX);
     finding.nearest_events = vec![
-        Event::new(
+        RunEvent::new(
             0,
             u64::MAX,
             Some(nasty),
-            EventKind::Console { line: long.clone() },
+            RunEventKind::Console { line: long.clone() },
         ),
-        Event::new(
+        RunEvent::new(
             1,
             0,
             Some(nasty),
-            EventKind::Guest {
+            RunEventKind::Guest {
                 name: nasty.to_owned(),
                 details: json!(long),
             },

@@ -74,7 +74,8 @@ impl NetworkSummary {
 /// How much was explored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Exploration {
+#[schemars(rename = "Exploration")]
+pub struct ExplorationSummary {
     /// The mode, as in `hybrid`.
     pub mode: String,
     /// The seed of the search.
@@ -101,13 +102,13 @@ pub struct Exploration {
     #[serde(default)]
     pub networks: Vec<NetworkSummary>,
     /// What each kind of change was good for.
-    pub arms: BTreeMap<String, ArmSummary>,
+    pub arms: BTreeMap<String, StrategySummary>,
     /// What each round brought, in order.
     pub rounds: Vec<RoundSummary>,
     /// The first moments that were worth going on from, in the order in which they were reached. The first
     /// one is when all nodes were ready.
     #[serde(default)]
-    pub moments: Vec<MomentSummary>,
+    pub moments: Vec<SnapshotSummary>,
     /// Where properties were violated first.
     #[serde(default)]
     pub violations: Vec<ViolationSummary>,
@@ -128,7 +129,8 @@ pub struct GoalSummary {
 /// What a kind of change was good for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct ArmSummary {
+#[schemars(rename = "ArmSummary")]
+pub struct StrategySummary {
     /// Branches that it made.
     pub branches: u64,
     /// Their instructions.
@@ -156,7 +158,8 @@ pub struct RoundSummary {
 /// A moment that a search went on from.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct MomentSummary {
+#[schemars(rename = "MomentSummary")]
+pub struct SnapshotSummary {
     /// The number of the moment from which it was reached, from zero; the first one's is its own.
     pub from: u64,
     /// When it was, in nanoseconds of virtual time since power-on.
@@ -178,7 +181,8 @@ pub struct ViolationSummary {
 /// A file that belongs to a report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Attachment {
+#[schemars(rename = "Attachment")]
+pub struct ReportAttachment {
     /// What it is, as in `console of n1`.
     pub name: String,
     /// Where it is: relative to the report, or absolute.

@@ -1,7 +1,7 @@
 //! How verdicts add up.
 
 use crate::outcome::model::{
-    Document, ErrorCause, ExitStatus, Property, PropertyKind, ToolError, Verdict,
+    ErrorCause, PropertyKind, PropertyResult, ReportDocument, ReportExitStatus, ToolError, Verdict,
 };
 use crate::outcome::sample;
 
@@ -11,20 +11,20 @@ fn a_report_without_properties_is_inconclusive_and_never_a_pass() {
     report.properties.clear();
     let document = sample::of(report.finish());
     assert_eq!(document.verdict, Verdict::Inconclusive);
-    assert_eq!(document.exit_status(), ExitStatus::Inconclusive);
+    assert_eq!(document.exit_status(), ReportExitStatus::Inconclusive);
 }
 
 #[test]
 fn a_document_without_reports_is_inconclusive() {
     assert_eq!(
-        Document::new("0.1.0", Vec::new()).exit_status(),
-        ExitStatus::Inconclusive
+        ReportDocument::new("0.1.0", Vec::new()).exit_status(),
+        ReportExitStatus::Inconclusive
     );
 }
 
 #[test]
 fn built_in_properties_that_were_not_checked_are_listed_as_skipped() {
-    let report = sample::undecided();
+    let report = sample::inconclusive();
     let names: Vec<&str> = report
         .skipped
         .iter()
@@ -43,7 +43,7 @@ fn an_error_after_passed_properties_is_not_a_pass() {
         help: None,
     });
     let document = sample::of(report.finish());
-    assert_eq!(document.exit_status(), ExitStatus::Inconclusive);
+    assert_eq!(document.exit_status(), ReportExitStatus::Inconclusive);
 }
 
 #[test]
@@ -53,10 +53,10 @@ fn nondeterminism_comes_before_a_failed_property() {
     report.properties.retain(|property| property.kind != kind);
     report
         .properties
-        .push(Property::new(kind.name(), kind, Verdict::Fail));
+        .push(PropertyResult::new(kind.name(), kind, Verdict::Fail));
     assert_eq!(
         sample::of(report.finish()).exit_status(),
-        ExitStatus::Nondeterminism
+        ReportExitStatus::Nondeterminism
     );
 }
 
@@ -64,15 +64,15 @@ fn nondeterminism_comes_before_a_failed_property() {
 fn a_failed_property_comes_before_a_broken_host() {
     assert_eq!(
         sample::every_verdict().exit_status(),
-        ExitStatus::PropertyFailed
+        ReportExitStatus::PropertyFailed
     );
     assert_eq!(
-        sample::of(sample::broken()).exit_status(),
-        ExitStatus::HostCannot
+        sample::of(sample::host_error()).exit_status(),
+        ReportExitStatus::HostCannot
     );
     assert_eq!(
         sample::of(sample::passing()).exit_status(),
-        ExitStatus::Passed
+        ReportExitStatus::Passed
     );
 }
 
@@ -86,7 +86,7 @@ fn reports_of_one_scenario_get_names_of_their_own() {
         sample::passing(),
         sample::failing(),
     ];
-    let names = Document::new("0.1.0", reports).unique_names();
+    let names = ReportDocument::new("0.1.0", reports).unique_names();
     assert_eq!(
         names,
         ["boot@seed-7", "boot@seed-8", "boot@seed-7 #2", "raft"]

@@ -142,11 +142,11 @@ fn without_escapes(text: &str, max_chars: usize) -> String {
     plain
 }
 
-type Characters<'a> = std::iter::Peekable<std::str::Chars<'a>>;
+type PeekableChars<'a> = std::iter::Peekable<std::str::Chars<'a>>;
 
 /// Skips the parameters and the final byte of a control sequence; stops before anything else, so
 /// that an unfinished sequence hides nothing of what follows.
-fn skip_control_sequence(characters: &mut Characters<'_>) {
+fn skip_control_sequence(characters: &mut PeekableChars<'_>) {
     while let Some(&next) = characters.peek() {
         if !('\u{20}'..='\u{7e}').contains(&next) {
             return;
@@ -160,7 +160,7 @@ fn skip_control_sequence(characters: &mut Characters<'_>) {
 
 /// Skips a control string up to its terminator (BEL or ST), at most 256 characters, so that an
 /// unfinished one cannot swallow a whole console.
-fn skip_control_string(characters: &mut Characters<'_>) {
+fn skip_control_string(characters: &mut PeekableChars<'_>) {
     for _ in 0..256 {
         match characters.next() {
             Some('\u{1b}') => {

@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_read_as_a_person_says_them() {
+    fn durations_use_human_units() {
         let cases = [
             (0, "0 s"),
             (850, "850 ns"),
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn moments_are_cut_and_never_rounded_up() {
+    fn timestamps_are_truncated() {
         assert_eq!(seconds_micros(4_211_003_999), "4.211003");
         assert_eq!(seconds_millis(999_999_999), "0.999");
     }

@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use super::checker::{Checker, End, Line};
-use super::judgement::Judgement;
+use super::check_result::CheckResult;
+use super::checker::{Checker, ConsoleLine, RunEnd};
 use super::observation::{AssertionKind, Observation};
-use super::subject::{Sight, Watched, at_least};
+use super::subject::{CheckSubject, EvidenceSample, at_least};
 use crate::outcome::time::counted;
 use crate::outcome::{FindingKind, PropertyKind};
 
@@ -17,24 +17,24 @@ const KIND: PropertyKind = PropertyKind::Always;
 
 /// The checker.
 #[derive(Debug, Clone)]
-pub struct Always {
+pub struct AlwaysChecker {
     name: String,
-    watched: Watched,
+    subject: CheckSubject,
     held: u64,
     violated: u64,
-    first_violation: Option<Sight>,
+    first_violation: Option<EvidenceSample>,
     /// By node, the long line that may have more pieces: its number, and a piece of it unless one has shown
     /// the pattern.
-    long_lines: BTreeMap<String, (u64, Option<Sight>)>,
+    long_lines: BTreeMap<String, (u64, Option<EvidenceSample>)>,
 }
 
-impl Always {
+impl AlwaysChecker {
     /// Judges a subject.
     #[must_use]
-    pub fn new(name: &str, watched: Watched) -> Self {
+    pub fn new(name: &str, subject: CheckSubject) -> Self {
         Self {
             name: name.to_owned(),
-            watched,
+            subject,
             held: 0,
             violated: 0,
             first_violation: None,
@@ -42,41 +42,41 @@ impl Always {
         }
     }
 
-    fn count(&mut self, holds: bool, sight: impl FnOnce() -> Sight) {
+    fn count(&mut self, holds: bool, sample: impl FnOnce() -> EvidenceSample) {
         if holds {
             self.held += 1;
         } else {
             self.violated += 1;
-            self.first_violation.get_or_insert_with(sight);
+            self.first_violation.get_or_insert_with(sample);
         }
     }
 
     /// Counts a complete line, given as the evidence against it if it lacks the pattern.
-    fn count_line(&mut self, lacking: Option<Sight>) {
+    fn count_line(&mut self, lacking: Option<EvidenceSample>) {
         self.held += u64::from(lacking.is_none());
-        if let Some(sight) = lacking {
-            self.count(false, || sight);
+        if let Some(sample) = lacking {
+            self.count(false, || sample);
         }
     }
 
     /// Nothing was evaluated.
-    fn unseen(&self, end: &End) -> Judgement {
-        let Watched::Assertion(assertion) = &self.watched else {
-            return Judgement::inconclusive(&self.name, KIND, "the consoles showed no line");
+    fn result_without_evaluations(&self, end: &RunEnd) -> CheckResult {
+        let CheckSubject::Assertion(assertion) = &self.subject else {
+            return CheckResult::inconclusive(&self.name, KIND, "the consoles showed no line");
         };
         match (assertion.kind(), end.cut_short()) {
             (Some(AssertionKind::AlwaysOrUnreachable | AssertionKind::Unreachable), _) => {
-                Judgement::pass(&self.name, KIND, "it was never reached, which is allowed")
+                CheckResult::pass(&self.name, KIND, "it was never reached, which is allowed")
             }
             (_, Some(why)) => {
-                let reason = format!("{}; {why}", assertion.absence());
-                unreached(Judgement::inconclusive(&self.name, KIND, reason))
+                let reason = format!("{}; {why}", assertion.absence_reason());
+                mark_unreached(CheckResult::inconclusive(&self.name, KIND, reason))
             }
-            (_, None) => unreached(Judgement::fail(
+            (_, None) => mark_unreached(CheckResult::fail(
                 &self.name,
                 KIND,
                 FindingKind::Unreached,
-                assertion.absence(),
+                assertion.absence_reason(),
             ))
             .at(end.time_ns),
         }
@@ -84,22 +84,22 @@ impl Always {
 }
 
 /// Marks what another run may settle.
-pub(super) fn unreached(mut judgement: Judgement) -> Judgement {
-    judgement.unreached = true;
-    judgement
+pub(super) fn mark_unreached(mut result: CheckResult) -> CheckResult {
+    result.unreached = true;
+    result
 }
 
-impl Checker for Always {
-    fn observe(&mut self, seen: &Observation<'_>) {
-        if let Watched::Assertion(assertion) = &mut self.watched
-            && let Some(hit) = assertion.observe(seen)
+impl Checker for AlwaysChecker {
+    fn observe(&mut self, observation: &Observation<'_>) {
+        if let CheckSubject::Assertion(assertion) = &mut self.subject
+            && let Some(hit) = assertion.observe(observation)
         {
-            self.count(hit.condition, || Sight::of_hit(seen, hit));
+            self.count(hit.condition, || EvidenceSample::of_hit(observation, hit));
         }
     }
 
-    fn line(&mut self, line: &Line<'_>) {
-        let Watched::Console { matcher, nodes } = &self.watched else {
+    fn line(&mut self, line: &ConsoleLine<'_>) {
+        let CheckSubject::Console { matcher, nodes } = &self.subject else {
             return;
         };
         if !nodes.contains(line.node) {
@@ -107,20 +107,20 @@ impl Checker for Always {
         }
         if !line.ended {
             // A long line also comes as a whole, just before its last piece.
-            if line.continued && line.rests && matcher.is_in(line) {
+            if line.continued && line.rests && matcher.matches(line) {
                 self.long_lines
                     .insert(line.node.to_owned(), (line.number, None));
             }
             return;
         }
-        let mut shown = matcher.is_in(line);
+        let mut shown = matcher.matches(line);
         // A long line comes in pieces, and one that shows the pattern is enough.
         match self.long_lines.remove(line.node) {
             Some((number, lacking)) if number == line.number => shown |= lacking.is_none(),
             Some((_, lacking)) => self.count_line(lacking),
             None => {}
         }
-        let lacking = (!shown).then(|| Sight::of_line(line));
+        let lacking = (!shown).then(|| EvidenceSample::of_line(line));
         let may_continue = line.continued || line.text.len() >= super::lines::MAX_LINE_BYTES - 4;
         if may_continue {
             self.long_lines
@@ -134,37 +134,37 @@ impl Checker for Always {
         self.first_violation.is_some()
     }
 
-    fn finish(&mut self, end: &End) -> Vec<Judgement> {
+    fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
         for (_, lacking) in std::mem::take(&mut self.long_lines).into_values() {
             self.count_line(lacking);
         }
-        let mut judgement = match &self.first_violation {
-            Some(sight) => {
-                let reason = match &self.watched {
-                    Watched::Assertion(_) => {
+        let mut result = match &self.first_violation {
+            Some(sample) => {
+                let reason = match &self.subject {
+                    CheckSubject::Assertion(_) => {
                         format!(
                             "false {}, first on {}",
                             at_least(self.violated),
-                            sight.seen.place()
+                            sample.seen.node_name()
                         )
                     }
-                    Watched::Console { matcher, .. } => format!(
+                    CheckSubject::Console { matcher, .. } => format!(
                         "{} did not show {matcher}, first on {}",
                         counted(self.violated, "line", "lines"),
-                        sight.seen.place()
+                        sample.seen.node_name()
                     ),
                 };
-                let failed = Judgement::fail(&self.name, KIND, FindingKind::Invariant, reason);
-                sight.show(failed)
+                let failed = CheckResult::fail(&self.name, KIND, FindingKind::Invariant, reason);
+                sample.attach_to(failed)
             }
-            None if self.held == 0 => self.unseen(end),
-            None => Judgement::pass(&self.name, KIND, "it always held"),
+            None if self.held == 0 => self.result_without_evaluations(end),
+            None => CheckResult::pass(&self.name, KIND, "it always held"),
         }
-        .counted(self.held, self.violated)
-        .checked(self.watched.amount(self.held + self.violated));
-        if let Watched::Assertion(assertion) = &self.watched {
-            judgement.guest_location = assertion.location();
+        .with_counts(self.held, self.violated)
+        .checked(self.subject.describe_amount(self.held + self.violated));
+        if let CheckSubject::Assertion(assertion) = &self.subject {
+            result.guest_location = assertion.location();
         }
-        vec![judgement]
+        vec![result]
     }
 }

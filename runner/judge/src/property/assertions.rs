@@ -8,79 +8,84 @@
 //! | reachable | reached | never reached |
 //! | unreachable | never reached | reached |
 //!
-//! What was never reached was not reached in all runs together; [`super::tally::Tally`] settles that.
+//! What was never reached was not reached in all runs together; [`super::tally::ReachabilityTally`] settles that.
 //! In a run that was cut short it is inconclusive. Sites with the same message and kind are one
 //! property, wherever they are and however many processes have them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::always::unreached;
-use super::checker::{Checker, End};
-use super::judgement::{Judgement, file_location};
+use super::always::mark_unreached;
+use super::check_result::{CheckResult, file_location};
+use super::checker::{Checker, RunEnd};
 use super::observation::{
     AssertionHit, AssertionKind, AssertionSite, Observation, ObservationKind,
 };
-use super::subject::{Sight, at_least, reported};
+use super::subject::{EvidenceSample, at_least, reported};
 use crate::outcome::time::human_duration;
-use crate::outcome::{FindingKind, Origin, PropertyKind, Verdict};
+use crate::outcome::{FindingKind, PropertyKind, PropertyOrigin, Verdict};
 
 /// How many different assertions are judged. Guests could make up any number of them.
 pub const MAX_ASSERTIONS: usize = 10_000;
 
 /// The checker of all assertions.
 #[derive(Debug, Clone)]
-pub struct Assertions {
+pub struct AssertionsChecker {
     name: String,
     only: BTreeSet<String>,
     except: BTreeSet<String>,
     /// Names that the scenario's own properties have.
-    taken: BTreeSet<String>,
-    known: BTreeMap<(String, AssertionKind), State>,
+    reserved_names: BTreeSet<String>,
+    known: BTreeMap<(String, AssertionKind), AssertionState>,
     too_many: bool,
     failed: bool,
     /// Whether only those are told of that are violated.
-    silent: bool,
+    violations_only: bool,
 }
 
 #[derive(Debug, Clone)]
-struct State {
+struct AssertionState {
     site: AssertionSite,
     held: u64,
-    not: u64,
-    first_held: Option<Sight>,
-    first_not: Option<Sight>,
+    failed: u64,
+    first_held: Option<EvidenceSample>,
+    first_failed: Option<EvidenceSample>,
 }
 
-impl Assertions {
+impl AssertionsChecker {
     /// Judges the assertions with the messages `only`, or all if there are none, and not `except`.
     /// `taken` are the names of other properties.
     #[must_use]
-    pub fn new(name: &str, only: &[String], except: &[String], taken: BTreeSet<String>) -> Self {
+    pub fn new(
+        name: &str,
+        only: &[String],
+        except: &[String],
+        reserved_names: BTreeSet<String>,
+    ) -> Self {
         Self {
             name: name.to_owned(),
             only: only.iter().cloned().collect(),
             except: except.iter().cloned().collect(),
-            taken,
+            reserved_names,
             known: BTreeMap::new(),
             too_many: false,
             failed: false,
-            silent: false,
+            violations_only: false,
         }
     }
 
     /// Tells of violated assertions only, for scenarios that don't ask for any. `decided` are the messages
     /// that properties of the scenario are about.
     #[must_use]
-    pub fn violated(decided: &[String], taken: BTreeSet<String>) -> Self {
+    pub fn for_violations_only(decided: &[String], reserved_names: BTreeSet<String>) -> Self {
         Self {
-            silent: true,
-            ..Self::new("assertions", &[], decided, taken)
+            violations_only: true,
+            ..Self::new("assertions", &[], decided, reserved_names)
         }
     }
 
     /// The state of a selected assertion. The first `violated` one is admitted even beyond the limit, so
     /// that the limit never hides a failure.
-    fn state(&mut self, site: &AssertionSite, violated: bool) -> Option<&mut State> {
+    fn state(&mut self, site: &AssertionSite, violated: bool) -> Option<&mut AssertionState> {
         let selected = self.only.is_empty() || self.only.contains(&site.message);
         if !selected || self.except.contains(&site.message) {
             return None;
@@ -91,17 +96,17 @@ impl Assertions {
             self.too_many = true;
             return None;
         }
-        let state = self.known.entry(key).or_insert_with(|| State {
+        let state = self.known.entry(key).or_insert_with(|| AssertionState {
             site: site.clone(),
             held: 0,
-            not: 0,
+            failed: 0,
             first_held: None,
-            first_not: None,
+            first_failed: None,
         });
         Some(state)
     }
 
-    fn evaluate(&mut self, seen: &Observation<'_>, hit: &AssertionHit) {
+    fn evaluate(&mut self, observation: &Observation<'_>, hit: &AssertionHit) {
         // Reaching the unreachable violates it, whatever the condition says.
         let condition = match hit.site.kind {
             AssertionKind::Unreachable => false,
@@ -112,13 +117,13 @@ impl Assertions {
         let Some(state) = self.state(&hit.site, violated) else {
             return;
         };
-        let sight = || Sight::of_hit(seen, hit);
+        let sample = || EvidenceSample::of_hit(observation, hit);
         if condition {
             state.held += 1;
-            state.first_held.get_or_insert_with(sight);
+            state.first_held.get_or_insert_with(sample);
         } else {
-            state.not += 1;
-            state.first_not.get_or_insert_with(sight);
+            state.failed += 1;
+            state.first_failed.get_or_insert_with(sample);
             self.failed |= violated;
         }
     }
@@ -131,10 +136,10 @@ impl Assertions {
         used: &mut BTreeSet<String>,
     ) -> String {
         let mut name = message.to_owned();
-        if used.contains(&name) || self.taken.contains(&name) {
+        if used.contains(&name) || self.reserved_names.contains(&name) {
             name = format!("{message} ({})", property_kind(kind).name());
         }
-        while used.contains(&name) || self.taken.contains(&name) {
+        while used.contains(&name) || self.reserved_names.contains(&name) {
             name.push('\'');
         }
         used.insert(name.clone());
@@ -142,13 +147,13 @@ impl Assertions {
     }
 
     /// What cannot be said of assertions that nobody has.
-    fn missing(&self, end: &End, out: &mut Vec<Judgement>) {
+    fn report_missing(&self, end: &RunEnd, out: &mut Vec<CheckResult>) {
         let why = end
             .cut_short()
             .map_or(String::new(), |why| format!("; {why}"));
         if self.known.is_empty() && self.only.is_empty() {
             let reason = format!("no guest has told of any assertion{why}");
-            out.push(Judgement::inconclusive(
+            out.push(CheckResult::inconclusive(
                 &self.name,
                 PropertyKind::Always,
                 reason,
@@ -157,7 +162,7 @@ impl Assertions {
         if self.too_many {
             let reason =
                 format!("more than {MAX_ASSERTIONS} assertions; the others are not judged");
-            out.push(Judgement::inconclusive(
+            out.push(CheckResult::inconclusive(
                 &self.name,
                 PropertyKind::Always,
                 reason,
@@ -167,19 +172,23 @@ impl Assertions {
             if !self.known.keys().any(|(known, _)| known == message) {
                 let name = format!("{}: {message}", self.name);
                 let reason = format!("no guest has an assertion with this message{why}");
-                out.push(Judgement::inconclusive(&name, PropertyKind::Always, reason));
+                out.push(CheckResult::inconclusive(
+                    &name,
+                    PropertyKind::Always,
+                    reason,
+                ));
             }
         }
     }
 }
 
-impl Checker for Assertions {
-    fn observe(&mut self, seen: &Observation<'_>) {
-        match &seen.kind {
+impl Checker for AssertionsChecker {
+    fn observe(&mut self, observation: &Observation<'_>) {
+        match &observation.kind {
             ObservationKind::Catalog(site) => {
                 self.state(site, false);
             }
-            ObservationKind::Assert(hit) => self.evaluate(seen, hit),
+            ObservationKind::Assert(hit) => self.evaluate(observation, hit),
             _ => {}
         }
     }
@@ -188,68 +197,73 @@ impl Checker for Assertions {
         self.failed
     }
 
-    fn finish(&mut self, end: &End) -> Vec<Judgement> {
+    fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
         let mut used = BTreeSet::new();
         let mut out = Vec::new();
         for ((message, kind), state) in &self.known {
             let name = self.property_name(message, *kind, &mut used);
             let mut judgement = state
-                .judge(&name, end)
-                .counted(state.held, state.not)
-                .checked(reported(state.held + state.not));
-            judgement.origin = Origin::Sdk;
+                .result(&name, end)
+                .with_counts(state.held, state.failed)
+                .checked(reported(state.held + state.failed));
+            judgement.origin = PropertyOrigin::Sdk;
             judgement.message = Some(message.clone());
             judgement.guest_location = state.site.location.as_ref().map(file_location);
             out.push(judgement);
         }
-        match self.silent {
-            true => out.retain(|judged| judged.verdict == Verdict::Fail && !judged.unreached),
-            false => self.missing(end, &mut out),
+        match self.violations_only {
+            true => out.retain(|result| result.verdict == Verdict::Fail && !result.unreached),
+            false => self.report_missing(end, &mut out),
         }
         out
     }
 }
 
-impl State {
-    fn judge(&self, name: &str, end: &End) -> Judgement {
+impl AssertionState {
+    fn result(&self, name: &str, end: &RunEnd) -> CheckResult {
         let kind = property_kind(self.site.kind);
-        match (self.site.kind, &self.first_held, &self.first_not) {
-            (AssertionKind::Sometimes | AssertionKind::Reachable, Some(sight), _) => {
-                let time = human_duration(sight.seen.time_ns);
-                let reason = format!("first on {} at {time}", sight.seen.place());
-                sight.show(Judgement::pass(name, kind, reason))
+        match (self.site.kind, &self.first_held, &self.first_failed) {
+            (AssertionKind::Sometimes | AssertionKind::Reachable, Some(sample), _) => {
+                let time = human_duration(sample.seen.time_ns);
+                let reason = format!("first on {} at {time}", sample.seen.node_name());
+                sample.attach_to(CheckResult::pass(name, kind, reason))
             }
             (AssertionKind::Sometimes, None, Some(_)) => {
                 never_held(name, kind, end, "it was reached, but never true")
             }
-            (_, _, Some(sight)) => {
+            (_, _, Some(sample)) => {
                 let what = match self.site.kind {
                     AssertionKind::Unreachable => "reached",
                     _ => "false",
                 };
                 let reason = format!(
                     "{what} {}, first on {}",
-                    at_least(self.not),
-                    sight.seen.place()
+                    at_least(self.failed),
+                    sample.seen.node_name()
                 );
-                sight.show(Judgement::fail(name, kind, FindingKind::Invariant, reason))
+                sample.attach_to(CheckResult::fail(
+                    name,
+                    kind,
+                    FindingKind::Invariant,
+                    reason,
+                ))
             }
             (AssertionKind::Unreachable, _, None) => {
-                Judgement::pass(name, kind, "it was never reached")
+                CheckResult::pass(name, kind, "it was never reached")
             }
-            (_, Some(_), None) => Judgement::pass(name, kind, "it always held"),
+            (_, Some(_), None) => CheckResult::pass(name, kind, "it always held"),
             (AssertionKind::AlwaysOrUnreachable, None, None) => {
-                Judgement::pass(name, kind, "it was never reached, which is allowed")
+                CheckResult::pass(name, kind, "it was never reached, which is allowed")
             }
             (_, None, None) => never_held(name, kind, end, "it was never reached"),
         }
     }
 }
 
-fn never_held(name: &str, kind: PropertyKind, end: &End, what: &str) -> Judgement {
-    unreached(match end.cut_short() {
-        Some(why) => Judgement::inconclusive(name, kind, format!("{what}; {why}")),
-        None => Judgement::fail(name, kind, FindingKind::Unreached, what).at(end.time_ns),
+fn never_held(name: &str, kind: PropertyKind, end: &RunEnd, what: &str) -> CheckResult {
+    mark_unreached(match end.cut_short() {
+        Some(why) => CheckResult::inconclusive(name, kind, format!("{what}; {why}")),
+        None => CheckResult::fail(name, kind, FindingKind::Unreached, what).at(end.time_ns),
     })
 }
 

@@ -1,24 +1,24 @@
 //! What every checker is: something that looks at observations and decides at the end.
 
-use super::judgement::Judgement;
+use super::check_result::CheckResult;
 use super::observation::Observation;
 
 /// How a run ended, as far as judging goes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct End {
+pub struct RunEnd {
     /// World time in nanoseconds.
     pub time_ns: u64,
     /// How.
-    pub how: EndKind,
+    pub how: RunEndKind,
 }
 
-impl End {
+impl RunEnd {
     /// A run that went on for as long as the scenario says.
     #[must_use]
     pub const fn completed(time_ns: u64) -> Self {
         Self {
             time_ns,
-            how: EndKind::Completed,
+            how: RunEndKind::Completed,
         }
     }
 
@@ -27,7 +27,7 @@ impl End {
     pub fn cut(time_ns: u64, why: &str) -> Self {
         Self {
             time_ns,
-            how: EndKind::Cut {
+            how: RunEndKind::Cut {
                 why: why.to_owned(),
             },
         }
@@ -37,14 +37,14 @@ impl End {
     #[must_use]
     pub fn cut_short(&self) -> Option<String> {
         match &self.how {
-            EndKind::Completed => None,
-            EndKind::Cut { why } => Some(format!("the run was stopped before its end: {why}")),
-            EndKind::NotReady { nodes } => Some(format!(
+            RunEndKind::Completed => None,
+            RunEndKind::Cut { why } => Some(format!("the run was stopped before its end: {why}")),
+            RunEndKind::NotReady { nodes } => Some(format!(
                 "the run did not begin, because {} did not become ready",
                 nodes.join(", ")
             )),
-            EndKind::NeverReady { nodes } => {
-                let names: Vec<&str> = nodes.iter().map(|lost| lost.node.as_str()).collect();
+            RunEndKind::NeverReady { nodes } => {
+                let names: Vec<&str> = nodes.iter().map(|failure| failure.node.as_str()).collect();
                 Some(format!(
                     "the run did not begin, because {} could not become ready",
                     names.join(", ")
@@ -56,7 +56,7 @@ impl End {
 
 /// How a run ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum EndKind {
+pub enum RunEndKind {
     /// It went on for as long as the scenario says.
     Completed,
     /// It was stopped before that.
@@ -72,13 +72,13 @@ pub enum EndKind {
     /// Some nodes could not become ready any more.
     NeverReady {
         /// Those.
-        nodes: Vec<NeverReady>,
+        nodes: Vec<StartupFailure>,
     },
 }
 
 /// A node that could not become ready any more.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NeverReady {
+pub struct StartupFailure {
     /// The node.
     pub node: String,
     /// Since when, in nanoseconds of world time.
@@ -89,7 +89,7 @@ pub struct NeverReady {
 
 /// A piece of a console's line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Line<'a> {
+pub struct ConsoleLine<'a> {
     /// The number of the observation with its last byte.
     pub seq: u64,
     /// World time of its last byte, or of the moment since which it rests, in nanoseconds.
@@ -114,10 +114,10 @@ pub struct Line<'a> {
 /// whatever a guest sends, except that histories are kept up to a stated number of operations.
 pub trait Checker: CloneChecker + Send + Sync {
     /// Something happened. Time has been told by [`Checker::advance`] before.
-    fn observe(&mut self, seen: &Observation<'_>);
+    fn observe(&mut self, observation: &Observation<'_>);
 
     /// A console got on.
-    fn line(&mut self, _line: &Line<'_>) {}
+    fn line(&mut self, _line: &ConsoleLine<'_>) {}
 
     /// It is now this time; what should have happened before has not.
     fn advance(&mut self, _now_ns: u64) {}
@@ -126,7 +126,7 @@ pub trait Checker: CloneChecker + Send + Sync {
     fn has_failed(&self) -> bool;
 
     /// Decides. The run is over.
-    fn finish(&mut self, end: &End) -> Vec<Judgement>;
+    fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult>;
 }
 
 /// Checkers can be copied, since runs are forked.

@@ -5,35 +5,35 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::checker::{Checker, End};
+use super::check_result::{CheckResult, ObservationRef};
+use super::checker::{Checker, RunEnd};
 use super::exit::loses_memory;
-use super::judgement::{Judgement, Seen};
-use super::observation::{Observation, ObservationKind, Published};
+use super::observation::{Observation, ObservationKind, PublishedValue};
 use super::subject::publications;
-use super::window::Window;
+use super::window::DeadlineWindow;
 use crate::outcome::{FindingKind, PropertyKind};
-use chaosrun_language::plan::property::Since;
+use chaosrun_language::plan::property::DeadlineStart;
 
 const KIND: PropertyKind = PropertyKind::Convergence;
 
 /// The checker.
 #[derive(Debug, Clone)]
-pub struct Converge {
+pub struct ConvergeChecker {
     name: String,
     value: String,
     nodes: BTreeSet<String>,
     /// The nodes that have published the value.
     publishers: BTreeSet<String>,
-    window: Window,
-    values: BTreeMap<String, Published>,
-    agreed: Option<(Seen, Published)>,
+    window: DeadlineWindow,
+    values: BTreeMap<String, PublishedValue>,
+    agreed: Option<(ObservationRef, PublishedValue)>,
     published: u64,
     missed: bool,
     /// The values when the window closed.
-    at_deadline: BTreeMap<String, Published>,
+    at_deadline: BTreeMap<String, PublishedValue>,
 }
 
-impl Converge {
+impl ConvergeChecker {
     /// Judges a value of some nodes in a window.
     #[must_use]
     pub fn new(
@@ -41,14 +41,14 @@ impl Converge {
         value: &str,
         nodes: BTreeSet<String>,
         within_ns: u64,
-        after: Since,
+        after: DeadlineStart,
     ) -> Self {
         Self {
             name: name.to_owned(),
             value: value.to_owned(),
             nodes,
             publishers: BTreeSet::new(),
-            window: Window::new(after, within_ns),
+            window: DeadlineWindow::new(after, within_ns),
             values: BTreeMap::new(),
             agreed: None,
             published: 0,
@@ -57,22 +57,22 @@ impl Converge {
         }
     }
 
-    fn agreement(&self) -> Option<&Published> {
+    fn agreement(&self) -> Option<&PublishedValue> {
         let first = self.values.get(self.nodes.first()?)?;
         let same = |node: &String| self.values.get(node) == Some(first);
         self.nodes.iter().all(same).then_some(first)
     }
 
-    fn look(&mut self, seen: &Observation<'_>) {
+    fn check_agreement(&mut self, observation: &Observation<'_>) {
         if self.agreed.is_none()
-            && self.window.contains(seen.time_ns)
+            && self.window.contains(observation.time_ns)
             && let Some(value) = self.agreement()
         {
-            self.agreed = Some((Seen::of(seen), value.clone()));
+            self.agreed = Some((ObservationRef::of(observation), value.clone()));
         }
     }
 
-    fn table(values: &BTreeMap<String, Published>, nodes: &BTreeSet<String>) -> String {
+    fn table(values: &BTreeMap<String, PublishedValue>, nodes: &BTreeSet<String>) -> String {
         let line = |node: &String| match values.get(node) {
             Some(value) => format!("{node}: {value}"),
             None => format!("{node}: not published"),
@@ -81,21 +81,21 @@ impl Converge {
     }
 }
 
-impl Checker for Converge {
-    fn observe(&mut self, seen: &Observation<'_>) {
-        if self.window.observe(seen) {
+impl Checker for ConvergeChecker {
+    fn observe(&mut self, observation: &Observation<'_>) {
+        if self.window.observe(observation) {
             self.agreed = None;
-            self.look(seen);
+            self.check_agreement(observation);
         }
-        let Some(node) = seen.node.filter(|node| self.nodes.contains(*node)) else {
+        let Some(node) = observation.node.filter(|node| self.nodes.contains(*node)) else {
             return;
         };
-        match &seen.kind {
+        match &observation.kind {
             ObservationKind::Publish { key, value } if *key == self.value => {
                 self.published += 1;
                 self.publishers.insert(node.to_owned());
                 self.values.insert(node.to_owned(), value.clone());
-                self.look(seen);
+                self.check_agreement(observation);
             }
             ObservationKind::Node(change) if loses_memory(change) => {
                 self.values.remove(node);
@@ -116,15 +116,16 @@ impl Checker for Converge {
         self.missed
     }
 
-    fn finish(&mut self, end: &End) -> Vec<Judgement> {
+    fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
         self.advance(end.time_ns);
-        let inconclusive = |reason: String| Judgement::inconclusive(&self.name, KIND, reason);
-        let unsettled = end.cut_short().filter(|_| !self.window.is_settled());
-        let judgement = match (&self.agreed, self.window.undecided(end)) {
+        let inconclusive = |reason: String| CheckResult::inconclusive(&self.name, KIND, reason);
+        let unsettled = end.cut_short().filter(|_| !self.window.is_final());
+        let result = match (&self.agreed, self.window.inconclusive_reason(end)) {
             (Some(_), _) if unsettled.is_some() => inconclusive(unsettled.unwrap_or_default()),
-            (Some((seen, value)), _) => {
-                let when = self.window.since_opening(seen.time_ns);
-                Judgement::pass(&self.name, KIND, format!("{value} everywhere, {when}")).seen(seen)
+            (Some((observation, value)), _) => {
+                let when = self.window.describe_elapsed(observation.time_ns);
+                CheckResult::pass(&self.name, KIND, format!("{value} everywhere, {when}"))
+                    .observed_at(observation)
             }
             (None, Some(why)) => inconclusive(format!("the nodes do not agree; {why}")),
             (None, None) if self.published == 0 => {
@@ -136,14 +137,14 @@ impl Checker for Converge {
                 } else {
                     &self.values
                 };
-                let reason = format!("the nodes did not agree {}", self.window.words());
-                Judgement::fail(&self.name, KIND, FindingKind::Liveness, reason)
+                let reason = format!("the nodes did not agree {}", self.window.describe());
+                CheckResult::fail(&self.name, KIND, FindingKind::Liveness, reason)
                     .evidence("values", Self::table(values, &self.nodes))
                     .at(self.window.deadline_ns())
             }
         };
         let agreed = u64::from(self.agreed.is_some());
         let checked = publications(self.published, self.publishers.len());
-        vec![judgement.counted(agreed, 1 - agreed).checked(checked)]
+        vec![result.with_counts(agreed, 1 - agreed).checked(checked)]
     }
 }

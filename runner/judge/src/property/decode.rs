@@ -10,10 +10,10 @@ use chaosrun_protocol::{
 };
 use serde_json::Value;
 
-use super::json::Json;
+use super::json::ExactJson;
 use super::observation::{
-    AssertionHit, AssertionKind, AssertionSite, ExitStatus, HistoryStep, InitReport,
-    ObservationKind, Published, SourceLocation, Step,
+    AssertionHit, AssertionKind, AssertionSite, HistoryStep, HistoryStepKind, InitObservation,
+    ObservationKind, ProcessExitStatus, PublishedValue, SourceLocation,
 };
 
 /// What the payload of one call of a guest says: who said it, and one or, of a catalogue, several
@@ -21,61 +21,61 @@ use super::observation::{
 #[must_use]
 pub fn decode(payload: &[u8]) -> (Option<u32>, Vec<ObservationKind>) {
     match Envelope::decode(payload) {
-        Ok(envelope) => (Some(envelope.pid), of_message(envelope.message)),
-        Err(error) => (None, vec![bad(&error.to_string())]),
+        Ok(envelope) => (Some(envelope.pid), convert_message(envelope.message)),
+        Err(error) => (None, vec![bad_message(&error.to_string())]),
     }
 }
 
 /// The observation of something that is no message.
 #[must_use]
-pub fn bad(why: &str) -> ObservationKind {
+pub fn bad_message(why: &str) -> ObservationKind {
     ObservationKind::BadMessage {
         why: why.to_owned(),
     }
 }
 
-fn of_message(message: Message) -> Vec<ObservationKind> {
+fn convert_message(message: Message) -> Vec<ObservationKind> {
     let one = match message {
         Message::Catalog { sites } => {
-            let entry = |site| ObservationKind::Catalog(of_site(site));
+            let entry = |site| ObservationKind::Catalog(convert_site(site));
             return sites.into_iter().map(entry).collect();
         }
-        Message::Assert(assertion) => of_assertion(assertion),
-        Message::SetupComplete { details } => match json(&details) {
+        Message::Assert(assertion) => convert_assertion(assertion),
+        Message::SetupComplete { details } => match parse_details(&details) {
             Ok(details) => ObservationKind::Setup { details },
             Err(why) => {
                 return vec![
                     ObservationKind::Setup {
                         details: Value::Null,
                     },
-                    bad(&why),
+                    bad_message(&why),
                 ];
             }
         },
-        Message::Event { name, details } => match json(&details) {
+        Message::Event { name, details } => match parse_details(&details) {
             Ok(details) => ObservationKind::Event { name, details },
             Err(why) => {
                 let details = Value::Null;
-                return vec![ObservationKind::Event { name, details }, bad(&why)];
+                return vec![ObservationKind::Event { name, details }, bad_message(&why)];
             }
         },
         Message::Publish { key, value } => ObservationKind::Publish {
             key,
             value: match value {
-                Sent::Int(number) => Published::Number(number.into()),
-                Sent::Uint(number) => Published::Number(number.into()),
-                Sent::Text(text) => Published::Text(text),
+                Sent::Int(number) => PublishedValue::Number(number.into()),
+                Sent::Uint(number) => PublishedValue::Number(number.into()),
+                Sent::Text(text) => PublishedValue::Text(text),
             },
         },
-        Message::History(operation) => return of_operation(operation),
+        Message::History(operation) => return convert_operation(operation),
         Message::FaultPoint { name, taken } => ObservationKind::FaultPoint { name, taken },
-        Message::Init(report) => ObservationKind::Init(of_report(report)),
+        Message::Init(report) => ObservationKind::Init(convert_init_report(report)),
     };
     vec![one]
 }
 
 /// JSON of a guest, or why it is none; an empty text is as good as `null`.
-fn json(text: &str) -> Result<Value, String> {
+fn parse_details(text: &str) -> Result<Value, String> {
     if text.trim().is_empty() {
         return Ok(Value::Null);
     }
@@ -83,14 +83,14 @@ fn json(text: &str) -> Result<Value, String> {
 }
 
 /// JSON of a guest that will be compared, so that its numbers have to be exact.
-fn exact(text: &str) -> Result<Json, String> {
+fn parse_exact(text: &str) -> Result<ExactJson, String> {
     if text.trim().is_empty() {
-        return Ok(Json::Null);
+        return Ok(ExactJson::Null);
     }
-    Json::parse(text).map_err(|error| format!("its value is no JSON: {error}"))
+    ExactJson::parse(text).map_err(|error| format!("its value is no JSON: {error}"))
 }
 
-fn of_site(site: Site) -> AssertionSite {
+fn convert_site(site: Site) -> AssertionSite {
     AssertionSite {
         message: site.message,
         kind: match site.kind {
@@ -110,10 +110,10 @@ fn of_site(site: Site) -> AssertionSite {
 }
 
 /// An assertion whose details are no JSON still counts; its details are the text itself.
-fn of_assertion(assertion: Assertion) -> ObservationKind {
-    let details = json(&assertion.details).unwrap_or(Value::String(assertion.details));
+fn convert_assertion(assertion: Assertion) -> ObservationKind {
+    let details = parse_details(&assertion.details).unwrap_or(Value::String(assertion.details));
     ObservationKind::Assert(AssertionHit {
-        site: of_site(assertion.site),
+        site: convert_site(assertion.site),
         condition: assertion.condition,
         details,
     })
@@ -121,34 +121,34 @@ fn of_assertion(assertion: Assertion) -> ObservationKind {
 
 /// A step of an operation, followed by a bad message if its value is lost. Without its result, an
 /// operation counts as one whose outcome is unknown.
-fn of_operation(operation: Operation) -> Vec<ObservationKind> {
+fn convert_operation(operation: Operation) -> Vec<ObservationKind> {
     let mut step = match operation.op {
-        OpKind::Invoke => Step::Invoke,
-        OpKind::Ok => Step::Ok,
-        OpKind::Fail => Step::Fail,
-        OpKind::Info => Step::Info,
+        OpKind::Invoke => HistoryStepKind::Invoke,
+        OpKind::Ok => HistoryStepKind::Ok,
+        OpKind::Fail => HistoryStepKind::Fail,
+        OpKind::Info => HistoryStepKind::Info,
     };
-    let (value, problem) = match exact(&operation.value) {
+    let (value, problem) = match parse_exact(&operation.value) {
         Ok(value) if is_placeholder(&operation.value) => (
             value,
             Some(format!("its value is longer than {} KiB", MAX_JSON >> 10)),
         ),
         // The Rust SDK sends this in place of a value that serde cannot write as JSON.
-        Ok(Json::String(text)) if text.starts_with("not JSON: ") => {
-            (Json::Null, Some(format!("its value is {text}")))
+        Ok(ExactJson::String(text)) if text.starts_with("not JSON: ") => {
+            (ExactJson::Null, Some(format!("its value is {text}")))
         }
         Ok(value) => (value, None),
-        Err(why) => (Json::Null, Some(why)),
+        Err(why) => (ExactJson::Null, Some(why)),
     };
-    let problem = problem.filter(|_| matches!(step, Step::Invoke | Step::Ok));
+    let problem = problem.filter(|_| matches!(step, HistoryStepKind::Invoke | HistoryStepKind::Ok));
     let problem = problem.map(|why| {
-        bad(&format!(
+        bad_message(&format!(
             "`{}` in `{}`: {why}",
             operation.f, operation.history
         ))
     });
-    if problem.is_some() && step == Step::Ok {
-        step = Step::Info;
+    if problem.is_some() && step == HistoryStepKind::Ok {
+        step = HistoryStepKind::Info;
     }
     let step = ObservationKind::History(HistoryStep {
         history: operation.history,
@@ -161,12 +161,14 @@ fn of_operation(operation: Operation) -> Vec<ObservationKind> {
     std::iter::once(step).chain(problem).collect()
 }
 
-fn of_report(report: Report) -> InitReport {
+fn convert_init_report(report: Report) -> InitObservation {
     match report {
-        Report::Stage { name } => InitReport::Stage(name),
-        Report::Trouble { text } => InitReport::Trouble(text),
-        Report::ProcessStarted { process, pid, .. } => InitReport::Started { process, pid },
-        Report::ProcessNotStarted { process, reason } => InitReport::NotStarted { process, reason },
+        Report::Stage { name } => InitObservation::Stage(name),
+        Report::Trouble { text } => InitObservation::Trouble(text),
+        Report::ProcessStarted { process, pid, .. } => InitObservation::Started { process, pid },
+        Report::ProcessNotStarted { process, reason } => {
+            InitObservation::NotStarted { process, reason }
+        }
         Report::ProcessExited {
             process,
             pid,
@@ -174,19 +176,19 @@ fn of_report(report: Report) -> InitReport {
             signal,
             asked,
             ..
-        } => InitReport::Ended {
+        } => InitObservation::Ended {
             process,
             pid,
             status: match (code, signal) {
-                (_, Some(signal)) => ExitStatus::Signal(signal),
-                (code, None) => ExitStatus::Code(code.unwrap_or(0)),
+                (_, Some(signal)) => ProcessExitStatus::Signal(signal),
+                (code, None) => ProcessExitStatus::Code(code.unwrap_or(0)),
             },
             by_fault: asked,
         },
-        Report::AllEnded => InitReport::AllEnded,
-        Report::NothingLeft => InitReport::NothingLeft,
-        Report::CommandDone { id } => InitReport::Command { id, failure: None },
-        Report::CommandFailed { id, reason } => InitReport::Command {
+        Report::AllEnded => InitObservation::AllEnded,
+        Report::NothingLeft => InitObservation::NothingLeft,
+        Report::CommandDone { id } => InitObservation::Command { id, failure: None },
+        Report::CommandFailed { id, reason } => InitObservation::Command {
             id,
             failure: Some(reason),
         },
@@ -210,7 +212,7 @@ mod tests {
             key: "term".into(),
             value: Sent::Uint(u64::MAX),
         });
-        let value = Published::Number(u64::MAX.into());
+        let value = PublishedValue::Number(u64::MAX.into());
         assert_eq!(
             kinds,
             [ObservationKind::Publish {
@@ -231,12 +233,12 @@ mod tests {
         };
         assert_eq!(
             (step.step, &step.value),
-            (Step::Ok, &serde_json::json!([1, 2]).into())
+            (HistoryStepKind::Ok, &serde_json::json!([1, 2]).into())
         );
     }
 
     #[test]
-    fn json_that_is_none_is_told_and_hides_nothing() {
+    fn invalid_json_is_reported_and_the_event_is_kept() {
         let kinds = sent(Message::Event {
             name: "e".into(),
             details: "{".into(),
@@ -258,10 +260,12 @@ mod tests {
             key: None,
             value: format!("[{}1]", "1,".repeat(MAX_JSON)),
         }));
-        assert!(matches!(&kinds[0], ObservationKind::History(step) if step.step == Step::Info));
+        assert!(
+            matches!(&kinds[0], ObservationKind::History(step) if step.step == HistoryStepKind::Info)
+        );
         assert_eq!(
             kinds[1],
-            bad("`read` in `set`: its value is longer than 32 KiB")
+            bad_message("`read` in `set`: its value is longer than 32 KiB")
         );
     }
 

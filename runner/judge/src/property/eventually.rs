@@ -6,46 +6,46 @@
 
 use std::collections::BTreeMap;
 
-use super::checker::{Checker, End, Line};
-use super::judgement::Judgement;
+use super::check_result::CheckResult;
+use super::checker::{Checker, ConsoleLine, RunEnd};
 use super::observation::Observation;
-use super::subject::{Sight, Watched};
-use super::window::Window;
+use super::subject::{CheckSubject, EvidenceSample};
+use super::window::DeadlineWindow;
 use crate::outcome::time::human_duration;
 use crate::outcome::{FindingKind, PropertyKind};
-use chaosrun_language::plan::property::Since;
+use chaosrun_language::plan::property::DeadlineStart;
 
 const KIND: PropertyKind = PropertyKind::Eventually;
 
 /// The checker.
 #[derive(Debug, Clone)]
-pub struct Eventually {
+pub struct EventuallyChecker {
     name: String,
-    watched: Watched,
-    window: Window,
+    subject: CheckSubject,
+    window: DeadlineWindow,
     /// The first sight in the window, by node; of an assertion there is one, whatever the node.
-    sights: BTreeMap<String, Sight>,
+    matches: BTreeMap<String, EvidenceSample>,
     /// The last time that it was seen before the window, so that a failure can say so.
-    before: Option<Sight>,
+    early_match: Option<EvidenceSample>,
     held: u64,
-    not: u64,
+    failed: u64,
     /// Lines without the pattern.
     other_lines: u64,
     missed: bool,
 }
 
-impl Eventually {
+impl EventuallyChecker {
     /// Judges a subject in a window.
     #[must_use]
-    pub fn new(name: &str, watched: Watched, within_ns: u64, after: Since) -> Self {
+    pub fn new(name: &str, subject: CheckSubject, within_ns: u64, after: DeadlineStart) -> Self {
         Self {
             name: name.to_owned(),
-            watched,
-            window: Window::new(after, within_ns),
-            sights: BTreeMap::new(),
-            before: None,
+            subject,
+            window: DeadlineWindow::new(after, within_ns),
+            matches: BTreeMap::new(),
+            early_match: None,
             held: 0,
-            not: 0,
+            failed: 0,
             other_lines: 0,
             missed: false,
         }
@@ -53,12 +53,12 @@ impl Eventually {
 
     /// The nodes that have not shown it, or nothing if all that is asked for has been seen.
     fn missing(&self) -> Option<String> {
-        match &self.watched {
-            Watched::Assertion(_) => self.sights.is_empty().then(String::new),
-            Watched::Console { nodes, .. } => {
+        match &self.subject {
+            CheckSubject::Assertion(_) => self.matches.is_empty().then(String::new),
+            CheckSubject::Console { nodes, .. } => {
                 let not_seen: Vec<&str> = nodes
                     .iter()
-                    .filter(|node| !self.sights.contains_key(*node))
+                    .filter(|node| !self.matches.contains_key(*node))
                     .map(String::as_str)
                     .collect();
                 (!not_seen.is_empty() || nodes.is_empty()).then(|| not_seen.join(", "))
@@ -66,87 +66,90 @@ impl Eventually {
         }
     }
 
-    fn hold(&mut self, key: &str, sight: Sight) {
-        if self.window.contains(sight.seen.time_ns) {
-            self.sights.entry(key.to_owned()).or_insert(sight);
+    fn record_match(&mut self, key: &str, sample: EvidenceSample) {
+        if self.window.contains(sample.seen.time_ns) {
+            self.matches.entry(key.to_owned()).or_insert(sample);
         } else if !self.window.has_opened() {
-            self.before = Some(sight);
+            self.early_match = Some(sample);
         }
     }
 
-    fn late(&self, missing: &str) -> Judgement {
-        let within = self.window.words();
-        let mut reason = match &self.watched {
-            Watched::Assertion(assertion) if assertion.kind().is_none() => {
-                format!("did not hold {within}: {}", assertion.absence())
+    fn missed_deadline(&self, missing: &str) -> CheckResult {
+        let within = self.window.describe();
+        let mut reason = match &self.subject {
+            CheckSubject::Assertion(assertion) if assertion.kind().is_none() => {
+                format!("did not hold {within}: {}", assertion.absence_reason())
             }
-            Watched::Assertion(_) => format!("did not hold {within}"),
-            Watched::Console { matcher, .. } => {
+            CheckSubject::Assertion(_) => format!("did not hold {within}"),
+            CheckSubject::Console { matcher, .. } => {
                 format!("the console of {missing} did not show {matcher} {within}")
             }
         };
         let failed = |reason: String| {
-            Judgement::fail(&self.name, KIND, FindingKind::Liveness, reason)
+            CheckResult::fail(&self.name, KIND, FindingKind::Liveness, reason)
                 .at(self.window.deadline_ns())
         };
-        let Some(before) = &self.before else {
+        let Some(before) = &self.early_match else {
             return failed(reason);
         };
-        reason.push_str(&self.earlier(before));
+        reason.push_str(&self.early_match_hint(before));
         let mut failed = failed(reason).evidence("seen before", &*before.text);
         failed.seqs.push(before.seen.seq);
         failed
     }
 
     /// That it was seen, though too early to count, and what to write if once is enough.
-    fn earlier(&self, before: &Sight) -> String {
-        let what = match &self.watched {
-            Watched::Assertion(_) => "it held",
-            Watched::Console { .. } => "it was shown",
+    fn early_match_hint(&self, before: &EvidenceSample) -> String {
+        let what = match &self.subject {
+            CheckSubject::Assertion(_) => "it held",
+            CheckSubject::Console { .. } => "it was shown",
         };
         format!(
             "; {what} on {} at {}, before {}, and that does not count: what need happen only once is \
              for `sometimes`, or for `after=\"start\"`",
-            before.seen.place(),
+            before.seen.node_name(),
             human_duration(before.seen.time_ns),
-            self.window.opening(),
+            self.window.describe_start(),
         )
     }
 
-    fn in_time(&self) -> Judgement {
-        let last = self.sights.values().max_by_key(|sight| sight.seen.time_ns);
-        let Some(sight) = last else {
-            return Judgement::inconclusive(&self.name, KIND, "nothing is looked at");
+    fn met_deadline(&self) -> CheckResult {
+        let last = self
+            .matches
+            .values()
+            .max_by_key(|sample| sample.seen.time_ns);
+        let Some(sample) = last else {
+            return CheckResult::inconclusive(&self.name, KIND, "nothing is looked at");
         };
-        let reason = self.window.since_opening(sight.seen.time_ns);
-        sight.show(Judgement::pass(&self.name, KIND, reason))
+        let reason = self.window.describe_elapsed(sample.seen.time_ns);
+        sample.attach_to(CheckResult::pass(&self.name, KIND, reason))
     }
 }
 
-impl Checker for Eventually {
-    fn observe(&mut self, seen: &Observation<'_>) {
-        if self.window.observe(seen) {
-            let earlier = std::mem::take(&mut self.sights);
-            self.before = earlier.into_values().last().or(self.before.take());
+impl Checker for EventuallyChecker {
+    fn observe(&mut self, observation: &Observation<'_>) {
+        if self.window.observe(observation) {
+            let earlier = std::mem::take(&mut self.matches);
+            self.early_match = earlier.into_values().last().or(self.early_match.take());
             self.missed = false;
         }
-        if let Watched::Assertion(assertion) = &mut self.watched
-            && let Some(hit) = assertion.observe(seen)
+        if let CheckSubject::Assertion(assertion) = &mut self.subject
+            && let Some(hit) = assertion.observe(observation)
         {
             if hit.condition {
                 self.held += 1;
-                self.hold("", Sight::of_hit(seen, hit));
+                self.record_match("", EvidenceSample::of_hit(observation, hit));
             } else {
-                self.not += 1;
+                self.failed += 1;
             }
         }
     }
 
-    fn line(&mut self, line: &Line<'_>) {
-        match self.watched.is_in(line) {
+    fn line(&mut self, line: &ConsoleLine<'_>) {
+        match self.subject.matches(line) {
             Some(true) => {
                 self.held += u64::from(line.ended);
-                self.hold(line.node, Sight::of_line(line));
+                self.record_match(line.node, EvidenceSample::of_line(line));
             }
             Some(false) => self.other_lines += u64::from(line.ended),
             None => {}
@@ -161,28 +164,34 @@ impl Checker for Eventually {
         self.missed
     }
 
-    fn finish(&mut self, end: &End) -> Vec<Judgement> {
-        let mut judgement = match (self.missing(), self.window.undecided(end)) {
+    fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
+        let mut result = match (self.missing(), self.window.inconclusive_reason(end)) {
             (None, _) => match end.cut_short() {
-                Some(why) if !self.window.is_settled() => {
-                    Judgement::inconclusive(&self.name, KIND, why)
+                Some(why) if !self.window.is_final() => {
+                    CheckResult::inconclusive(&self.name, KIND, why)
                 }
-                _ => self.in_time(),
+                _ => self.met_deadline(),
             },
-            (Some(_), Some(why)) => match &self.before {
+            (Some(_), Some(why)) => match &self.early_match {
                 Some(before) => {
-                    let reason = format!("not seen since then; {why}{}", self.earlier(before));
-                    before.show(Judgement::inconclusive(&self.name, KIND, reason))
+                    let reason = format!(
+                        "not seen since then; {why}{}",
+                        self.early_match_hint(before)
+                    );
+                    before.attach_to(CheckResult::inconclusive(&self.name, KIND, reason))
                 }
-                None => Judgement::inconclusive(&self.name, KIND, format!("not seen; {why}")),
+                None => CheckResult::inconclusive(&self.name, KIND, format!("not seen; {why}")),
             },
-            (Some(missing), None) => self.late(&missing),
+            (Some(missing), None) => self.missed_deadline(&missing),
         }
-        .counted(self.held, self.not)
-        .checked(self.watched.amount(self.held + self.not + self.other_lines));
-        if let Watched::Assertion(assertion) = &self.watched {
-            judgement.guest_location = assertion.location();
+        .with_counts(self.held, self.failed)
+        .checked(
+            self.subject
+                .describe_amount(self.held + self.failed + self.other_lines),
+        );
+        if let CheckSubject::Assertion(assertion) = &self.subject {
+            result.guest_location = assertion.location();
         }
-        vec![judgement]
+        vec![result]
     }
 }

@@ -5,9 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::checker::{Checker, End};
-use super::judgement::{Judgement, Seen};
-use super::observation::{ExitStatus, InitReport, NodeChange, Observation, ObservationKind};
+use super::check_result::{CheckResult, ObservationRef};
+use super::checker::{Checker, RunEnd};
+use super::observation::{
+    InitObservation, NodeChange, Observation, ObservationKind, ProcessExitStatus,
+};
 use crate::outcome::time::counted;
 use crate::outcome::{FindingKind, PropertyKind};
 
@@ -15,9 +17,9 @@ const KIND: PropertyKind = PropertyKind::ExitCode;
 
 /// What became of a program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum ProgramState {
     NotSeen,
-    Runs,
+    Running,
     Ended,
     EndedByFault,
     NodeDown,
@@ -25,18 +27,18 @@ enum Fate {
 
 /// The checker.
 #[derive(Debug, Clone)]
-pub struct Exit {
+pub struct ExitChecker {
     name: String,
     codes: BTreeSet<u32>,
     required: bool,
     /// By node and process.
-    fates: BTreeMap<(String, String), Fate>,
-    right: u64,
-    wrong: u64,
-    first_wrong: Option<(Seen, String, ExitStatus)>,
+    programs: BTreeMap<(String, String), ProgramState>,
+    allowed_exits: u64,
+    bad_exits: u64,
+    first_bad_exit: Option<(ObservationRef, String, ProcessExitStatus)>,
 }
 
-impl Exit {
+impl ExitChecker {
     /// Judges programs, which are named by node and process.
     #[must_use]
     pub fn new(
@@ -49,32 +51,37 @@ impl Exit {
             name: name.to_owned(),
             codes: codes.iter().copied().collect(),
             required,
-            fates: programs
+            programs: programs
                 .into_iter()
-                .map(|key| (key, Fate::NotSeen))
+                .map(|key| (key, ProgramState::NotSeen))
                 .collect(),
-            right: 0,
-            wrong: 0,
-            first_wrong: None,
+            allowed_exits: 0,
+            bad_exits: 0,
+            first_bad_exit: None,
         }
     }
 
-    fn report(&mut self, seen: &Observation<'_>, node: &str, report: &InitReport) {
-        let (process, fate) = match report {
-            InitReport::Started { process, .. } => (process, Fate::Runs),
-            InitReport::Ended {
+    fn on_init_report(
+        &mut self,
+        observation: &Observation<'_>,
+        node: &str,
+        report: &InitObservation,
+    ) {
+        let (process, state) = match report {
+            InitObservation::Started { process, .. } => (process, ProgramState::Running),
+            InitObservation::Ended {
                 process,
                 by_fault: true,
                 ..
-            } => (process, Fate::EndedByFault),
-            InitReport::Ended { process, .. } => (process, Fate::Ended),
+            } => (process, ProgramState::EndedByFault),
+            InitObservation::Ended { process, .. } => (process, ProgramState::Ended),
             _ => return,
         };
-        let Some(known) = self.fates.get_mut(&(node.to_owned(), process.clone())) else {
+        let Some(known) = self.programs.get_mut(&(node.to_owned(), process.clone())) else {
             return;
         };
-        *known = fate;
-        let InitReport::Ended {
+        *known = state;
+        let InitObservation::Ended {
             status,
             by_fault: false,
             ..
@@ -83,35 +90,35 @@ impl Exit {
             return;
         };
         let allowed = match status {
-            ExitStatus::Code(code) => {
+            ProcessExitStatus::Code(code) => {
                 u32::try_from(*code).is_ok_and(|code| self.codes.contains(&code))
             }
-            ExitStatus::Signal(_) => false,
+            ProcessExitStatus::Signal(_) => false,
         };
         if allowed {
-            self.right += 1;
+            self.allowed_exits += 1;
         } else {
-            self.wrong += 1;
-            self.first_wrong
-                .get_or_insert_with(|| (Seen::of(seen), process.clone(), *status));
+            self.bad_exits += 1;
+            self.first_bad_exit
+                .get_or_insert_with(|| (ObservationRef::of(observation), process.clone(), *status));
         }
     }
 
-    fn those(&self, fate: Fate) -> String {
+    fn programs_in(&self, state: ProgramState) -> String {
         let names: Vec<String> = self
-            .fates
+            .programs
             .iter()
-            .filter(|(_, known)| **known == fate)
+            .filter(|(_, known)| **known == state)
             .map(|((node, process), _)| format!("{process} on {node}"))
             .collect();
         names.join(", ")
     }
 
-    fn without_wrong(&self, end: &End) -> Judgement {
-        let running = self.those(Fate::Runs);
-        let unseen = self.those(Fate::NotSeen);
-        let inconclusive = |reason: String| Judgement::inconclusive(&self.name, KIND, reason);
-        if self.fates.is_empty() {
+    fn result_without_bad_exit(&self, end: &RunEnd) -> CheckResult {
+        let running = self.programs_in(ProgramState::Running);
+        let unseen = self.programs_in(ProgramState::NotSeen);
+        let inconclusive = |reason: String| CheckResult::inconclusive(&self.name, KIND, reason);
+        if self.programs.is_empty() {
             return inconclusive("no program is selected".to_owned());
         }
         if !unseen.is_empty() {
@@ -121,12 +128,12 @@ impl Exit {
             return inconclusive(format!("not seen to start: {unseen}{why}"));
         }
         if !self.required {
-            return Judgement::pass(&self.name, KIND, "no program ended with another code");
+            return CheckResult::pass(&self.name, KIND, "no program ended with another code");
         }
         if !running.is_empty() {
             return match end.cut_short() {
                 Some(why) => inconclusive(format!("has not ended: {running}; {why}")),
-                None => Judgement::fail(
+                None => CheckResult::fail(
                     &self.name,
                     KIND,
                     FindingKind::Liveness,
@@ -135,24 +142,28 @@ impl Exit {
                 .at(end.time_ns),
             };
         }
-        let disturbed = [self.those(Fate::EndedByFault), self.those(Fate::NodeDown)].join(", ");
+        let disturbed = [
+            self.programs_in(ProgramState::EndedByFault),
+            self.programs_in(ProgramState::NodeDown),
+        ]
+        .join(", ");
         let disturbed = disturbed.trim_matches([',', ' ']);
         if !disturbed.is_empty() {
             return inconclusive(format!("ended by a fault and not by itself: {disturbed}"));
         }
-        Judgement::pass(&self.name, KIND, "every program ended as required")
+        CheckResult::pass(&self.name, KIND, "every program ended as required")
     }
 }
 
-impl Checker for Exit {
-    fn observe(&mut self, seen: &Observation<'_>) {
-        let Some(node) = seen.node else { return };
-        match &seen.kind {
-            ObservationKind::Init(report) => self.report(seen, node, report),
+impl Checker for ExitChecker {
+    fn observe(&mut self, observation: &Observation<'_>) {
+        let Some(node) = observation.node else { return };
+        match &observation.kind {
+            ObservationKind::Init(report) => self.on_init_report(observation, node, report),
             ObservationKind::Node(change) if loses_memory(change) => {
-                for ((of, _), fate) in &mut self.fates {
-                    if of == node && *fate == Fate::Runs {
-                        *fate = Fate::NodeDown;
+                for ((of, _), state) in &mut self.programs {
+                    if of == node && *state == ProgramState::Running {
+                        *state = ProgramState::NodeDown;
                     }
                 }
             }
@@ -161,26 +172,29 @@ impl Checker for Exit {
     }
 
     fn has_failed(&self) -> bool {
-        self.first_wrong.is_some()
+        self.first_bad_exit.is_some()
     }
 
-    fn finish(&mut self, end: &End) -> Vec<Judgement> {
-        let judgement = match &self.first_wrong {
-            Some((seen, process, status)) => {
-                let reason = format!("{process} on {} ended with {status}", seen.place());
+    fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
+        let result = match &self.first_bad_exit {
+            Some((observation, process, status)) => {
+                let reason = format!(
+                    "{process} on {} ended with {status}",
+                    observation.node_name()
+                );
                 let codes: Vec<String> = self.codes.iter().map(u32::to_string).collect();
-                Judgement::fail(&self.name, KIND, FindingKind::Invariant, reason)
-                    .seen(seen)
+                CheckResult::fail(&self.name, KIND, FindingKind::Invariant, reason)
+                    .observed_at(observation)
                     .evidence("expected", format!("exit code {}", codes.join(" or ")))
                     .evidence("found", status.to_string())
             }
-            None => self.without_wrong(end),
+            None => self.result_without_bad_exit(end),
         };
-        let exits = counted(self.right + self.wrong, "exit", "exits");
-        let programs = counted(self.fates.len() as u64, "program", "programs");
+        let exits = counted(self.allowed_exits + self.bad_exits, "exit", "exits");
+        let programs = counted(self.programs.len() as u64, "program", "programs");
         vec![
-            judgement
-                .counted(self.right, self.wrong)
+            result
+                .with_counts(self.allowed_exits, self.bad_exits)
                 .checked(format!("{exits} of {programs}")),
         ]
     }

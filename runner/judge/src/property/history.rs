@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::exit::loses_memory;
-use super::json::Json;
-use super::observation::{HistoryStep, Observation, ObservationKind, Step};
+use super::json::ExactJson;
+use super::observation::{HistoryStep, HistoryStepKind, Observation, ObservationKind};
 use crate::outcome::HistoryOperation;
 use crate::outcome::text::cut;
 use crate::outcome::time::{counted, seconds_micros, thousands};
@@ -18,7 +18,7 @@ const MAX_SHOWN_BYTES: usize = 200;
 
 /// When a step was seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Stamp {
+pub struct StepTime {
     /// World time in nanoseconds.
     pub time_ns: u64,
     /// The observation's number.
@@ -27,7 +27,7 @@ pub struct Stamp {
 
 /// How an operation ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outcome {
+pub enum OperationOutcome {
     /// It was done.
     Ok,
     /// It was certainly not done.
@@ -38,7 +38,7 @@ pub enum Outcome {
 
 /// An operation of a client.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Operation {
+pub struct ClientOperation {
     /// The client's node.
     pub node: String,
     /// The client's number on its node.
@@ -48,28 +48,28 @@ pub struct Operation {
     /// What it is done to.
     pub key: Option<String>,
     /// What the client gave.
-    pub argument: Json,
+    pub argument: ExactJson,
     /// What the client got; null unless it was done.
-    pub result: Json,
+    pub result: ExactJson,
     /// When it began.
-    pub invoked: Stamp,
+    pub invoked: StepTime,
     /// When it ended, if it was done or was certainly not done.
-    pub returned: Option<Stamp>,
+    pub returned: Option<StepTime>,
     /// How it ended.
-    pub outcome: Outcome,
+    pub outcome: OperationOutcome,
 }
 
-impl Operation {
+impl ClientOperation {
     /// The operation as reports have it.
     #[must_use]
-    pub fn reported(&self) -> HistoryOperation {
+    pub fn to_report(&self) -> HistoryOperation {
         HistoryOperation {
             node: self.node.clone(),
             process: self.process,
             f: self.f.clone(),
             key: self.key.clone(),
-            argument: shown(&self.argument),
-            result: (self.outcome == Outcome::Ok).then(|| shown(&self.result)),
+            argument: abbreviate(&self.argument),
+            result: (self.outcome == OperationOutcome::Ok).then(|| abbreviate(&self.result)),
             invoked_ns: self.invoked.time_ns,
             returned_ns: self.returned.map(|end| end.time_ns),
         }
@@ -83,9 +83,9 @@ impl Operation {
             None => "?".to_owned(),
         };
         let result = match self.outcome {
-            Outcome::Ok => format!(" -> {}", shown(&self.result)),
-            Outcome::Fail => " failed".to_owned(),
-            Outcome::Unknown => " (outcome not known)".to_owned(),
+            OperationOutcome::Ok => format!(" -> {}", abbreviate(&self.result)),
+            OperationOutcome::Fail => " failed".to_owned(),
+            OperationOutcome::Unknown => " (outcome not known)".to_owned(),
         };
         format!(
             "{} .. {end}  {}/{}  {} {}{result}",
@@ -93,14 +93,14 @@ impl Operation {
             self.node,
             self.process,
             self.f,
-            shown(&self.argument),
+            abbreviate(&self.argument),
         )
     }
 }
 
 /// A value as JSON of bounded length.
 #[must_use]
-pub fn shown(value: &Json) -> String {
+pub fn abbreviate(value: &ExactJson) -> String {
     let mut text = value.to_string();
     cut(&mut text, MAX_SHOWN_BYTES);
     text
@@ -108,18 +108,18 @@ pub fn shown(value: &Json) -> String {
 
 /// Collects the operations of one history.
 #[derive(Debug, Clone)]
-pub struct Recorder {
+pub struct HistoryRecorder {
     history: String,
-    operations: Vec<Operation>,
+    operations: Vec<ClientOperation>,
     open: BTreeMap<(String, u64), usize>,
     /// Ends of operations that never began.
-    strays: u64,
+    unmatched_completions: u64,
     /// The memory that arguments and results take.
     bytes: usize,
     too_many: bool,
 }
 
-impl Recorder {
+impl HistoryRecorder {
     /// Collects the history of this name.
     #[must_use]
     pub fn new(history: &str) -> Self {
@@ -127,17 +127,17 @@ impl Recorder {
             history: history.to_owned(),
             operations: Vec::new(),
             open: BTreeMap::new(),
-            strays: 0,
+            unmatched_completions: 0,
             bytes: 0,
             too_many: false,
         }
     }
 
     /// Follows the run. Hands out the place of an operation that has just ended.
-    pub fn observe(&mut self, seen: &Observation<'_>) -> Option<usize> {
-        match (&seen.kind, seen.node) {
+    pub fn observe(&mut self, observation: &Observation<'_>) -> Option<usize> {
+        match (&observation.kind, observation.node) {
             (ObservationKind::History(step), Some(node)) if step.history == self.history => {
-                self.step(seen, node, step)
+                self.step(observation, node, step)
             }
             (ObservationKind::Node(change), Some(node)) if loses_memory(change) => {
                 // Whether its open operations were done will never be known.
@@ -148,14 +148,19 @@ impl Recorder {
         }
     }
 
-    fn step(&mut self, seen: &Observation<'_>, node: &str, step: &HistoryStep) -> Option<usize> {
-        let stamp = Stamp {
-            time_ns: seen.time_ns,
-            seq: seen.seq,
+    fn step(
+        &mut self,
+        observation: &Observation<'_>,
+        node: &str,
+        step: &HistoryStep,
+    ) -> Option<usize> {
+        let stamp = StepTime {
+            time_ns: observation.time_ns,
+            seq: observation.seq,
         };
         let client = (node.to_owned(), step.process);
-        if step.step == Step::Invoke {
-            self.bytes += step.value.weight() + step.key.as_ref().map_or(0, String::len);
+        if step.step == HistoryStepKind::Invoke {
+            self.bytes += step.value.heap_size() + step.key.as_ref().map_or(0, String::len);
             if self.operations.len() >= MAX_OPERATIONS || self.bytes > MAX_BYTES {
                 self.too_many = true;
                 // What is still open could return the effect of an operation that is not kept.
@@ -164,50 +169,50 @@ impl Recorder {
             }
             // A client that begins anew without having ended was started again.
             self.open.insert(client, self.operations.len());
-            self.operations.push(Operation {
+            self.operations.push(ClientOperation {
                 node: node.to_owned(),
                 process: step.process,
                 f: step.f.clone(),
                 key: step.key.clone(),
                 argument: step.value.clone(),
-                result: Json::Null,
+                result: ExactJson::Null,
                 invoked: stamp,
                 returned: None,
-                outcome: Outcome::Unknown,
+                outcome: OperationOutcome::Unknown,
             });
             return None;
         }
-        let Some(place) = self.open.remove(&client) else {
+        let Some(index) = self.open.remove(&client) else {
             // When operations are no longer kept, their ends have no beginnings.
-            self.strays += u64::from(!self.too_many);
+            self.unmatched_completions += u64::from(!self.too_many);
             return None;
         };
-        let operation = &mut self.operations[place];
+        let operation = &mut self.operations[index];
         match step.step {
-            Step::Ok => {
-                self.bytes += step.value.weight();
-                operation.outcome = Outcome::Ok;
+            HistoryStepKind::Ok => {
+                self.bytes += step.value.heap_size();
+                operation.outcome = OperationOutcome::Ok;
                 operation.result = step.value.clone();
                 operation.returned = Some(stamp);
             }
-            Step::Fail => {
-                operation.outcome = Outcome::Fail;
+            HistoryStepKind::Fail => {
+                operation.outcome = OperationOutcome::Fail;
                 operation.returned = Some(stamp);
             }
-            Step::Invoke | Step::Info => {}
+            HistoryStepKind::Invoke | HistoryStepKind::Info => {}
         }
-        Some(place)
+        Some(index)
     }
 
     /// The operations, in the order of their beginnings.
     #[must_use]
-    pub fn operations(&self) -> &[Operation] {
+    pub fn operations(&self) -> &[ClientOperation] {
         &self.operations
     }
 
     /// Why a pass cannot be concluded of what is there; nothing if all is there.
     #[must_use]
-    pub fn gap(&self) -> Option<String> {
+    pub fn inconclusive_reason(&self) -> Option<String> {
         if self.operations.is_empty() {
             Some(format!(
                 "nobody recorded an operation of `{}`",
@@ -218,19 +223,19 @@ impl Recorder {
                 "only the first {} operations are kept",
                 self.operations.len()
             ))
-        } else if self.strays > 0 {
+        } else if self.unmatched_completions > 0 {
             Some(format!(
                 "{} ends of operations have no beginning",
-                self.strays
+                self.unmatched_completions
             ))
-        } else if self.count(Outcome::Ok) == 0 {
+        } else if self.count(OperationOutcome::Ok) == 0 {
             Some(format!("no operation of `{}` completed", self.history))
         } else {
             None
         }
     }
 
-    fn count(&self, outcome: Outcome) -> u64 {
+    fn count(&self, outcome: OperationOutcome) -> u64 {
         let operations = self.operations.iter();
         operations
             .filter(|operation| operation.outcome == outcome)
@@ -239,11 +244,14 @@ impl Recorder {
 
     /// Describes how much there is to check, as in `1,204 operations on 8 keys, plus 3 failed`. `noun` is
     /// the singular for an operation.
-    pub(super) fn amount(&self, noun: &str, keys: usize) -> String {
-        let completed = counted(self.count(Outcome::Ok), noun, &format!("{noun}s"));
+    pub(super) fn describe_amount(&self, noun: &str, keys: usize) -> String {
+        let completed = counted(self.count(OperationOutcome::Ok), noun, &format!("{noun}s"));
         let mut text = format!("{completed} on {}", counted(keys as u64, "key", "keys"));
         let mut joint = ", plus";
-        for (outcome, word) in [(Outcome::Fail, "failed"), (Outcome::Unknown, "indefinite")] {
+        for (outcome, word) in [
+            (OperationOutcome::Fail, "failed"),
+            (OperationOutcome::Unknown, "indefinite"),
+        ] {
             let count = self.count(outcome);
             if count > 0 {
                 text += &format!("{joint} {} {word}", thousands(count));
@@ -254,9 +262,9 @@ impl Recorder {
     }
 
     /// The operations that completed.
-    pub(super) fn completed(&self) -> impl Iterator<Item = &Operation> {
+    pub(super) fn completed(&self) -> impl Iterator<Item = &ClientOperation> {
         self.operations
             .iter()
-            .filter(|operation| operation.outcome == Outcome::Ok)
+            .filter(|operation| operation.outcome == OperationOutcome::Ok)
     }
 }

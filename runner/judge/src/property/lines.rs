@@ -3,30 +3,30 @@
 //! What there is of a line is seen as soon as it is there: a prompt that no line end follows is a line,
 //! too. A line ends with a line feed, with a carriage return that something else than a line feed
 //! follows (a terminal writes over such a line), or with its machine. A line at whose end nothing has
-//! come for [`REST_NS`] rests: it is as whole as it may ever be, and may still go on.
+//! come for [`IDLE_FLUSH_NS`] rests: it is as whole as it may ever be, and may still go on.
 
 use std::collections::BTreeMap;
 
-use super::checker::Line;
+use super::checker::ConsoleLine;
 
 /// The longest piece of a line, in bytes. A longer line comes in pieces that overlap.
 pub const MAX_LINE_BYTES: usize = 16 * 1024;
 /// How much of a piece is repeated in the next one, so that a pattern across the cut is seen.
 pub const OVERLAP_BYTES: usize = 1024;
-/// The longest line whose pieces [`Lines::joining`] puts together, in bytes.
+/// The longest line whose pieces [`LineSplitter::joining`] puts together, in bytes.
 pub const MAX_JOINED_BYTES: usize = 1 << 20;
 /// Nanoseconds of virtual time after which an unfinished line rests.
-pub const REST_NS: u64 = 100_000_000;
+pub const IDLE_FLUSH_NS: u64 = 100_000_000;
 
 /// The unfinished lines of all consoles.
 #[derive(Debug, Clone, Default)]
-pub struct Lines {
-    nodes: BTreeMap<String, Partial>,
+pub struct LineSplitter {
+    nodes: BTreeMap<String, PartialLine>,
     joins: bool,
 }
 
 #[derive(Debug, Clone, Default)]
-struct Partial {
+struct PartialLine {
     bytes: Vec<u8>,
     /// What came before `bytes` in a long line, if pieces are joined.
     earlier: Option<Vec<u8>>,
@@ -36,20 +36,20 @@ struct Partial {
     time_ns: u64,
     continued: bool,
     /// Whether a carriage return came last.
-    returned: bool,
+    after_carriage_return: bool,
     /// Whether it was handed out as one that rests, since its last byte.
-    rested: bool,
+    flushed: bool,
 }
 
 /// How a line is handed out.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum How {
+enum LineState {
     Growing,
-    Resting,
+    Idle,
     Ended,
 }
 
-impl Lines {
+impl LineSplitter {
     /// Lines that also hand out a long line as a whole, as one that rests, just before its last piece. A
     /// pattern then matches across any number of pieces.
     #[must_use]
@@ -67,7 +67,7 @@ impl Lines {
         node: &str,
         (seq, time_ns): (u64, u64),
         bytes: &[u8],
-        mut sink: impl FnMut(&Line<'_>),
+        mut sink: impl FnMut(&ConsoleLine<'_>),
     ) {
         if bytes.is_empty() {
             return;
@@ -76,67 +76,73 @@ impl Lines {
             let earlier = self.joins.then(Vec::new);
             self.nodes.insert(
                 node.to_owned(),
-                Partial {
+                PartialLine {
                     earlier,
-                    ..Partial::default()
+                    ..PartialLine::default()
                 },
             );
         }
         let Some(partial) = self.nodes.get_mut(node) else {
             return;
         };
-        if partial.rests_at().is_some_and(|moment| moment <= time_ns) {
-            partial.rest(node, &mut sink);
+        if partial
+            .next_idle_ns()
+            .is_some_and(|due_ns| due_ns <= time_ns)
+        {
+            partial.flush_idle(node, &mut sink);
         }
         partial.seq = seq;
         partial.time_ns = time_ns;
-        partial.rested = false;
+        partial.flushed = false;
         partial.add(node, bytes, &mut sink);
         if !partial.bytes.is_empty() {
             // Nothing can be added before the carriage return.
-            let how = if partial.returned {
-                How::Resting
+            let state = if partial.after_carriage_return {
+                LineState::Idle
             } else {
-                How::Growing
+                LineState::Growing
             };
-            partial.rested = partial.returned;
-            partial.hand_out(node, how, &mut sink);
+            partial.flushed = partial.after_carriage_return;
+            partial.emit(node, state, &mut sink);
         }
     }
 
     /// When the next unfinished line rests, in nanoseconds of virtual time.
     #[must_use]
-    pub fn rests_at(&self) -> Option<u64> {
-        self.nodes.values().filter_map(Partial::rests_at).min()
+    pub fn next_idle_ns(&self) -> Option<u64> {
+        self.nodes
+            .values()
+            .filter_map(PartialLine::next_idle_ns)
+            .min()
     }
 
     /// Hands out the unfinished lines that rest since `moment` or earlier.
-    pub fn rest(&mut self, moment: u64, mut sink: impl FnMut(&Line<'_>)) {
+    pub fn flush_idle(&mut self, due_ns: u64, mut sink: impl FnMut(&ConsoleLine<'_>)) {
         for (node, partial) in &mut self.nodes {
-            if partial.rests_at().is_some_and(|at| at <= moment) {
-                partial.rest(node, &mut sink);
+            if partial.next_idle_ns().is_some_and(|at| at <= due_ns) {
+                partial.flush_idle(node, &mut sink);
             }
         }
     }
 
     /// Ends a node's unfinished line, as when the node loses its power.
-    pub fn end(&mut self, node: &str, mut sink: impl FnMut(&Line<'_>)) {
+    pub fn end(&mut self, node: &str, mut sink: impl FnMut(&ConsoleLine<'_>)) {
         if let Some(partial) = self.nodes.get_mut(node) {
             partial.end_unfinished(node, &mut sink);
         }
     }
 
     /// Ends all unfinished lines, in the order of the nodes' names.
-    pub fn end_all(&mut self, mut sink: impl FnMut(&Line<'_>)) {
+    pub fn end_all(&mut self, mut sink: impl FnMut(&ConsoleLine<'_>)) {
         for (node, partial) in &mut self.nodes {
             partial.end_unfinished(node, &mut sink);
         }
     }
 }
 
-impl Partial {
+impl PartialLine {
     /// Adds bytes, and hands out what they end.
-    fn add(&mut self, node: &str, mut bytes: &[u8], sink: &mut impl FnMut(&Line<'_>)) {
+    fn add(&mut self, node: &str, mut bytes: &[u8], sink: &mut impl FnMut(&ConsoleLine<'_>)) {
         while let Some(&byte) = bytes.first() {
             match byte {
                 b'\n' => {
@@ -144,22 +150,22 @@ impl Partial {
                     bytes = &bytes[1..];
                 }
                 b'\r' => {
-                    self.returned = true;
+                    self.after_carriage_return = true;
                     bytes = &bytes[1..];
                 }
                 _ => {
                     // Of an empty line a carriage return makes none.
-                    if self.returned && !self.bytes.is_empty() {
+                    if self.after_carriage_return && !self.bytes.is_empty() {
                         self.end_line(node, sink);
                     }
-                    self.returned = false;
+                    self.after_carriage_return = false;
                     let is_end = |byte: &u8| matches!(byte, b'\n' | b'\r');
                     let text = bytes.iter().position(is_end).unwrap_or(bytes.len());
                     let take = text.min(MAX_LINE_BYTES - self.bytes.len());
                     self.bytes.extend_from_slice(&bytes[..take]);
                     bytes = &bytes[take..];
                     if self.bytes.len() == MAX_LINE_BYTES && !bytes.first().is_some_and(is_end) {
-                        self.hand_out(node, How::Ended, sink);
+                        self.emit(node, LineState::Ended, sink);
                         let passed = self.bytes.drain(..MAX_LINE_BYTES - OVERLAP_BYTES);
                         if let Some(earlier) = &mut self.earlier {
                             earlier.extend(passed.take(MAX_JOINED_BYTES - earlier.len()));
@@ -171,7 +177,7 @@ impl Partial {
         }
     }
 
-    fn end_line(&mut self, node: &str, sink: &mut impl FnMut(&Line<'_>)) {
+    fn end_line(&mut self, node: &str, sink: &mut impl FnMut(&ConsoleLine<'_>)) {
         let mut whole = self
             .earlier
             .as_mut()
@@ -180,45 +186,45 @@ impl Partial {
         if (1..MAX_JOINED_BYTES).contains(&whole.len()) {
             whole.extend_from_slice(&self.bytes);
             let last = std::mem::replace(&mut self.bytes, whole);
-            self.hand_out(node, How::Resting, sink);
+            self.emit(node, LineState::Idle, sink);
             self.bytes = last;
         }
-        self.hand_out(node, How::Ended, sink);
+        self.emit(node, LineState::Ended, sink);
         self.bytes.clear();
         self.number += 1;
         self.continued = false;
-        self.returned = false;
+        self.after_carriage_return = false;
     }
 
-    fn end_unfinished(&mut self, node: &str, sink: &mut impl FnMut(&Line<'_>)) {
+    fn end_unfinished(&mut self, node: &str, sink: &mut impl FnMut(&ConsoleLine<'_>)) {
         if !self.bytes.is_empty() {
             self.end_line(node, sink);
         }
-        self.returned = false;
+        self.after_carriage_return = false;
     }
 
-    fn rests_at(&self) -> Option<u64> {
-        let waits = !self.bytes.is_empty() && !self.rested;
-        waits.then(|| self.time_ns.saturating_add(REST_NS))
+    fn next_idle_ns(&self) -> Option<u64> {
+        let waits = !self.bytes.is_empty() && !self.flushed;
+        waits.then(|| self.time_ns.saturating_add(IDLE_FLUSH_NS))
     }
 
-    fn rest(&mut self, node: &str, sink: &mut impl FnMut(&Line<'_>)) {
-        self.time_ns = self.time_ns.saturating_add(REST_NS);
-        self.rested = true;
-        self.hand_out(node, How::Resting, sink);
+    fn flush_idle(&mut self, node: &str, sink: &mut impl FnMut(&ConsoleLine<'_>)) {
+        self.time_ns = self.time_ns.saturating_add(IDLE_FLUSH_NS);
+        self.flushed = true;
+        self.emit(node, LineState::Idle, sink);
     }
 
-    fn hand_out(&self, node: &str, how: How, sink: &mut impl FnMut(&Line<'_>)) {
+    fn emit(&self, node: &str, state: LineState, sink: &mut impl FnMut(&ConsoleLine<'_>)) {
         let text = String::from_utf8_lossy(&self.bytes);
-        sink(&Line {
+        sink(&ConsoleLine {
             seq: self.seq,
             time_ns: self.time_ns,
             node,
             number: self.number,
             text: &text,
             continued: self.continued,
-            ended: how == How::Ended,
-            rests: how != How::Growing,
+            ended: state == LineState::Ended,
+            rests: state != LineState::Growing,
         });
     }
 }
@@ -228,9 +234,9 @@ mod tests {
     use super::*;
 
     fn ended(chunks: &[&[u8]]) -> Vec<String> {
-        let mut lines = Lines::default();
+        let mut lines = LineSplitter::default();
         let mut out = Vec::new();
-        let mut sink = |line: &Line<'_>| {
+        let mut sink = |line: &ConsoleLine<'_>| {
             if line.ended {
                 out.push(line.text.to_owned());
             }
@@ -255,7 +261,7 @@ mod tests {
 
     #[test]
     fn a_line_without_end_takes_bounded_memory_and_hides_nothing() {
-        let mut lines = Lines::default();
+        let mut lines = LineSplitter::default();
         let mut found = 0;
         let mut longest = 0;
         let mut text = vec![b'x'; MAX_LINE_BYTES - 3];
@@ -274,7 +280,7 @@ mod tests {
     #[test]
     fn joined_pieces_are_the_whole_line() {
         let long = format!("start{}end", "x".repeat(3 * MAX_LINE_BYTES));
-        let mut lines = Lines::joining();
+        let mut lines = LineSplitter::joining();
         let mut whole = 0;
         for chunk in format!("{long}\n{long}\r\n").as_bytes().chunks(1000) {
             lines.push("n1", (0, 0), chunk, |line| {
@@ -285,31 +291,37 @@ mod tests {
     }
 
     #[test]
-    fn a_line_rests_when_nothing_follows_or_a_carriage_return_does() {
-        let mut lines = Lines::default();
+    fn a_line_is_flushed_when_idle_or_after_a_carriage_return() {
+        let mut lines = LineSplitter::default();
         let mut seen = Vec::new();
-        let told = |seen: &mut Vec<_>, line: &Line<'_>| {
+        let record = |seen: &mut Vec<_>, line: &ConsoleLine<'_>| {
             seen.push((line.time_ns, line.number, line.text.to_owned(), line.rests));
         };
-        lines.push("n1", (0, 5), b"a\nlogin: ", |line| told(&mut seen, line));
-        assert_eq!(lines.rests_at(), Some(5 + REST_NS));
-        lines.rest(4 + REST_NS, |_| panic!("it is too early"));
-        lines.rest(9 + REST_NS, |line| told(&mut seen, line));
-        lines.rest(u64::MAX, |_| panic!("it is told once"));
-        assert_eq!(lines.rests_at(), None);
+        lines.push("n1", (0, 5), b"a\nlogin: ", |line| record(&mut seen, line));
+        assert_eq!(lines.next_idle_ns(), Some(5 + IDLE_FLUSH_NS));
+        lines.flush_idle(4 + IDLE_FLUSH_NS, |_| panic!("it is too early"));
+        lines.flush_idle(9 + IDLE_FLUSH_NS, |line| record(&mut seen, line));
+        lines.flush_idle(u64::MAX, |_| panic!("it is told once"));
+        assert_eq!(lines.next_idle_ns(), None);
         // It may go on all the same; and a rest that nobody asked for is not left out.
-        lines.push("n1", (0, 2 * REST_NS), b"me", |line| told(&mut seen, line));
-        lines.push("n1", (0, 4 * REST_NS), b"!\r", |line| told(&mut seen, line));
-        assert_eq!(lines.rests_at(), None);
-        lines.push("n1", (0, 4 * REST_NS), b"\n", |line| told(&mut seen, line));
+        lines.push("n1", (0, 2 * IDLE_FLUSH_NS), b"me", |line| {
+            record(&mut seen, line)
+        });
+        lines.push("n1", (0, 4 * IDLE_FLUSH_NS), b"!\r", |line| {
+            record(&mut seen, line)
+        });
+        assert_eq!(lines.next_idle_ns(), None);
+        lines.push("n1", (0, 4 * IDLE_FLUSH_NS), b"\n", |line| {
+            record(&mut seen, line)
+        });
         let expected = [
             (5, 0, "a", true),
             (5, 1, "login: ", false),
-            (5 + REST_NS, 1, "login: ", true),
-            (2 * REST_NS, 1, "login: me", false),
-            (3 * REST_NS, 1, "login: me", true),
-            (4 * REST_NS, 1, "login: me!", true),
-            (4 * REST_NS, 1, "login: me!", true),
+            (5 + IDLE_FLUSH_NS, 1, "login: ", true),
+            (2 * IDLE_FLUSH_NS, 1, "login: me", false),
+            (3 * IDLE_FLUSH_NS, 1, "login: me", true),
+            (4 * IDLE_FLUSH_NS, 1, "login: me!", true),
+            (4 * IDLE_FLUSH_NS, 1, "login: me!", true),
         ];
         assert_eq!(
             seen,
@@ -319,7 +331,7 @@ mod tests {
 
     #[test]
     fn an_unfinished_line_is_seen_as_it_grows() {
-        let mut lines = Lines::default();
+        let mut lines = LineSplitter::default();
         let mut seen = Vec::new();
         for byte in b"ok:" {
             lines.push("n1", (0, 0), &[*byte], |line| {

@@ -1,7 +1,7 @@
 //! Properties: what a run is judged by.
 //!
 //! An [`observation::Observation`] is one thing that happened. The run makes them of the world's
-//! events, feeds them to the [`Judge`] in the order of virtual time, and gets a [`Judgement`] for
+//! events, feeds them to the [`Checkers`] in the order of virtual time, and gets a [`CheckResult`] for
 //! each property at the end: pass, fail, or inconclusive. What could not be decided is never a
 //! pass; nor is what was never looked at.
 //!
@@ -10,15 +10,15 @@
 pub mod always;
 pub mod append_list;
 pub mod assertions;
+pub mod check_result;
 pub mod checker;
+pub mod checkers;
 pub mod converge;
 pub mod decode;
 pub mod eventually;
 pub mod exit;
 pub mod history;
 pub mod json;
-pub mod judge;
-pub mod judgement;
 pub mod linearizable;
 pub mod lines;
 pub mod monotonic;
@@ -40,8 +40,8 @@ pub mod window;
 #[cfg(test)]
 mod tests;
 
-pub use checker::{End, EndKind, NeverReady};
-pub use judge::Judge;
-pub use judgement::Judgement;
+pub use check_result::CheckResult;
+pub use checker::{RunEnd, RunEndKind, StartupFailure};
+pub use checkers::Checkers;
 pub use observation::{Observation, ObservationKind};
-pub use tally::Tally;
+pub use tally::ReachabilityTally;

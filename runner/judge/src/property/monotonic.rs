@@ -4,10 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::checker::{Checker, End};
+use super::check_result::{CheckResult, ObservationRef};
+use super::checker::{Checker, RunEnd};
 use super::exit::loses_memory;
-use super::judgement::{Judgement, Seen};
-use super::observation::{InitReport, Observation, ObservationKind, Published};
+use super::observation::{InitObservation, Observation, ObservationKind, PublishedValue};
 use super::subject::publications;
 use crate::outcome::time::{counted, human_duration};
 use crate::outcome::{FindingKind, PropertyKind};
@@ -16,7 +16,7 @@ const KIND: PropertyKind = PropertyKind::Monotonicity;
 
 /// The checker.
 #[derive(Debug, Clone)]
-pub struct Monotonic {
+pub struct MonotonicChecker {
     name: String,
     value: String,
     nodes: BTreeSet<String>,
@@ -25,14 +25,14 @@ pub struct Monotonic {
     strict: bool,
     across_restarts: bool,
     /// The last value of each node, and which process published it.
-    last: BTreeMap<String, (Seen, i128, Option<u32>)>,
+    last: BTreeMap<String, (ObservationRef, i128, Option<u32>)>,
     held: u64,
     texts: u64,
     violations: u64,
-    first: Option<(Seen, i128, Seen, i128)>,
+    first: Option<(ObservationRef, i128, ObservationRef, i128)>,
 }
 
-impl Monotonic {
+impl MonotonicChecker {
     /// Judges a value of some nodes. `strict`: staying the same is a violation, too.
     /// `across_restarts`: going down by a restart of the node or of the program is, too.
     #[must_use]
@@ -58,14 +58,14 @@ impl Monotonic {
         }
     }
 
-    fn publish(&mut self, seen: &Observation<'_>, node: &str, value: &Published) {
+    fn publish(&mut self, observation: &Observation<'_>, node: &str, value: &PublishedValue) {
         self.publishers.insert(node.to_owned());
-        let Published::Number(number) = *value else {
+        let PublishedValue::Number(number) = *value else {
             self.texts += 1;
             return;
         };
-        let now = (Seen::of(seen), number, seen.pid);
-        let Some((before_seen, before, _)) = self.last.insert(node.to_owned(), now) else {
+        let now = (ObservationRef::of(observation), number, observation.pid);
+        let Some((previous, before, _)) = self.last.insert(node.to_owned(), now) else {
             self.held += 1;
             return;
         };
@@ -75,25 +75,25 @@ impl Monotonic {
         }
         self.violations += 1;
         if self.first.is_none() {
-            self.first = Some((before_seen, before, Seen::of(seen), number));
+            self.first = Some((previous, before, ObservationRef::of(observation), number));
         }
     }
 }
 
-impl Checker for Monotonic {
-    fn observe(&mut self, seen: &Observation<'_>) {
-        let Some(node) = seen.node.filter(|node| self.nodes.contains(*node)) else {
+impl Checker for MonotonicChecker {
+    fn observe(&mut self, observation: &Observation<'_>) {
+        let Some(node) = observation.node.filter(|node| self.nodes.contains(*node)) else {
             return;
         };
-        match &seen.kind {
+        match &observation.kind {
             ObservationKind::Publish { key, value } if *key == self.value => {
-                self.publish(seen, node, value);
+                self.publish(observation, node, value);
             }
             ObservationKind::Node(change) if !self.across_restarts && loses_memory(change) => {
                 self.last.remove(node);
             }
-            ObservationKind::Init(InitReport::Ended { pid, .. }) if !self.across_restarts => {
-                let theirs = |last: &(Seen, i128, Option<u32>)| last.2 == Some(*pid);
+            ObservationKind::Init(InitObservation::Ended { pid, .. }) if !self.across_restarts => {
+                let theirs = |last: &(ObservationRef, i128, Option<u32>)| last.2 == Some(*pid);
                 if self.last.get(node).is_some_and(theirs) {
                     self.last.remove(node);
                 }
@@ -106,24 +106,31 @@ impl Checker for Monotonic {
         self.first.is_some()
     }
 
-    fn finish(&mut self, end: &End) -> Vec<Judgement> {
-        let inconclusive = |reason: String| Judgement::inconclusive(&self.name, KIND, reason);
-        let judgement = match &self.first {
-            Some((before_seen, before, seen, value)) => {
+    fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
+        let inconclusive = |reason: String| CheckResult::inconclusive(&self.name, KIND, reason);
+        let result = match &self.first {
+            Some((previous, before, observation, value)) => {
                 let how = if value == before {
                     "stayed at"
                 } else {
                     "fell to"
                 };
-                let reason = format!("{how} {value} after {before} on {}", seen.place());
-                let line = |seen: &Seen, value: i128| {
-                    let time = human_duration(seen.time_ns);
-                    format!("{time}  {}  {} = {value}", seen.place(), self.value)
+                let reason = format!(
+                    "{how} {value} after {before} on {}",
+                    observation.node_name()
+                );
+                let line = |observation: &ObservationRef, value: i128| {
+                    let time = human_duration(observation.time_ns);
+                    format!(
+                        "{time}  {}  {} = {value}",
+                        observation.node_name(),
+                        self.value
+                    )
                 };
-                let lines = format!("{}\n{}", line(before_seen, *before), line(seen, *value));
-                Judgement::fail(&self.name, KIND, FindingKind::Invariant, reason)
-                    .seen(before_seen)
-                    .seen(seen)
+                let lines = format!("{}\n{}", line(previous, *before), line(observation, *value));
+                CheckResult::fail(&self.name, KIND, FindingKind::Invariant, reason)
+                    .observed_at(previous)
+                    .observed_at(observation)
                     .evidence("publications", lines)
             }
             None if self.texts > 0 => inconclusive(format!(
@@ -137,12 +144,12 @@ impl Checker for Monotonic {
                     .map_or(String::new(), |why| format!("; {why}"));
                 inconclusive(format!("no selected node published `{}`{why}", self.value))
             }
-            None => Judgement::pass(&self.name, KIND, "it never went down"),
+            None => CheckResult::pass(&self.name, KIND, "it never went down"),
         };
         let checked = publications(self.held + self.violations, self.publishers.len());
         vec![
-            judgement
-                .counted(self.held, self.violations)
+            result
+                .with_counts(self.held, self.violations)
                 .checked(checked),
         ]
     }

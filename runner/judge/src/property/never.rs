@@ -3,71 +3,75 @@
 //! Not having been reached is only a pass if a guest has the assertion: a misspelt message would
 //! never be reached either.
 
-use super::checker::{Checker, End, Line};
-use super::judgement::Judgement;
+use super::check_result::CheckResult;
+use super::checker::{Checker, ConsoleLine, RunEnd};
 use super::observation::Observation;
-use super::subject::{Sight, Watched, at_least};
+use super::subject::{CheckSubject, EvidenceSample, at_least};
 use crate::outcome::{FindingKind, PropertyKind};
 
 const KIND: PropertyKind = PropertyKind::Never;
 
 /// The checker.
 #[derive(Debug, Clone)]
-pub struct Never {
+pub struct NeverChecker {
     name: String,
-    watched: Watched,
-    looked_at: u64,
+    subject: CheckSubject,
+    clean_lines: u64,
     violated: u64,
-    first: Option<Sight>,
+    first: Option<EvidenceSample>,
 }
 
-impl Never {
+impl NeverChecker {
     /// Judges a subject.
     #[must_use]
-    pub fn new(name: &str, watched: Watched) -> Self {
+    pub fn new(name: &str, subject: CheckSubject) -> Self {
         Self {
             name: name.to_owned(),
-            watched,
-            looked_at: 0,
+            subject,
+            clean_lines: 0,
             violated: 0,
             first: None,
         }
     }
 
-    fn violation(&self, sight: &Sight) -> Judgement {
-        let place = sight.seen.place();
-        let reason = match &self.watched {
-            Watched::Assertion(_) => {
-                format!("reached {}, first on {place}", at_least(self.violated))
+    fn violation(&self, sample: &EvidenceSample) -> CheckResult {
+        let node = sample.seen.node_name();
+        let reason = match &self.subject {
+            CheckSubject::Assertion(_) => {
+                format!("reached {}, first on {node}", at_least(self.violated))
             }
-            Watched::Console { matcher, .. } => format!("the console of {place} shows {matcher}"),
+            CheckSubject::Console { matcher, .. } => {
+                format!("the console of {node} shows {matcher}")
+            }
         };
-        let failed = Judgement::fail(&self.name, KIND, FindingKind::Invariant, reason);
-        sight.show(failed)
+        let failed = CheckResult::fail(&self.name, KIND, FindingKind::Invariant, reason);
+        sample.attach_to(failed)
     }
 }
 
-impl Checker for Never {
-    fn observe(&mut self, seen: &Observation<'_>) {
-        if let Watched::Assertion(assertion) = &mut self.watched
-            && let Some(hit) = assertion.observe(seen)
+impl Checker for NeverChecker {
+    fn observe(&mut self, observation: &Observation<'_>) {
+        if let CheckSubject::Assertion(assertion) = &mut self.subject
+            && let Some(hit) = assertion.observe(observation)
         {
             self.violated += 1;
-            self.first.get_or_insert_with(|| Sight::of_hit(seen, hit));
+            self.first
+                .get_or_insert_with(|| EvidenceSample::of_hit(observation, hit));
         }
     }
 
-    fn line(&mut self, line: &Line<'_>) {
-        let Some(shown) = self.watched.is_in(line) else {
+    fn line(&mut self, line: &ConsoleLine<'_>) {
+        let Some(shown) = self.subject.matches(line) else {
             return;
         };
         if shown {
-            self.first.get_or_insert_with(|| Sight::of_line(line));
+            self.first
+                .get_or_insert_with(|| EvidenceSample::of_line(line));
         }
         if line.ended && shown {
             self.violated += 1;
         } else if line.ended {
-            self.looked_at += 1;
+            self.clean_lines += 1;
         }
     }
 
@@ -75,31 +79,34 @@ impl Checker for Never {
         self.first.is_some()
     }
 
-    fn finish(&mut self, end: &End) -> Vec<Judgement> {
-        let mut judgement = match (&self.first, &self.watched) {
-            (Some(sight), _) => self.violation(sight),
-            (None, Watched::Assertion(assertion)) if assertion.kind().is_some() => {
-                Judgement::pass(&self.name, KIND, "it was never reached")
+    fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
+        let mut result = match (&self.first, &self.subject) {
+            (Some(sample), _) => self.violation(sample),
+            (None, CheckSubject::Assertion(assertion)) if assertion.kind().is_some() => {
+                CheckResult::pass(&self.name, KIND, "it was never reached")
             }
-            (None, Watched::Assertion(assertion)) => {
+            (None, CheckSubject::Assertion(assertion)) => {
                 let reason = match end.cut_short() {
-                    Some(why) => format!("{}; {why}", assertion.absence()),
-                    None => assertion.absence().to_owned(),
+                    Some(why) => format!("{}; {why}", assertion.absence_reason()),
+                    None => assertion.absence_reason().to_owned(),
                 };
-                Judgement::inconclusive(&self.name, KIND, reason)
+                CheckResult::inconclusive(&self.name, KIND, reason)
             }
-            (None, Watched::Console { .. }) if self.looked_at == 0 => {
-                Judgement::inconclusive(&self.name, KIND, "the consoles showed no line")
+            (None, CheckSubject::Console { .. }) if self.clean_lines == 0 => {
+                CheckResult::inconclusive(&self.name, KIND, "the consoles showed no line")
             }
-            (None, Watched::Console { matcher, .. }) => {
-                Judgement::pass(&self.name, KIND, format!("no line shows {matcher}"))
+            (None, CheckSubject::Console { matcher, .. }) => {
+                CheckResult::pass(&self.name, KIND, format!("no line shows {matcher}"))
             }
         }
-        .counted(self.looked_at, self.violated)
-        .checked(self.watched.amount(self.looked_at + self.violated));
-        if let Watched::Assertion(assertion) = &self.watched {
-            judgement.guest_location = assertion.location();
+        .with_counts(self.clean_lines, self.violated)
+        .checked(
+            self.subject
+                .describe_amount(self.clean_lines + self.violated),
+        );
+        if let CheckSubject::Assertion(assertion) = &self.subject {
+            result.guest_location = assertion.location();
         }
-        vec![judgement]
+        vec![result]
     }
 }

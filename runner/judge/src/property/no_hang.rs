@@ -6,33 +6,33 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::checker::{Checker, End, EndKind, NeverReady};
+use super::check_result::{CheckResult, ObservationRef};
+use super::checker::{Checker, RunEnd, RunEndKind, StartupFailure};
 use super::exit::loses_memory;
-use super::judgement::{Judgement, Seen};
-use super::observation::{NodeChange, Observation, ObservationKind, Stuck};
+use super::observation::{NodeChange, Observation, ObservationKind, StuckKind};
 use crate::outcome::time::{counted, human_duration};
-use crate::outcome::{FindingKind, Moment, PropertyKind};
+use crate::outcome::{FindingKind, PropertyKind, TimelinePoint};
 
 const KIND: PropertyKind = PropertyKind::NoHang;
 
 /// The checker.
 #[derive(Debug, Clone)]
-pub struct NoHang {
+pub struct NoHangChecker {
     name: String,
     nodes: BTreeSet<String>,
     within_ns: u64,
     /// How long a node may take to become ready, in nanoseconds, for the message.
     ready_within_ns: u64,
-    stuck: BTreeMap<String, (Seen, Stuck)>,
+    stuck: BTreeMap<String, (ObservationRef, StuckKind)>,
     paused: BTreeSet<String>,
-    holds: BTreeMap<u64, Vec<String>>,
-    seen: BTreeSet<String>,
-    unimplemented: Option<(Seen, String)>,
-    hung: Option<(Seen, Stuck)>,
+    suspending_faults: BTreeMap<u64, Vec<String>>,
+    observed_nodes: BTreeSet<String>,
+    unimplemented: Option<(ObservationRef, String)>,
+    hung: Option<(ObservationRef, StuckKind)>,
     now_ns: u64,
 }
 
-impl NoHang {
+impl NoHangChecker {
     /// Judges nodes.
     #[must_use]
     pub fn new(name: &str, nodes: BTreeSet<String>, within_ns: u64, ready_within_ns: u64) -> Self {
@@ -43,34 +43,34 @@ impl NoHang {
             ready_within_ns,
             stuck: BTreeMap::new(),
             paused: BTreeSet::new(),
-            holds: BTreeMap::new(),
-            seen: BTreeSet::new(),
+            suspending_faults: BTreeMap::new(),
+            observed_nodes: BTreeSet::new(),
             unimplemented: None,
             hung: None,
             now_ns: 0,
         }
     }
 
-    fn is_held(&self, node: &str) -> bool {
+    fn is_suspended(&self, node: &str) -> bool {
         let holds = |nodes: &Vec<String>| nodes.is_empty() || nodes.iter().any(|n| n == node);
-        self.paused.contains(node) || self.holds.values().any(holds)
+        self.paused.contains(node) || self.suspending_faults.values().any(holds)
     }
 
     /// A fault of these nodes begins or ends: how long they were stuck before does not count.
     fn restart_clocks(&mut self, nodes: &[String], now_ns: u64) {
-        for (node, (seen, _)) in &mut self.stuck {
+        for (node, (observation, _)) in &mut self.stuck {
             if nodes.is_empty() || nodes.contains(node) {
-                seen.time_ns = now_ns;
+                observation.time_ns = now_ns;
             }
         }
     }
 
-    fn node_changed(&mut self, seen: &Observation<'_>, node: &str, change: &NodeChange) {
+    fn node_changed(&mut self, observation: &Observation<'_>, node: &str, change: &NodeChange) {
         match change {
             NodeChange::Stuck { how } => {
                 self.stuck
                     .entry(node.to_owned())
-                    .or_insert_with(|| (Seen::of(seen), *how));
+                    .or_insert_with(|| (ObservationRef::of(observation), *how));
             }
             NodeChange::Unstuck => {
                 self.stuck.remove(node);
@@ -80,10 +80,10 @@ impl NoHang {
             }
             NodeChange::Resumed => {
                 self.paused.remove(node);
-                self.restart_clocks(&[node.to_owned()], seen.time_ns);
+                self.restart_clocks(&[node.to_owned()], observation.time_ns);
             }
             NodeChange::Unimplemented { what } if self.unimplemented.is_none() => {
-                self.unimplemented = Some((Seen::of(seen), what.clone()));
+                self.unimplemented = Some((ObservationRef::of(observation), what.clone()));
             }
             _ => {}
         }
@@ -94,33 +94,38 @@ impl NoHang {
     }
 
     /// When and why the nodes were not ready, if they were not.
-    fn not_ready(&self, end: &End) -> Option<(Moment, String)> {
+    fn not_ready(&self, end: &RunEnd) -> Option<(TimelinePoint, String)> {
         let ours = |node: &&String| self.nodes.contains(*node);
         match &end.how {
-            EndKind::NotReady { nodes } => {
+            RunEndKind::NotReady { nodes } => {
                 let ours: Vec<&str> = nodes.iter().filter(ours).map(String::as_str).collect();
                 let time = human_duration(self.ready_within_ns);
                 let reason = format!("not ready {time} after power-on: {}", ours.join(", "));
-                (!ours.is_empty()).then_some((Moment::at(end.time_ns), reason))
+                (!ours.is_empty()).then_some((TimelinePoint::at(end.time_ns), reason))
             }
-            EndKind::NeverReady { nodes } => {
-                let ours: Vec<&NeverReady> =
-                    nodes.iter().filter(|lost| ours(&&lost.node)).collect();
-                let moment = Moment {
+            RunEndKind::NeverReady { nodes } => {
+                let ours: Vec<&StartupFailure> = nodes
+                    .iter()
+                    .filter(|failure| ours(&&failure.node))
+                    .collect();
+                let moment = TimelinePoint {
                     vtime_ns: ours.first()?.at_ns,
                     node: Some(ours.first()?.node.clone()),
                 };
-                Some((moment, never_ready(&ours)))
+                Some((moment, describe_startup_failures(&ours)))
             }
-            EndKind::Completed | EndKind::Cut { .. } => None,
+            RunEndKind::Completed | RunEndKind::Cut { .. } => None,
         }
     }
 }
 
 /// Why nodes could not become ready any more, in a sentence.
-pub fn never_ready(lost: &[&NeverReady]) -> String {
-    let names: Vec<&str> = lost.iter().map(|lost| lost.node.as_str()).collect();
-    let reasons: Vec<&str> = lost.iter().map(|lost| lost.why.as_str()).collect();
+pub fn describe_startup_failures(failure: &[&StartupFailure]) -> String {
+    let names: Vec<&str> = failure
+        .iter()
+        .map(|failure| failure.node.as_str())
+        .collect();
+    let reasons: Vec<&str> = failure.iter().map(|failure| failure.why.as_str()).collect();
     format!(
         "{} could not become ready any more: {}",
         names.join(", "),
@@ -128,30 +133,30 @@ pub fn never_ready(lost: &[&NeverReady]) -> String {
     )
 }
 
-impl Checker for NoHang {
-    fn observe(&mut self, seen: &Observation<'_>) {
-        match &seen.kind {
+impl Checker for NoHangChecker {
+    fn observe(&mut self, observation: &Observation<'_>) {
+        match &observation.kind {
             ObservationKind::FaultBegan { id, class, nodes }
                 if matches!(class.as_str(), "node" | "interrupt") =>
             {
-                self.restart_clocks(nodes, seen.time_ns);
-                self.holds.insert(*id, nodes.clone());
+                self.restart_clocks(nodes, observation.time_ns);
+                self.suspending_faults.insert(*id, nodes.clone());
             }
             ObservationKind::FaultEnded { id } => {
-                if let Some(nodes) = self.holds.remove(id) {
-                    self.restart_clocks(&nodes, seen.time_ns);
+                if let Some(nodes) = self.suspending_faults.remove(id) {
+                    self.restart_clocks(&nodes, observation.time_ns);
                 }
             }
             _ => {}
         }
-        let Some(node) = seen.node.filter(|node| self.nodes.contains(*node)) else {
+        let Some(node) = observation.node.filter(|node| self.nodes.contains(*node)) else {
             return;
         };
-        if !self.seen.contains(node) {
-            self.seen.insert(node.to_owned());
+        if !self.observed_nodes.contains(node) {
+            self.observed_nodes.insert(node.to_owned());
         }
-        if let ObservationKind::Node(change) = &seen.kind {
-            self.node_changed(seen, node, change);
+        if let ObservationKind::Node(change) = &observation.kind {
+            self.node_changed(observation, node, change);
         }
     }
 
@@ -160,11 +165,13 @@ impl Checker for NoHang {
         if self.hung.is_some() || self.stuck.is_empty() {
             return;
         }
-        let long = |seen: &Seen| now_ns.saturating_sub(seen.time_ns) >= self.within_ns;
+        let long = |observation: &ObservationRef| {
+            now_ns.saturating_sub(observation.time_ns) >= self.within_ns
+        };
         self.hung = self
             .stuck
             .iter()
-            .find(|(node, (seen, _))| long(seen) && !self.is_held(node))
+            .find(|(node, (observation, _))| long(observation) && !self.is_suspended(node))
             .map(|(_, stuck)| stuck.clone());
     }
 
@@ -172,62 +179,66 @@ impl Checker for NoHang {
         self.hung.is_some()
     }
 
-    fn finish(&mut self, end: &End) -> Vec<Judgement> {
+    fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
         self.advance(end.time_ns);
         // How long a node has halted that nothing can wake makes no difference once nothing more comes.
-        let dead = |(_, (_, how)): &(&String, &(Seen, Stuck))| *how == Stuck::HaltedForEver;
+        let dead = |(_, (_, how)): &(&String, &(ObservationRef, StuckKind))| {
+            *how == StuckKind::HaltedForEver
+        };
         if self.hung.is_none() {
             let mut stuck = self.stuck.iter().filter(dead);
-            let found = stuck.find(|(node, _)| !self.is_held(node));
+            let found = stuck.find(|(node, _)| !self.is_suspended(node));
             self.hung = found.map(|(_, stuck)| stuck.clone());
         }
-        let fail = |reason: String| Judgement::fail(&self.name, KIND, FindingKind::Hang, reason);
-        let inconclusive = |reason: String| Judgement::inconclusive(&self.name, KIND, reason);
+        let fail = |reason: String| CheckResult::fail(&self.name, KIND, FindingKind::Hang, reason);
+        let inconclusive = |reason: String| CheckResult::inconclusive(&self.name, KIND, reason);
         let unseen: Vec<&str> = self
             .nodes
-            .difference(&self.seen)
+            .difference(&self.observed_nodes)
             .map(String::as_str)
             .collect();
-        let judgement = if let Some((seen, how)) = &self.hung {
+        let result = if let Some((observation, how)) = &self.hung {
             let for_long = human_duration(self.within_ns);
             let reason = match how {
-                Stuck::HaltedForEver => format!("{} has halted for ever", seen.place()),
-                Stuck::InterruptsOff { vcpu, rip } => format!(
+                StuckKind::HaltedForEver => {
+                    format!("{} has halted for ever", observation.node_name())
+                }
+                StuckKind::InterruptsOff { vcpu, rip } => format!(
                     "processor {vcpu} of {} loops at {rip:#x} with interrupts off, for {for_long} \
                      and more",
-                    seen.place()
+                    observation.node_name()
                 ),
             };
-            fail(reason).seen(seen)
-        } else if let Some((seen, what)) = &self.unimplemented {
-            let place = seen.place();
+            fail(reason).observed_at(observation)
+        } else if let Some((observation, what)) = &self.unimplemented {
+            let place = observation.node_name();
             inconclusive(format!(
                 "{place} did what chaosrun does not implement: {what}"
             ))
-            .seen(seen)
+            .observed_at(observation)
         } else if let Some((moment, reason)) = self.not_ready(end) {
-            let mut judgement = fail(reason);
-            judgement.moment = Some(moment);
-            judgement
-        } else if let Some((seen, _)) = self.stuck.values().next() {
-            let time = human_duration(end.time_ns.saturating_sub(seen.time_ns));
+            let mut result = fail(reason);
+            result.moment = Some(moment);
+            result
+        } else if let Some((observation, _)) = self.stuck.values().next() {
+            let time = human_duration(end.time_ns.saturating_sub(observation.time_ns));
             inconclusive(format!(
                 "{} is stuck since {time}, and the run ended",
-                seen.place()
+                observation.node_name()
             ))
-            .seen(seen)
+            .observed_at(observation)
         } else if !unseen.is_empty() || self.nodes.is_empty() {
             inconclusive(format!("nothing was seen of {}", unseen.join(", ")))
         } else {
-            Judgement::pass(&self.name, KIND, "no node was stuck")
+            CheckResult::pass(&self.name, KIND, "no node was stuck")
         };
         let hung = u64::from(self.hung.is_some());
         let all = self.nodes.len() as u64;
-        let nodes = counted(self.seen.len() as u64, "node", "nodes");
+        let nodes = counted(self.observed_nodes.len() as u64, "node", "nodes");
         let checked = format!("{nodes} for {}", human_duration(end.time_ns));
         vec![
-            judgement
-                .counted(all.saturating_sub(hung), hung)
+            result
+                .with_counts(all.saturating_sub(hung), hung)
                 .checked(checked),
         ]
     }

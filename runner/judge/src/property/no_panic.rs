@@ -17,9 +17,11 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use super::checker::{Checker, End, Line};
-use super::judgement::{Judgement, Seen};
-use super::observation::{ExitStatus, InitReport, NodeChange, Observation, ObservationKind};
+use super::check_result::{CheckResult, ObservationRef};
+use super::checker::{Checker, ConsoleLine, RunEnd};
+use super::observation::{
+    InitObservation, NodeChange, Observation, ObservationKind, ProcessExitStatus,
+};
 use super::subject::console_lines;
 use crate::outcome::{FindingKind, PropertyKind};
 
@@ -68,27 +70,27 @@ pub fn panic_in(line: &str) -> Option<&'static str> {
 
 /// The checker.
 #[derive(Debug, Clone)]
-pub struct NoPanic {
+pub struct NoPanicChecker {
     name: String,
     nodes: BTreeSet<String>,
-    looked_at: u64,
-    seen: BTreeSet<String>,
+    checked_lines: u64,
+    observed_nodes: BTreeSet<String>,
     panics: u64,
-    first: Option<(Seen, String, Vec<String>)>,
+    first: Option<(ObservationRef, String, Vec<String>)>,
     /// The nodes whose memory active faults take, by fault.
     memory_faults: BTreeMap<u64, Vec<String>>,
-    unimplemented: Option<(Seen, String)>,
+    unimplemented: Option<(ObservationRef, String)>,
 }
 
-impl NoPanic {
+impl NoPanicChecker {
     /// Judges nodes.
     #[must_use]
     pub fn new(name: &str, nodes: BTreeSet<String>) -> Self {
         Self {
             name: name.to_owned(),
             nodes,
-            looked_at: 0,
-            seen: BTreeSet::new(),
+            checked_lines: 0,
+            observed_nodes: BTreeSet::new(),
             panics: 0,
             first: None,
             memory_faults: BTreeMap::new(),
@@ -96,14 +98,18 @@ impl NoPanic {
         }
     }
 
-    fn panic(&mut self, seen: impl FnOnce() -> Seen, reason: impl FnOnce() -> String) {
+    fn panic(
+        &mut self,
+        observation: impl FnOnce() -> ObservationRef,
+        reason: impl FnOnce() -> String,
+    ) {
         self.panics += 1;
         if self.first.is_none() {
-            self.first = Some((seen(), reason(), Vec::new()));
+            self.first = Some((observation(), reason(), Vec::new()));
         }
     }
 
-    fn ended(&mut self, seen: &Observation<'_>, node: &str, process: &str, signal: i32) {
+    fn on_signal(&mut self, observation: &Observation<'_>, node: &str, process: &str, signal: i32) {
         let starved = self
             .memory_faults
             .values()
@@ -112,30 +118,30 @@ impl NoPanic {
             return;
         }
         let reason = || format!("{process} on {node} died by signal {signal}");
-        self.panic(|| Seen::of(seen), reason);
+        self.panic(|| ObservationRef::of(observation), reason);
     }
 
-    fn node_changed(&mut self, seen: &Observation<'_>, node: &str, change: &NodeChange) {
+    fn node_changed(&mut self, observation: &Observation<'_>, node: &str, change: &NodeChange) {
         match change {
             NodeChange::Panicked { detail } => self.panic(
-                || Seen::of(seen),
+                || ObservationRef::of(observation),
                 || format!("the kernel of {node} panicked: {detail}"),
             ),
             NodeChange::TripleFault => self.panic(
-                || Seen::of(seen),
+                || ObservationRef::of(observation),
                 || format!("the processor of {node} stopped by a triple fault"),
             ),
             NodeChange::Unimplemented { what } if self.unimplemented.is_none() => {
-                self.unimplemented = Some((Seen::of(seen), what.clone()));
+                self.unimplemented = Some((ObservationRef::of(observation), what.clone()));
             }
             _ => {}
         }
     }
 }
 
-impl Checker for NoPanic {
-    fn observe(&mut self, seen: &Observation<'_>) {
-        match &seen.kind {
+impl Checker for NoPanicChecker {
+    fn observe(&mut self, observation: &Observation<'_>) {
+        match &observation.kind {
             ObservationKind::FaultBegan { id, class, nodes } if class == "memory" => {
                 self.memory_faults.insert(*id, nodes.clone());
             }
@@ -144,29 +150,29 @@ impl Checker for NoPanic {
             }
             _ => {}
         }
-        let Some(node) = seen.node.filter(|node| self.nodes.contains(*node)) else {
+        let Some(node) = observation.node.filter(|node| self.nodes.contains(*node)) else {
             return;
         };
-        if !self.seen.contains(node) {
-            self.seen.insert(node.to_owned());
+        if !self.observed_nodes.contains(node) {
+            self.observed_nodes.insert(node.to_owned());
         }
-        match &seen.kind {
-            ObservationKind::Node(change) => self.node_changed(seen, node, change),
-            ObservationKind::Init(InitReport::Ended {
+        match &observation.kind {
+            ObservationKind::Node(change) => self.node_changed(observation, node, change),
+            ObservationKind::Init(InitObservation::Ended {
                 process,
-                status: ExitStatus::Signal(signal),
+                status: ProcessExitStatus::Signal(signal),
                 by_fault: false,
                 ..
-            }) => self.ended(seen, node, process, *signal),
+            }) => self.on_signal(observation, node, process, *signal),
             _ => {}
         }
     }
 
-    fn line(&mut self, line: &Line<'_>) {
+    fn line(&mut self, line: &ConsoleLine<'_>) {
         if !line.ended || !self.nodes.contains(line.node) {
             return;
         }
-        self.looked_at += 1;
+        self.checked_lines += 1;
         if let Some((first, _, context)) = &mut self.first
             && first.node.as_deref() == Some(line.node)
             && context.len() < MAX_CONTEXT_LINES
@@ -174,13 +180,13 @@ impl Checker for NoPanic {
             context.push(line.text.to_owned());
         }
         if let Some(what) = panic_in(line.text) {
-            let seen = || Seen {
+            let observation = || ObservationRef {
                 seq: line.seq,
                 time_ns: line.time_ns,
                 node: Some(line.node.to_owned()),
             };
             let is_first = self.first.is_none();
-            self.panic(seen, || {
+            self.panic(observation, || {
                 format!("{what} on {}: {}", line.node, line.text.trim())
             });
             if is_first && let Some((_, _, context)) = &mut self.first {
@@ -193,31 +199,31 @@ impl Checker for NoPanic {
         self.first.is_some()
     }
 
-    fn finish(&mut self, end: &End) -> Vec<Judgement> {
+    fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
         let unseen: Vec<&str> = self
             .nodes
-            .difference(&self.seen)
+            .difference(&self.observed_nodes)
             .map(String::as_str)
             .collect();
-        let judgement = if let Some((seen, reason, context)) = &self.first {
-            Judgement::fail(&self.name, KIND, FindingKind::Panic, reason)
-                .seen(seen)
+        let result = if let Some((observation, reason, context)) = &self.first {
+            CheckResult::fail(&self.name, KIND, FindingKind::Panic, reason)
+                .observed_at(observation)
                 .evidence("console", context.join("\n"))
-        } else if let Some((seen, what)) = &self.unimplemented {
+        } else if let Some((observation, what)) = &self.unimplemented {
             let reason = format!(
                 "{} did what chaosrun does not implement: {what}",
-                seen.place()
+                observation.node_name()
             );
-            Judgement::inconclusive(&self.name, KIND, reason).seen(seen)
+            CheckResult::inconclusive(&self.name, KIND, reason).observed_at(observation)
         } else if !unseen.is_empty() || self.nodes.is_empty() {
             let why = end.cut_short().unwrap_or_default();
             let reason = format!("nothing was seen of {}; {why}", unseen.join(", "));
-            Judgement::inconclusive(&self.name, KIND, reason.trim_end_matches("; "))
+            CheckResult::inconclusive(&self.name, KIND, reason.trim_end_matches("; "))
         } else {
-            Judgement::pass(&self.name, KIND, "nothing panicked")
+            CheckResult::pass(&self.name, KIND, "nothing panicked")
         };
-        let judgement = judgement.checked(console_lines(self.looked_at, self.seen.len()));
-        vec![judgement.counted(self.looked_at.saturating_sub(self.panics), self.panics)]
+        let result = result.checked(console_lines(self.checked_lines, self.observed_nodes.len()));
+        vec![result.with_counts(self.checked_lines.saturating_sub(self.panics), self.panics)]
     }
 }
 
@@ -226,7 +232,7 @@ mod tests {
     use super::panic_in;
 
     #[test]
-    fn panics_are_told_from_talk_about_panics() {
+    fn only_real_panic_messages_match() {
         for line in [
             "[    1.234567] Kernel panic - not syncing: VFS: Unable to mount root fs",
             "Kernel panic - not syncing: Attempted to kill init!",

@@ -6,7 +6,7 @@
 
 use serde_json::Value;
 
-use super::json::Json;
+use super::json::ExactJson;
 
 /// One thing that happened.
 #[derive(Debug, Clone, PartialEq)]
@@ -75,7 +75,7 @@ pub enum ObservationKind {
         /// The value's name.
         key: String,
         /// The value.
-        value: Published,
+        value: PublishedValue,
     },
     /// A client recorded a step of an operation.
     History(HistoryStep),
@@ -87,11 +87,11 @@ pub enum ObservationKind {
         taken: bool,
     },
     /// A node's init reported.
-    Init(InitReport),
+    Init(InitObservation),
     /// A node changed its state.
     Node(NodeChange),
     /// The run entered a phase.
-    Phase(Phase),
+    Phase(RunPhase),
     /// A fault began. One that has no duration, as a kill has none, begins and ends at once.
     FaultBegan {
         /// A number that no other fault of the run has.
@@ -165,14 +165,14 @@ pub struct AssertionHit {
 
 /// A published value.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Published {
+pub enum PublishedValue {
     /// A whole number; wide enough for both the signed and the unsigned ones of the SDK.
     Number(i128),
     /// A text.
     Text(String),
 }
 
-impl std::fmt::Display for Published {
+impl std::fmt::Display for PublishedValue {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Number(number) => write!(f, "{number}"),
@@ -189,18 +189,18 @@ pub struct HistoryStep {
     /// The client: at most one operation of it is open at a time on its node.
     pub process: u64,
     /// Which step.
-    pub step: Step,
+    pub step: HistoryStepKind,
     /// What is done, as in `read`, `write`, `cas`, `txn`.
     pub f: String,
     /// What it is done to; absent if there is only one object.
     pub key: Option<String>,
     /// What is written, or what was read.
-    pub value: Json,
+    pub value: ExactJson,
 }
 
 /// The steps of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Step {
+pub enum HistoryStepKind {
     /// It is sent.
     Invoke,
     /// It was done.
@@ -213,7 +213,7 @@ pub enum Step {
 
 /// What init reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum InitReport {
+pub enum InitObservation {
     /// It reached a stage of its boot.
     Stage(String),
     /// It started a program.
@@ -230,7 +230,7 @@ pub enum InitReport {
         /// Its number.
         pid: u32,
         /// How.
-        status: ExitStatus,
+        status: ProcessExitStatus,
         /// Whether a fault of the plan ended it.
         by_fault: bool,
     },
@@ -258,14 +258,14 @@ pub enum InitReport {
 
 /// How a program ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ExitStatus {
+pub enum ProcessExitStatus {
     /// With an exit code.
     Code(i32),
     /// By a signal.
     Signal(i32),
 }
 
-impl std::fmt::Display for ExitStatus {
+impl std::fmt::Display for ProcessExitStatus {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Code(code) => write!(f, "exit code {code}"),
@@ -301,7 +301,7 @@ pub enum NodeChange {
     /// Nothing that is planned can make it go on, or it goes round without letting interrupts in.
     Stuck {
         /// How it is stuck.
-        how: Stuck,
+        how: StuckKind,
     },
     /// It goes on after having been stuck.
     Unstuck,
@@ -316,7 +316,7 @@ pub enum NodeChange {
 
 /// How a node is stuck.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stuck {
+pub enum StuckKind {
     /// All its processors are halted and no interrupt can wake them.
     HaltedForEver,
     /// A processor executes with interrupts off and never lets one in.
@@ -330,7 +330,7 @@ pub enum Stuck {
 
 /// The phases of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Phase {
+pub enum RunPhase {
     /// All nodes are ready; the clock of the scenario is at zero.
     Ready,
     /// The quiet period begins; everything heals.

@@ -4,15 +4,15 @@ use regex::Regex;
 use regex_syntax::Parser;
 use regex_syntax::hir::Look;
 
-use super::checker::Line;
-use chaosrun_language::plan::model::Pattern;
+use super::checker::ConsoleLine;
+use chaosrun_language::plan::model::ConsolePattern;
 
 /// How much memory a compiled regular expression may take, in bytes.
 const REGEX_LIMIT_BYTES: usize = 4 << 20;
 
 /// A pattern, ready to be looked for.
 #[derive(Debug, Clone)]
-pub enum Matcher {
+pub enum ConsoleMatcher {
     /// A piece of text.
     Text(String),
     /// A regular expression.
@@ -24,15 +24,15 @@ pub enum Matcher {
     },
 }
 
-impl Matcher {
+impl ConsoleMatcher {
     /// Compiles a pattern.
     ///
     /// # Errors
     /// If the regular expression is none, or is too large.
-    pub fn new(pattern: &Pattern) -> Result<Self, regex::Error> {
+    pub fn new(pattern: &ConsolePattern) -> Result<Self, regex::Error> {
         Ok(match pattern {
-            Pattern::Text(text) => Self::Text(text.clone()),
-            Pattern::Regex(text) => Self::Regex {
+            ConsolePattern::Text(text) => Self::Text(text.clone()),
+            ConsolePattern::Regex(text) => Self::Regex {
                 regex: regex::RegexBuilder::new(text)
                     .size_limit(REGEX_LIMIT_BYTES)
                     .build()?,
@@ -60,7 +60,7 @@ impl Matcher {
     /// expression that says where the line or a word ends waits until the line has ended or rests:
     /// before that, what follows could make what was seen untrue.
     #[must_use]
-    pub fn is_in(&self, line: &Line<'_>) -> bool {
+    pub fn matches(&self, line: &ConsoleLine<'_>) -> bool {
         match self {
             Self::Text(text) => line.text.contains(text.as_str()),
             Self::Regex { regex, looks_ahead } => {
@@ -80,7 +80,7 @@ fn looks_ahead(expression: &str) -> bool {
     })
 }
 
-impl std::fmt::Display for Matcher {
+impl std::fmt::Display for ConsoleMatcher {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Text(text) => write!(f, "`{text}`"),
@@ -93,8 +93,8 @@ impl std::fmt::Display for Matcher {
 mod tests {
     use super::*;
 
-    fn line(text: &str, rests: bool) -> Line<'_> {
-        Line {
+    fn line(text: &str, rests: bool) -> ConsoleLine<'_> {
+        ConsoleLine {
             seq: 0,
             time_ns: 0,
             node: "n1",
@@ -107,35 +107,35 @@ mod tests {
     }
 
     #[test]
-    fn an_expression_about_an_end_waits_until_the_line_rests() {
+    fn an_end_anchor_waits_until_the_line_is_idle() {
         for expression in ["^ok$", r"^ok\b", r"(?m)^ok$", r"ok\z", r"^(o|ok(x|$))"] {
-            let matcher = Matcher::new(&Pattern::Regex(expression.into())).unwrap();
-            assert!(!matcher.is_in(&line("ok", false)), "{expression}");
-            assert!(matcher.is_in(&line("ok", true)), "{expression}");
+            let matcher = ConsoleMatcher::new(&ConsolePattern::Regex(expression.into())).unwrap();
+            assert!(!matcher.matches(&line("ok", false)), "{expression}");
+            assert!(matcher.matches(&line("ok", true)), "{expression}");
         }
-        let matcher = Matcher::new(&Pattern::Regex("^ok$".into())).unwrap();
-        assert!(!matcher.is_in(&line("okay", true)));
+        let matcher = ConsoleMatcher::new(&ConsolePattern::Regex("^ok$".into())).unwrap();
+        assert!(!matcher.matches(&line("okay", true)));
     }
 
     #[test]
-    fn another_expression_is_seen_as_soon_as_it_is_there() {
+    fn other_expressions_match_partial_lines() {
         for expression in ["login: ", "^[a-z]+: ", "o+g", "(?i)LOGIN"] {
-            let matcher = Matcher::new(&Pattern::Regex(expression.into())).unwrap();
-            assert!(!matcher.is_in(&line("lo", true)), "{expression}");
-            assert!(matcher.is_in(&line("login: ", false)), "{expression}");
+            let matcher = ConsoleMatcher::new(&ConsolePattern::Regex(expression.into())).unwrap();
+            assert!(!matcher.matches(&line("lo", true)), "{expression}");
+            assert!(matcher.matches(&line("login: ", false)), "{expression}");
         }
     }
 
     #[test]
-    fn a_text_is_no_regular_expression() {
-        let matcher = Matcher::new(&Pattern::Text("a.c".into())).unwrap();
-        assert!(matcher.is_in(&line("xa.cx", false)));
-        assert!(!matcher.is_in(&line("abc", true)));
+    fn literal_text_is_not_a_regex() {
+        let matcher = ConsoleMatcher::new(&ConsolePattern::Text("a.c".into())).unwrap();
+        assert!(matcher.matches(&line("xa.cx", false)));
+        assert!(!matcher.matches(&line("abc", true)));
     }
 
     #[test]
-    fn an_expression_that_is_none_is_refused() {
-        assert!(Matcher::new(&Pattern::Regex("(".into())).is_err());
-        assert!(Matcher::new(&Pattern::Regex("a{1000}{1000}{1000}".into())).is_err());
+    fn invalid_or_oversized_expressions_are_rejected() {
+        assert!(ConsoleMatcher::new(&ConsolePattern::Regex("(".into())).is_err());
+        assert!(ConsoleMatcher::new(&ConsolePattern::Regex("a{1000}{1000}{1000}".into())).is_err());
     }
 }

@@ -6,43 +6,43 @@
 
 use std::collections::BTreeSet;
 
-use super::checker::{Checker, End};
-use super::judgement::{Judgement, Seen};
-use super::observation::{Observation, ObservationKind, Published};
+use super::check_result::{CheckResult, ObservationRef};
+use super::checker::{Checker, RunEnd};
+use super::observation::{Observation, ObservationKind, PublishedValue};
 use super::subject::publications;
-use super::window::Window;
+use super::window::DeadlineWindow;
 use crate::outcome::{FindingKind, PropertyKind};
-use chaosrun_language::plan::property::Since;
+use chaosrun_language::plan::property::DeadlineStart;
 
 const KIND: PropertyKind = PropertyKind::Liveness;
 
 /// The checker.
 #[derive(Debug, Clone)]
-pub struct Progress {
+pub struct ProgressChecker {
     name: String,
     value: String,
     nodes: BTreeSet<String>,
     /// The nodes that have published the value.
     publishers: BTreeSet<String>,
-    window: Window,
-    highest: Option<(i128, Seen)>,
+    window: DeadlineWindow,
+    highest: Option<(i128, ObservationRef)>,
     /// The highest when the window opened, or else the first one in it.
     base: Option<i128>,
     /// Whether `base` was published in the window.
     base_is_late: bool,
-    grown: Option<Grown>,
+    increase: Option<ValueIncrease>,
     texts: u64,
     published: u64,
     missed: bool,
 }
 
 #[derive(Debug, Clone)]
-struct Grown {
-    seen: Seen,
+struct ValueIncrease {
+    seen: ObservationRef,
     value: i128,
 }
 
-impl Progress {
+impl ProgressChecker {
     /// Judges a value of some nodes in a window.
     #[must_use]
     pub fn new(
@@ -50,28 +50,28 @@ impl Progress {
         value: &str,
         nodes: BTreeSet<String>,
         within_ns: u64,
-        after: Since,
+        after: DeadlineStart,
     ) -> Self {
         Self {
             name: name.to_owned(),
             value: value.to_owned(),
             nodes,
             publishers: BTreeSet::new(),
-            window: Window::new(after, within_ns),
+            window: DeadlineWindow::new(after, within_ns),
             highest: None,
             base: None,
             base_is_late: false,
-            grown: None,
+            increase: None,
             texts: 0,
             published: 0,
             missed: false,
         }
     }
 
-    fn publish(&mut self, seen: &Observation<'_>, value: &Published) {
+    fn publish(&mut self, observation: &Observation<'_>, value: &PublishedValue) {
         self.published += 1;
-        self.publishers.extend(seen.node.map(str::to_owned));
-        let Published::Number(number) = value else {
+        self.publishers.extend(observation.node.map(str::to_owned));
+        let PublishedValue::Number(number) = value else {
             self.texts += 1;
             return;
         };
@@ -80,35 +80,37 @@ impl Progress {
             .as_ref()
             .is_none_or(|(highest, _)| number > highest)
         {
-            self.highest = Some((*number, Seen::of(seen)));
+            self.highest = Some((*number, ObservationRef::of(observation)));
         }
-        if self.base.is_none() && self.window.contains(seen.time_ns) {
+        if self.base.is_none() && self.window.contains(observation.time_ns) {
             self.base = Some(*number);
             self.base_is_late = true;
         }
         let grows = self.base.is_some_and(|base| *number > base);
-        if grows && self.grown.is_none() && self.window.contains(seen.time_ns) {
-            self.grown = Some(Grown {
-                seen: Seen::of(seen),
+        if grows && self.increase.is_none() && self.window.contains(observation.time_ns) {
+            self.increase = Some(ValueIncrease {
+                seen: ObservationRef::of(observation),
                 value: *number,
             });
         }
     }
 
-    fn late(&self) -> Judgement {
-        let words = self.window.words();
+    fn missed_deadline(&self) -> CheckResult {
+        let deadline = self.window.describe();
         let reason = match (&self.highest, self.base) {
-            (Some((_, seen)), Some(base)) if self.window.opened_ns() < Some(seen.time_ns) => {
-                format!("did not grow beyond {base} {words}, only later")
+            (Some((_, observation)), Some(base))
+                if self.window.opened_ns() < Some(observation.time_ns) =>
+            {
+                format!("did not grow beyond {base} {deadline}, only later")
             }
-            (_, Some(base)) => format!("did not grow beyond {base} {words}"),
-            (_, None) => format!("was not published {words}"),
+            (_, Some(base)) => format!("did not grow beyond {base} {deadline}"),
+            (_, None) => format!("was not published {deadline}"),
         };
-        let failed = Judgement::fail(&self.name, KIND, FindingKind::Liveness, reason);
+        let failed = CheckResult::fail(&self.name, KIND, FindingKind::Liveness, reason);
         let failed = match &self.highest {
-            Some((value, seen)) => failed.seen(seen).evidence(
+            Some((value, observation)) => failed.observed_at(observation).evidence(
                 "highest value",
-                format!("{} = {value}, by {}", self.value, seen.place()),
+                format!("{} = {value}, by {}", self.value, observation.node_name()),
             ),
             None => failed,
         };
@@ -116,42 +118,44 @@ impl Progress {
     }
 }
 
-impl Checker for Progress {
-    fn observe(&mut self, seen: &Observation<'_>) {
-        if self.window.observe(seen) {
+impl Checker for ProgressChecker {
+    fn observe(&mut self, observation: &Observation<'_>) {
+        if self.window.observe(observation) {
             self.base = self.highest.as_ref().map(|(value, _)| *value);
             self.base_is_late = false;
-            self.grown = None;
+            self.increase = None;
         }
-        if let ObservationKind::Publish { key, value } = &seen.kind
+        if let ObservationKind::Publish { key, value } = &observation.kind
             && *key == self.value
-            && seen.node.is_some_and(|node| self.nodes.contains(node))
+            && observation
+                .node
+                .is_some_and(|node| self.nodes.contains(node))
         {
-            self.publish(seen, value);
+            self.publish(observation, value);
         }
     }
 
     fn advance(&mut self, now_ns: u64) {
         let comparable = self.published > self.texts && !self.base_is_late;
-        self.missed |= self.window.is_over(now_ns) && self.grown.is_none() && comparable;
+        self.missed |= self.window.is_over(now_ns) && self.increase.is_none() && comparable;
     }
 
     fn has_failed(&self) -> bool {
         self.missed
     }
 
-    fn finish(&mut self, end: &End) -> Vec<Judgement> {
-        let inconclusive = |reason: String| Judgement::inconclusive(&self.name, KIND, reason);
-        let unsettled = end.cut_short().filter(|_| !self.window.is_settled());
-        let judgement = match (&self.grown, self.window.undecided(end)) {
+    fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
+        let inconclusive = |reason: String| CheckResult::inconclusive(&self.name, KIND, reason);
+        let unsettled = end.cut_short().filter(|_| !self.window.is_final());
+        let result = match (&self.increase, self.window.inconclusive_reason(end)) {
             (Some(_), _) if unsettled.is_some() => inconclusive(unsettled.unwrap_or_default()),
             (Some(grown), _) => {
-                let when = self.window.since_opening(grown.seen.time_ns);
+                let when = self.window.describe_elapsed(grown.seen.time_ns);
                 let base = self
                     .base
                     .map_or(String::new(), |base| format!("from {base} "));
                 let reason = format!("grew {base}to {}, {when}", grown.value);
-                Judgement::pass(&self.name, KIND, reason).seen(&grown.seen)
+                CheckResult::pass(&self.name, KIND, reason).observed_at(&grown.seen)
             }
             (None, Some(why)) => inconclusive(format!("did not grow; {why}")),
             (None, None) if self.published == 0 => {
@@ -164,12 +168,12 @@ impl Checker for Progress {
             (None, None) if self.base_is_late => inconclusive(format!(
                 "`{}` was first published {}, and did not grow in the rest of that time",
                 self.value,
-                self.window.words()
+                self.window.describe()
             )),
-            (None, None) => self.late(),
+            (None, None) => self.missed_deadline(),
         };
-        let grown = u64::from(self.grown.is_some());
+        let grown = u64::from(self.increase.is_some());
         let checked = publications(self.published, self.publishers.len());
-        vec![judgement.counted(grown, 1 - grown).checked(checked)]
+        vec![result.with_counts(grown, 1 - grown).checked(checked)]
     }
 }

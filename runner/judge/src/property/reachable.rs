@@ -1,11 +1,11 @@
 //! `reachable`: an SDK assertion is reached at least once in all runs together, whatever its
 //! condition. What holds for one run and for several is as with [`super::sometimes`].
 
-use super::always::unreached;
-use super::checker::{Checker, End};
-use super::judgement::Judgement;
+use super::always::mark_unreached;
+use super::check_result::CheckResult;
+use super::checker::{Checker, RunEnd};
 use super::observation::Observation;
-use super::subject::{Assertion, Sight, reported};
+use super::subject::{AssertionTracker, EvidenceSample, reported};
 use crate::outcome::time::human_duration;
 use crate::outcome::{FindingKind, PropertyKind};
 
@@ -13,31 +13,32 @@ const KIND: PropertyKind = PropertyKind::Reachable;
 
 /// The checker.
 #[derive(Debug, Clone)]
-pub struct Reachable {
+pub struct ReachableChecker {
     name: String,
-    assertion: Assertion,
+    assertion: AssertionTracker,
     reached: u64,
-    first: Option<Sight>,
+    first: Option<EvidenceSample>,
 }
 
-impl Reachable {
+impl ReachableChecker {
     /// Judges the assertions with a message.
     #[must_use]
     pub fn new(name: &str, message: &str) -> Self {
         Self {
             name: name.to_owned(),
-            assertion: Assertion::new(message),
+            assertion: AssertionTracker::new(message),
             reached: 0,
             first: None,
         }
     }
 }
 
-impl Checker for Reachable {
-    fn observe(&mut self, seen: &Observation<'_>) {
-        if let Some(hit) = self.assertion.observe(seen) {
+impl Checker for ReachableChecker {
+    fn observe(&mut self, observation: &Observation<'_>) {
+        if let Some(hit) = self.assertion.observe(observation) {
             self.reached += 1;
-            self.first.get_or_insert_with(|| Sight::of_hit(seen, hit));
+            self.first
+                .get_or_insert_with(|| EvidenceSample::of_hit(observation, hit));
         }
     }
 
@@ -45,26 +46,26 @@ impl Checker for Reachable {
         false
     }
 
-    fn finish(&mut self, end: &End) -> Vec<Judgement> {
-        let absence = self.assertion.absence();
-        let mut judgement = match (&self.first, end.cut_short()) {
-            (Some(sight), _) => {
-                let time = human_duration(sight.seen.time_ns);
-                let reason = format!("first on {} at {time}", sight.seen.place());
-                sight.show(Judgement::pass(&self.name, KIND, reason))
+    fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
+        let absence = self.assertion.absence_reason();
+        let mut result = match (&self.first, end.cut_short()) {
+            (Some(sample), _) => {
+                let time = human_duration(sample.seen.time_ns);
+                let reason = format!("first on {} at {time}", sample.seen.node_name());
+                sample.attach_to(CheckResult::pass(&self.name, KIND, reason))
             }
             (None, Some(why)) => {
                 let reason = format!("{absence}; {why}");
-                unreached(Judgement::inconclusive(&self.name, KIND, reason))
+                mark_unreached(CheckResult::inconclusive(&self.name, KIND, reason))
             }
             (None, None) => {
-                let failed = Judgement::fail(&self.name, KIND, FindingKind::Unreached, absence);
-                unreached(failed).at(end.time_ns)
+                let failed = CheckResult::fail(&self.name, KIND, FindingKind::Unreached, absence);
+                mark_unreached(failed).at(end.time_ns)
             }
         }
-        .counted(self.reached, 0)
+        .with_counts(self.reached, 0)
         .checked(reported(self.reached));
-        judgement.guest_location = self.assertion.location();
-        vec![judgement]
+        result.guest_location = self.assertion.location();
+        vec![result]
     }
 }

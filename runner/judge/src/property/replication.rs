@@ -18,12 +18,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::checker::{Checker, End};
-use super::judgement::{Judgement, Seen};
+use super::check_result::{CheckResult, ObservationRef};
+use super::checker::{Checker, RunEnd};
 use super::observation::{Observation, ObservationKind};
 use super::subject::details;
 use crate::outcome::time::{counted, human_duration};
-use crate::outcome::{FindingKind, Origin, PropertyKind, Verdict};
+use crate::outcome::{FindingKind, PropertyKind, PropertyOrigin, Verdict};
 
 /// The property's name.
 pub(super) const NAME: &str = "acknowledged updates reach every node";
@@ -36,12 +36,12 @@ const IN_FLIGHT_NS: u64 = 1_000_000_000;
 const FINAL_READ_NS: u64 = 2_000_000_000;
 
 #[derive(Deserialize)]
-struct Replicas {
+struct ReplicaList {
     nodes: Vec<String>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
-struct Read {
+struct ReplicaRead {
     node: String,
     acknowledged: u64,
     present: u64,
@@ -49,8 +49,8 @@ struct Read {
 }
 
 #[derive(Debug, Clone, Default)]
-struct Replica {
-    last: Option<(Seen, Read)>,
+struct ReplicaState {
+    last: Option<(ObservationRef, ReplicaRead)>,
     /// The most updates that it has ever had.
     confirmed: u64,
     /// How many updates it needs to catch up; set by the first read after a fault.
@@ -62,29 +62,29 @@ struct Replica {
 
 /// The checker. It has no result unless a client names its nodes.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Replication {
-    replicas: BTreeMap<String, Replica>,
+pub(super) struct ReplicationChecker {
+    replicas: BTreeMap<String, ReplicaState>,
     active_faults: BTreeSet<u64>,
     /// The longest that a node took to catch up.
     slowest_ns: u64,
     reads: u64,
 }
 
-impl Replication {
-    fn on_read(&mut self, seen: &Observation<'_>, read: Read) {
+impl ReplicationChecker {
+    fn on_read(&mut self, observation: &Observation<'_>, read: ReplicaRead) {
         let Some(replica) = self.replicas.get_mut(&read.node) else {
             return;
         };
         self.reads += 1;
         replica.confirmed = replica.confirmed.max(read.present);
         if read.present >= *replica.target.get_or_insert(read.acknowledged.max(1)) {
-            let delay_ns = seen.time_ns.saturating_sub(replica.since_ns);
+            let delay_ns = observation.time_ns.saturating_sub(replica.since_ns);
             self.slowest_ns = self.slowest_ns.max(delay_ns);
             replica.target = Some(read.acknowledged);
-            replica.since_ns = seen.time_ns;
+            replica.since_ns = observation.time_ns;
             replica.caught_up = true;
         }
-        replica.last = Some((Seen::of(seen), read));
+        replica.last = Some((ObservationRef::of(observation), read));
     }
 
     fn on_fault(&mut self, time_ns: u64) {
@@ -96,9 +96,14 @@ impl Replication {
     }
 
     /// Why a node keeps the property from passing, if it does.
-    fn objection(&self, node: &str, replica: &Replica, end: &End) -> Option<Judgement> {
-        let inconclusive = |reason: String| Judgement::inconclusive(NAME, KIND, reason);
-        let Some((seen, read)) = &replica.last else {
+    fn check_replica(
+        &self,
+        node: &str,
+        replica: &ReplicaState,
+        end: &RunEnd,
+    ) -> Option<CheckResult> {
+        let inconclusive = |reason: String| CheckResult::inconclusive(NAME, KIND, reason);
+        let Some((observation, read)) = &replica.last else {
             return Some(inconclusive(format!("{node} never answered a read")));
         };
         if read.acknowledged == 0 {
@@ -110,8 +115,8 @@ impl Replication {
             return None;
         }
         let behind = human_duration(behind_ns);
-        let silent_ns = end.time_ns.saturating_sub(seen.time_ns);
-        let judgement = if read.present >= read.acknowledged || silent_ns > FINAL_READ_NS {
+        let silent_ns = end.time_ns.saturating_sub(observation.time_ns);
+        let result = if read.present >= read.acknowledged || silent_ns > FINAL_READ_NS {
             let silent = human_duration(silent_ns);
             inconclusive(format!(
                 "{node} was last read {silent} before the end, too early to show that it kept its updates"
@@ -122,7 +127,7 @@ impl Replication {
         {
             let reason =
                 format!("{node} still lacks acknowledged updates after {behind} without faults");
-            Judgement::fail(NAME, KIND, FindingKind::Liveness, reason)
+            CheckResult::fail(NAME, KIND, FindingKind::Liveness, reason)
         } else {
             inconclusive(format!(
                 "{node} lacks acknowledged updates at the end, and had {behind} to catch up; a `quiet` \
@@ -131,21 +136,21 @@ impl Replication {
             ))
         };
         Some(
-            judgement
-                .seen(seen)
+            result
+                .observed_at(observation)
                 .evidence("last read", details(&read.seen)),
         )
     }
 }
 
-impl Checker for Replication {
-    fn observe(&mut self, seen: &Observation<'_>) {
-        match &seen.kind {
+impl Checker for ReplicationChecker {
+    fn observe(&mut self, observation: &Observation<'_>) {
+        match &observation.kind {
             ObservationKind::Event { name, details } if name == "chaosrun.replicas" => {
-                if let Ok(Replicas { nodes }) = Replicas::deserialize(details) {
-                    let replica = Replica {
-                        since_ns: seen.time_ns,
-                        ..Replica::default()
+                if let Ok(ReplicaList { nodes }) = ReplicaList::deserialize(details) {
+                    let replica = ReplicaState {
+                        since_ns: observation.time_ns,
+                        ..ReplicaState::default()
                     };
                     self.replicas = nodes
                         .into_iter()
@@ -154,17 +159,17 @@ impl Checker for Replication {
                 }
             }
             ObservationKind::Event { name, details } if name == "chaosrun.replica-read" => {
-                if let Ok(read) = Read::deserialize(details) {
-                    self.on_read(seen, read);
+                if let Ok(read) = ReplicaRead::deserialize(details) {
+                    self.on_read(observation, read);
                 }
             }
             ObservationKind::FaultBegan { id, .. } => {
                 self.active_faults.insert(*id);
-                self.on_fault(seen.time_ns);
+                self.on_fault(observation.time_ns);
             }
             ObservationKind::FaultEnded { id } => {
                 self.active_faults.remove(id);
-                self.on_fault(seen.time_ns);
+                self.on_fault(observation.time_ns);
             }
             _ => {}
         }
@@ -175,24 +180,25 @@ impl Checker for Replication {
         false
     }
 
-    fn finish(&mut self, end: &End) -> Vec<Judgement> {
-        let present = |replica: &Replica| replica.last.as_ref().map_or(0, |(_, read)| read.present);
+    fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
+        let present =
+            |replica: &ReplicaState| replica.last.as_ref().map_or(0, |(_, read)| read.present);
         let Some(everywhere) = self.replicas.values().map(present).min() else {
             return Vec::new();
         };
-        let objection = |(node, replica): (&String, _)| self.objection(node, replica, end);
-        let objections: Vec<Judgement> = self.replicas.iter().filter_map(objection).collect();
-        let (nodes, behind) = (self.replicas.len() as u64, objections.len() as u64);
-        let worst = objections
+        let check = |(node, replica): (&String, _)| self.check_replica(node, replica, end);
+        let problems: Vec<CheckResult> = self.replicas.iter().filter_map(check).collect();
+        let (nodes, behind) = (self.replicas.len() as u64, problems.len() as u64);
+        let worst = problems
             .into_iter()
             .min_by_key(|one| one.verdict != Verdict::Fail);
-        let mut judgement = worst.unwrap_or_else(|| {
+        let mut result = worst.unwrap_or_else(|| {
             let updates = counted(everywhere, "update", "updates");
-            Judgement::pass(NAME, KIND, format!("every node has the first {updates}"))
+            CheckResult::pass(NAME, KIND, format!("every node has the first {updates}"))
         });
-        judgement.origin = Origin::BuiltIn;
+        result.origin = PropertyOrigin::BuiltIn;
         let reads = counted(self.reads, "read", "reads");
         let checked = format!("{reads} of {}", counted(nodes, "node", "nodes"));
-        vec![judgement.counted(nodes - behind, behind).checked(checked)]
+        vec![result.with_counts(nodes - behind, behind).checked(checked)]
     }
 }

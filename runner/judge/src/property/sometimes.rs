@@ -2,13 +2,13 @@
 //! shows a pattern.
 //!
 //! In a single run that went on to its end, not having happened is a failure, because that run is
-//! all runs. Of several runs, [`super::tally::Tally`] settles it.
+//! all runs. Of several runs, [`super::tally::ReachabilityTally`] settles it.
 
-use super::always::unreached;
-use super::checker::{Checker, End, Line};
-use super::judgement::Judgement;
+use super::always::mark_unreached;
+use super::check_result::CheckResult;
+use super::checker::{Checker, ConsoleLine, RunEnd};
 use super::observation::Observation;
-use super::subject::{Sight, Watched};
+use super::subject::{CheckSubject, EvidenceSample};
 use crate::outcome::time::human_duration;
 use crate::outcome::{FindingKind, PropertyKind};
 
@@ -16,69 +16,73 @@ const KIND: PropertyKind = PropertyKind::Sometimes;
 
 /// The checker.
 #[derive(Debug, Clone)]
-pub struct Sometimes {
+pub struct SometimesChecker {
     name: String,
-    watched: Watched,
+    subject: CheckSubject,
     held: u64,
-    not: u64,
-    first: Option<Sight>,
+    failed: u64,
+    first: Option<EvidenceSample>,
 }
 
-impl Sometimes {
+impl SometimesChecker {
     /// Judges a subject.
     #[must_use]
-    pub fn new(name: &str, watched: Watched) -> Self {
+    pub fn new(name: &str, subject: CheckSubject) -> Self {
         Self {
             name: name.to_owned(),
-            watched,
+            subject,
             held: 0,
-            not: 0,
+            failed: 0,
             first: None,
         }
     }
 
-    fn unseen(&self, end: &End) -> Judgement {
-        let reason = match &self.watched {
-            Watched::Assertion(_) if self.not > 0 => "it was reached, but never true".to_owned(),
-            Watched::Assertion(assertion) => assertion.absence().to_owned(),
-            Watched::Console { matcher, .. } => {
+    fn result_without_match(&self, end: &RunEnd) -> CheckResult {
+        let reason = match &self.subject {
+            CheckSubject::Assertion(_) if self.failed > 0 => {
+                "it was reached, but never true".to_owned()
+            }
+            CheckSubject::Assertion(assertion) => assertion.absence_reason().to_owned(),
+            CheckSubject::Console { matcher, .. } => {
                 format!("no line shows {matcher}")
             }
         };
-        unreached(match end.cut_short() {
-            Some(why) => Judgement::inconclusive(&self.name, KIND, format!("{reason}; {why}")),
+        mark_unreached(match end.cut_short() {
+            Some(why) => CheckResult::inconclusive(&self.name, KIND, format!("{reason}; {why}")),
             None => {
-                Judgement::fail(&self.name, KIND, FindingKind::Unreached, reason).at(end.time_ns)
+                CheckResult::fail(&self.name, KIND, FindingKind::Unreached, reason).at(end.time_ns)
             }
         })
     }
 }
 
-impl Checker for Sometimes {
-    fn observe(&mut self, seen: &Observation<'_>) {
-        if let Watched::Assertion(assertion) = &mut self.watched
-            && let Some(hit) = assertion.observe(seen)
+impl Checker for SometimesChecker {
+    fn observe(&mut self, observation: &Observation<'_>) {
+        if let CheckSubject::Assertion(assertion) = &mut self.subject
+            && let Some(hit) = assertion.observe(observation)
         {
             if hit.condition {
                 self.held += 1;
-                self.first.get_or_insert_with(|| Sight::of_hit(seen, hit));
+                self.first
+                    .get_or_insert_with(|| EvidenceSample::of_hit(observation, hit));
             } else {
-                self.not += 1;
+                self.failed += 1;
             }
         }
     }
 
-    fn line(&mut self, line: &Line<'_>) {
-        let Some(shown) = self.watched.is_in(line) else {
+    fn line(&mut self, line: &ConsoleLine<'_>) {
+        let Some(shown) = self.subject.matches(line) else {
             return;
         };
         if shown {
-            self.first.get_or_insert_with(|| Sight::of_line(line));
+            self.first
+                .get_or_insert_with(|| EvidenceSample::of_line(line));
         }
         if line.ended && shown {
             self.held += 1;
         } else if line.ended {
-            self.not += 1;
+            self.failed += 1;
         }
     }
 
@@ -86,23 +90,23 @@ impl Checker for Sometimes {
         false
     }
 
-    fn finish(&mut self, end: &End) -> Vec<Judgement> {
-        let mut judgement = match &self.first {
-            Some(sight) => {
+    fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
+        let mut result = match &self.first {
+            Some(sample) => {
                 let reason = format!(
                     "first on {} at {}",
-                    sight.seen.place(),
-                    human_duration(sight.seen.time_ns)
+                    sample.seen.node_name(),
+                    human_duration(sample.seen.time_ns)
                 );
-                sight.show(Judgement::pass(&self.name, KIND, reason))
+                sample.attach_to(CheckResult::pass(&self.name, KIND, reason))
             }
-            None => self.unseen(end),
+            None => self.result_without_match(end),
         }
-        .counted(self.held, self.not)
-        .checked(self.watched.amount(self.held + self.not));
-        if let Watched::Assertion(assertion) = &self.watched {
-            judgement.guest_location = assertion.location();
+        .with_counts(self.held, self.failed)
+        .checked(self.subject.describe_amount(self.held + self.failed));
+        if let CheckSubject::Assertion(assertion) = &self.subject {
+            result.guest_location = assertion.location();
         }
-        vec![judgement]
+        vec![result]
     }
 }

@@ -4,43 +4,43 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::checker::Line;
-use super::judgement::{Judgement, Seen, file_location};
+use super::check_result::{CheckResult, ObservationRef, file_location};
+use super::checker::ConsoleLine;
 use super::observation::{
     AssertionHit, AssertionKind, AssertionSite, Observation, ObservationKind,
 };
-use super::pattern::Matcher;
+use super::pattern::ConsoleMatcher;
 use crate::outcome::FileLocation;
 use crate::outcome::time::counted;
 
 /// An SDK assertion or consoles.
 #[derive(Debug, Clone)]
-pub enum Watched {
+pub enum CheckSubject {
     /// The SDK assertions with a message.
-    Assertion(Assertion),
+    Assertion(AssertionTracker),
     /// The consoles of some nodes.
     Console {
         /// What is looked for.
-        matcher: Matcher,
+        matcher: ConsoleMatcher,
         /// The nodes.
         nodes: BTreeSet<String>,
     },
 }
 
-impl Watched {
+impl CheckSubject {
     /// Whether a line shows what is looked for; `None` if this is not about the line's console.
     #[must_use]
-    pub fn is_in(&self, line: &Line<'_>) -> Option<bool> {
+    pub fn matches(&self, line: &ConsoleLine<'_>) -> Option<bool> {
         match self {
             Self::Console { matcher, nodes } if nodes.contains(line.node) => {
-                Some(matcher.is_in(line))
+                Some(matcher.matches(line))
             }
             _ => None,
         }
     }
 
     /// Describes an amount of evidence: `count` reported evaluations, or lines.
-    pub(super) fn amount(&self, count: u64) -> String {
+    pub(super) fn describe_amount(&self, count: u64) -> String {
         match self {
             Self::Assertion(_) => reported(count),
             Self::Console { nodes, .. } => console_lines(count, nodes.len()),
@@ -79,12 +79,12 @@ pub(super) fn publications(values: u64, publishers: usize) -> String {
 
 /// What is known of the SDK assertions with one message.
 #[derive(Debug, Clone)]
-pub struct Assertion {
+pub struct AssertionTracker {
     message: String,
     site: Option<AssertionSite>,
 }
 
-impl Assertion {
+impl AssertionTracker {
     /// Nothing is known yet.
     #[must_use]
     pub fn new(message: &str) -> Self {
@@ -125,7 +125,7 @@ impl Assertion {
 
     /// Why it was never seen: it was never reached, or no guest has it.
     #[must_use]
-    pub fn absence(&self) -> &'static str {
+    pub fn absence_reason(&self) -> &'static str {
         if self.site.is_some() {
             "it was never reached"
         } else {
@@ -136,21 +136,21 @@ impl Assertion {
 
 /// Where an evaluation was seen, with what the guest said about it.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Sight {
+pub struct EvidenceSample {
     /// When and where.
-    pub seen: Seen,
+    pub seen: ObservationRef,
     /// A word for the text.
     pub label: &'static str,
     /// What was said, or the line of the console.
     pub text: String,
 }
 
-impl Sight {
+impl EvidenceSample {
     /// An evaluation.
     #[must_use]
     pub fn of_hit(observation: &Observation<'_>, hit: &AssertionHit) -> Self {
         Self {
-            seen: Seen::of(observation),
+            seen: ObservationRef::of(observation),
             label: "details",
             text: details(&hit.details),
         }
@@ -158,8 +158,8 @@ impl Sight {
 
     /// A line.
     #[must_use]
-    pub fn of_line(line: &super::checker::Line<'_>) -> Self {
-        let seen = Seen {
+    pub fn of_line(line: &super::checker::ConsoleLine<'_>) -> Self {
+        let seen = ObservationRef {
             seq: line.seq,
             time_ns: line.time_ns,
             node: Some(line.node.to_owned()),
@@ -173,8 +173,10 @@ impl Sight {
 
     /// Puts it into a judgement.
     #[must_use]
-    pub fn show(&self, judgement: Judgement) -> Judgement {
-        judgement.seen(&self.seen).evidence(self.label, &*self.text)
+    pub fn attach_to(&self, result: CheckResult) -> CheckResult {
+        result
+            .observed_at(&self.seen)
+            .evidence(self.label, &*self.text)
     }
 }
 

@@ -1,7 +1,7 @@
 //! What has to happen in one of all runs: settled over several runs.
 //!
 //! `sometimes`, `reachable`, and the assertions that have to be reached are about all runs together.
-//! A run in which such a thing did not happen says so ([`Judgement::unreached`]); when all runs are
+//! A run in which such a thing did not happen says so ([`CheckResult::unreached`]); when all runs are
 //! over, it passes if it happened in another one, it fails if all runs were complete and it happened
 //! in none, and else it is inconclusive.
 
@@ -9,32 +9,32 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::judgement::Judgement;
+use super::check_result::CheckResult;
 use crate::outcome::time::counted;
 use crate::outcome::{FindingKind, Verdict};
 
 /// What happened in how many runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tally {
+pub struct ReachabilityTally {
     runs: u64,
     parts: u64,
-    properties: BTreeMap<String, Count>,
+    properties: BTreeMap<String, ReachCounts>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Count {
+struct ReachCounts {
     reached: u64,
     unreached_complete: u64,
     unreached_cut: u64,
 }
 
-impl Tally {
+impl ReachabilityTally {
     /// Adds the judgements of one run.
-    pub fn add(&mut self, judgements: &[Judgement]) {
+    pub fn add(&mut self, results: &[CheckResult]) {
         self.runs += 1;
-        for judgement in judgements {
-            let count = self.properties.entry(judgement.identity()).or_default();
-            match (judgement.unreached, judgement.verdict) {
+        for result in results {
+            let count = self.properties.entry(result.identity()).or_default();
+            match (result.unreached, result.verdict) {
                 (true, Verdict::Inconclusive) => count.unreached_cut += 1,
                 (true, _) => count.unreached_complete += 1,
                 (false, Verdict::Inconclusive) => {}
@@ -45,11 +45,11 @@ impl Tally {
 
     /// Adds the judgements of a part of a run, as a branch of a search is: what happened in it has happened,
     /// and what did not says nothing.
-    pub fn add_part(&mut self, judgements: &[Judgement]) {
+    pub fn add_branch(&mut self, results: &[CheckResult]) {
         self.parts += 1;
-        for judgement in judgements {
-            if !judgement.unreached && judgement.verdict != Verdict::Inconclusive {
-                let count = self.properties.entry(judgement.identity()).or_default();
+        for result in results {
+            if !result.unreached && result.verdict != Verdict::Inconclusive {
+                let count = self.properties.entry(result.identity()).or_default();
                 count.reached += 1;
             }
         }
@@ -68,12 +68,12 @@ impl Tally {
     }
 
     /// Gives one run's judgements the verdicts that hold over all runs.
-    pub fn settle(&self, judgements: &mut [Judgement]) {
+    pub fn resolve(&self, results: &mut [CheckResult]) {
         if self.runs + self.parts < 2 {
             return;
         }
-        for judgement in judgements.iter_mut().filter(|j| j.unreached) {
-            let Some(count) = self.properties.get(&judgement.identity()) else {
+        for result in results.iter_mut().filter(|j| j.unreached) {
+            let Some(count) = self.properties.get(&result.identity()) else {
                 continue;
             };
             let mut runs = counted(self.runs, "run", "runs");
@@ -81,21 +81,20 @@ impl Tally {
                 runs += &format!(" and {}", counted(self.parts, "branch", "branches"));
             }
             if count.reached > 0 {
-                judgement.verdict = Verdict::Pass;
-                judgement.failure = None;
-                judgement.reason =
-                    format!("in {} of {runs}, though not in this one", count.reached);
+                result.verdict = Verdict::Pass;
+                result.failure = None;
+                result.reason = format!("in {} of {runs}, though not in this one", count.reached);
             } else if count.unreached_cut > 0 {
-                judgement.verdict = Verdict::Inconclusive;
-                judgement.failure = None;
-                judgement.reason = format!(
+                result.verdict = Verdict::Inconclusive;
+                result.failure = None;
+                result.reason = format!(
                     "{}; in none of {runs}, of which {} were inconclusive",
-                    judgement.reason, count.unreached_cut
+                    result.reason, count.unreached_cut
                 );
             } else {
-                judgement.verdict = Verdict::Fail;
-                judgement.failure = Some(FindingKind::Unreached);
-                judgement.reason = format!("{}; in none of {runs}", judgement.reason);
+                result.verdict = Verdict::Fail;
+                result.failure = Some(FindingKind::Unreached);
+                result.reason = format!("{}; in none of {runs}", result.reason);
             }
         }
     }
@@ -106,59 +105,60 @@ mod tests {
     use super::*;
     use crate::outcome::PropertyKind;
 
-    fn unreached(verdict: Verdict) -> Judgement {
-        let mut judgement = Judgement::new("p", PropertyKind::Sometimes, verdict, "not seen");
-        judgement.unreached = true;
-        judgement
+    fn unreached(verdict: Verdict) -> CheckResult {
+        let mut result = CheckResult::new("p", PropertyKind::Sometimes, verdict, "not seen");
+        result.unreached = true;
+        result
     }
 
-    fn settled(runs: &[Judgement]) -> Vec<Verdict> {
-        let mut tally = Tally::default();
+    fn resolved(runs: &[CheckResult]) -> Vec<Verdict> {
+        let mut tally = ReachabilityTally::default();
         for run in runs {
             tally.add(std::slice::from_ref(run));
         }
         let mut runs = runs.to_vec();
-        tally.settle(&mut runs);
+        tally.resolve(&mut runs);
         runs.iter().map(|run| run.verdict).collect()
     }
 
     #[test]
     fn one_run_that_reached_it_is_enough() {
-        let reached = Judgement::pass("p", PropertyKind::Sometimes, "seen");
+        let reached = CheckResult::pass("p", PropertyKind::Sometimes, "seen");
         let runs = [
             unreached(Verdict::Fail),
             reached,
             unreached(Verdict::Inconclusive),
         ];
-        assert_eq!(settled(&runs), [Verdict::Pass; 3]);
+        assert_eq!(resolved(&runs), [Verdict::Pass; 3]);
     }
 
     #[test]
     fn no_run_that_reached_it_is_a_failure_if_all_were_complete() {
         let runs = [unreached(Verdict::Fail), unreached(Verdict::Fail)];
-        assert_eq!(settled(&runs), [Verdict::Fail; 2]);
+        assert_eq!(resolved(&runs), [Verdict::Fail; 2]);
         let runs = [unreached(Verdict::Fail), unreached(Verdict::Inconclusive)];
-        assert_eq!(settled(&runs), [Verdict::Inconclusive; 2]);
+        assert_eq!(resolved(&runs), [Verdict::Inconclusive; 2]);
     }
 
     #[test]
     fn a_violation_stays_one() {
-        let violated = Judgement::fail("p", PropertyKind::Always, FindingKind::Invariant, "false");
+        let violated =
+            CheckResult::fail("p", PropertyKind::Always, FindingKind::Invariant, "false");
         let runs = [violated, unreached(Verdict::Fail)];
         // It was reached in the first run, and violated there.
-        assert_eq!(settled(&runs), [Verdict::Fail, Verdict::Pass]);
+        assert_eq!(resolved(&runs), [Verdict::Fail, Verdict::Pass]);
     }
 
     #[test]
-    fn assertions_with_one_message_are_settled_each_by_its_own_kind() {
+    fn assertions_with_one_message_are_resolved_by_kind() {
         let beside = |name, kind| {
             let mut runs = [
                 unreached(Verdict::Fail),
-                Judgement::pass(name, kind, "seen"),
+                CheckResult::pass(name, kind, "seen"),
             ];
             runs.iter_mut()
                 .for_each(|run| run.message = Some("p".to_owned()));
-            settled(&runs)[0]
+            resolved(&runs)[0]
         };
         assert_eq!(beside("p", PropertyKind::Always), Verdict::Fail);
         assert_eq!(

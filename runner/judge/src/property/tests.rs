@@ -4,21 +4,22 @@
 mod ends;
 mod histories;
 mod replication;
+mod subjects;
 mod vacuous;
 mod values;
-mod watched;
 
 use serde_json::{Value, json};
 
 use super::observation::{
-    AssertionHit, AssertionKind, AssertionSite, ExitStatus, HistoryStep, InitReport, NodeChange,
-    Observation, ObservationKind, Phase, Published, Step, Stuck,
+    AssertionHit, AssertionKind, AssertionSite, HistoryStep, HistoryStepKind, InitObservation,
+    NodeChange, Observation, ObservationKind, ProcessExitStatus, PublishedValue, RunPhase,
+    StuckKind,
 };
-use super::{End, EndKind, Judge, Judgement};
+use super::{CheckResult, Checkers, RunEnd, RunEndKind};
 use crate::outcome::{FindingKind, Verdict};
-use chaosrun_language::plan::{NamesOnly, Plan, compile_all};
+use chaosrun_language::plan::{NameOnlyResolver, Plan, compile_all};
 use chaosrun_language::scenario::load_text;
-use chaosrun_language::scenario::source::Language;
+use chaosrun_language::scenario::source::ScenarioSyntax;
 
 const MS: u64 = 1_000_000;
 /// When the runs of these tests end, in milliseconds.
@@ -31,58 +32,63 @@ fn plan(properties: &str) -> Plan {
          node \"n\" replicas=3 {{ guest \"app\" }}\n faults {{ quiet \"10s\" }}\n \
          properties {{\n {properties}\n }}\n run duration=\"20s\"\n}}\n"
     );
-    let mut loaded = load_text(&text, Language::Kdl, "t.kdl", std::path::Path::new("."));
-    let mut plans = compile_all(&mut loaded, &NamesOnly);
+    let mut loaded = load_text(
+        &text,
+        ScenarioSyntax::Kdl,
+        "t.kdl",
+        std::path::Path::new("."),
+    );
+    let mut plans = compile_all(&mut loaded, &NameOnlyResolver);
     assert_eq!(plans.len(), 1, "{:?}", loaded.diags);
     plans.remove(0).plan
 }
 
 /// A run: what happens, by milliseconds and node. It is ready at 0 and quiet from 10 s on.
-struct Run {
-    judge: Judge,
+struct CheckerHarness {
+    checkers: Checkers,
     seq: u64,
 }
 
-impl Run {
+impl CheckerHarness {
     fn of(properties: &str) -> Self {
-        let judge = Judge::new(&plan(properties));
-        let mut run = Self { judge, seq: 0 };
-        run.phase(0, Phase::Ready);
+        let checkers = Checkers::new(&plan(properties));
+        let mut run = Self { checkers, seq: 0 };
+        run.phase(0, RunPhase::Ready);
         run
     }
 
-    fn see(&mut self, ms: u64, node: Option<&str>, kind: ObservationKind) -> bool {
+    fn observe(&mut self, ms: u64, node: Option<&str>, kind: ObservationKind) -> bool {
         self.seq += 1;
-        let seen = Observation {
+        let observation = Observation {
             seq: self.seq,
             time_ns: ms * MS,
             node,
             pid: Some(7),
             kind,
         };
-        self.judge.observe(&seen)
+        self.checkers.observe(&observation)
     }
 
     fn on(&mut self, ms: u64, node: &str, kind: ObservationKind) -> &mut Self {
-        self.see(ms, Some(node), kind);
+        self.observe(ms, Some(node), kind);
         self
     }
 
-    fn phase(&mut self, ms: u64, phase: Phase) -> &mut Self {
-        self.see(ms, None, ObservationKind::Phase(phase));
+    fn phase(&mut self, ms: u64, phase: RunPhase) -> &mut Self {
+        self.observe(ms, None, ObservationKind::Phase(phase));
         self
     }
 
     fn quiet(&mut self) -> &mut Self {
-        self.phase(10_000, Phase::Quiet)
+        self.phase(10_000, RunPhase::Quiet)
     }
 
-    fn say(&mut self, ms: u64, node: &str, text: &str) -> &mut Self {
+    fn console(&mut self, ms: u64, node: &str, text: &str) -> &mut Self {
         self.on(ms, node, ObservationKind::Console(text.into()))
     }
 
     fn publish(&mut self, ms: u64, node: &str, key: &str, value: i128) -> &mut Self {
-        let value = Published::Number(value);
+        let value = PublishedValue::Number(value);
         let key = key.to_owned();
         self.on(ms, node, ObservationKind::Publish { key, value })
     }
@@ -104,8 +110,14 @@ impl Run {
         self.on(ms, "n1", ObservationKind::Assert(hit))
     }
 
-    fn ended(&mut self, ms: u64, node: &str, status: ExitStatus, by_fault: bool) -> &mut Self {
-        let report = InitReport::Ended {
+    fn ended(
+        &mut self,
+        ms: u64,
+        node: &str,
+        status: ProcessExitStatus,
+        by_fault: bool,
+    ) -> &mut Self {
+        let report = InitObservation::Ended {
             process: "app".into(),
             pid: 7,
             status,
@@ -120,13 +132,20 @@ impl Run {
             self.on(
                 ms,
                 node,
-                ObservationKind::Init(InitReport::Started { process, pid: 7 }),
+                ObservationKind::Init(InitObservation::Started { process, pid: 7 }),
             );
         }
         self
     }
 
-    fn step(&mut self, ms: u64, client: u64, step: Step, f: &str, value: Value) -> &mut Self {
+    fn step(
+        &mut self,
+        ms: u64,
+        client: u64,
+        step: HistoryStepKind,
+        f: &str,
+        value: Value,
+    ) -> &mut Self {
         let kind = ObservationKind::History(HistoryStep {
             history: "h".into(),
             process: client,
@@ -138,24 +157,24 @@ impl Run {
         self.on(ms, "n1", kind)
     }
 
-    fn all(&mut self, how: &End) -> Vec<Judgement> {
-        self.judge.clone().finish(how)
+    fn all(&mut self, how: &RunEnd) -> Vec<CheckResult> {
+        self.checkers.clone().finish(how)
     }
 
-    fn one(&mut self, name: &str, how: &End) -> Judgement {
+    fn one(&mut self, name: &str, how: &RunEnd) -> CheckResult {
         let all = self.all(how);
-        let found = all.iter().find(|judgement| judgement.name == name);
+        let found = all.iter().find(|result| result.name == name);
         found
             .unwrap_or_else(|| panic!("no `{name}` in {all:#?}"))
             .clone()
     }
 
     fn verdict(&mut self, name: &str) -> Verdict {
-        self.one(name, &End::completed(END * MS)).verdict
+        self.one(name, &RunEnd::completed(END * MS)).verdict
     }
 
     fn cut_verdict(&mut self, name: &str) -> Verdict {
-        self.one(name, &End::cut(5_000 * MS, "stopped")).verdict
+        self.one(name, &RunEnd::cut(5_000 * MS, "stopped")).verdict
     }
 }
 
@@ -172,7 +191,7 @@ use Verdict::{Fail, Inconclusive, Pass};
 
 #[test]
 fn every_assertion_of_the_guests_is_a_property() {
-    let mut run = Run::of("assertions except=\"flaky\"");
+    let mut run = CheckerHarness::of("assertions except=\"flaky\"");
     assert_eq!(run.verdict("assertions"), Inconclusive, "no guest has any");
     for (message, kind) in [
         ("a", Always),
@@ -185,16 +204,17 @@ fn every_assertion_of_the_guests_is_a_property() {
     ] {
         run.catalog(message, kind);
     }
-    let all = run.all(&End::completed(END));
+    let all = run.all(&RunEnd::completed(END));
     assert!(
         all.iter()
-            .all(|judgement| judgement.name != "flaky" && judgement.name != "assertions")
+            .all(|result| result.name != "flaky" && result.name != "assertions")
     );
     assert!(
         all.iter()
-            .any(|judgement| judgement.name == "no-panic (sometimes)")
+            .any(|result| result.name == "no-panic (sometimes)")
     );
-    let verdicts = |run: &mut Run| ["a", "b", "c", "d", "e"].map(|name| run.verdict(name));
+    let verdicts =
+        |run: &mut CheckerHarness| ["a", "b", "c", "d", "e"].map(|name| run.verdict(name));
     assert_eq!(
         verdicts(&mut run),
         [Fail, Pass, Fail, Fail, Pass],
@@ -208,74 +228,73 @@ fn every_assertion_of_the_guests_is_a_property() {
     run.hit(1, "d", Reachable, true)
         .hit(2, "c", Sometimes, false);
     assert_eq!(verdicts(&mut run), [Pass; 5]);
-    assert!(!run.judge.has_failed());
+    assert!(!run.checkers.has_failed());
     run.hit(3, "b", AlwaysOrUnreachable, false)
         .hit(3, "e", Unreachable, false);
     assert_eq!(verdicts(&mut run), [Pass, Fail, Pass, Pass, Fail]);
-    assert!(run.judge.has_failed());
+    assert!(run.checkers.has_failed());
 }
 
 #[test]
 fn a_violated_assertion_fails_a_run_that_asked_for_none() {
-    let mut run = Run::of("sometimes \"c\"");
-    let names = |run: &mut Run| {
-        let all = run.all(&End::completed(END * MS)).into_iter();
-        all.map(|judgement| judgement.name).collect::<Vec<_>>()
+    let mut run = CheckerHarness::of("sometimes \"c\"");
+    let names = |run: &mut CheckerHarness| {
+        let all = run.all(&RunEnd::completed(END * MS)).into_iter();
+        all.map(|result| result.name).collect::<Vec<_>>()
     };
     run.catalog("a", Always).catalog("b", Unreachable);
     run.hit(1, "a", Always, true).hit(1, "c", Always, false);
     // What was not reached, and what the scenario decides otherwise, are of no account.
     let before = names(&mut run);
     assert!(!before.contains(&"a".to_owned()) && !before.contains(&"c".to_owned()));
-    assert!(!run.judge.has_failed());
+    assert!(!run.checkers.has_failed());
     run.hit(2, "b", Unreachable, false);
-    assert!(run.judge.has_failed());
+    assert!(run.checkers.has_failed());
     assert_eq!(run.verdict("b"), Fail);
     assert_eq!(names(&mut run).len(), before.len() + 1);
 }
 
 #[test]
 fn only_some_assertions_count() {
-    let mut run = Run::of("assertions only=\"a\"");
+    let mut run = CheckerHarness::of("assertions only=\"a\"");
     run.catalog("b", Always).hit(1, "b", Always, false);
-    assert!(!run.judge.has_failed());
+    assert!(!run.checkers.has_failed());
     assert_eq!(run.verdict("assertions: a"), Inconclusive);
     assert_eq!(run.hit(2, "a", Always, true).verdict("a"), Pass);
 }
 
 #[test]
-fn every_property_of_the_documentation_gets_a_judgement() {
+fn every_documented_property_gets_a_result() {
     let text = include_str!("../../../../docs/SCENARIOS.md");
-    let mut judged = 0;
+    let mut checked = 0;
     for block in text.split("```kdl\n").skip(1) {
         let block = block.split("```").next().unwrap();
-        let folder = std::path::Path::new(".");
-        let mut loaded = load_text(block, Language::Kdl, "doc.kdl", folder);
-        for compiled in compile_all(&mut loaded, &NamesOnly) {
+        let dir = std::path::Path::new(".");
+        let mut loaded = load_text(block, ScenarioSyntax::Kdl, "doc.kdl", dir);
+        for compiled in compile_all(&mut loaded, &NameOnlyResolver) {
             let plan = compiled.plan;
-            let all = Judge::new(&plan).finish(&End::completed(1));
+            let all = Checkers::new(&plan).finish(&RunEnd::completed(1));
             assert_eq!(
                 all.len(),
                 plan.properties
                     .iter()
-                    .map(|p| only(&p.check))
+                    .map(|p| expected_results(&p.check))
                     .sum::<usize>()
             );
             // What was never looked at passes nowhere.
-            assert!(
-                all.iter().all(|judgement| judgement.verdict != Pass),
-                "{all:#?}"
-            );
-            judged += all.len();
+            assert!(all.iter().all(|result| result.verdict != Pass), "{all:#?}");
+            checked += all.len();
         }
     }
-    assert!(judged > 20, "{judged}");
+    assert!(checked > 20, "{checked}");
 }
 
 /// How many judgements there are of a property of which nothing was seen.
-fn only(check: &chaosrun_language::plan::property::Check) -> usize {
+fn expected_results(check: &chaosrun_language::plan::property::PropertyCheck) -> usize {
     match check {
-        chaosrun_language::plan::property::Check::Assertions { only, .. } => only.len().max(1),
+        chaosrun_language::plan::property::PropertyCheck::Assertions { only, .. } => {
+            only.len().max(1)
+        }
         _ => 1,
     }
 }

@@ -8,21 +8,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::checker::{Checker, End};
+use super::check_result::{CheckResult, ObservationRef};
+use super::checker::{Checker, RunEnd};
 use super::exit::loses_memory;
-use super::judgement::{Judgement, Seen};
-use super::observation::{Observation, ObservationKind, Published};
+use super::observation::{Observation, ObservationKind, PublishedValue};
 use super::subject::publications;
 use crate::outcome::time::{counted, human_duration};
 use crate::outcome::{FindingKind, PropertyKind};
 
 const KIND: PropertyKind = PropertyKind::Uniqueness;
 /// How many cases are told apart; a guest could make up any number.
-const MAX_CASES: usize = 200_000;
+const MAX_GROUPS: usize = 200_000;
 
 /// The checker.
 #[derive(Debug, Clone)]
-pub struct Unique {
+pub struct UniqueChecker {
     name: String,
     value: String,
     per: Option<String>,
@@ -30,24 +30,24 @@ pub struct Unique {
     /// The nodes that have published the value.
     publishers: BTreeSet<String>,
     /// The last value of `per` on each node.
-    case_of: BTreeMap<String, Published>,
+    group_of: BTreeMap<String, PublishedValue>,
     /// Who published it first, by the value of `per`.
-    holders: BTreeMap<Option<Published>, (Seen, Published)>,
+    holders: BTreeMap<Option<PublishedValue>, (ObservationRef, PublishedValue)>,
     held: u64,
-    without_case: u64,
+    without_group: u64,
     too_many: bool,
-    first: Option<Violation>,
+    first: Option<UniquenessViolation>,
     violations: u64,
 }
 
 #[derive(Debug, Clone)]
-struct Violation {
-    case: Option<Published>,
-    holder: (Seen, Published),
-    second: (Seen, Published),
+struct UniquenessViolation {
+    group: Option<PublishedValue>,
+    holder: (ObservationRef, PublishedValue),
+    second: (ObservationRef, PublishedValue),
 }
 
-impl Unique {
+impl UniqueChecker {
     /// Judges a value of some nodes.
     #[must_use]
     pub fn new(name: &str, value: &str, nodes: BTreeSet<String>, per: Option<&str>) -> Self {
@@ -57,84 +57,90 @@ impl Unique {
             per: per.map(str::to_owned),
             nodes,
             publishers: BTreeSet::new(),
-            case_of: BTreeMap::new(),
+            group_of: BTreeMap::new(),
             holders: BTreeMap::new(),
             held: 0,
-            without_case: 0,
+            without_group: 0,
             too_many: false,
             first: None,
             violations: 0,
         }
     }
 
-    fn publish(&mut self, seen: &Observation<'_>, node: &str, value: &Published) {
+    fn publish(&mut self, observation: &Observation<'_>, node: &str, value: &PublishedValue) {
         let gives_up = match value {
-            Published::Number(number) => *number == 0,
-            Published::Text(text) => text.is_empty(),
+            PublishedValue::Number(number) => *number == 0,
+            PublishedValue::Text(text) => text.is_empty(),
         };
         if gives_up {
             self.release(node);
             return;
         }
         self.publishers.insert(node.to_owned());
-        let case = match &self.per {
+        let group = match &self.per {
             None => None,
-            Some(_) => match self.case_of.get(node) {
-                Some(case) => Some(case.clone()),
+            Some(_) => match self.group_of.get(node) {
+                Some(group) => Some(group.clone()),
                 None => {
-                    self.without_case += 1;
+                    self.without_group += 1;
                     return;
                 }
             },
         };
-        match self.holders.get(&case) {
+        match self.holders.get(&group) {
             Some((holder, _)) if holder.node.as_deref() == Some(node) => self.held += 1,
             Some(holder) => {
                 self.violations += 1;
                 if self.first.is_none() {
-                    self.first = Some(Violation {
-                        case,
+                    self.first = Some(UniquenessViolation {
+                        group,
                         holder: holder.clone(),
-                        second: (Seen::of(seen), value.clone()),
+                        second: (ObservationRef::of(observation), value.clone()),
                     });
                 }
             }
-            None if self.holders.len() >= MAX_CASES => self.too_many = true,
+            None if self.holders.len() >= MAX_GROUPS => self.too_many = true,
             None => {
                 self.held += 1;
-                self.holders.insert(case, (Seen::of(seen), value.clone()));
+                self.holders
+                    .insert(group, (ObservationRef::of(observation), value.clone()));
             }
         }
     }
 
     /// Without `per`, a node holds it no longer.
     fn release(&mut self, node: &str) {
-        let holds = |holder: &(Seen, Published)| holder.0.node.as_deref() == Some(node);
+        let holds =
+            |holder: &(ObservationRef, PublishedValue)| holder.0.node.as_deref() == Some(node);
         if self.per.is_none() && self.holders.get(&None).is_some_and(holds) {
             self.holders.remove(&None);
         }
     }
 
-    fn violation(&self, violation: &Violation) -> Judgement {
+    fn violation(&self, violation: &UniquenessViolation) -> CheckResult {
         let (holder, first_value) = &violation.holder;
         let (second, second_value) = &violation.second;
-        let case = match (&self.per, &violation.case) {
-            (Some(per), Some(case)) => format!(" for {per} {case}"),
+        let group = match (&self.per, &violation.group) {
+            (Some(per), Some(group)) => format!(" for {per} {group}"),
             _ => " at the same time".to_owned(),
         };
         let reason = format!(
-            "{} and {} both published `{}`{case}",
-            holder.place(),
-            second.place(),
+            "{} and {} both published `{}`{group}",
+            holder.node_name(),
+            second.node_name(),
             self.value
         );
-        let line = |seen: &Seen, value: &Published| {
-            let time = human_duration(seen.time_ns);
-            format!("{time}  {}  {} = {value}", seen.place(), self.value)
+        let line = |observation: &ObservationRef, value: &PublishedValue| {
+            let time = human_duration(observation.time_ns);
+            format!(
+                "{time}  {}  {} = {value}",
+                observation.node_name(),
+                self.value
+            )
         };
-        let mut failed = Judgement::fail(&self.name, KIND, FindingKind::Invariant, reason)
-            .seen(holder)
-            .seen(second);
+        let mut failed = CheckResult::fail(&self.name, KIND, FindingKind::Invariant, reason)
+            .observed_at(holder)
+            .observed_at(second);
         failed = failed.evidence(
             "publications",
             format!(
@@ -147,20 +153,20 @@ impl Unique {
     }
 }
 
-impl Checker for Unique {
-    fn observe(&mut self, seen: &Observation<'_>) {
-        let Some(node) = seen.node.filter(|node| self.nodes.contains(*node)) else {
+impl Checker for UniqueChecker {
+    fn observe(&mut self, observation: &Observation<'_>) {
+        let Some(node) = observation.node.filter(|node| self.nodes.contains(*node)) else {
             return;
         };
-        match &seen.kind {
+        match &observation.kind {
             ObservationKind::Publish { key, value } if Some(key) == self.per.as_ref() => {
-                self.case_of.insert(node.to_owned(), value.clone());
+                self.group_of.insert(node.to_owned(), value.clone());
             }
             ObservationKind::Publish { key, value } if *key == self.value => {
-                self.publish(seen, node, value);
+                self.publish(observation, node, value);
             }
             ObservationKind::Node(change) if loses_memory(change) => {
-                self.case_of.remove(node);
+                self.group_of.remove(node);
                 self.release(node);
             }
             _ => {}
@@ -171,17 +177,17 @@ impl Checker for Unique {
         self.first.is_some()
     }
 
-    fn finish(&mut self, end: &End) -> Vec<Judgement> {
-        let inconclusive = |reason: String| Judgement::inconclusive(&self.name, KIND, reason);
+    fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
+        let inconclusive = |reason: String| CheckResult::inconclusive(&self.name, KIND, reason);
         let per = self.per.as_deref().unwrap_or_default();
-        let judgement = match &self.first {
+        let result = match &self.first {
             Some(violation) => self.violation(violation),
             None if self.too_many => {
-                inconclusive(format!("more than {MAX_CASES} values of `{per}`"))
+                inconclusive(format!("more than {MAX_GROUPS} values of `{per}`"))
             }
-            None if self.without_case > 0 => inconclusive(format!(
+            None if self.without_group > 0 => inconclusive(format!(
                 "{} of `{}` came before any of `{per}` on the same node",
-                counted(self.without_case, "publication", "publications"),
+                counted(self.without_group, "publication", "publications"),
                 self.value
             )),
             None if self.held == 0 => {
@@ -190,12 +196,12 @@ impl Checker for Unique {
                     .map_or(String::new(), |why| format!("; {why}"));
                 inconclusive(format!("no selected node published `{}`{why}", self.value))
             }
-            None => Judgement::pass(&self.name, KIND, "never two at once"),
+            None => CheckResult::pass(&self.name, KIND, "never two at once"),
         };
         let checked = publications(self.held + self.violations, self.publishers.len());
         vec![
-            judgement
-                .counted(self.held, self.violations)
+            result
+                .with_counts(self.held, self.violations)
                 .checked(checked),
         ]
     }

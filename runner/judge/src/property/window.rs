@@ -2,19 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use super::checker::End;
-use super::observation::{Observation, ObservationKind, Phase};
+use super::checker::RunEnd;
+use super::observation::{Observation, ObservationKind, RunPhase};
 use crate::outcome::time::human_duration;
-use chaosrun_language::plan::property::Since;
+use chaosrun_language::plan::property::DeadlineStart;
 
 /// A window of virtual time that opens at a moment of the run.
 ///
-/// With [`Since::LastFault`] it opens again at the end of each fault, and what was seen before does
+/// With [`DeadlineStart::LastFault`] it opens again at the end of each fault, and what was seen before does
 /// not count any more. Only when the quiet period has begun, or the run has ended, it is known that
 /// no fault follows.
 #[derive(Debug, Clone)]
-pub struct Window {
-    after: Since,
+pub struct DeadlineWindow {
+    after: DeadlineStart,
     within_ns: u64,
     opened_ns: Option<u64>,
     active: BTreeSet<u64>,
@@ -22,10 +22,10 @@ pub struct Window {
     quiet: bool,
 }
 
-impl Window {
+impl DeadlineWindow {
     /// A window that has not opened.
     #[must_use]
-    pub const fn new(after: Since, within_ns: u64) -> Self {
+    pub const fn new(after: DeadlineStart, within_ns: u64) -> Self {
         Self {
             after,
             within_ns,
@@ -37,25 +37,27 @@ impl Window {
     }
 
     /// Follows the run. True if the window opened or closed: what was seen before does not count.
-    pub fn observe(&mut self, seen: &Observation<'_>) -> bool {
-        match (&seen.kind, self.after) {
-            (ObservationKind::Phase(Phase::Ready), _) => {
+    pub fn observe(&mut self, observation: &Observation<'_>) -> bool {
+        match (&observation.kind, self.after) {
+            (ObservationKind::Phase(RunPhase::Ready), _) => {
                 self.ready = true;
-                self.after != Since::Quiet && self.open(seen.time_ns)
+                self.after != DeadlineStart::Quiet && self.open(observation.time_ns)
             }
-            (ObservationKind::Phase(Phase::Quiet), Since::Quiet) => self.open(seen.time_ns),
-            (ObservationKind::Phase(Phase::Quiet), _) => {
+            (ObservationKind::Phase(RunPhase::Quiet), DeadlineStart::Quiet) => {
+                self.open(observation.time_ns)
+            }
+            (ObservationKind::Phase(RunPhase::Quiet), _) => {
                 self.quiet = true;
                 false
             }
-            (ObservationKind::FaultBegan { id, .. }, Since::LastFault) => {
+            (ObservationKind::FaultBegan { id, .. }, DeadlineStart::LastFault) => {
                 self.active.insert(*id);
                 self.opened_ns = None;
                 true
             }
-            (ObservationKind::FaultEnded { id }, Since::LastFault) => {
+            (ObservationKind::FaultEnded { id }, DeadlineStart::LastFault) => {
                 self.active.remove(id);
-                self.ready && self.open(seen.time_ns)
+                self.ready && self.open(observation.time_ns)
             }
             _ => false,
         }
@@ -104,13 +106,13 @@ impl Window {
     /// Whether it is over, and will not open again.
     #[must_use]
     pub fn is_over(&self, now_ns: u64) -> bool {
-        self.is_settled() && self.has_passed(now_ns)
+        self.is_final() && self.has_passed(now_ns)
     }
 
     /// Whether it will not open again as far as the plan goes.
     #[must_use]
-    pub fn is_settled(&self) -> bool {
-        self.after != Since::LastFault || self.quiet
+    pub fn is_final(&self) -> bool {
+        self.after != DeadlineStart::LastFault || self.quiet
     }
 
     /// Whether it is over, unless it opens again.
@@ -122,14 +124,14 @@ impl Window {
 
     /// Why nothing can be said about what did not happen; nothing if the whole window was seen.
     #[must_use]
-    pub fn undecided(&self, end: &End) -> Option<String> {
+    pub fn inconclusive_reason(&self, end: &RunEnd) -> Option<String> {
         if let Some(why) = end.cut_short()
             && !self.is_over(end.time_ns)
         {
             return Some(why);
         }
         let Some(from) = self.opened_ns else {
-            return Some(format!("{} never came", self.opening()));
+            return Some(format!("{} never came", self.describe_start()));
         };
         // A run that ends exactly with the window has seen all of it.
         let seen_ns = end.time_ns.saturating_sub(from);
@@ -137,7 +139,7 @@ impl Window {
             format!(
                 "the run ended {} after {}, and it may take {}",
                 human_duration(seen_ns),
-                self.opening(),
+                self.describe_start(),
                 human_duration(self.within_ns)
             )
         })
@@ -145,32 +147,32 @@ impl Window {
 
     /// Words for the moment at which it opens.
     #[must_use]
-    pub const fn opening(&self) -> &'static str {
+    pub const fn describe_start(&self) -> &'static str {
         match self.after {
-            Since::Start => "all nodes were ready",
-            Since::Quiet => "the quiet period began",
-            Since::LastFault => "the last fault had ended",
+            DeadlineStart::Start => "all nodes were ready",
+            DeadlineStart::Quiet => "the quiet period began",
+            DeadlineStart::LastFault => "the last fault had ended",
         }
     }
 
     /// The words `within 5 s after the quiet period began`.
     #[must_use]
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         format!(
             "within {} after {}",
             human_duration(self.within_ns),
-            self.opening()
+            self.describe_start()
         )
     }
 
     /// The words `1.2 s after the quiet period began`.
     #[must_use]
-    pub fn since_opening(&self, time_ns: u64) -> String {
+    pub fn describe_elapsed(&self, time_ns: u64) -> String {
         let from = self.opened_ns.unwrap_or(time_ns);
         format!(
             "{} after {}",
             human_duration(time_ns.saturating_sub(from)),
-            self.opening()
+            self.describe_start()
         )
     }
 }
@@ -194,8 +196,8 @@ mod tests {
 
     #[test]
     fn the_window_after_the_last_fault_opens_when_none_is_active() {
-        let mut window = Window::new(Since::LastFault, 10);
-        assert!(window.observe(&at(5, ObservationKind::Phase(Phase::Ready))));
+        let mut window = DeadlineWindow::new(DeadlineStart::LastFault, 10);
+        assert!(window.observe(&at(5, ObservationKind::Phase(RunPhase::Ready))));
         assert!(window.contains(6));
         assert!(window.observe(&began(10, 1)));
         assert!(!window.contains(10));
@@ -205,18 +207,30 @@ mod tests {
         assert!(window.observe(&at(20, ObservationKind::FaultEnded { id: 2 })));
         assert!(window.contains(30) && !window.contains(31));
         assert!(window.has_passed(31) && !window.is_over(31));
-        window.observe(&at(40, ObservationKind::Phase(Phase::Quiet)));
+        window.observe(&at(40, ObservationKind::Phase(RunPhase::Quiet)));
         assert!(window.is_over(40));
     }
 
     #[test]
     fn a_run_that_ends_too_early_decides_nothing() {
-        let mut window = Window::new(Since::Quiet, 10);
-        assert!(window.undecided(&End::completed(100)).is_some());
-        window.observe(&at(50, ObservationKind::Phase(Phase::Quiet)));
-        assert!(window.undecided(&End::completed(59)).is_some());
-        assert!(window.undecided(&End::completed(60)).is_none());
-        assert!(window.undecided(&End::cut(60, "stopped")).is_some());
-        assert!(window.undecided(&End::cut(61, "stopped")).is_none());
+        let mut window = DeadlineWindow::new(DeadlineStart::Quiet, 10);
+        assert!(
+            window
+                .inconclusive_reason(&RunEnd::completed(100))
+                .is_some()
+        );
+        window.observe(&at(50, ObservationKind::Phase(RunPhase::Quiet)));
+        assert!(window.inconclusive_reason(&RunEnd::completed(59)).is_some());
+        assert!(window.inconclusive_reason(&RunEnd::completed(60)).is_none());
+        assert!(
+            window
+                .inconclusive_reason(&RunEnd::cut(60, "stopped"))
+                .is_some()
+        );
+        assert!(
+            window
+                .inconclusive_reason(&RunEnd::cut(61, "stopped"))
+                .is_none()
+        );
     }
 }

@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::json as report_json;
-use crate::outcome::model::{Attachment, Document, Property, Report, Verdict};
+use crate::outcome::model::{PropertyResult, ReportAttachment, ReportDocument, RunReport, Verdict};
 use crate::outcome::text;
 
 /// The version of CTRF that is written.
@@ -17,7 +17,7 @@ const SPEC_VERSION: &str = "0.0.0";
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Test {
+struct CtrfTest {
     name: String,
     status: &'static str,
     duration: u64,
@@ -40,11 +40,11 @@ struct Test {
 ///
 /// # Errors
 /// What the writer says.
-pub fn write(document: &Document, mut out: impl Write) -> io::Result<()> {
-    let mut tests: Vec<Test> = Vec::new();
+pub fn write(document: &ReportDocument, mut out: impl Write) -> io::Result<()> {
+    let mut tests: Vec<CtrfTest> = Vec::new();
     for (report, name) in document.reports.iter().zip(document.unique_names()) {
         tests.extend(report.errors.iter().map(|error| {
-            let mut test = Test::new("chaosrun can run the scenario", &name, "failed", "error");
+            let mut test = CtrfTest::new("chaosrun can run the scenario", &name, "failed", "error");
             test.message = Some(text::short_line(&error.message));
             test.trace = error.help.as_deref().map(text::block);
             test
@@ -53,10 +53,10 @@ pub fn write(document: &Document, mut out: impl Write) -> io::Result<()> {
             report
                 .properties
                 .iter()
-                .map(|property| judged(property, report, &name)),
+                .map(|property| property_test(property, report, &name)),
         );
         tests.extend(report.skipped.iter().map(|skipped| {
-            let mut test = Test::new(&skipped.name, &name, "skipped", "skipped");
+            let mut test = CtrfTest::new(&skipped.name, &name, "skipped", "skipped");
             test.message = Some(text::short_line(&skipped.reason));
             test
         }));
@@ -75,11 +75,11 @@ pub fn write(document: &Document, mut out: impl Write) -> io::Result<()> {
     out.write_all(b"\n")
 }
 
-fn summary(document: &Document, tests: &[Test]) -> Value {
+fn summary(document: &ReportDocument, tests: &[CtrfTest]) -> Value {
     let count = |status: &str| tests.iter().filter(|test| test.status == status).count();
     let clocks = || document.reports.iter().map(|report| report.run.wall);
     let start = clocks().map(|wall| wall.started_unix_ms).min().unwrap_or(0);
-    let end = |wall: crate::outcome::model::WallClock| {
+    let end = |wall: crate::outcome::model::HostTiming| {
         wall.started_unix_ms
             .saturating_add(wall.duration_ns / 1_000_000)
     };
@@ -97,7 +97,7 @@ fn summary(document: &Document, tests: &[Test]) -> Value {
     })
 }
 
-impl Test {
+impl CtrfTest {
     fn new(name: &str, suite: &str, status: &'static str, raw_status: &'static str) -> Self {
         let name = text::short_line(name);
         Self {
@@ -120,21 +120,21 @@ impl Test {
     }
 }
 
-fn judged(property: &Property, report: &Report, suite: &str) -> Test {
+fn property_test(property: &PropertyResult, report: &RunReport, suite: &str) -> CtrfTest {
     let status = match property.verdict {
         Verdict::Pass => "passed",
         Verdict::Fail => "failed",
         Verdict::Inconclusive => "other",
     };
     let finding = report.finding_of(property);
-    let mut test = Test::new(&property.name, suite, status, property.verdict.word());
+    let mut test = CtrfTest::new(&property.name, suite, status, property.verdict.as_str());
     let reason = finding.map_or(&property.reason, |finding| &finding.summary);
     test.message = (!reason.is_empty()).then(|| text::short_line(reason));
     test.file_path = property
         .declared_at
         .as_ref()
-        .map(|place| text::short_line(&place.file));
-    test.line = property.declared_at.as_ref().map(|place| place.line);
+        .map(|location| text::short_line(&location.file));
+    test.line = property.declared_at.as_ref().map(|location| location.line);
     test.extra = json!({
         "kind": property.kind.name(),
         "seed": report.run.seed,
@@ -161,7 +161,7 @@ fn judged(property: &Property, report: &Report, suite: &str) -> Test {
     test
 }
 
-fn attachment(attachment: &Attachment) -> Value {
+fn attachment(attachment: &ReportAttachment) -> Value {
     json!({
         "name": text::short_line(&attachment.name),
         "contentType": attachment.content_type,

@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, Write};
 
 use super::json;
-use crate::outcome::event::Event;
+use crate::outcome::event::RunEvent;
 
 /// Writes events one by one, so that a long run needs no memory for them.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ impl<W: Write> EventWriter<W> {
     ///
     /// # Errors
     /// What the writer says.
-    pub fn write(&mut self, event: &Event) -> io::Result<()> {
+    pub fn write(&mut self, event: &RunEvent) -> io::Result<()> {
         serde_json::to_writer(&mut self.out, &json::bounded(event)?)?;
         self.out.write_all(b"\n")?;
         self.written += 1;
@@ -47,7 +47,7 @@ const MAX_LINE_BYTES: u64 = 16 * 1024 * 1024;
 /// # Errors
 /// Each line that is not an event, or longer than 16 MiB, is an error of its own; after a failure of
 /// the reader there are no more.
-pub fn read(mut input: impl BufRead) -> impl Iterator<Item = io::Result<Event>> {
+pub fn read(mut input: impl BufRead) -> impl Iterator<Item = io::Result<RunEvent>> {
     let mut line = Vec::new();
     let mut broken = false;
     std::iter::from_fn(move || {

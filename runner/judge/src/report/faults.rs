@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::outcome::event::{Fault, FaultStage};
+use crate::outcome::event::{FaultStage, InjectedFault};
 use crate::outcome::{text, time};
 
 /// The longest description of a fault, in characters.
@@ -33,7 +33,7 @@ pub struct FaultSpan {
 
 /// How many faults of a kind came to nothing.
 #[derive(Debug, Default, Clone, Copy, Serialize)]
-pub struct Idle {
+pub struct IneffectiveCounts {
     /// The budget forbade them, or nobody could be hit.
     left_out: u64,
     /// A node did not do them.
@@ -42,15 +42,15 @@ pub struct Idle {
 
 /// The faults of a run.
 #[derive(Debug, Default, Serialize)]
-pub struct Faults {
+pub struct FaultSpans {
     /// Those that began, in the order of their beginnings.
     pub spans: Vec<FaultSpan>,
-    idle: BTreeMap<String, Idle>,
+    idle: BTreeMap<String, IneffectiveCounts>,
 }
 
-impl Faults {
+impl FaultSpans {
     /// Takes a record, whose nodes have these numbers.
-    pub fn take(&mut self, at: u64, fault: &Fault, nodes: Vec<usize>) {
+    pub fn record(&mut self, at: u64, fault: &InjectedFault, nodes: Vec<usize>) {
         match fault.details.stage {
             Some(FaultStage::End) => self.end(at, fault, nodes),
             Some(FaultStage::LeftOut) => self.idle(fault).left_out += 1,
@@ -69,12 +69,12 @@ impl Faults {
         }
     }
 
-    fn idle(&mut self, fault: &Fault) -> &mut Idle {
+    fn idle(&mut self, fault: &InjectedFault) -> &mut IneffectiveCounts {
         self.idle.entry(fault.name.clone()).or_default()
     }
 
     /// An end says how long the fault lasted, which tells it from others of its kind.
-    fn end(&mut self, at: u64, fault: &Fault, nodes: Vec<usize>) {
+    fn end(&mut self, at: u64, fault: &InjectedFault, nodes: Vec<usize>) {
         let lasted = fault.details.named.get("lasted_ns").and_then(Value::as_u64);
         let from = at.saturating_sub(lasted.unwrap_or(0));
         let mut spans = self.spans.iter_mut().rev();
@@ -88,11 +88,11 @@ impl Faults {
     }
 }
 
-fn span(fault: &Fault, nodes: Vec<usize>, from: u64, to: Option<u64>) -> FaultSpan {
+fn span(fault: &InjectedFault, nodes: Vec<usize>, from: u64, to: Option<u64>) -> FaultSpan {
     let about = fault.details.named.iter();
     let about: Vec<String> = about
         .filter(|(name, _)| !matches!(name.as_str(), "lasted_ns" | "why"))
-        .map(|(name, value)| format!("{} {}", name.replace('_', " "), plain(value)))
+        .map(|(name, value)| format!("{} {}", name.replace('_', " "), format_detail(value)))
         .collect();
     FaultSpan {
         name: fault.name.clone(),
@@ -106,7 +106,7 @@ fn span(fault: &Fault, nodes: Vec<usize>, from: u64, to: Option<u64>) -> FaultSp
 }
 
 /// A detail for people: texts without quotes, and nanoseconds in larger units.
-fn plain(value: &Value) -> String {
+fn format_detail(value: &Value) -> String {
     let Value::String(text) = value else {
         return value.to_string();
     };
@@ -125,28 +125,28 @@ mod tests {
 
     const SECOND: u64 = 1_000_000_000;
 
-    fn loss(stage: FaultStage) -> Fault {
-        let fault = Fault::new("loss", "network", &["n1"]).with("chance", "9%");
+    fn loss(stage: FaultStage) -> InjectedFault {
+        let fault = InjectedFault::new("loss", "network", &["n1"]).with("chance", "9%");
         fault.at_stage(stage)
     }
 
     #[test]
     fn a_fault_lasts_until_its_end_and_not_as_long_as_it_might() {
-        let mut faults = Faults::default();
+        let mut faults = FaultSpans::default();
         let begin = loss(FaultStage::Begin).lasting(9 * SECOND);
-        faults.take(SECOND, &begin, vec![0]);
-        faults.take(2 * SECOND, &begin, vec![0]);
+        faults.record(SECOND, &begin, vec![0]);
+        faults.record(2 * SECOND, &begin, vec![0]);
         let end = loss(FaultStage::End).with("lasted_ns", 3 * SECOND);
-        faults.take(4 * SECOND, &end, vec![0]);
+        faults.record(4 * SECOND, &end, vec![0]);
         let ends: Vec<_> = faults.spans.iter().map(|span| span.to).collect();
         assert_eq!(ends, [Some(4 * SECOND), Some(11 * SECOND)]);
     }
 
     #[test]
-    fn an_end_without_a_beginning_is_a_fault_all_the_same() {
-        let mut faults = Faults::default();
+    fn an_end_without_a_start_creates_a_span() {
+        let mut faults = FaultSpans::default();
         let end = loss(FaultStage::End).with("lasted_ns", 3 * SECOND);
-        faults.take(4 * SECOND, &end, vec![0]);
+        faults.record(4 * SECOND, &end, vec![0]);
         assert_eq!(
             (faults.spans[0].from, faults.spans[0].to),
             (SECOND, Some(4 * SECOND))
@@ -154,12 +154,12 @@ mod tests {
     }
 
     #[test]
-    fn what_did_nothing_is_counted_and_told() {
-        let mut faults = Faults::default();
-        faults.take(SECOND, &loss(FaultStage::Begin), vec![0]);
+    fn ineffective_faults_are_counted_and_explained() {
+        let mut faults = FaultSpans::default();
+        faults.record(SECOND, &loss(FaultStage::Begin), vec![0]);
         let nothing = loss(FaultStage::WithoutEffect).with("why", "it does not run");
-        faults.take(SECOND, &nothing, vec![0]);
-        faults.take(2 * SECOND, &loss(FaultStage::LeftOut), vec![]);
+        faults.record(SECOND, &nothing, vec![0]);
+        faults.record(2 * SECOND, &loss(FaultStage::LeftOut), vec![]);
         assert_eq!(faults.spans[0].nothing.as_deref(), Some("it does not run"));
         let idle = faults.idle["loss"];
         assert_eq!((idle.left_out, idle.without_effect), (1, 1));
@@ -168,10 +168,10 @@ mod tests {
     #[test]
     fn details_are_in_units_that_people_read() {
         assert_eq!(
-            plain(&"212000000ns..1500000000ns".into()),
+            format_detail(&"212000000ns..1500000000ns".into()),
             "212 ms to 1.5 s"
         );
-        assert_eq!(plain(&"n1,n2".into()), "n1,n2");
-        assert_eq!(plain(&5.into()), "5");
+        assert_eq!(format_detail(&"n1,n2".into()), "n1,n2");
+        assert_eq!(format_detail(&5.into()), "5");
     }
 }

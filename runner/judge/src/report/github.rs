@@ -3,7 +3,7 @@
 use chaosrun_language::scenario::annotation::repository_path;
 
 use crate::outcome::finding::Finding;
-use crate::outcome::model::{Document, Property, Report, Verdict};
+use crate::outcome::model::{PropertyResult, ReportDocument, RunReport, Verdict};
 use crate::outcome::{text, time};
 
 /// The most bytes of a step summary that GitHub accepts.
@@ -16,13 +16,13 @@ const MAX_FINDINGS: usize = 50;
 const MAX_ROWS: usize = 500;
 
 /// Writes the step summary, for the file that `GITHUB_STEP_SUMMARY` names.
-pub fn summary(document: &Document) -> String {
+pub fn summary(document: &ReportDocument) -> String {
     let mut out = String::new();
-    let room = MAX_SUMMARY_BYTES - 200;
+    let budget = MAX_SUMMARY_BYTES - 200;
     let mut complete = true;
     for (report, name) in document.reports.iter().zip(document.unique_names()) {
         for section in report_sections(report, &name) {
-            if out.len() + section.len() > room {
+            if out.len() + section.len() > budget {
                 complete = false;
                 break;
             }
@@ -36,7 +36,7 @@ pub fn summary(document: &Document) -> String {
 }
 
 /// The parts of a report's summary; each can be left out without breaking another.
-fn report_sections(report: &Report, name: &str) -> Vec<String> {
+fn report_sections(report: &RunReport, name: &str) -> Vec<String> {
     let mut sections = vec![heading(report, name), properties_table(report)];
     for error in &report.errors {
         let help = error
@@ -74,7 +74,7 @@ const fn mark(verdict: Verdict) -> &'static str {
     }
 }
 
-fn heading(report: &Report, name: &str) -> String {
+fn heading(report: &RunReport, name: &str) -> String {
     let (totals, run) = (&report.totals, &report.run);
     format!(
         "### {} {}: {} passed, {} failed, {} inconclusive\n\n{} with seed {} on {}: \
@@ -93,14 +93,15 @@ fn heading(report: &Report, name: &str) -> String {
 }
 
 /// The table of properties: what needs attention first, what passed folded away.
-fn properties_table(report: &Report) -> String {
+fn properties_table(report: &RunReport) -> String {
     const HEAD: &str = "| | Property | Result | Declared at |\n|---|---|---|---|\n";
-    let (passed, attention): (Vec<&Property>, Vec<&Property>) = report
+    let (passed, attention): (Vec<&PropertyResult>, Vec<&PropertyResult>) = report
         .properties
         .iter()
         .partition(|property| property.verdict == Verdict::Pass);
-    let rows =
-        |list: &[&Property]| -> String { list.iter().take(MAX_ROWS).map(|p| row(p)).collect() };
+    let rows = |list: &[&PropertyResult]| -> String {
+        list.iter().take(MAX_ROWS).map(|p| row(p)).collect()
+    };
     let mut out = String::new();
     if !attention.is_empty() {
         out.push_str(&format!("{HEAD}{}\n", rows(&attention)));
@@ -115,11 +116,11 @@ fn properties_table(report: &Report) -> String {
     out
 }
 
-fn row(property: &Property) -> String {
-    let place = property
+fn row(property: &PropertyResult) -> String {
+    let location = property
         .declared_at
         .as_ref()
-        .map(|place| code(&place.to_string()));
+        .map(|location| code(&location.to_string()));
     let checked = match property.checked.as_str() {
         "" => String::new(),
         checked => format!(" (checked {})", escape(checked)),
@@ -129,7 +130,7 @@ fn row(property: &Property) -> String {
         mark(property.verdict),
         escape(&property.name),
         escape(&property.reason),
-        place.unwrap_or_default(),
+        location.unwrap_or_default(),
     )
 }
 
@@ -237,7 +238,7 @@ fn paragraph(content: &str) -> String {
 
 /// Writes the annotations as workflow commands, one a line: failures and errors as `::error`, what
 /// could not be decided as `::warning`, of each at most [`MAX_ANNOTATIONS`].
-pub fn annotations(document: &Document) -> String {
+pub fn annotations(document: &ReportDocument) -> String {
     let mut errors: Vec<String> = Vec::new();
     let mut warnings: Vec<String> = Vec::new();
     for (report, name) in document.reports.iter().zip(document.unique_names()) {
@@ -252,24 +253,24 @@ pub fn annotations(document: &Document) -> String {
             ));
         }
         for property in &report.properties {
-            let place = property
+            let location = property
                 .declared_at
                 .as_ref()
-                .map_or((&report.run.scenario_file, None), |place| {
-                    (&place.file, Some(place.line))
+                .map_or((&report.run.scenario_file, None), |location| {
+                    (&location.file, Some(location.line))
                 });
             let title = format!("{name}: {}", property.name);
             match property.verdict {
                 Verdict::Pass => {}
                 Verdict::Inconclusive => warnings.push(command(
                     "warning",
-                    Some(place),
+                    Some(location),
                     &title,
                     &format!("inconclusive: {}", property.reason),
                 )),
                 Verdict::Fail => errors.push(command(
                     "error",
-                    Some(place),
+                    Some(location),
                     &title,
                     &failure_body(property, report),
                 )),
@@ -282,7 +283,7 @@ pub fn annotations(document: &Document) -> String {
     lines.map(|line| line + "\n").collect()
 }
 
-fn failure_body(property: &Property, report: &Report) -> String {
+fn failure_body(property: &PropertyResult, report: &RunReport) -> String {
     match report.finding_of(property) {
         Some(finding) => format!(
             "{}\nat {} s of virtual time\n{}",
@@ -309,9 +310,14 @@ fn bounded(mut commands: Vec<String>, kind: &str) -> Vec<String> {
     commands
 }
 
-fn command(kind: &str, place: Option<(&String, Option<u32>)>, title: &str, body: &str) -> String {
+fn command(
+    kind: &str,
+    location: Option<(&String, Option<u32>)>,
+    title: &str,
+    body: &str,
+) -> String {
     let mut properties: Vec<String> = Vec::new();
-    if let Some((file, line)) = place {
+    if let Some((file, line)) = location {
         properties.push(format!(
             "file={}",
             escape_property(&text::line(&repository_path(file), 1_000))

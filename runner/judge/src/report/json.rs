@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::outcome::model::Document;
+use crate::outcome::model::ReportDocument;
 use crate::outcome::text;
 
 /// The longest string of a report, in bytes; a longer one is cut with a note.
@@ -15,7 +15,7 @@ const MAX_STRING_BYTES: usize = text::MAX_BLOCK_BYTES;
 ///
 /// # Errors
 /// What the writer says.
-pub fn write(document: &Document, mut out: impl Write) -> io::Result<()> {
+pub fn write(document: &ReportDocument, mut out: impl Write) -> io::Result<()> {
     serde_json::to_writer_pretty(&mut out, &bounded(document)?)?;
     out.write_all(b"\n")
 }

@@ -13,7 +13,8 @@ use thiserror::Error;
 
 use crate::outcome::finding::{FaultSchedule, Finding};
 use crate::outcome::model::{
-    Document, Property, Report, SkippedProperty, ToolError, Verdict, numbered,
+    PropertyResult, ReportDocument, RunReport, SkippedProperty, ToolError, Verdict,
+    deduplicate_names,
 };
 use crate::outcome::{text, time};
 
@@ -24,7 +25,7 @@ const MAX_EVENTS: usize = 20;
 
 /// Which attributes a report has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Flavour {
+pub enum JunitFlavor {
     /// With the attributes that GitLab, GitHub actions and others read: `file` and `line` of a case.
     #[default]
     Lenient,
@@ -34,7 +35,7 @@ pub enum Flavour {
 
 /// What a property that could not be decided becomes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Undecided {
+pub enum JunitInconclusive {
     /// A skipped case, the convention. The process's exit code still is not 0.
     #[default]
     Skipped,
@@ -44,11 +45,11 @@ pub enum Undecided {
 
 /// How a report is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Options {
+pub struct JunitOptions {
     /// Which attributes there are.
-    pub flavour: Flavour,
+    pub flavour: JunitFlavor,
     /// What an inconclusive property becomes.
-    pub undecided: Undecided,
+    pub undecided: JunitInconclusive,
 }
 
 /// The report could not be written as XML.
@@ -60,7 +61,7 @@ pub struct JunitError(#[from] quick_junit::SerializeError);
 ///
 /// # Errors
 /// The XML writer refuses; no text of a report makes it do so.
-pub fn to_string(document: &Document, options: Options) -> Result<String, JunitError> {
+pub fn to_string(document: &ReportDocument, options: JunitOptions) -> Result<String, JunitError> {
     let mut xml = quick_junit::Report::new("chaosrun");
     let mut wall_ns: u64 = 0;
     for (report, name) in document.reports.iter().zip(document.unique_names()) {
@@ -70,8 +71,8 @@ pub fn to_string(document: &Document, options: Options) -> Result<String, JunitE
     xml.set_time(Duration::from_nanos(wall_ns));
     let text = xml.to_string()?;
     Ok(match options.flavour {
-        Flavour::Lenient => text,
-        Flavour::Strict => without_root_skipped(&text),
+        JunitFlavor::Lenient => text,
+        JunitFlavor::Strict => without_root_skipped(&text),
     })
 }
 
@@ -99,7 +100,7 @@ fn without_root_skipped(xml: &str) -> String {
     )
 }
 
-fn suite(report: &Report, name: &str, options: Options) -> TestSuite {
+fn suite(report: &RunReport, name: &str, options: JunitOptions) -> TestSuite {
     let mut suite = TestSuite::new(attribute(name));
     suite.set_time(Duration::from_nanos(report.run.wall.duration_ns));
     suite
@@ -123,7 +124,7 @@ fn suite(report: &Report, name: &str, options: Options) -> TestSuite {
     );
     cases.extend(report.skipped.iter().map(skipped_case));
     // GitLab drops the second of two cases with one name, and that may be the failed one.
-    let names = numbered(cases.iter().map(|case| case.name.as_str().to_owned()));
+    let names = deduplicate_names(cases.iter().map(|case| case.name.as_str().to_owned()));
     for (mut case, name) in cases.into_iter().zip(names) {
         case.name = name.into();
         case.set_classname(classname.as_str());
@@ -133,7 +134,7 @@ fn suite(report: &Report, name: &str, options: Options) -> TestSuite {
 }
 
 /// What is to be known of a run; at the suite, because the strict schema has no other place for it.
-fn suite_properties(report: &Report) -> Vec<(String, String)> {
+fn suite_properties(report: &RunReport) -> Vec<(String, String)> {
     let run = &report.run;
     let mut list = vec![
         ("seed".to_owned(), run.seed.clone()),
@@ -169,7 +170,7 @@ fn suite_properties(report: &Report) -> Vec<(String, String)> {
     list
 }
 
-fn case(property: &Property, report: &Report, options: Options) -> TestCase {
+fn case(property: &PropertyResult, report: &RunReport, options: JunitOptions) -> TestCase {
     let finding = report.finding_of(property);
     let status = match (property.verdict, options.undecided) {
         (Verdict::Pass, _) => TestCaseStatus::success(),
@@ -180,13 +181,13 @@ fn case(property: &Property, report: &Report, options: Options) -> TestCase {
     // All properties are judged by the same run, so that none has a host time of its own; some
     // readers insist on the attribute.
     case.set_time(Duration::ZERO);
-    if options.flavour == Flavour::Lenient
-        && let Some(place) = &property.declared_at
+    if options.flavour == JunitFlavor::Lenient
+        && let Some(location) = &property.declared_at
     {
         case.extra
-            .insert("file".into(), attribute(&place.file).into());
+            .insert("file".into(), attribute(&location.file).into());
         case.extra
-            .insert("line".into(), place.line.to_string().into());
+            .insert("line".into(), location.line.to_string().into());
     }
     let output = case_output(property, finding, report);
     if !output.is_empty() {
@@ -195,19 +196,27 @@ fn case(property: &Property, report: &Report, options: Options) -> TestCase {
     case
 }
 
-fn failure(property: &Property, finding: Option<&Finding>, report: &Report) -> TestCaseStatus {
+fn failure(
+    property: &PropertyResult,
+    finding: Option<&Finding>,
+    report: &RunReport,
+) -> TestCaseStatus {
     let mut status = TestCaseStatus::non_success(NonSuccessKind::Failure);
     let message = finding.map_or(&property.reason, |finding| &finding.summary);
     status.set_message(attribute(&format!("{}: {message}", property.name)));
-    status.set_type(finding.map_or(property.kind.name(), |finding| finding.kind.word()));
+    status.set_type(finding.map_or(property.kind.name(), |finding| finding.kind.as_str()));
     status.set_description(element(&failure_text(property, finding, report)));
     status
 }
 
-fn inconclusive(property: &Property, report: &Report, undecided: Undecided) -> TestCaseStatus {
+fn inconclusive(
+    property: &PropertyResult,
+    report: &RunReport,
+    undecided: JunitInconclusive,
+) -> TestCaseStatus {
     let mut status = match undecided {
-        Undecided::Skipped => TestCaseStatus::skipped(),
-        Undecided::Error => TestCaseStatus::non_success(NonSuccessKind::Error),
+        JunitInconclusive::Skipped => TestCaseStatus::skipped(),
+        JunitInconclusive::Error => TestCaseStatus::non_success(NonSuccessKind::Error),
     };
     status.set_message(attribute(&format!("inconclusive: {}", property.reason)));
     status.set_type("inconclusive");
@@ -216,7 +225,11 @@ fn inconclusive(property: &Property, report: &Report, undecided: Undecided) -> T
 }
 
 /// The text of an element: the one-line summary first, then where, what, and how to see it again.
-fn failure_text(property: &Property, finding: Option<&Finding>, report: &Report) -> String {
+fn failure_text(
+    property: &PropertyResult,
+    finding: Option<&Finding>,
+    report: &RunReport,
+) -> String {
     let mut lines: Vec<String> = Vec::new();
     let summary = finding.map_or(&property.reason, |finding| &finding.summary);
     lines.push(format!(
@@ -225,21 +238,24 @@ fn failure_text(property: &Property, finding: Option<&Finding>, report: &Report)
         text::short_line(summary)
     ));
     lines.extend(checked_line(property));
-    if let Some(place) = &property.declared_at {
-        lines.push(format!("declared at: {}", attribute(&place.to_string())));
+    if let Some(location) = &property.declared_at {
+        lines.push(format!("declared at: {}", attribute(&location.to_string())));
     }
-    if let Some(place) = &property.guest_location {
-        lines.push(format!("in the guest: {}", attribute(&place.to_string())));
+    if let Some(location) = &property.guest_location {
+        lines.push(format!(
+            "in the guest: {}",
+            attribute(&location.to_string())
+        ));
     }
-    let moment = finding
+    let point = finding
         .map(|finding| &finding.moment)
         .or(property.moment.as_ref());
-    if let Some(moment) = moment {
-        let node = moment
+    if let Some(point) = point {
+        let node = point
             .node
             .as_ref()
             .map(|node| format!(" on {}", text::short_line(node)));
-        let seconds = time::seconds_micros(moment.vtime_ns);
+        let seconds = time::seconds_micros(point.vtime_ns);
         lines.push(format!(
             "at: {seconds} s of virtual time{}",
             node.unwrap_or_default()
@@ -301,14 +317,14 @@ fn event_lines(finding: &Finding) -> Vec<String> {
 }
 
 /// What a case prints: facts in the de-facto convention `[[PROPERTY|…]]`, and the attachments.
-fn case_output(property: &Property, finding: Option<&Finding>, report: &Report) -> String {
+fn case_output(property: &PropertyResult, finding: Option<&Finding>, report: &RunReport) -> String {
     let mut lines = vec![
         format!("[[PROPERTY|kind={}]]", property.kind.name()),
-        format!("[[PROPERTY|verdict={}]]", property.verdict.word()),
+        format!("[[PROPERTY|verdict={}]]", property.verdict.as_str()),
         format!("[[PROPERTY|evaluated={}]]", property.counts.evaluated()),
     ];
-    if let Some(moment) = &property.moment {
-        lines.push(format!("[[PROPERTY|virtual_time_ns={}]]", moment.vtime_ns));
+    if let Some(point) = &property.moment {
+        lines.push(format!("[[PROPERTY|virtual_time_ns={}]]", point.vtime_ns));
     }
     lines.splice(..0, checked_line(property));
     if property.verdict == Verdict::Pass && !property.reason.is_empty() {
@@ -326,11 +342,11 @@ fn case_output(property: &Property, finding: Option<&Finding>, report: &Report) 
     lines.join("\n")
 }
 
-fn checked_line(property: &Property) -> Option<String> {
+fn checked_line(property: &PropertyResult) -> Option<String> {
     (!property.checked.is_empty()).then(|| format!("checked: {}", attribute(&property.checked)))
 }
 
-fn error_case(error: &ToolError, report: &Report) -> TestCase {
+fn error_case(error: &ToolError, report: &RunReport) -> TestCase {
     let mut status = TestCaseStatus::non_success(NonSuccessKind::Error);
     status.set_message(attribute(&error.message));
     status.set_type(attribute(&error.code));

@@ -3,9 +3,9 @@
 
 use std::fmt::Write;
 
-use super::terminal::{self, Style};
-use crate::outcome::model::Document;
-use crate::outcome::summary::{ArmSummary, Exploration, GoalSummary, RoundSummary};
+use super::terminal::{self, TerminalStyle};
+use crate::outcome::model::ReportDocument;
+use crate::outcome::summary::{ExplorationSummary, GoalSummary, RoundSummary, StrategySummary};
 use crate::outcome::{text, time};
 
 /// The columns to which lines are cut.
@@ -14,8 +14,8 @@ const WIDTH: usize = 160;
 const MAX_ROUNDS: usize = 200;
 
 /// Renders a document.
-pub fn render(document: &Document) -> String {
-    let style = Style {
+pub fn render(document: &ReportDocument) -> String {
+    let style = TerminalStyle {
         color: false,
         width: Some(WIDTH),
     };
@@ -28,8 +28,8 @@ pub fn render(document: &Document) -> String {
     text::inert(&out)
 }
 
-fn search(out: &mut String, name: &str, exploration: &Exploration) {
-    let Exploration {
+fn search(out: &mut String, name: &str, exploration: &ExplorationSummary) {
+    let ExplorationSummary {
         mode,
         seed,
         branches,
@@ -83,7 +83,7 @@ fn search(out: &mut String, name: &str, exploration: &Exploration) {
         "changed", "branches", "instructions", "new", "failed"
     );
     for (arm, summary) in arms {
-        let ArmSummary {
+        let StrategySummary {
             branches,
             instructions,
             new,
@@ -95,10 +95,10 @@ fn search(out: &mut String, name: &str, exploration: &Exploration) {
             "  {arm:<12} {branches:>10} {instructions:>18} {new:>8} {failed:>8}"
         );
     }
-    history(out, rounds);
+    rounds_table(out, rounds);
 }
 
-fn history(out: &mut String, rounds: &[RoundSummary]) {
+fn rounds_table(out: &mut String, rounds: &[RoundSummary]) {
     let _ = writeln!(
         out,
         "\n  {:>7} {:>8} {:>17} {:>8} {:>8}",
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_history_is_told_in_few_lines_that_leave_nothing_out() {
+    fn many_rounds_are_merged_without_losing_counts() {
         let round = |number| RoundSummary {
             cells: number,
             coverage: 10 * number,
@@ -136,7 +136,7 @@ mod tests {
         };
         let rounds: Vec<_> = (1..=1001).map(round).collect();
         let mut out = String::new();
-        history(&mut out, &rounds);
+        rounds_table(&mut out, &rounds);
         let lines: Vec<Vec<u64>> = out
             .lines()
             .skip(2)

@@ -6,12 +6,12 @@ mod style;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::outcome::event::Event;
-use crate::outcome::model::{Document, Property, Report, Verdict};
+use crate::outcome::event::RunEvent;
+use crate::outcome::model::{PropertyResult, ReportDocument, RunReport, Verdict};
 use crate::outcome::{text, time};
 
-use style::Paint;
-pub use style::Style;
+pub use style::TerminalStyle;
+use style::TextRole;
 
 /// The most properties of one verdict that are listed.
 const MAX_LISTED: usize = 40;
@@ -21,21 +21,25 @@ const MAX_FAILURES: usize = 20;
 const INDENT: &str = "        ";
 
 /// Renders a document. The last line says where the files are if `report_path` is given.
-pub fn render(document: &Document, style: Style, report_path: Option<&str>) -> String {
+pub fn render(
+    document: &ReportDocument,
+    style: TerminalStyle,
+    report_path: Option<&str>,
+) -> String {
     render_listing(document, style, report_path, MAX_LISTED)
 }
 
 /// Like [`render`], with a line for up to `max_held` properties that hold in each report.
 pub(super) fn render_listing(
-    document: &Document,
-    style: Style,
+    document: &ReportDocument,
+    style: TerminalStyle,
     report_path: Option<&str>,
-    max_held: usize,
+    max_passed: usize,
 ) -> String {
     let mut out = String::new();
     let names = document.unique_names();
     for (report, name) in document.reports.iter().zip(&names) {
-        summary(&mut out, report, name, style, max_held);
+        summary(&mut out, report, name, style, max_passed);
     }
     let mut shown = 0;
     for (report, name) in document.reports.iter().zip(&names) {
@@ -58,29 +62,35 @@ pub(super) fn render_listing(
             style.dim(&format!("{more} in report.json"))
         ));
     }
-    closing(&mut out, document, style, report_path);
+    footer(&mut out, document, style, report_path);
     // Each field is escaped already, but only whole lines show where a CI command would start.
     text::inert_colored(&out)
 }
 
 /// Events, one a line: when, on which node, and what.
-pub fn events(events: &[&Event], style: Style) -> String {
+pub fn events(events: &[&RunEvent], style: TerminalStyle) -> String {
     let column = failure::node_column(events);
-    let line = |event: &&Event| text::inert_colored(&failure::event_line(event, column, style));
+    let line = |event: &&RunEvent| text::inert_colored(&failure::event_line(event, column, style));
     events.iter().map(line).collect()
 }
 
 /// The word and the colour of a verdict; an error of the tool is told apart from a doubt.
-fn badge(verdict: Verdict, errors: u64, style: Style) -> String {
+fn badge(verdict: Verdict, errors: u64, style: TerminalStyle) -> String {
     match verdict {
-        Verdict::Inconclusive if errors > 0 => style.paint(Paint::Bad, " ERROR"),
-        Verdict::Pass => style.paint(Paint::Good, "  PASS"),
-        Verdict::Fail => style.paint(Paint::Bad, "  FAIL"),
-        Verdict::Inconclusive => style.paint(Paint::Unsure, "UNSURE"),
+        Verdict::Inconclusive if errors > 0 => style.paint(TextRole::Bad, " ERROR"),
+        Verdict::Pass => style.paint(TextRole::Good, "  PASS"),
+        Verdict::Fail => style.paint(TextRole::Bad, "  FAIL"),
+        Verdict::Inconclusive => style.paint(TextRole::Inconclusive, "UNSURE"),
     }
 }
 
-fn summary(out: &mut String, report: &Report, name: &str, style: Style, max_held: usize) {
+fn summary(
+    out: &mut String,
+    report: &RunReport,
+    name: &str,
+    style: TerminalStyle,
+    max_passed: usize,
+) {
     let name = text::line(name, 80);
     let file = style.dim(&text::line(&report.run.scenario_file, 120));
     let seed = style.dim(&format!("seed {}", text::line(&report.run.seed, 24)));
@@ -90,7 +100,7 @@ fn summary(out: &mut String, report: &Report, name: &str, style: Style, max_held
         style.bold(&name)
     ));
     for error in &report.errors {
-        let mark = style.paint(Paint::Bad, "error");
+        let mark = style.paint(TextRole::Bad, "error");
         out.push_str(&format!(
             "{INDENT}{mark} {}\n",
             text::short_line(&error.message)
@@ -98,7 +108,7 @@ fn summary(out: &mut String, report: &Report, name: &str, style: Style, max_held
         if let Some(help) = &error.help {
             out.push_str(&format!(
                 "{INDENT}{}  {}\n",
-                style.paint(Paint::Note, "help"),
+                style.paint(TextRole::Note, "help"),
                 text::short_line(help)
             ));
         }
@@ -106,10 +116,10 @@ fn summary(out: &mut String, report: &Report, name: &str, style: Style, max_held
     let width = name_width(report);
     listed(out, report, Verdict::Fail, width, style);
     listed(out, report, Verdict::Inconclusive, width, style);
-    held(out, report, style, max_held);
+    passed(out, report, style, max_passed);
     skipped(out, report, style);
     for note in report.notes.iter().take(MAX_LISTED) {
-        let mark = style.paint(Paint::Note, "note");
+        let mark = style.paint(TextRole::Note, "note");
         let note = style.fit(&text::short_line(note), INDENT.len() + 5);
         out.push_str(&format!("{INDENT}{mark} {note}\n"));
     }
@@ -121,11 +131,14 @@ fn summary(out: &mut String, report: &Report, name: &str, style: Style, max_held
         let line = style.dim(&style.fit(&line, INDENT.len()));
         out.push_str(&format!("{INDENT}{line}\n"));
     }
-    out.push_str(&format!("{INDENT}{}\n\n", style.dim(&effort(report))));
+    out.push_str(&format!(
+        "{INDENT}{}\n\n",
+        style.dim(&run_statistics(report))
+    ));
 }
 
 /// The width of the column of names, so that the reasons begin in one column.
-fn name_width(report: &Report) -> usize {
+fn name_width(report: &RunReport) -> usize {
     let named = report
         .properties
         .iter()
@@ -136,7 +149,13 @@ fn name_width(report: &Report) -> usize {
     longest.unwrap_or(0).min(32)
 }
 
-fn listed(out: &mut String, report: &Report, verdict: Verdict, width: usize, style: Style) {
+fn listed(
+    out: &mut String,
+    report: &RunReport,
+    verdict: Verdict,
+    width: usize,
+    style: TerminalStyle,
+) {
     let of_verdict = || {
         report
             .properties
@@ -145,8 +164,8 @@ fn listed(out: &mut String, report: &Report, verdict: Verdict, width: usize, sty
     };
     for property in of_verdict().take(MAX_LISTED) {
         let (mark, paint) = match verdict {
-            Verdict::Fail => ("✗", Paint::Bad),
-            _ => ("?", Paint::Unsure),
+            Verdict::Fail => ("✗", TextRole::Bad),
+            _ => ("?", TextRole::Inconclusive),
         };
         let name = text::line(&property.name, 60);
         let used = INDENT.len() + 2 + name.chars().count().max(width) + 2;
@@ -169,7 +188,7 @@ fn listed(out: &mut String, report: &Report, verdict: Verdict, width: usize, sty
     }
 }
 
-fn reason(property: &Property, report: &Report) -> String {
+fn reason(property: &PropertyResult, report: &RunReport) -> String {
     match report.finding_of(property) {
         Some(finding) => finding.summary.clone(),
         None if property.reason.is_empty() => "no reason was recorded".to_owned(),
@@ -178,19 +197,19 @@ fn reason(property: &Property, report: &Report) -> String {
 }
 
 /// The number of properties that hold, and a line for each that says how much it checked.
-fn held(out: &mut String, report: &Report, style: Style, max_listed: usize) {
-    let holding = (report.properties.iter()).filter(|property| property.verdict == Verdict::Pass);
-    let (measured, others): (Vec<&Property>, Vec<&Property>) =
-        holding.partition(|property| !property.checked.is_empty());
+fn passed(out: &mut String, report: &RunReport, style: TerminalStyle, max_listed: usize) {
+    let passing = (report.properties.iter()).filter(|property| property.verdict == Verdict::Pass);
+    let (measured, others): (Vec<&PropertyResult>, Vec<&PropertyResult>) =
+        passing.partition(|property| !property.checked.is_empty());
     let count = measured.len() + others.len();
     if count == 0 {
         return;
     }
-    let name = |property: &&Property| text::line(&property.name, 60);
+    let name = |property: &&PropertyResult| text::line(&property.name, 60);
     let count = time::counted(count as u64, "property holds", "properties hold");
     out.push_str(&format!(
         "{INDENT}{}",
-        style.paint(Paint::Good, &format!("✓ {count}"))
+        style.paint(TextRole::Good, &format!("✓ {count}"))
     ));
     if !others.is_empty() {
         let names: Vec<String> = others.iter().map(name).collect();
@@ -218,7 +237,7 @@ fn held(out: &mut String, report: &Report, style: Style, max_listed: usize) {
 }
 
 /// One line for each reason why properties were not judged.
-fn skipped(out: &mut String, report: &Report, style: Style) {
+fn skipped(out: &mut String, report: &RunReport, style: TerminalStyle) {
     let mut by_reason: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for skipped in &report.skipped {
         by_reason
@@ -237,7 +256,7 @@ fn skipped(out: &mut String, report: &Report, style: Style) {
 }
 
 /// How much was done: `200 timelines · 3 nodes · 12 faults · 1 h 40 min of virtual time in 41.2 s`.
-fn effort(report: &Report) -> String {
+fn run_statistics(report: &RunReport) -> String {
     let run = &report.run;
     let faults = report
         .faults_injected
@@ -277,15 +296,20 @@ fn speed(virtual_ns: u64, wall_ns: u64) -> String {
 }
 
 /// The last lines: a rule, and the result of everything.
-fn closing(out: &mut String, document: &Document, style: Style, report_path: Option<&str>) {
+fn footer(
+    out: &mut String,
+    document: &ReportDocument,
+    style: TerminalStyle,
+    report_path: Option<&str>,
+) {
     let totals = &document.totals;
     let mut parts: Vec<String> = Vec::new();
-    let mut part = |count: u64, word: &str, paint: Paint| {
+    let mut part = |count: u64, word: &str, paint: TextRole| {
         if count > 0 {
             parts.push(style.paint(paint, &format!("{} {word}", time::thousands(count))));
         }
     };
-    part(totals.failed, "failed", Paint::Bad);
+    part(totals.failed, "failed", TextRole::Bad);
     part(
         totals.errors,
         if totals.errors == 1 {
@@ -293,15 +317,15 @@ fn closing(out: &mut String, document: &Document, style: Style, report_path: Opt
         } else {
             "errors"
         },
-        Paint::Bad,
+        TextRole::Bad,
     );
-    part(totals.inconclusive, "inconclusive", Paint::Unsure);
-    part(totals.passed, "passed", Paint::Good);
-    part(totals.skipped, "skipped", Paint::Dim);
-    if totals.judged() == 0 {
+    part(totals.inconclusive, "inconclusive", TextRole::Inconclusive);
+    part(totals.passed, "passed", TextRole::Good);
+    part(totals.skipped, "skipped", TextRole::Dim);
+    if totals.checked() == 0 {
         parts.push("nothing was judged".to_owned());
     }
-    let titles: BTreeSet<String> = document.reports.iter().map(Report::title).collect();
+    let titles: BTreeSet<String> = document.reports.iter().map(RunReport::title).collect();
     let mut scenarios = time::counted(titles.len() as u64, "scenario", "scenarios");
     if titles.len() < document.reports.len() {
         let runs = time::counted(document.reports.len() as u64, "run", "runs");

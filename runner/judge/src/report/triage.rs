@@ -6,19 +6,19 @@ use std::fmt::Write;
 use serde::Serialize;
 
 use super::github::{code, escape, fenced};
-use super::terminal::{self, Style};
-use crate::outcome::event::Event;
+use super::terminal::{self, TerminalStyle};
+use crate::outcome::event::RunEvent;
 use crate::outcome::finding::Finding;
-use crate::outcome::model::{Property, Report, RunInfo};
+use crate::outcome::model::{PropertyResult, RunInfo, RunReport};
 use crate::outcome::{text, time};
 
 /// A failure with the run in which it was seen.
 #[derive(Debug, Clone, Copy, Serialize)]
-pub struct Triage<'a> {
+pub struct TriageReport<'a> {
     /// What ran.
     pub run: &'a RunInfo,
     /// The violated property.
-    pub property: &'a Property,
+    pub property: &'a PropertyResult,
     /// The failure.
     pub finding: &'a Finding,
     /// The functions that the program was in when it told of the failure, a line each; none if it was none
@@ -28,11 +28,11 @@ pub struct Triage<'a> {
     pub commands: &'a [(String, String)],
 }
 
-impl<'a> Triage<'a> {
+impl<'a> TriageReport<'a> {
     /// That of a report's finding; none if the report does not have its property.
     #[must_use]
     pub fn new(
-        report: &'a Report,
+        report: &'a RunReport,
         finding: &'a Finding,
         stack: Option<&'a str>,
         commands: &'a [(String, String)],
@@ -64,8 +64,8 @@ impl<'a> Triage<'a> {
             escape(&text::line(&finding.property, 120)),
             self.paragraph()
         );
-        if let Some(place) = &property.guest_location {
-            let _ = writeln!(out, "It is checked in {}.\n", code(&place.to_string()));
+        if let Some(location) = &property.guest_location {
+            let _ = writeln!(out, "It is checked in {}.\n", code(&location.to_string()));
         }
         for evidence in &finding.evidence {
             let label = escape(&text::line(&evidence.label, 80));
@@ -77,15 +77,15 @@ impl<'a> Triage<'a> {
             let _ = write!(out, "## Where the program was\n\n{stack}");
         }
         if !finding.nearest_events.is_empty() {
-            let events: Vec<&Event> = finding.nearest_events.iter().collect();
-            let events = terminal::events(&events, Style::PLAIN);
+            let events: Vec<&RunEvent> = finding.nearest_events.iter().collect();
+            let events = terminal::events(&events, TerminalStyle::PLAIN);
             let events = fenced("text", events.trim_end());
             let _ = write!(out, "## What happened before\n\n{events}");
         }
         out.push_str(&self.faults());
         out.push_str("## To see it again\n\n");
-        for (command, about) in *commands {
-            let _ = write!(out, "{}:\n\n{}", escape(about), fenced("sh", command));
+        for (command, description) in *commands {
+            let _ = write!(out, "{}:\n\n{}", escape(description), fenced("sh", command));
         }
         out.push_str(&self.versions());
         out

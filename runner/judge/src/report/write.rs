@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 
 use super::{ctrf, github, html, json, junit, plain};
-use crate::outcome::model::Document;
+use crate::outcome::model::ReportDocument;
 
 /// A report could not be written.
 #[derive(Debug, Error)]
 #[error("can't write `{}`", path.display())]
-pub struct WriteError {
+pub struct ReportWriteError {
     /// The file.
     pub path: PathBuf,
     /// Why.
@@ -22,13 +22,13 @@ pub struct WriteError {
 
 /// Where the formats go; a format without a path is not written.
 #[derive(Debug, Clone, Default)]
-pub struct Targets {
+pub struct ReportTargets {
     /// `report.json`.
     pub json: Option<PathBuf>,
     /// `junit.xml`.
     pub junit: Option<PathBuf>,
     /// How the JUnit file is written.
-    pub junit_options: junit::Options,
+    pub junit_options: junit::JunitOptions,
     /// `ctrf.json`.
     pub ctrf: Option<PathBuf>,
     /// `report.html`. The files that belong to the reports are found from its folder.
@@ -39,7 +39,7 @@ pub struct Targets {
     pub github_summary: Option<PathBuf>,
 }
 
-impl Targets {
+impl ReportTargets {
     /// The files that every run writes into its output directory.
     pub fn in_directory(directory: &Path) -> Self {
         Self {
@@ -57,22 +57,25 @@ impl Targets {
 ///
 /// # Errors
 /// The first file that can't be written.
-pub fn write_all(document: &Document, targets: &Targets) -> Result<(), WriteError> {
+pub fn write_all(
+    document: &ReportDocument,
+    targets: &ReportTargets,
+) -> Result<(), ReportWriteError> {
     if let Some(path) = &targets.json {
-        replace(path, |out| json::write(document, out))?;
+        write_atomically(path, |out| json::write(document, out))?;
     }
     if let Some(path) = &targets.junit {
-        replace(path, |out| {
+        write_atomically(path, |out| {
             let xml =
                 junit::to_string(document, targets.junit_options).map_err(io::Error::other)?;
             out.write_all(xml.as_bytes())
         })?;
     }
     if let Some(path) = &targets.ctrf {
-        replace(path, |out| ctrf::write(document, out))?;
+        write_atomically(path, |out| ctrf::write(document, out))?;
     }
     if let Some(path) = &targets.text {
-        replace(path, |out| {
+        write_atomically(path, |out| {
             out.write_all(plain::render(document).as_bytes())
         })?;
     }
@@ -80,24 +83,24 @@ pub fn write_all(document: &Document, targets: &Targets) -> Result<(), WriteErro
         let appended = File::options().append(true).create(true).open(path);
         appended
             .and_then(|mut file| file.write_all(github::summary(document).as_bytes()))
-            .map_err(|source| WriteError {
+            .map_err(|source| ReportWriteError {
                 path: path.clone(),
                 source,
             })?;
     }
     // Last, so that the files for machines are there whatever comes of the one for people.
     if let Some(path) = &targets.html {
-        let folder = path.parent().unwrap_or(Path::new(""));
-        replace(path, |out| html::write(document, folder, out))?;
+        let dir = path.parent().unwrap_or(Path::new(""));
+        write_atomically(path, |out| html::write(document, dir, out))?;
     }
     Ok(())
 }
 
 /// Writes a file beside its place and moves it there.
-fn replace(
+fn write_atomically(
     path: &Path,
     write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>,
-) -> Result<(), WriteError> {
+) -> Result<(), ReportWriteError> {
     let attempt = || {
         // A pipe or a device, as in `--json /dev/stdout`, is written to and never replaced.
         if fs::metadata(path).is_ok_and(|known| !known.is_file()) {
@@ -110,17 +113,17 @@ fn replace(
         // The process's number keeps two runs apart that write to one place.
         let mut name = path.file_name().unwrap_or_default().to_owned();
         name.push(format!(".{}.tmp", std::process::id()));
-        let beside = path.with_file_name(name);
-        let mut out = BufWriter::new(File::create(&beside)?);
+        let temporary = path.with_file_name(name);
+        let mut out = BufWriter::new(File::create(&temporary)?);
         let written = write(&mut out).and_then(|()| out.flush());
-        let moved = written.and_then(|()| fs::rename(&beside, path));
+        let moved = written.and_then(|()| fs::rename(&temporary, path));
         if moved.is_err() {
             // Nothing more can be done about a file that can't be removed.
-            let _ = fs::remove_file(&beside);
+            let _ = fs::remove_file(&temporary);
         }
         moved
     };
-    attempt().map_err(|source| WriteError {
+    attempt().map_err(|source| ReportWriteError {
         path: path.to_owned(),
         source,
     })

@@ -13,7 +13,7 @@ fn validator(name: &str) -> jsonschema::Validator {
 }
 
 #[test]
-fn sample_reports_keep_the_schema() {
+fn sample_reports_match_the_schema() {
     let validator = validator("report");
     for document in [sample::every_verdict(), sample::of(sample::hostile())] {
         let value = serde_json::to_value(&document).expect("it is JSON");
@@ -34,7 +34,7 @@ fn a_report_of_another_shape_breaks_the_schema() {
 }
 
 #[test]
-fn sample_events_keep_the_schema() {
+fn sample_events_match_the_schema() {
     let validator = validator("event");
     for event in sample::events() {
         let value = serde_json::to_value(&event).expect("it is JSON");

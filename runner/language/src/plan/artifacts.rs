@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use super::kernel::KernelChoice;
+use super::kernel::DebianKernel;
 use super::model::Artifact;
 
 /// Why a file has no hash.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Problem {
+pub enum ArtifactLookupError {
     /// It is not there or can't be read.
     #[error("{0}")]
     Missing(String),
@@ -18,7 +18,7 @@ pub enum Problem {
 
 /// A cargo package.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Package {
+pub struct CargoPackage {
     /// Its name.
     pub name: String,
     /// The binary that is meant if none is named.
@@ -28,24 +28,24 @@ pub struct Package {
 }
 
 /// Tells what files and kernels are. Plans are tested without any.
-pub trait Artifacts {
-    /// A kernel that chaosrun knows by name; others of Debian's as [`KernelChoice::name`] has them.
+pub trait ArtifactResolver {
+    /// A kernel that chaosrun knows by name; others of Debian's as [`DebianKernel::name`] has them.
     ///
     /// # Errors
     /// The name is unknown.
-    fn kernel(&self, name: &str) -> Result<Artifact, Problem>;
+    fn kernel(&self, name: &str) -> Result<Artifact, ArtifactLookupError>;
 
     /// A file.
     ///
     /// # Errors
     /// It can't be read.
-    fn file(&self, path: &Path) -> Result<Artifact, Problem>;
+    fn file(&self, path: &Path) -> Result<Artifact, ArtifactLookupError>;
 
     /// A disk image, which may be far larger than other files.
     ///
     /// # Errors
     /// It can't be read.
-    fn disk(&self, path: &Path) -> Result<Artifact, Problem> {
+    fn disk(&self, path: &Path) -> Result<Artifact, ArtifactLookupError> {
         self.file(path)
     }
 
@@ -53,13 +53,13 @@ pub trait Artifacts {
     ///
     /// # Errors
     /// It can't be read.
-    fn tree(&self, path: &Path) -> Result<Artifact, Problem>;
+    fn tree(&self, path: &Path) -> Result<Artifact, ArtifactLookupError>;
 
     /// A directory tree that a command is given, without what tools have written there.
     ///
     /// # Errors
     /// It can't be read.
-    fn sources(&self, path: &Path) -> Result<Artifact, Problem> {
+    fn sources(&self, path: &Path) -> Result<Artifact, ArtifactLookupError> {
         self.tree(path)
     }
 
@@ -67,13 +67,13 @@ pub trait Artifacts {
     ///
     /// # Errors
     /// What is known of it can't be read.
-    fn packages(&self, names: &[String]) -> Result<Artifact, Problem>;
+    fn packages(&self, names: &[String]) -> Result<Artifact, ArtifactLookupError>;
 
     /// A cargo crate.
     ///
     /// # Errors
     /// It can't be read, or is none.
-    fn package(&self, path: &Path) -> Result<Package, Problem>;
+    fn package(&self, path: &Path) -> Result<CargoPackage, ArtifactLookupError>;
 
     /// The messages of the SDK assertions of a guest, if it has been built and they are known.
     fn assertions(&self, _package: &Path) -> Option<Vec<String>> {
@@ -88,36 +88,36 @@ pub const KERNELS: &[&str] = &["debian", "tiny", "tiny-kcov", "tiny-kvm"];
 ///
 /// # Errors
 /// The name is unknown, or there is no recipe.
-pub fn unmade_kernel(name: &str, recipe: Option<String>) -> Result<Artifact, Problem> {
+pub fn unbuilt_kernel(name: &str, recipe: Option<String>) -> Result<Artifact, ArtifactLookupError> {
     match recipe {
-        Some(blake3) if KERNELS.contains(&name) || is_choice(name) => Ok(Artifact::Recipe {
+        Some(blake3) if KERNELS.contains(&name) || is_debian_kernel(name) => Ok(Artifact::Recipe {
             name: name.to_owned(),
             blake3,
         }),
-        _ => Err(Problem::Missing(format!(
+        _ => Err(ArtifactLookupError::Missing(format!(
             "there is no kernel of the name `{name}`"
         ))),
     }
 }
 
 /// Whether a name is one of Debian's kernels, current or not.
-fn is_choice(name: &str) -> bool {
-    matches!(KernelChoice::parse(name), Some(Ok(_)))
+fn is_debian_kernel(name: &str) -> bool {
+    matches!(DebianKernel::parse(name), Some(Ok(_)))
 }
 
 /// No files at all: every path exists, and its hash is that of its name. For tests and for texts
 /// whose files are elsewhere.
 #[derive(Debug, Default)]
-pub struct NamesOnly;
+pub struct NameOnlyResolver;
 
-impl Artifacts for NamesOnly {
-    fn kernel(&self, name: &str) -> Result<Artifact, Problem> {
+impl ArtifactResolver for NameOnlyResolver {
+    fn kernel(&self, name: &str) -> Result<Artifact, ArtifactLookupError> {
         // Not the recipe, so that plans that are compared do not change with it.
         let recipe = blake3::hash(format!("chaosrun kernel 1\0{name}").as_bytes());
-        unmade_kernel(name, Some(recipe.to_hex().to_string()))
+        unbuilt_kernel(name, Some(recipe.to_hex().to_string()))
     }
 
-    fn file(&self, path: &Path) -> Result<Artifact, Problem> {
+    fn file(&self, path: &Path) -> Result<Artifact, ArtifactLookupError> {
         let blake3 = blake3::hash(path.as_os_str().as_encoded_bytes())
             .to_hex()
             .to_string();
@@ -127,11 +127,11 @@ impl Artifacts for NamesOnly {
         })
     }
 
-    fn tree(&self, path: &Path) -> Result<Artifact, Problem> {
+    fn tree(&self, path: &Path) -> Result<Artifact, ArtifactLookupError> {
         self.file(path)
     }
 
-    fn packages(&self, names: &[String]) -> Result<Artifact, Problem> {
+    fn packages(&self, names: &[String]) -> Result<Artifact, ArtifactLookupError> {
         let name = names.join(" ");
         Ok(Artifact::Recipe {
             blake3: blake3::hash(name.as_bytes()).to_hex().to_string(),
@@ -139,12 +139,12 @@ impl Artifacts for NamesOnly {
         })
     }
 
-    fn package(&self, path: &Path) -> Result<Package, Problem> {
+    fn package(&self, path: &Path) -> Result<CargoPackage, ArtifactLookupError> {
         let name = path
             .file_name()
             .map_or_else(String::new, |n| n.to_string_lossy().into_owned());
         let blake3 = self.file(path)?.hash().to_owned();
-        Ok(Package {
+        Ok(CargoPackage {
             source: Artifact::Recipe {
                 name: name.clone(),
                 blake3,

@@ -11,7 +11,7 @@ use super::model::Plan;
 /// The value has a floating-point number or can't be written as JSON at all.
 pub fn to_string(value: &impl Serialize) -> Result<String, serde_json::Error> {
     let text = serde_json::to_string(value)?;
-    let mut sorter = Sorter {
+    let mut sorter = KeySorter {
         text: &text,
         at: 0,
         out: String::with_capacity(text.len()),
@@ -28,14 +28,14 @@ pub fn to_string(value: &impl Serialize) -> Result<String, serde_json::Error> {
 
 /// Sorts the keys of compact JSON as serde_json writes it, which is known to be well-formed. Going
 /// through a tree of values would cost ten times as much.
-struct Sorter<'a> {
+struct KeySorter<'a> {
     text: &'a str,
     at: usize,
     out: String,
     float: bool,
 }
 
-impl Sorter<'_> {
+impl KeySorter<'_> {
     fn peek(&self) -> u8 {
         self.text.as_bytes().get(self.at).copied().unwrap_or(b'}')
     }

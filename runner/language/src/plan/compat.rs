@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Deserializer};
 
-use super::model::{Coverage, DEFAULT_DATE_NS, Layer};
+use super::model::{CoverageSource, DEFAULT_DATE_NS, FaultLayer};
 
 pub(super) const fn first_model() -> u32 {
     1
@@ -36,8 +36,8 @@ pub(super) const fn overtake() -> bool {
     true
 }
 
-pub(super) const fn layer() -> Layer {
-    Layer::Ethernet
+pub(super) const fn layer() -> FaultLayer {
+    FaultLayer::Ethernet
 }
 
 pub(super) fn signal() -> String {
@@ -45,34 +45,38 @@ pub(super) fn signal() -> String {
 }
 
 /// Reads one kind of coverage, or the list that release a544e72 wrote.
-pub(super) fn coverage<'de, D: Deserializer<'de>>(input: D) -> Result<Coverage, D::Error> {
+pub(super) fn coverage<'de, D: Deserializer<'de>>(input: D) -> Result<CoverageSource, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
-    enum Stored {
-        One(Coverage),
-        List(Vec<Coverage>),
+    enum StoredCoverage {
+        One(CoverageSource),
+        List(Vec<CoverageSource>),
     }
-    Ok(match Stored::deserialize(input)? {
-        Stored::One(one) => one,
-        Stored::List(list) => union(&list),
+    Ok(match StoredCoverage::deserialize(input)? {
+        StoredCoverage::One(one) => one,
+        StoredCoverage::List(list) => union(&list),
     })
 }
 
 /// The narrowest kind of coverage that includes all of `kinds`. The processor sees every edge that
 /// instrumentation reports, and `sancov` and `kcov` share one channel.
-pub(super) fn union(kinds: &[Coverage]) -> Coverage {
+pub(super) fn union(kinds: &[CoverageSource]) -> CoverageSource {
     let has = |kind| kinds.contains(&kind);
-    if has(Coverage::Kernel) || has(Coverage::Cpu) && has(Coverage::Kcov) {
-        return Coverage::Kernel;
+    if has(CoverageSource::Kernel) || has(CoverageSource::Cpu) && has(CoverageSource::Kcov) {
+        return CoverageSource::Kernel;
     }
-    let rest = [Coverage::Cpu, Coverage::Sancov, Coverage::Kcov];
+    let rest = [
+        CoverageSource::Cpu,
+        CoverageSource::Sancov,
+        CoverageSource::Kcov,
+    ];
     let widest = rest.into_iter().find(|kind| has(*kind));
-    widest.unwrap_or(Coverage::None)
+    widest.unwrap_or(CoverageSource::None)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Coverage::{Cpu, Kcov, Kernel, None, Sancov};
+    use super::CoverageSource::{Cpu, Kcov, Kernel, None, Sancov};
     use super::*;
 
     #[test]

@@ -20,7 +20,7 @@ pub enum Filesystem {
 impl Filesystem {
     /// The kernel's name for it, which is that of its module, too.
     #[must_use]
-    pub const fn word(self) -> &'static str {
+    pub const fn name(self) -> &'static str {
         match self {
             Self::Ext4 => "ext4",
             Self::Xfs => "xfs",
@@ -64,7 +64,8 @@ pub enum DiskSource {
 
 /// A disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Disk {
+#[schemars(rename = "Disk")]
+pub struct DiskSpec {
     /// Its name, which is also the virtio serial number.
     pub name: String,
     /// Its size, a multiple of 512.
@@ -85,10 +86,10 @@ pub struct Disk {
 /// Where the disk is mounted that keeps what a node writes to its root file system.
 pub const ROOT: &str = "/";
 
-impl Disk {
+impl DiskSpec {
     /// Whether the disk keeps what the node writes to its root file system.
     #[must_use]
-    pub fn keeps_root(&self) -> bool {
+    pub fn is_root_overlay(&self) -> bool {
         self.mount.as_deref() == Some(ROOT)
     }
 

@@ -14,48 +14,51 @@ mod process;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::model::{Pattern, Range, Rate};
+use super::model::{ConsolePattern, DurationRange, EventRate};
 use crate::scenario::vocab::FaultKind;
-use action::Aim;
+use action::FaultScope;
 
-pub use action::Action;
+pub use action::FaultEffect;
 pub use clock::ClockAction;
-pub use disk::{DiskAction, DiskOps};
+pub use disk::{DiskAction, DiskOpFilter};
 pub use interrupt::InterruptAction;
 pub use memory::MemoryAction;
-pub use network::{Frames, NetworkAction, Split};
+pub use network::{FrameFilter, NetworkAction, PartitionLayout};
 pub use node::NodeAction;
 pub use process::ProcessAction;
 
 /// What goes wrong in a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Faults {
+#[schemars(rename = "Faults")]
+pub struct FaultPlan {
     /// Faults with a trigger, sorted by their first possible moment and name.
-    pub schedule: Vec<Scheduled>,
+    pub schedule: Vec<ScheduledFaults>,
     /// Faults that are drawn, sorted by name.
-    pub random: Vec<Generator>,
+    pub random: Vec<FaultGenerator>,
     /// How much at once.
-    pub budget: Budget,
+    pub budget: FaultBudget,
     /// The moment from which on everything is healed and nothing more goes wrong.
     pub quiet_from_ns: u64,
 }
 
 /// Faults that happen together.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Scheduled {
+#[schemars(rename = "Scheduled")]
+pub struct ScheduledFaults {
     /// A name that no other trigger has, made from the trigger and its faults. Random choices of the
     /// trigger come from a stream of this name.
     pub name: String,
     /// When.
-    pub trigger: Trigger,
+    pub trigger: FaultTrigger,
     /// What, in order.
-    pub faults: Vec<Fault>,
+    pub faults: Vec<FaultSpec>,
 }
 
 /// When faults happen.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
-pub enum Trigger {
+#[schemars(rename = "Trigger")]
+pub enum FaultTrigger {
     /// At a moment.
     At {
         /// The moment.
@@ -86,11 +89,11 @@ pub enum Trigger {
     /// When something happens in a guest.
     After {
         /// What must happen.
-        signal: Signal,
+        signal: TriggerSignal,
         /// Where: a node set.
         on: String,
         /// How long after it.
-        delay: Range,
+        delay: DurationRange,
         /// How often at most.
         times: u64,
     },
@@ -99,7 +102,8 @@ pub enum Trigger {
 /// Something that happens in a guest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
-pub enum Signal {
+#[schemars(rename = "Signal")]
+pub enum TriggerSignal {
     /// It sends an SDK event.
     Event {
         /// Its name.
@@ -108,7 +112,7 @@ pub enum Signal {
     /// Its console shows a pattern.
     Console {
         /// The pattern.
-        pattern: Pattern,
+        pattern: ConsolePattern,
     },
     /// A fault of one of these kinds has ended.
     FaultEnded {
@@ -120,19 +124,21 @@ pub enum Signal {
 
 /// One fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Fault {
+#[schemars(rename = "Fault")]
+pub struct FaultSpec {
     /// A name that no other fault has; its random choices come from a stream of this name.
     pub name: String,
     /// What.
-    pub action: Action,
+    pub action: FaultEffect,
     /// How long it lasts. Without it: until healed, or for a moment, as the action is.
-    pub duration: Option<Range>,
+    pub duration: Option<DurationRange>,
 }
 
 /// How many of a set of nodes are hit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
-pub enum Pick {
+#[schemars(rename = "Pick")]
+pub enum NodePick {
     /// All.
     All,
     /// So many, drawn each time.
@@ -148,36 +154,39 @@ pub enum Pick {
 
 /// Whom a fault hits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Target {
+#[schemars(rename = "Target")]
+pub struct FaultTarget {
     /// From whom: a node set.
     pub from: String,
     /// How many of them.
-    pub pick: Pick,
+    pub pick: NodePick,
 }
 
 /// Faults whose kinds, targets and moments are drawn.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Generator {
+#[schemars(rename = "Generator")]
+pub struct FaultGenerator {
     /// A name that no other generator has; its choices come from a stream of this name.
     pub name: String,
     /// How often, on average.
-    pub rate: Rate,
-    /// Which kinds, as the names of [`Action`]s, in the order of the language.
+    pub rate: EventRate,
+    /// Which kinds, as the names of [`FaultEffect`]s, in the order of the language.
     #[schemars(with = "Vec<String>")]
     pub kinds: Vec<FaultKind>,
     /// Whom they may hit.
-    pub target: Target,
+    pub target: FaultTarget,
     /// From when on.
     pub start_ns: u64,
     /// Up to when.
     pub until_ns: u64,
     /// How long each lasts.
-    pub duration: Range,
+    pub duration: DurationRange,
 }
 
 /// How much may go wrong at once. A fault that would exceed it waits for the next occasion.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Budget {
+#[schemars(rename = "Budget")]
+pub struct FaultBudget {
     /// Nodes that may be down, paused or cut off at once.
     pub nodes: Option<u64>,
     /// Nodes whose disks may be damaged over the whole run.

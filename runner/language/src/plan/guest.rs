@@ -10,7 +10,8 @@ use super::model::{AddedFile, Artifact};
 /// What a guest is made of.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
-pub enum Program {
+#[schemars(rename = "Program")]
+pub enum GuestSource {
     /// A cargo crate, which chaosrun builds.
     Crate {
         /// The package's sources.
@@ -53,10 +54,10 @@ pub enum Program {
     },
 }
 
-impl Program {
+impl GuestSource {
     /// Whether it is all of a node's file system, of which there can be only one.
     #[must_use]
-    pub fn is_whole(&self) -> bool {
+    pub fn is_root_filesystem(&self) -> bool {
         !matches!(self, Self::Crate { .. } | Self::Binary { .. })
     }
 }
@@ -64,7 +65,8 @@ impl Program {
 /// Where a node has its guest's file system.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum Root {
+#[schemars(rename = "Root")]
+pub enum RootStorage {
     /// On a disk if it is large, or an image, and the kernel can have it there; else in memory.
     #[default]
     Auto,
@@ -74,7 +76,7 @@ pub enum Root {
     Disk,
 }
 
-impl Root {
+impl RootStorage {
     /// Whether it is what guests have unless they say otherwise.
     #[must_use]
     pub fn is_usual(&self) -> bool {
@@ -84,9 +86,10 @@ impl Root {
 
 /// A program with what comes with it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Guest {
+#[schemars(rename = "Guest")]
+pub struct GuestSpec {
     /// What it is made of.
-    pub program: Program,
+    pub program: GuestSource,
     /// The program inside of a tree or initrd, with arguments; empty for the default.
     pub command: Vec<String>,
     /// Arguments.
@@ -105,13 +108,13 @@ pub struct Guest {
     pub cwd: Option<String>,
     /// How the node's init finds out that it is ready; none if it says so itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ready: Option<GuestReady>,
+    pub ready: Option<ReadinessProbe>,
     /// The guests on its node that have to be ready before it starts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub needs: Vec<String>,
     /// Where its file system is.
-    #[serde(default, skip_serializing_if = "Root::is_usual")]
-    pub root: Root,
+    #[serde(default, skip_serializing_if = "RootStorage::is_usual")]
+    pub root: RootStorage,
     /// The directory in it with the test commands that its nodes run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tests: Option<String>,
@@ -126,7 +129,8 @@ pub struct Guest {
 /// How to find out that a guest is ready.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum GuestReady {
+#[schemars(rename = "GuestReady")]
+pub enum ReadinessProbe {
     /// Something listens at this TCP port.
     Port(u16),
     /// This command, with its arguments, ends with code 0.

@@ -27,14 +27,14 @@ pub enum KernelName {
 impl KernelName {
     /// The kernel that chaosrun knows by this name.
     #[must_use]
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         let named = [Self::Debian, Self::Tiny, Self::TinyKcov, Self::TinyKvm];
-        named.into_iter().find(|kernel| kernel.word() == name)
+        named.into_iter().find(|kernel| kernel.name() == name)
     }
 
     /// Its word in plans and, unless it is a file, on the command line.
     #[must_use]
-    pub const fn word(self) -> &'static str {
+    pub const fn name(self) -> &'static str {
         match self {
             Self::Debian => DEBIAN,
             Self::Tiny => "tiny",
@@ -50,7 +50,8 @@ impl KernelName {
 #[derive(
     Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
-pub struct KernelChoice {
+#[schemars(rename = "KernelChoice")]
+pub struct DebianKernel {
     /// The package that is the kernel or depends on it, e.g. `linux-image-rt-amd64`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub package: Option<String>,
@@ -65,7 +66,7 @@ pub struct KernelChoice {
 /// The keys of a choice, in the order in which its name has them.
 pub const KEYS: [&str; 3] = ["package", "version", "suite"];
 
-impl KernelChoice {
+impl DebianKernel {
     /// Whether nothing is chosen, so that the current kernel is meant.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -77,7 +78,7 @@ impl KernelChoice {
     /// # Errors
     /// The key is another, or the value is not possible; the text says why.
     pub fn set(&mut self, key: &str, value: &str) -> Result<(), &'static str> {
-        let (place, problem) = match key {
+        let (slot, problem) = match key {
             "package" => (&mut self.package, package_problem(value)),
             "version" => (&mut self.version, version_problem(value)),
             "suite" => (&mut self.suite, suite_problem(value)),
@@ -86,7 +87,7 @@ impl KernelChoice {
         match problem {
             Some(why) => Err(why),
             None => {
-                *place = Some(value.to_owned());
+                *slot = Some(value.to_owned());
                 Ok(())
             }
         }
@@ -97,15 +98,15 @@ impl KernelChoice {
     #[must_use]
     pub fn name(&self) -> String {
         let values = [&self.package, &self.version, &self.suite];
-        let said: Vec<String> = KEYS
+        let settings: Vec<String> = KEYS
             .iter()
             .zip(values)
             .filter_map(|(key, value)| Some(format!("{key}={}", value.as_ref()?)))
             .collect();
-        if said.is_empty() {
+        if settings.is_empty() {
             return DEBIAN.to_owned();
         }
-        format!("{DEBIAN}:{}", said.join(","))
+        format!("{DEBIAN}:{}", settings.join(","))
     }
 
     /// Reads a [name](Self::name). None if it is none of Debian's kernels.
@@ -113,12 +114,12 @@ impl KernelChoice {
     /// # Errors
     /// It begins like one, but is malformed.
     pub fn parse(name: &str) -> Option<Result<Self, &'static str>> {
-        let said = match name.strip_prefix(DEBIAN)? {
+        let settings = match name.strip_prefix(DEBIAN)? {
             "" => return Some(Ok(Self::default())),
             rest => rest.strip_prefix(':')?,
         };
         let mut choice = Self::default();
-        for part in said.split(',') {
+        for part in settings.split(',') {
             let (key, value) = part.split_once('=').unwrap_or((part, ""));
             if let Err(why) = choice.set(key, value) {
                 return Some(Err(why));
@@ -189,21 +190,21 @@ fn too_long(value: &str) -> Option<&'static str> {
 mod tests {
     use super::*;
 
-    fn parsed(name: &str) -> KernelChoice {
-        KernelChoice::parse(name).unwrap().unwrap()
+    fn parsed(name: &str) -> DebianKernel {
+        DebianKernel::parse(name).unwrap().unwrap()
     }
 
     #[test]
-    fn kernels_have_the_same_word_everywhere_and_a_file_has_no_name() {
+    fn kernel_names_match_their_json_form() {
         for name in crate::plan::artifacts::KERNELS {
-            let kernel = KernelName::named(name).expect("it is known by this name");
+            let kernel = KernelName::from_name(name).expect("it is known by this name");
             assert_eq!(serde_json::json!(kernel), serde_json::json!(name));
         }
-        assert_eq!(KernelName::named(KernelName::File.word()), None);
+        assert_eq!(KernelName::from_name(KernelName::File.name()), None);
     }
 
     #[test]
-    fn a_suite_may_be_as_it_was_on_a_day() {
+    fn a_suite_may_have_a_snapshot_date() {
         for good in ["sid", "bookworm-backports", "bookworm@2026-12-23"] {
             assert_eq!(suite_problem(good), None, "{good}");
         }
@@ -221,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_reads_back_as_the_choice() {
+    fn names_round_trip() {
         for name in [
             "debian",
             "debian:suite=sid",
@@ -241,13 +242,13 @@ mod tests {
     #[test]
     fn other_names_are_not_debians() {
         for name in ["tiny", "debianx", "./debian", ""] {
-            assert_eq!(KernelChoice::parse(name), None, "{name}");
+            assert_eq!(DebianKernel::parse(name), None, "{name}");
         }
     }
 
     #[test]
-    fn what_could_not_be_is_refused() {
-        for said in [
+    fn malformed_names_are_rejected() {
+        for settings in [
             "",
             "sid",
             "colour=red",
@@ -264,10 +265,10 @@ mod tests {
             "package=linux-image-$(x)",
             "suite=sid,",
         ] {
-            let refused = KernelChoice::parse(&format!("debian:{said}"));
-            assert!(matches!(refused, Some(Err(_))), "{said}: {refused:?}");
+            let refused = DebianKernel::parse(&format!("debian:{settings}"));
+            assert!(matches!(refused, Some(Err(_))), "{settings}: {refused:?}");
         }
         let long = format!("debian:suite={}", "a".repeat(65));
-        assert!(matches!(KernelChoice::parse(&long), Some(Err(_))));
+        assert!(matches!(DebianKernel::parse(&long), Some(Err(_))));
     }
 }

@@ -12,12 +12,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::compat;
-use super::fault::Faults;
-use super::kernel::{KernelChoice, KernelName};
-use super::property::Property;
+use super::fault::FaultPlan;
+use super::kernel::{DebianKernel, KernelName};
+use super::property::PropertySpec;
 
-pub use super::disk::{Disk, DiskSource, Filesystem};
-pub use super::guest::{Guest, GuestReady, Program, RestartPolicy, Root};
+pub use super::disk::{DiskSource, DiskSpec, Filesystem};
+pub use super::guest::{GuestSource, GuestSpec, ReadinessProbe, RestartPolicy, RootStorage};
 
 /// The version of the plan's form. A reader refuses others.
 pub const FORMAT: u32 = 1;
@@ -49,23 +49,23 @@ pub struct Plan {
     /// The nodes are in the order of [`Plan::nodes`].
     pub node_sets: BTreeMap<String, Vec<String>>,
     /// The programs that nodes run.
-    pub guests: BTreeMap<String, Guest>,
+    pub guests: BTreeMap<String, GuestSpec>,
     /// The networks, sorted by name.
-    pub networks: Vec<Network>,
+    pub networks: Vec<NetworkSpec>,
     /// The machines, in the order of the scenario, which is the order of merging their effects.
-    pub nodes: Vec<Node>,
+    pub nodes: Vec<NodeSpec>,
     /// When a node counts as started.
-    pub ready: Ready,
+    pub ready: ReadySpec,
     /// What goes wrong.
-    pub faults: Faults,
+    pub faults: FaultPlan,
     /// What must hold, sorted by name.
-    pub properties: Vec<Property>,
+    pub properties: Vec<PropertySpec>,
     /// How long, and with which seeds.
-    pub run: Run,
+    pub run: RunSpec,
     /// How to search for other timelines, if asked to.
-    pub explore: Option<Explore>,
+    pub explore: Option<ExploreSpec>,
     /// How the work is parted.
-    pub shard: Shard,
+    pub shard: ShardSpec,
 }
 
 /// A file or tree of files, named by hash. Where it is on this machine is not part of the plan.
@@ -101,12 +101,13 @@ impl Artifact {
 
 /// A kernel.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Kernel {
+#[schemars(rename = "Kernel")]
+pub struct KernelSpec {
     /// Which one.
     pub name: KernelName,
     /// Which of Debian's kernels, if it is not the current one.
-    #[serde(default, skip_serializing_if = "KernelChoice::is_empty")]
-    pub choice: KernelChoice,
+    #[serde(default, skip_serializing_if = "DebianKernel::is_empty")]
+    pub choice: DebianKernel,
     /// The image.
     pub image: Artifact,
     /// The initial RAM disk that comes with it.
@@ -116,12 +117,12 @@ pub struct Kernel {
     pub modules: Vec<String>,
 }
 
-impl Kernel {
+impl KernelSpec {
     /// What the artifact is called in the cache and on the command line, unless it is a file.
     #[must_use]
     pub fn artifact(&self) -> String {
         match self.choice.is_empty() {
-            true => self.name.word().to_owned(),
+            true => self.name.name().to_owned(),
             false => self.choice.name(),
         }
     }
@@ -150,19 +151,20 @@ pub enum FileContent {
     /// A directory of the host, with all that is in it.
     Tree(Artifact),
     /// A file or directory that a command makes.
-    Made(Made),
+    Made(BuildStep),
 }
 
 /// What a command of the host makes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Made {
+#[schemars(rename = "Made")]
+pub struct BuildStep {
     /// The command, for the shell.
     pub command: String,
     /// The file or directory that it is given.
     pub from: Option<Artifact>,
 }
 
-impl Made {
+impl BuildStep {
     /// The hash of what decides the result, in hexadecimal digits.
     #[must_use]
     pub fn recipe(&self) -> String {
@@ -175,7 +177,8 @@ impl Made {
 /// What executes instructions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum Engine {
+#[schemars(rename = "Engine")]
+pub enum EngineSetting {
     /// Whatever fits this host.
     Auto,
     /// The software CPU.
@@ -205,7 +208,8 @@ impl CpuLevel {
 
 /// A guest on a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Workload {
+#[schemars(rename = "Workload")]
+pub struct ProcessSpec {
     /// Which guest; also the name of the process.
     pub guest: String,
     /// Arguments, with those of the guest in front.
@@ -217,7 +221,8 @@ pub struct Workload {
 /// How vcpus take turns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "mode", rename_all = "kebab-case")]
-pub enum Interleave {
+#[schemars(rename = "Interleave")]
+pub enum InterleaveSpec {
     /// A fixed number of instructions each.
     RoundRobin {
         /// Instructions per turn.
@@ -247,7 +252,8 @@ pub enum Interleave {
 
 /// A node's place on a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Nic {
+#[schemars(rename = "Nic")]
+pub struct NicSpec {
     /// The network.
     pub network: String,
     /// IPv4 address, e.g. `10.1.0.1`.
@@ -260,7 +266,8 @@ pub struct Nic {
 
 /// A node's clock at power-on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Clock {
+#[schemars(rename = "Clock")]
+pub struct ClockSpec {
     /// True time at the first power-on, since 1970 in UTC. 2024-01-01 if absent.
     #[serde(
         default = "compat::date",
@@ -275,7 +282,8 @@ pub struct Clock {
 
 /// What is kept of a console.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Console {
+#[schemars(rename = "Console")]
+pub struct ConsoleSpec {
     /// Whether it is written to a file.
     pub capture: bool,
     /// At most this much is kept.
@@ -286,7 +294,8 @@ pub struct Console {
 
 /// A machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Node {
+#[schemars(rename = "Node")]
+pub struct NodeSpec {
     /// Its name, which is also its host name.
     pub name: String,
     /// RAM, a multiple of 4096.
@@ -297,38 +306,39 @@ pub struct Node {
     #[serde(default, skip_serializing_if = "CpuLevel::is_implied")]
     pub cpu: CpuLevel,
     /// How they take turns.
-    pub interleave: Interleave,
+    pub interleave: InterleaveSpec,
     /// Instructions per microsecond of virtual time.
     pub instructions_per_us: u64,
     /// What executes them.
-    pub engine: Engine,
+    pub engine: EngineSetting,
     /// Cores of the host to bind to; no effect on the result.
     pub pin: Vec<u32>,
     /// The kernel.
-    pub kernel: Kernel,
+    pub kernel: KernelSpec,
     /// Words to add to its command line.
     pub cmdline: Vec<String>,
     /// Programs, in the order of starting them.
-    pub workloads: Vec<Workload>,
+    pub workloads: Vec<ProcessSpec>,
     /// Files to add.
     pub files: Vec<AddedFile>,
     /// Disks, in the order of /dev/vda, /dev/vdb, ...
-    pub disks: Vec<Disk>,
+    pub disks: Vec<DiskSpec>,
     /// Networks, in the order of eth0, eth1, ...
-    pub nics: Vec<Nic>,
+    pub nics: Vec<NicSpec>,
     /// Its clock.
-    pub clock: Clock,
+    pub clock: ClockSpec,
     /// Labels, sorted.
     pub tags: Vec<String>,
     /// Roles, sorted.
     pub roles: Vec<String>,
     /// Its console.
-    pub console: Console,
+    pub console: ConsoleSpec,
 }
 
 /// So many events in a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Rate {
+#[schemars(rename = "Rate")]
+pub struct EventRate {
     /// How many.
     pub count: u64,
     /// In this time.
@@ -337,14 +347,15 @@ pub struct Rate {
 
 /// A span of time from which one is drawn; both ends are equal for a fixed one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Range {
+#[schemars(rename = "Range")]
+pub struct DurationRange {
     /// The shortest.
     pub min_ns: u64,
     /// The longest, which can be drawn, too.
     pub max_ns: u64,
 }
 
-impl From<(u64, u64)> for Range {
+impl From<(u64, u64)> for DurationRange {
     fn from((min_ns, max_ns): (u64, u64)) -> Self {
         Self { min_ns, max_ns }
     }
@@ -352,7 +363,8 @@ impl From<(u64, u64)> for Range {
 
 /// How a link treats frames.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct LinkShape {
+#[schemars(rename = "LinkShape")]
+pub struct LinkSpec {
     /// How long a frame travels.
     pub latency_ns: u64,
     /// How much longer it may travel.
@@ -379,7 +391,8 @@ pub struct LinkShape {
 /// Which nodes reach each other directly.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
-pub enum Topology {
+#[schemars(rename = "Topology")]
+pub enum TopologySpec {
     /// All.
     Mesh,
     /// All through one.
@@ -398,7 +411,8 @@ pub enum Topology {
 /// What is different from the network's shape in one direction between nodes. Rules are applied in
 /// order; a later one wins.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct LinkRule {
+#[schemars(rename = "LinkRule")]
+pub struct LinkOverride {
     /// The senders: a node set.
     pub from: String,
     /// The receivers: a node set.
@@ -406,13 +420,14 @@ pub struct LinkRule {
     /// Whether nothing gets through.
     pub down: bool,
     /// The whole shape, with what the rule does not change filled in from the network.
-    pub shape: LinkShape,
+    pub shape: LinkSpec,
 }
 
 /// What a network's losses and faults are about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum Layer {
+#[schemars(rename = "Layer")]
+pub enum FaultLayer {
     /// Packets; what finds neighbours (ARP, IPv6 Neighbor Discovery) passes.
     Ip,
     /// All frames.
@@ -421,7 +436,8 @@ pub enum Layer {
 
 /// A network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Network {
+#[schemars(rename = "Network")]
+pub struct NetworkSpec {
     /// Its name.
     pub name: String,
     /// Its first address, e.g. `10.1.0.0`.
@@ -431,14 +447,14 @@ pub struct Network {
     /// The largest packet.
     pub mtu_bytes: u32,
     /// Who reaches whom.
-    pub topology: Topology,
+    pub topology: TopologySpec,
     /// How links treat frames.
-    pub shape: LinkShape,
+    pub shape: LinkSpec,
     /// What losses and faults are about.
     #[serde(default = "compat::layer")]
-    pub layer: Layer,
+    pub layer: FaultLayer,
     /// Exceptions.
-    pub links: Vec<LinkRule>,
+    pub links: Vec<LinkOverride>,
     /// The nodes on it, in the order of the plan's.
     pub members: Vec<String>,
     /// Whether traffic is written to a file.
@@ -448,7 +464,8 @@ pub struct Network {
 /// What is looked for in a console.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum Pattern {
+#[schemars(rename = "Pattern")]
+pub enum ConsolePattern {
     /// A piece of text.
     Text(String),
     /// A regular expression.
@@ -464,7 +481,7 @@ pub enum ReadySignal {
     /// Its console shows a pattern.
     Console {
         /// The pattern.
-        pattern: Pattern,
+        pattern: ConsolePattern,
     },
     /// A guest sends an SDK event.
     Event {
@@ -480,7 +497,8 @@ pub enum ReadySignal {
 
 /// When a node counts as started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Ready {
+#[schemars(rename = "Ready")]
+pub struct ReadySpec {
     /// How long it may take from power-on.
     pub within_ns: u64,
     /// How it is seen.
@@ -492,7 +510,8 @@ pub struct Ready {
 
 /// How long, and with which seeds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Run {
+#[schemars(rename = "Run")]
+pub struct RunSpec {
     /// From when all nodes are ready.
     pub duration_ns: u64,
     /// The first seed.
@@ -507,18 +526,19 @@ pub struct Run {
     pub wall_limit_ns: u64,
     /// From when on other seeds decide, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub forks: Vec<Fork>,
+    pub forks: Vec<ForkSpec>,
     /// Single decisions that no seed makes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub decisions: Vec<Decision>,
+    pub decisions: Vec<DecisionSpec>,
     /// Decisions that other seeds make.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub redraws: Vec<Redraw>,
+    pub redraws: Vec<RedrawSpec>,
 }
 
 /// Random choices in a row that another seed makes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Redraw {
+#[schemars(rename = "Redraw")]
+pub struct RedrawSpec {
     /// The name of the stream that they are drawn from, as in docs/DETERMINISM.md.
     pub stream: String,
     /// The number of the first one in the stream, from 0.
@@ -531,7 +551,8 @@ pub struct Redraw {
 
 /// A single random choice that is made in advance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Decision {
+#[schemars(rename = "Decision")]
+pub struct DecisionSpec {
     /// The name of the stream that it is drawn from, as in docs/DETERMINISM.md.
     pub stream: String,
     /// Its number in the stream, from 0.
@@ -542,7 +563,8 @@ pub struct Decision {
 
 /// A moment from which on random choices are drawn from other seeds. Those without one go on as before.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Fork {
+#[schemars(rename = "Fork")]
+pub struct ForkSpec {
     /// The moment, from when all nodes are ready.
     pub at_ns: u64,
     /// The seed of faults, and of what networks and disks do.
@@ -584,7 +606,8 @@ pub enum ExploreMode {
 /// What of the executed code exploration looks at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum Coverage {
+#[schemars(rename = "Coverage")]
+pub enum CoverageSource {
     /// Which ways the conditional branches of programs go, as the processor sees them.
     Cpu,
     /// Those of kernels as well.
@@ -599,27 +622,29 @@ pub enum Coverage {
 
 /// Where a published value is to go.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Goal {
+#[schemars(rename = "Goal")]
+pub struct SearchGoal {
     /// The value's name.
     pub value: String,
     /// The direction.
-    pub way: Way,
+    pub way: GoalDirection,
 }
 
 /// A direction of values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum Way {
+#[schemars(rename = "Way")]
+pub enum GoalDirection {
     /// As high as possible.
     Highest,
     /// As low as possible.
     Lowest,
 }
 
-impl Way {
+impl GoalDirection {
     /// Whether a value lies further there than another one.
     #[must_use]
-    pub const fn is_further(self, value: i64, than: i64) -> bool {
+    pub const fn is_better(self, value: i64, than: i64) -> bool {
         match self {
             Self::Highest => value > than,
             Self::Lowest => value < than,
@@ -629,7 +654,8 @@ impl Way {
 
 /// The search for other timelines.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Explore {
+#[schemars(rename = "Explore")]
+pub struct ExploreSpec {
     /// What is changed.
     pub mode: ExploreMode,
     /// How many rounds.
@@ -640,16 +666,16 @@ pub struct Explore {
     pub depth: u64,
     /// What counts as new ground, besides what guests show of their state.
     #[serde(deserialize_with = "compat::coverage")]
-    pub coverage: Coverage,
+    pub coverage: CoverageSource,
     /// The set of nodes whose coverage counts, if not that of all does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub coverage_on: Option<String>,
     /// Values that are to be as high or as low as possible.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub goals: Vec<Goal>,
+    pub goals: Vec<SearchGoal>,
     /// Patterns of consoles whose last matches count as published values, by the names of these.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub logs: BTreeMap<String, Pattern>,
+    pub logs: BTreeMap<String, ConsolePattern>,
     /// Stops after so many rounds in a row without anything new.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plateau: Option<u64>,
@@ -667,7 +693,8 @@ pub struct Explore {
 
 /// How the work is parted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Shard {
+#[schemars(rename = "Shard")]
+pub struct ShardSpec {
     /// How many parts.
     pub count: u64,
     /// What is parted.

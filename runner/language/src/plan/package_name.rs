@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_out_is_a_package_or_a_path() {
+    fn an_exclusion_is_a_package_or_a_path() {
         for good in ["redis-server", "-libllvm14", "-/usr/share/doc"] {
             assert_eq!(entry_problem(good), None, "{good}");
         }

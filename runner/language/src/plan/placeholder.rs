@@ -6,18 +6,18 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::model::Node;
+use super::model::NodeSpec;
 
 /// All nodes, as far as texts can name them.
 #[derive(Debug)]
-pub struct Cast<'a> {
-    nodes: &'a [Node],
+pub struct PlaceholderExpander<'a> {
+    nodes: &'a [NodeSpec],
     by_name: BTreeMap<&'a str, usize>,
 }
 
 /// Why a placeholder stands for nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Problem {
+pub enum PlaceholderError {
     /// There is no node of this name.
     NoNode(String),
     /// The node of this name is on no network.
@@ -28,7 +28,7 @@ pub enum Problem {
     Nested,
 }
 
-impl fmt::Display for Problem {
+impl fmt::Display for PlaceholderError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoNode(name) => write!(f, "there is no node `{}`", name.escape_debug()),
@@ -54,10 +54,10 @@ enum Placeholder<'t> {
     },
 }
 
-impl<'a> Cast<'a> {
+impl<'a> PlaceholderExpander<'a> {
     /// Of these nodes, which have their addresses.
     #[must_use]
-    pub fn new(nodes: &'a [Node]) -> Self {
+    pub fn new(nodes: &'a [NodeSpec]) -> Self {
         let names = nodes.iter().enumerate();
         Self {
             nodes,
@@ -70,44 +70,49 @@ impl<'a> Cast<'a> {
     ///
     /// # Errors
     /// A placeholder stands for nothing.
-    pub fn fill(&self, text: &str, node: usize, guest: Option<&str>) -> Result<String, Problem> {
-        self.fill_at(text, node, guest, false)
+    pub fn expand(
+        &self,
+        text: &str,
+        node: usize,
+        guest: Option<&str>,
+    ) -> Result<String, PlaceholderError> {
+        self.expand_inner(text, node, guest, false)
     }
 
-    fn fill_at(
+    fn expand_inner(
         &self,
         text: &str,
         node: usize,
         guest: Option<&str>,
         in_list: bool,
-    ) -> Result<String, Problem> {
-        let mut filled = String::with_capacity(text.len());
+    ) -> Result<String, PlaceholderError> {
+        let mut expanded = String::with_capacity(text.len());
         let mut rest = text;
         while let Some(at) = rest.find('{') {
             let (before, from) = rest.split_at(at);
-            filled.push_str(before);
+            expanded.push_str(before);
             // `${node}` is a shell's.
-            let found = match filled.ends_with('$') {
+            let found = match expanded.ends_with('$') {
                 true => None,
-                false => read(from)?,
+                false => parse_placeholder(from)?,
             };
             if let Some((placeholder, length)) = found {
                 let is_list = matches!(placeholder, Placeholder::List { .. });
                 if in_list && is_list {
-                    return Err(Problem::Nested);
+                    return Err(PlaceholderError::Nested);
                 }
-                filled.push_str(&self.value(placeholder, node, guest)?);
+                expanded.push_str(&self.value(placeholder, node, guest)?);
                 rest = &from[length..];
-            } else if let Some(length) = quoted(from) {
-                filled.push_str(&from[1..length - 1]);
+            } else if let Some(length) = escaped_len(from) {
+                expanded.push_str(&from[1..length - 1]);
                 rest = &from[length..];
             } else {
-                filled.push('{');
+                expanded.push('{');
                 rest = &from[1..];
             }
         }
-        filled.push_str(rest);
-        Ok(filled)
+        expanded.push_str(rest);
+        Ok(expanded)
     }
 
     fn value(
@@ -115,14 +120,14 @@ impl<'a> Cast<'a> {
         placeholder: Placeholder<'_>,
         node: usize,
         guest: Option<&str>,
-    ) -> Result<String, Problem> {
+    ) -> Result<String, PlaceholderError> {
         let mut peers = (0..self.nodes.len()).filter(|at| self.runs(*at, guest));
         match placeholder {
             Placeholder::Node => Ok(self.nodes[node].name.clone()),
             Placeholder::Ip => self.address(node),
             Placeholder::IpOf(name) => match self.by_name.get(name) {
                 Some(node) => self.address(*node),
-                None => Err(Problem::NoNode(name.to_owned())),
+                None => Err(PlaceholderError::NoNode(name.to_owned())),
             },
             Placeholder::Index => {
                 let before = peers.position(|at| at == node);
@@ -131,7 +136,7 @@ impl<'a> Cast<'a> {
             Placeholder::List { own, each, between } => {
                 let texts = peers
                     .filter(|at| own || *at != node)
-                    .map(|at| self.fill_at(each, at, guest, true))
+                    .map(|at| self.expand_inner(each, at, guest, true))
                     .collect::<Result<Vec<_>, _>>()?;
                 Ok(texts.join(between))
             }
@@ -144,44 +149,44 @@ impl<'a> Cast<'a> {
         guest.is_none_or(|guest| workloads.iter().any(|workload| workload.guest == guest))
     }
 
-    fn address(&self, node: usize) -> Result<String, Problem> {
+    fn address(&self, node: usize) -> Result<String, PlaceholderError> {
         let node = &self.nodes[node];
         let nic = node.nics.first();
         nic.map(|nic| nic.address.clone())
-            .ok_or_else(|| Problem::NoAddress(node.name.clone()))
+            .ok_or_else(|| PlaceholderError::NoAddress(node.name.clone()))
     }
 }
 
 /// Whether a text has something to fill in, or something that is written like that.
 #[must_use]
-pub fn has(text: &str) -> bool {
+pub fn has_placeholder(text: &str) -> bool {
     let mut braces = text.match_indices('{').map(|(at, _)| &text[at..]);
-    braces.any(|from| !matches!(read(from), Ok(None)) || quoted(from).is_some())
+    braces.any(|from| !matches!(parse_placeholder(from), Ok(None)) || escaped_len(from).is_some())
 }
 
 /// The placeholder at the start of a text, and its length; none if a brace begins something else there.
-fn read(text: &str) -> Result<Option<(Placeholder<'_>, usize)>, Problem> {
+fn parse_placeholder(text: &str) -> Result<Option<(Placeholder<'_>, usize)>, PlaceholderError> {
     let Some(inner) = text.strip_prefix('{') else {
         return Ok(None);
     };
     let end = inner
         .find(|c: char| !c.is_ascii_lowercase())
         .unwrap_or(inner.len());
-    let (word, behind) = inner.split_at(end);
+    let (word, tail) = inner.split_at(end);
     let closed = |placeholder| {
-        let length = text.len() - behind.len() + 1;
-        behind.starts_with('}').then_some((placeholder, length))
+        let length = text.len() - tail.len() + 1;
+        tail.starts_with('}').then_some((placeholder, length))
     };
     match word {
         "node" => Ok(closed(Placeholder::Node)),
         "index" => Ok(closed(Placeholder::Index)),
         "ip" => Ok(closed(Placeholder::Ip).or_else(|| {
-            let of = behind.strip_prefix(':')?;
-            let (name, behind) = of.split_at(of.find(|c| !in_name(c))?);
-            let good = !name.is_empty() && behind.starts_with('}');
-            good.then(|| (Placeholder::IpOf(name), text.len() - behind.len() + 1))
+            let of = tail.strip_prefix(':')?;
+            let (name, tail) = of.split_at(of.find(|c| !in_name(c))?);
+            let good = !name.is_empty() && tail.starts_with('}');
+            good.then(|| (Placeholder::IpOf(name), text.len() - tail.len() + 1))
         })),
-        "peers" | "others" => list(text, behind, word == "peers"),
+        "peers" | "others" => parse_list(text, tail, word == "peers"),
         _ => Ok(None),
     }
 }
@@ -191,48 +196,48 @@ fn in_name(c: char) -> bool {
 }
 
 /// A list, from behind its word on.
-fn list<'t>(
+fn parse_list<'t>(
     text: &'t str,
-    behind: &'t str,
+    tail: &'t str,
     own: bool,
-) -> Result<Option<(Placeholder<'t>, usize)>, Problem> {
+) -> Result<Option<(Placeholder<'t>, usize)>, PlaceholderError> {
     let mut texts = ["{ip}", ","];
-    let mut rest = behind;
-    for place in &mut texts {
+    let mut rest = tail;
+    for slot in &mut texts {
         let inner = rest.trim_start_matches(' ');
         let Some(quote) = inner.chars().next().filter(|c| "'\"".contains(*c)) else {
             break;
         };
-        let (written, behind) = inner[1..].split_once(quote).ok_or(Problem::Open)?;
-        (*place, rest) = (written, behind);
+        let (written, tail) = inner[1..].split_once(quote).ok_or(PlaceholderError::Open)?;
+        (*slot, rest) = (written, tail);
     }
     let [each, between] = texts;
     let placeholder = Placeholder::List { own, each, between };
     match rest.strip_prefix('}') {
-        Some(behind) => Ok(Some((placeholder, text.len() - behind.len()))),
+        Some(tail) => Ok(Some((placeholder, text.len() - tail.len()))),
         // `{peers: 3}` is somebody else's.
-        None if rest.len() == behind.len() => Ok(None),
-        None => Err(Problem::Open),
+        None if rest.len() == tail.len() => Ok(None),
+        None => Err(PlaceholderError::Open),
     }
 }
 
 /// The length of `{{node}}`, which stands for `{node}`, if the text begins with such a thing.
-fn quoted(text: &str) -> Option<usize> {
+fn escaped_len(text: &str) -> Option<usize> {
     let inner = text.strip_prefix('{')?;
-    let (_, length) = read(inner).ok()??;
+    let (_, length) = parse_placeholder(inner).ok()??;
     inner[length..].starts_with('}').then_some(length + 2)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::{NamesOnly, compile_all};
+    use crate::plan::{NameOnlyResolver, compile_all};
     use crate::scenario::load_text;
-    use crate::scenario::source::Language;
+    use crate::scenario::source::ScenarioSyntax;
     use std::path::Path;
 
     /// What texts become on node n2 of three that run `db`, beside a client and a node without a network.
-    fn filled(text: &str) -> Result<String, Problem> {
+    fn expanded(text: &str) -> Result<String, PlaceholderError> {
         let scenario = r#"scenario "cast" schema=1 {
             guest "db" binary="db"
             guest "client" binary="client"
@@ -241,16 +246,16 @@ mod tests {
             node "client" { guest "client"; network "lan" }
             node "n" replicas=3 { guest "db"; network "lan" }
         }"#;
-        let mut loaded = load_text(scenario, Language::Kdl, "cast.kdl", Path::new(""));
-        let compiled = compile_all(&mut loaded, &NamesOnly);
+        let mut loaded = load_text(scenario, ScenarioSyntax::Kdl, "cast.kdl", Path::new(""));
+        let compiled = compile_all(&mut loaded, &NameOnlyResolver);
         let nodes = &compiled[0].plan.nodes;
         let n2 = nodes.iter().position(|node| node.name == "n2").unwrap();
-        Cast::new(nodes).fill(text, n2, Some("db"))
+        PlaceholderExpander::new(nodes).expand(text, n2, Some("db"))
     }
 
     #[test]
     fn names_and_addresses_are_filled_in() {
-        let of = |text: &str| filled(text).unwrap();
+        let of = |text: &str| expanded(text).unwrap();
         assert_eq!(of("{node}@{ip}:{index}"), "n2@10.1.0.3:2");
         assert_eq!(of("http://{ip:client}/"), "http://10.1.0.1/");
         assert_eq!(of("{peers}"), "10.1.0.2,10.1.0.3,10.1.0.4");
@@ -281,21 +286,30 @@ mod tests {
             "{nodes}",
             "é{é}",
         ] {
-            assert_eq!(filled(text).as_deref(), Ok(text));
-            assert!(text == "${node}" || !has(text), "{text}");
+            assert_eq!(expanded(text).as_deref(), Ok(text));
+            assert!(text == "${node}" || !has_placeholder(text), "{text}");
         }
-        assert_eq!(filled("{{node}} {{ip}}").unwrap(), "{node} {ip}");
+        assert_eq!(expanded("{{node}} {{ip}}").unwrap(), "{node} {ip}");
     }
 
     #[test]
-    fn what_stands_for_nothing_is_told() {
-        assert_eq!(filled("{ip:n9}"), Err(Problem::NoNode("n9".into())));
+    fn invalid_placeholders_are_errors() {
         assert_eq!(
-            filled("{ip:alone}"),
-            Err(Problem::NoAddress("alone".into()))
+            expanded("{ip:n9}"),
+            Err(PlaceholderError::NoNode("n9".into()))
         );
-        assert_eq!(filled("{peers '{ip}"), Err(Problem::Open));
-        assert_eq!(filled("{peers '{ip}' ',' 'x'}"), Err(Problem::Open));
-        assert_eq!(filled("{peers '{others}'}"), Err(Problem::Nested));
+        assert_eq!(
+            expanded("{ip:alone}"),
+            Err(PlaceholderError::NoAddress("alone".into()))
+        );
+        assert_eq!(expanded("{peers '{ip}"), Err(PlaceholderError::Open));
+        assert_eq!(
+            expanded("{peers '{ip}' ',' 'x'}"),
+            Err(PlaceholderError::Open)
+        );
+        assert_eq!(
+            expanded("{peers '{others}'}"),
+            Err(PlaceholderError::Nested)
+        );
     }
 }

@@ -3,21 +3,23 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::model::Pattern;
+use super::model::ConsolePattern;
 
 /// Something that must hold.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Property {
+#[schemars(rename = "Property")]
+pub struct PropertySpec {
     /// A name that no other property has, the same in every run: the test case's name in reports.
     pub name: String,
     /// What must hold.
-    pub check: Check,
+    pub check: PropertyCheck,
 }
 
 /// What a property is about.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
-pub enum Subject {
+#[schemars(rename = "Subject")]
+pub enum PropertySubject {
     /// The SDK assertion with this message.
     Assertion {
         /// The message.
@@ -26,7 +28,7 @@ pub enum Subject {
     /// The consoles of a node set.
     Console {
         /// What is looked for.
-        pattern: Pattern,
+        pattern: ConsolePattern,
         /// The nodes.
         on: String,
     },
@@ -35,7 +37,8 @@ pub enum Subject {
 /// From when on time is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum Since {
+#[schemars(rename = "Since")]
+pub enum DeadlineStart {
     /// When all nodes are ready.
     Start,
     /// The quiet period begins.
@@ -81,23 +84,24 @@ pub enum ConsistencyLevel {
     missing_docs,
     reason = "the fields repeat the documented keys of the language"
 )]
-pub enum Check {
+#[schemars(rename = "Check")]
+pub enum PropertyCheck {
     /// SDK assertions count: only these if there are any, and not those.
     Assertions {
         only: Vec<String>,
         except: Vec<String>,
     },
     /// Holds whenever it is looked at.
-    Always { subject: Subject },
+    Always { subject: PropertySubject },
     /// Never happens.
-    Never { subject: Subject },
+    Never { subject: PropertySubject },
     /// Happens at least once in all runs.
-    Sometimes { subject: Subject },
+    Sometimes { subject: PropertySubject },
     /// Comes to hold in time.
     Eventually {
-        subject: Subject,
+        subject: PropertySubject,
         within_ns: u64,
-        after: Since,
+        after: DeadlineStart,
     },
     /// Is reached at least once in all runs.
     Reachable { message: String },
@@ -117,14 +121,14 @@ pub enum Check {
         value: String,
         on: String,
         within_ns: u64,
-        after: Since,
+        after: DeadlineStart,
     },
     /// A published value becomes the same everywhere.
     Converge {
         value: String,
         on: String,
         within_ns: u64,
-        after: Since,
+        after: DeadlineStart,
     },
     /// At most one node publishes a value per value of another.
     Unique {

@@ -1,18 +1,18 @@
 //! What a scenario does on the host: the code that it runs, and the files that it reads from outside its
 //! folder.
 //!
-//! Paths are found by their [`Kind`], so a new key that names a host file is covered without a change here.
+//! Paths are found by their [`ValueType`], so a new key that names a host file is covered without a change here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Component, Path, PathBuf};
 
-use super::Loaded;
-use super::block::{Block, Datum, Field};
+use super::LoadedFile;
+use super::block::{BlockField, FieldValue, ScenarioBlock};
 use super::codes;
 use super::diag::Diag;
-use super::source::{Sources, Span, Spanned};
-use super::vocab::Kind;
+use super::source::{SourceMap, Span, Spanned};
+use super::vocab::ValueType;
 
 /// How many symbolic links Linux follows in one path.
 const MAX_LINKS: usize = 40;
@@ -42,7 +42,7 @@ impl fmt::Display for HostAccess {
 
 impl HostAccess {
     /// The error for a scenario that may not do this.
-    pub(super) fn refusal(&self, span: Option<Span>) -> Diag {
+    pub(super) fn to_error(&self, span: Option<Span>) -> Diag {
         Diag::error(codes::HOST_ACCESS, format!("the scenario {self}"))
             .label_opt(span, "refused by `--no-build`")
             .help("leave out `--no-build` if you trust the scenario")
@@ -52,17 +52,17 @@ impl HostAccess {
 /// Everything that any variant of a loaded scenario does on the host, in the order of the text. Nothing
 /// is run, and no file is opened.
 #[must_use]
-pub fn host_access(loaded: &Loaded) -> Vec<Spanned<HostAccess>> {
+pub fn host_access(loaded: &LoadedFile) -> Vec<Spanned<HostAccess>> {
     let (Some(main), Some(root)) = (loaded.sources.get(0), &loaded.root) else {
         return Vec::new();
     };
-    let mut finder = Finder {
+    let mut finder = AccessFinder {
         sources: &loaded.sources,
-        folder: Folder::of(&main.path),
+        dir: ScenarioDir::of(&main.path),
         visited: BTreeSet::new(),
         found: BTreeMap::new(),
     };
-    if let Some(target) = finder.folder.outside(&main.path) {
+    if let Some(target) = finder.dir.resolve_if_outside(&main.path) {
         finder.add(HostAccess::Read(target), Span::default());
     }
     // A fragment has no variants, but its includes are read all the same.
@@ -78,39 +78,39 @@ pub fn host_access(loaded: &Loaded) -> Vec<Spanned<HostAccess>> {
     found
 }
 
-struct Finder<'a> {
-    sources: &'a Sources,
-    folder: Folder,
+struct AccessFinder<'a> {
+    sources: &'a SourceMap,
+    dir: ScenarioDir,
     /// Variants share most of their values, and each path is resolved once.
     visited: BTreeSet<(Span, &'static str)>,
     /// Each access with the first place that asks for it.
     found: BTreeMap<HostAccess, Span>,
 }
 
-impl Finder<'_> {
-    fn block(&mut self, block: &Block) {
+impl AccessFinder<'_> {
+    fn block(&mut self, block: &ScenarioBlock) {
         for field in &block.fields {
             match &field.value.value {
                 // Its settings are in the variants that use them.
-                Datum::Block(_) if field.key.name == "matrix" => {}
-                Datum::Block(inner) => self.block(inner),
-                Datum::Text(text) => self.value(field, text),
+                FieldValue::Block(_) if field.key.name == "matrix" => {}
+                FieldValue::Block(inner) => self.block(inner),
+                FieldValue::Text(text) => self.value(field, text),
                 _ => {}
             }
         }
     }
 
-    fn value(&mut self, field: &Field, text: &str) {
+    fn value(&mut self, field: &BlockField, text: &str) {
         let (key, span) = (field.key, field.value.span);
         if key.name == "build" {
             self.add(HostAccess::Command(text.to_owned()), span);
         }
-        if matches!(key.kind, Kind::Path) && self.visited.insert((span, key.name)) {
+        if matches!(key.kind, ValueType::Path) && self.visited.insert((span, key.name)) {
             let path = self.sources.resolve(text, span);
             if key.name == "crate" {
                 self.add(HostAccess::Crate(real_path(&path)), span);
             }
-            if let Some(target) = self.folder.outside(&path) {
+            if let Some(target) = self.dir.resolve_if_outside(&path) {
                 self.add(HostAccess::Read(target), span);
             }
         }
@@ -122,15 +122,15 @@ impl Finder<'_> {
 }
 
 /// The folder of a scenario's main file.
-pub(super) struct Folder(PathBuf);
+pub(super) struct ScenarioDir(PathBuf);
 
-impl Folder {
+impl ScenarioDir {
     pub(super) fn of(file: &Path) -> Self {
         Self(real_path(file.parent().unwrap_or(Path::new(""))))
     }
 
     /// Where `path` leads, if that is outside the folder.
-    pub(super) fn outside(&self, path: &Path) -> Option<PathBuf> {
+    pub(super) fn resolve_if_outside(&self, path: &Path) -> Option<PathBuf> {
         let real = real_path(path);
         (!real.is_absolute() || !real.starts_with(&self.0)).then_some(real)
     }

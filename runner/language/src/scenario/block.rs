@@ -5,38 +5,38 @@ use std::sync::Arc;
 
 use chaosrun_chance::Chance;
 
-use super::scalar::{self, Rate};
+use super::scalar::{self, RateValue};
 use super::source::{Span, Spanned};
-use super::tree::Value;
-use super::vocab::{Key, Kind, Section};
+use super::tree::TreeValue;
+use super::vocab::{KeyDef, SectionDef, ValueType};
 
 /// A block of keys with their values.
 #[derive(Debug, Clone)]
-pub struct Block {
+pub struct ScenarioBlock {
     /// Which block of the language.
-    pub section: &'static Section,
+    pub section: &'static SectionDef,
     /// Its name, if it is one of several that are told apart by names.
     pub name: Option<Spanned<String>>,
     /// Where its key (in KDL with its arguments and properties) stands.
     pub span: Span,
     /// The keys that are written, in the order of the text.
-    pub fields: Vec<Field>,
+    pub fields: Vec<BlockField>,
 }
 
 /// A key with its value.
 #[derive(Debug, Clone)]
-pub struct Field {
+pub struct BlockField {
     /// The key.
-    pub key: &'static Key,
+    pub key: &'static KeyDef,
     /// Where the key stands.
     pub key_span: Span,
     /// The value.
-    pub value: Spanned<Datum>,
+    pub value: Spanned<FieldValue>,
 }
 
 /// A value, parsed as its key demands.
 #[derive(Debug, Clone)]
-pub enum Datum {
+pub enum FieldValue {
     /// True or false.
     Bool(bool),
     /// A number; also a signed duration or a date in nanoseconds, and a drift in parts per billion.
@@ -54,23 +54,23 @@ pub enum Datum {
     /// A probability.
     Ratio(Chance),
     /// Events per time.
-    Rate(Rate),
+    Rate(RateValue),
     /// A number of nodes; `None` is a minority.
     Count(Option<u64>),
     /// Keys and texts.
     Map(Vec<(Spanned<String>, String)>),
     /// Not yet of any kind.
-    Any(Vec<Value>),
+    Any(Vec<TreeValue>),
     /// A block.
-    Block(Arc<Block>),
+    Block(Arc<ScenarioBlock>),
     /// Something wrong, which has been told.
     Bad,
 }
 
-impl Block {
+impl ScenarioBlock {
     /// An empty block.
     #[must_use]
-    pub fn empty(section: &'static Section, span: Span) -> Self {
+    pub fn empty(section: &'static SectionDef, span: Span) -> Self {
         Self {
             section,
             name: None,
@@ -80,38 +80,38 @@ impl Block {
     }
 
     /// The fields of a key.
-    pub fn all<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a Field> + 'a {
+    pub fn all<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a BlockField> + 'a {
         self.fields.iter().filter(move |f| f.key.name == key)
     }
 
     /// The blocks under a key.
-    pub fn blocks<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a Arc<Block>> + 'a {
+    pub fn blocks<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a Arc<ScenarioBlock>> + 'a {
         self.all(key).filter_map(|f| match &f.value.value {
-            Datum::Block(b) => Some(b),
+            FieldValue::Block(b) => Some(b),
             _ => None,
         })
     }
 
     /// The one block under a key.
     #[must_use]
-    pub fn block(&self, key: &str) -> Option<&Arc<Block>> {
+    pub fn block(&self, key: &str) -> Option<&Arc<ScenarioBlock>> {
         self.fields
             .iter()
             .rev()
             .filter(|f| f.key.name == key)
             .find_map(|f| match &f.value.value {
-                Datum::Block(b) => Some(b),
+                FieldValue::Block(b) => Some(b),
                 _ => None,
             })
     }
 
     /// The plain value under a key, if it is written.
     #[must_use]
-    pub fn field(&self, key: &str) -> Option<&Field> {
+    pub fn field(&self, key: &str) -> Option<&BlockField> {
         self.fields
             .iter()
             .rev()
-            .find(|f| f.key.name == key && !matches!(f.value.value, Datum::Block(_)))
+            .find(|f| f.key.name == key && !matches!(f.value.value, FieldValue::Block(_)))
     }
 
     /// Whether the key is written.
@@ -141,13 +141,13 @@ impl Block {
     #[must_use]
     pub fn amount(&self, key: &str) -> Option<u64> {
         match self.field(key).map(|f| &f.value.value) {
-            Some(Datum::Amount(n)) => Some(*n),
+            Some(FieldValue::Amount(n)) => Some(*n),
             Some(_) => None,
             None => {
                 let text = self.default_text(key)?;
                 match self.section.key(key, false)?.kind {
-                    Kind::Size => scalar::size(text).ok(),
-                    Kind::Bandwidth => scalar::bandwidth(text).ok(),
+                    ValueType::Size => scalar::size(text).ok(),
+                    ValueType::Bandwidth => scalar::bandwidth(text).ok(),
                     _ => scalar::duration(text).ok(),
                 }
             }
@@ -158,14 +158,14 @@ impl Block {
     #[must_use]
     pub fn int(&self, key: &str) -> Option<i64> {
         match self.field(key).map(|f| &f.value.value) {
-            Some(Datum::Int(n)) => Some(*n),
+            Some(FieldValue::Int(n)) => Some(*n),
             Some(_) => None,
             None => {
                 let text = self.default_text(key)?;
                 match self.section.key(key, false)?.kind {
-                    Kind::SignedDuration => scalar::signed_duration(text).ok(),
-                    Kind::Drift => scalar::drift(text).ok(),
-                    Kind::Date => super::date::parse(text).ok(),
+                    ValueType::SignedDuration => scalar::signed_duration(text).ok(),
+                    ValueType::Drift => scalar::drift(text).ok(),
+                    ValueType::Date => super::date::parse(text).ok(),
                     _ => text.parse().ok(),
                 }
             }
@@ -182,7 +182,7 @@ impl Block {
     #[must_use]
     pub fn bool(&self, key: &str) -> bool {
         match self.field(key).map(|f| &f.value.value) {
-            Some(Datum::Bool(b)) => *b,
+            Some(FieldValue::Bool(b)) => *b,
             _ => self.default_text(key) == Some("true"),
         }
     }
@@ -191,7 +191,7 @@ impl Block {
     #[must_use]
     pub fn text<'a>(&'a self, key: &str) -> Option<&'a str> {
         match self.field(key).map(|f| &f.value.value) {
-            Some(Datum::Text(s)) => Some(s),
+            Some(FieldValue::Text(s)) => Some(s),
             Some(_) => None,
             None => self.default_text(key),
         }
@@ -202,7 +202,7 @@ impl Block {
     pub fn spanned_text(&self, key: &str) -> Option<Spanned<&str>> {
         let field = self.field(key)?;
         match &field.value.value {
-            Datum::Text(s) => Some(Spanned::new(s.as_str(), field.value.span)),
+            FieldValue::Text(s) => Some(Spanned::new(s.as_str(), field.value.span)),
             _ => None,
         }
     }
@@ -213,8 +213,8 @@ impl Block {
         let mut out = Vec::new();
         for field in self.all(key) {
             match &field.value.value {
-                Datum::Texts(list) => out.extend(list.iter().cloned()),
-                Datum::Text(one) => out.push(Spanned::new(one.clone(), field.value.span)),
+                FieldValue::Texts(list) => out.extend(list.iter().cloned()),
+                FieldValue::Text(one) => out.push(Spanned::new(one.clone(), field.value.span)),
                 _ => {}
             }
         }
@@ -233,7 +233,7 @@ impl Block {
     #[must_use]
     pub fn ints(&self, key: &str) -> Vec<i64> {
         match self.field(key).map(|f| &f.value.value) {
-            Some(Datum::Ints(list)) => list.iter().map(|n| n.value).collect(),
+            Some(FieldValue::Ints(list)) => list.iter().map(|n| n.value).collect(),
             Some(_) => Vec::new(),
             None => self
                 .default_text(key)
@@ -247,7 +247,7 @@ impl Block {
     #[must_use]
     pub fn range(&self, key: &str) -> Option<(u64, u64)> {
         match self.field(key).map(|f| &f.value.value) {
-            Some(Datum::Range(a, b)) => Some((*a, *b)),
+            Some(FieldValue::Range(a, b)) => Some((*a, *b)),
             Some(_) => None,
             None => self
                 .default_text(key)
@@ -259,7 +259,7 @@ impl Block {
     #[must_use]
     pub fn ratio(&self, key: &str) -> Option<Chance> {
         match self.field(key).map(|f| &f.value.value) {
-            Some(Datum::Ratio(r)) => Some(*r),
+            Some(FieldValue::Ratio(r)) => Some(*r),
             Some(_) => None,
             None => self.default_text(key).and_then(|t| scalar::ratio(t).ok()),
         }
@@ -267,9 +267,9 @@ impl Block {
 
     /// A rate: as written, or else the default.
     #[must_use]
-    pub fn rate(&self, key: &str) -> Option<Rate> {
+    pub fn rate(&self, key: &str) -> Option<RateValue> {
         match self.field(key).map(|f| &f.value.value) {
-            Some(Datum::Rate(r)) => Some(*r),
+            Some(FieldValue::Rate(r)) => Some(*r),
             Some(_) => None,
             None => self.default_text(key).and_then(|t| scalar::rate(t).ok()),
         }
@@ -280,7 +280,7 @@ impl Block {
     pub fn map(&self, key: &str) -> Vec<(Spanned<String>, String)> {
         let mut out = Vec::new();
         for field in self.all(key) {
-            if let Datum::Map(entries) = &field.value.value {
+            if let FieldValue::Map(entries) = &field.value.value {
                 out.extend(entries.iter().cloned());
             }
         }
@@ -289,7 +289,7 @@ impl Block {
 }
 
 /// What a guest can be made of. Whoever names another one replaces it, with the keys that only it has.
-pub const MADE_OF: &[&str] = &[
+pub const GUEST_SOURCE_KEYS: &[&str] = &[
     "crate",
     "binary",
     "initrd",
@@ -297,21 +297,21 @@ pub const MADE_OF: &[&str] = &[
     "packages",
     "image",
 ];
-const OF_CRATES: &[&str] = &["bin", "features", "sancov"];
+const CRATE_ONLY_KEYS: &[&str] = &["bin", "features", "sancov"];
 
 /// Joins two blocks: what `over` says wins over `base`. Things with names are joined by name, other
 /// things of which there may be several are added, and the rest is replaced.
 #[must_use]
-pub fn merge(base: &Block, over: &Block) -> Block {
+pub fn merge(base: &ScenarioBlock, over: &ScenarioBlock) -> ScenarioBlock {
     let mut out = base.clone();
     out.span = over.span;
     if over.name.is_some() {
         out.name.clone_from(&over.name);
     }
-    let is_made_of = |field: &Field| MADE_OF.contains(&field.key.name);
-    if over.section.name == "guest" && over.fields.iter().any(is_made_of) {
+    let is_source_key = |field: &BlockField| GUEST_SOURCE_KEYS.contains(&field.key.name);
+    if over.section.name == "guest" && over.fields.iter().any(is_source_key) {
         out.fields
-            .retain(|field| !is_made_of(field) && !OF_CRATES.contains(&field.key.name));
+            .retain(|field| !is_source_key(field) && !CRATE_ONLY_KEYS.contains(&field.key.name));
     }
     let mut cleared: Vec<&'static str> = Vec::new();
     for field in &over.fields {
@@ -320,17 +320,17 @@ pub fn merge(base: &Block, over: &Block) -> Block {
     out
 }
 
-fn merge_field(out: &mut Block, field: &Field, cleared: &mut Vec<&'static str>) {
-    let is_block = matches!(field.value.value, Datum::Block(_));
-    let same = |f: &Field| {
-        f.key.name == field.key.name && matches!(f.value.value, Datum::Block(_)) == is_block
+fn merge_field(out: &mut ScenarioBlock, field: &BlockField, cleared: &mut Vec<&'static str>) {
+    let is_block = matches!(field.value.value, FieldValue::Block(_));
+    let same = |f: &BlockField| {
+        f.key.name == field.key.name && matches!(f.value.value, FieldValue::Block(_)) == is_block
     };
-    if let Datum::Block(over) = &field.value.value {
+    if let FieldValue::Block(over) = &field.value.value {
         let id = identity(over);
         let found = out.fields.iter().position(|f| {
             same(f)
                 && match &f.value.value {
-                    Datum::Block(b) => !field.key.many || (id.is_some() && identity(b) == id),
+                    FieldValue::Block(b) => !field.key.many || (id.is_some() && identity(b) == id),
                     _ => false,
                 }
         });
@@ -340,13 +340,13 @@ fn merge_field(out: &mut Block, field: &Field, cleared: &mut Vec<&'static str>) 
         };
         // A block with a leading argument is one value (`kernel "tiny"`); others are joined.
         let joined = match &out.fields[at].value.value {
-            Datum::Block(b) if over.name.is_some() || over.section.args.is_empty() => {
+            FieldValue::Block(b) if over.name.is_some() || over.section.args.is_empty() => {
                 Arc::new(merge(b, over))
             }
             _ => Arc::clone(over),
         };
-        out.fields[at] = Field {
-            value: Spanned::new(Datum::Block(joined), field.value.span),
+        out.fields[at] = BlockField {
+            value: Spanned::new(FieldValue::Block(joined), field.value.span),
             ..field.clone()
         };
         return;
@@ -360,7 +360,7 @@ fn merge_field(out: &mut Block, field: &Field, cleared: &mut Vec<&'static str>) 
 }
 
 /// By what a block is told apart from others under the same key.
-fn identity(block: &Block) -> Option<&str> {
+fn identity(block: &ScenarioBlock) -> Option<&str> {
     if let Some(name) = &block.name {
         return Some(&name.value);
     }

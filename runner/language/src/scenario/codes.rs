@@ -2,7 +2,7 @@
 
 /// A kind of mistake.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Code {
+pub struct DiagCode {
     /// The stable name, e.g. `chaosrun::scenario::unknown_key`.
     pub id: &'static str,
     /// What it is, in a few words.
@@ -13,7 +13,7 @@ pub struct Code {
 
 /// The code of that name, with or without its prefix.
 #[must_use]
-pub fn find(id: &str) -> Option<&'static Code> {
+pub fn find(id: &str) -> Option<&'static DiagCode> {
     ALL.iter().copied().find(|c| {
         c.id == id
             || c.id.rsplit("::").next() == Some(id)
@@ -25,7 +25,7 @@ macro_rules! codes {
     ($($name:ident = $id:literal, $title:literal, $explain:literal;)*) => {
         $(
             #[doc = $title]
-            pub static $name: &Code = &Code {
+            pub static $name: &DiagCode = &DiagCode {
                 id: concat!("chaosrun::", $id),
                 title: $title,
                 explain: $explain,
@@ -33,7 +33,7 @@ macro_rules! codes {
         )*
 
         /// All codes, in the order in which they are documented.
-        pub static ALL: &[&Code] = &[$(&Code {
+        pub static ALL: &[&DiagCode] = &[$(&DiagCode {
             id: concat!("chaosrun::", $id),
             title: $title,
             explain: $explain,
@@ -382,14 +382,11 @@ mod tests {
     #[test]
     fn every_code_is_used_somewhere() {
         let mut text = String::new();
-        let mut folders = vec![std::path::PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src")];
-        while let Some(folder) = folders.pop() {
-            for entry in std::fs::read_dir(folder)
-                .unwrap()
-                .map(|e| e.unwrap().path())
-            {
+        let mut dirs = vec![std::path::PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src")];
+        while let Some(dir) = dirs.pop() {
+            for entry in std::fs::read_dir(dir).unwrap().map(|e| e.unwrap().path()) {
                 match entry.extension().and_then(|e| e.to_str()) {
-                    _ if entry.is_dir() => folders.push(entry),
+                    _ if entry.is_dir() => dirs.push(entry),
                     Some("rs") => text.push_str(&std::fs::read_to_string(entry).unwrap()),
                     _ => {}
                 }

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use chrono::format::ParseErrorKind;
 use chrono::{DateTime, Datelike};
 
-use super::scalar::{Fault, Wrong};
+use super::scalar::{ScalarError, ScalarErrorKind};
 
 /// Linux has no dates before 1970 and refuses to set its clock past 2232.
 const YEARS: RangeInclusive<i32> = 1970..=2199;
@@ -13,8 +13,8 @@ const YEARS: RangeInclusive<i32> = 1970..=2199;
 const HELP: &str = "write a date such as \"2026-12-26\" or a time such as \"2026-12-26T12:00:00Z\"";
 
 /// Parses a date (midnight UTC) or an RFC 3339 time into nanoseconds since 1970.
-pub(super) fn parse(text: &str) -> Result<i64, Wrong> {
-    let wrong = |fault, why: &str, help: &str| Wrong {
+pub(super) fn parse(text: &str) -> Result<i64, ScalarError> {
+    let wrong = |fault, why: &str, help: &str| ScalarError {
         fault,
         why: why.to_owned(),
         help: help.to_owned(),
@@ -26,20 +26,24 @@ pub(super) fn parse(text: &str) -> Result<i64, Wrong> {
         Ok(time) => time.to_utc(),
         Err(_) if with("Z").is_ok() => {
             let help = format!("write \"{text}Z\" for UTC, or add an offset such as `+02:00`");
-            return Err(wrong(Fault::Ambiguous, "has no time zone", &help));
+            return Err(wrong(ScalarErrorKind::Ambiguous, "has no time zone", &help));
         }
         Err(_) if ["now", "today"].contains(&text.to_lowercase().as_str()) => {
             let why = "would make the run depend on the host's clock";
-            return Err(wrong(Fault::Malformed, why, HELP));
+            return Err(wrong(ScalarErrorKind::Malformed, why, HELP));
         }
         Err(e) if e.kind() == ParseErrorKind::OutOfRange => {
-            return Err(wrong(Fault::Range, "does not exist in the calendar", HELP));
+            return Err(wrong(
+                ScalarErrorKind::Range,
+                "does not exist in the calendar",
+                HELP,
+            ));
         }
-        Err(_) => return Err(wrong(Fault::Malformed, "is not a date", HELP)),
+        Err(_) => return Err(wrong(ScalarErrorKind::Malformed, "is not a date", HELP)),
     };
     time.timestamp_nanos_opt()
         .filter(|_| YEARS.contains(&time.year()))
-        .ok_or_else(|| wrong(Fault::Range, "is not between 1970 and 2199", HELP))
+        .ok_or_else(|| wrong(ScalarErrorKind::Range, "is not between 1970 and 2199", HELP))
 }
 
 #[cfg(test)]

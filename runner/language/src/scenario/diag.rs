@@ -11,12 +11,12 @@ use miette::{
     NarratableReportHandler, SourceCode, SourceSpan, SpanContents,
 };
 
-use super::codes::Code;
-use super::source::{Sources, Span};
+use super::codes::DiagCode;
+use super::source::{SourceMap, Span};
 
 /// How bad it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Severity {
+pub enum DiagSeverity {
     /// The scenario can be run, but probably doesn't say what was meant.
     Warning,
     /// The scenario can't be run.
@@ -25,7 +25,7 @@ pub enum Severity {
 
 /// A place that a diagnostic points at.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Label {
+pub struct DiagLabel {
     /// The place.
     pub span: Span,
     /// What is to be seen there.
@@ -36,23 +36,23 @@ pub struct Label {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Diag {
     /// Which kind of mistake; `chaosrun explain` knows more.
-    pub code: &'static Code,
+    pub code: &'static DiagCode,
     /// How bad it is.
-    pub severity: Severity,
+    pub severity: DiagSeverity,
     /// What is wrong.
     pub message: String,
     /// The places; the first is the primary one.
-    pub labels: Vec<Label>,
+    pub labels: Vec<DiagLabel>,
     /// What to do.
     pub help: Option<String>,
 }
 
 impl Diag {
     /// An error without a place yet.
-    pub fn error(code: &'static Code, message: impl Into<String>) -> Self {
+    pub fn error(code: &'static DiagCode, message: impl Into<String>) -> Self {
         Self {
             code,
-            severity: Severity::Error,
+            severity: DiagSeverity::Error,
             message: message.into(),
             labels: Vec::new(),
             help: None,
@@ -60,9 +60,9 @@ impl Diag {
     }
 
     /// A warning without a place yet.
-    pub fn warning(code: &'static Code, message: impl Into<String>) -> Self {
+    pub fn warning(code: &'static DiagCode, message: impl Into<String>) -> Self {
         Self {
-            severity: Severity::Warning,
+            severity: DiagSeverity::Warning,
             ..Self::error(code, message)
         }
     }
@@ -70,7 +70,7 @@ impl Diag {
     /// Adds a place; the first one added is the primary one.
     #[must_use]
     pub fn label(mut self, span: Span, text: impl Into<String>) -> Self {
-        self.labels.push(Label {
+        self.labels.push(DiagLabel {
             span,
             text: text.into(),
         });
@@ -146,7 +146,7 @@ impl Diags {
     /// Whether there is an error among them.
     #[must_use]
     pub fn has_errors(&self) -> bool {
-        self.list.iter().any(|d| d.severity == Severity::Error)
+        self.list.iter().any(|d| d.severity == DiagSeverity::Error)
     }
 
     /// Whether there is nothing at all.
@@ -158,7 +158,7 @@ impl Diags {
 
 /// How diagnostics are rendered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Rendering {
+pub enum DiagFormat {
     /// Drawn, for a terminal that has colours or not, `width` columns wide.
     Graphical {
         /// Whether ANSI colours may be used.
@@ -180,22 +180,22 @@ pub const MAX_SHOWN: usize = 50;
 /// Renders diagnostics as text. What is shown is bounded: at most [`MAX_SHOWN`], and no line of the
 /// source longer than a screen.
 #[must_use]
-pub fn render(sources: &Sources, diags: &[Diag], rendering: Rendering) -> String {
+pub fn render(sources: &SourceMap, diags: &[Diag], rendering: DiagFormat) -> String {
     let mut out = String::new();
     // A program that reads JSON can bear more.
-    let shown = if rendering == Rendering::Json {
+    let shown = if rendering == DiagFormat::Json {
         100 * MAX_SHOWN
     } else {
         MAX_SHOWN
     };
     for diag in diags.iter().take(shown) {
         match rendering {
-            Rendering::Github => out.push_str(&github(sources, diag)),
-            Rendering::Json => out.push_str(&json(sources, diag)),
+            DiagFormat::Github => out.push_str(&github(sources, diag)),
+            DiagFormat::Json => out.push_str(&json(sources, diag)),
             _ => render_one(sources, diag, rendering, &mut out),
         }
     }
-    if diags.len() > shown && rendering != Rendering::Json {
+    if diags.len() > shown && rendering != DiagFormat::Json {
         out.push_str(&format!(
             "... and {} more; mend these first\n",
             diags.len() - shown
@@ -204,10 +204,10 @@ pub fn render(sources: &Sources, diags: &[Diag], rendering: Rendering) -> String
     out
 }
 
-fn render_one(sources: &Sources, diag: &Diag, rendering: Rendering, out: &mut String) {
-    let view = View::new(sources, diag);
+fn render_one(sources: &SourceMap, diag: &Diag, rendering: DiagFormat, out: &mut String) {
+    let view = MietteDiag::new(sources, diag);
     let failed = match rendering {
-        Rendering::Graphical { color, width } => {
+        DiagFormat::Graphical { color, width } => {
             let theme = if color {
                 GraphicalTheme::unicode()
             } else {
@@ -234,14 +234,14 @@ fn render_one(sources: &Sources, diag: &Diag, rendering: Rendering, out: &mut St
 
 /// miette's JSON shape on one line, with the line and column (from 1) of each label beside its
 /// offset in bytes, so that a reader needs no file to show it.
-fn json(sources: &Sources, diag: &Diag) -> String {
+fn json(sources: &SourceMap, diag: &Diag) -> String {
     let name = |span: Span| {
         sources
             .get(span.file)
             .map(|s| s.name.as_str())
             .unwrap_or_default()
     };
-    let label = |l: &Label| {
+    let label = |l: &DiagLabel| {
         let (line, column) = sources.line_column(l.span);
         serde_json::json!({
             "label": l.text, "filename": name(l.span), "line": line, "column": column,
@@ -251,7 +251,7 @@ fn json(sources: &Sources, diag: &Diag) -> String {
     let value = serde_json::json!({
         "message": diag.message,
         "code": diag.code.id,
-        "severity": if diag.severity == Severity::Error { "error" } else { "warning" },
+        "severity": if diag.severity == DiagSeverity::Error { "error" } else { "warning" },
         "help": diag.help,
         "filename": diag.span().map(name).unwrap_or_default(),
         "labels": diag.labels.iter().map(label).collect::<Vec<_>>(),
@@ -261,14 +261,14 @@ fn json(sources: &Sources, diag: &Diag) -> String {
 }
 
 /// GitHub's form, e.g. `::error file=a.kdl,line=3,col=5,title=...::message`.
-fn github(sources: &Sources, diag: &Diag) -> String {
+fn github(sources: &SourceMap, diag: &Diag) -> String {
     let escape = |s: &str| {
         s.replace('%', "%25")
             .replace('\r', "%0D")
             .replace('\n', "%0A")
     };
     let property = |s: &str| escape(s).replace(':', "%3A").replace(',', "%2C");
-    let kind = if diag.severity == Severity::Error {
+    let kind = if diag.severity == DiagSeverity::Error {
         "error"
     } else {
         "warning"
@@ -298,27 +298,27 @@ fn github(sources: &Sources, diag: &Diag) -> String {
 }
 
 /// A diagnostic joined with the part of the source that it is about, for miette.
-struct View<'a> {
+struct MietteDiag<'a> {
     diag: &'a Diag,
-    excerpt: Option<Excerpt>,
+    excerpt: Option<SourceExcerpt>,
     labels: Vec<LabeledSpan>,
-    elsewhere: Vec<Elsewhere>,
+    related: Vec<RelatedLabel>,
 }
 
 /// A place in another file than the primary one: miette shows one file per diagnostic.
-struct Elsewhere {
+struct RelatedLabel {
     text: String,
-    excerpt: Excerpt,
+    excerpt: SourceExcerpt,
     label: LabeledSpan,
 }
 
-impl<'a> View<'a> {
-    fn new(sources: &Sources, diag: &'a Diag) -> Self {
+impl<'a> MietteDiag<'a> {
+    fn new(sources: &SourceMap, diag: &'a Diag) -> Self {
         let mut view = Self {
             diag,
             excerpt: None,
             labels: Vec::new(),
-            elsewhere: Vec::new(),
+            related: Vec::new(),
         };
         let Some(primary) = diag.span() else {
             return view;
@@ -329,26 +329,26 @@ impl<'a> View<'a> {
             .map(|l| l.span)
             .filter(|s| s.file == primary.file)
             .collect();
-        view.excerpt = Excerpt::new(sources, &here);
+        view.excerpt = SourceExcerpt::new(sources, &here);
         for (index, label) in diag.labels.iter().enumerate() {
             if label.span.file != primary.file {
-                let Some(excerpt) = Excerpt::new(sources, &[label.span]) else {
+                let Some(excerpt) = SourceExcerpt::new(sources, &[label.span]) else {
                     continue;
                 };
                 let span = LabeledSpan::new_primary_with_span(
                     Some(label.text.clone()),
-                    excerpt.place(label.span),
+                    excerpt.local_span(label.span),
                 );
-                view.elsewhere.push(Elsewhere {
+                view.related.push(RelatedLabel {
                     text: label.text.clone(),
                     excerpt,
                     label: span,
                 });
             } else if let Some(excerpt) = &view.excerpt {
-                let place = excerpt.place(label.span);
+                let range = excerpt.local_span(label.span);
                 view.labels.push(match index {
-                    0 => LabeledSpan::new_primary_with_span(Some(label.text.clone()), place),
-                    _ => LabeledSpan::new_with_span(Some(label.text.clone()), place),
+                    0 => LabeledSpan::new_primary_with_span(Some(label.text.clone()), range),
+                    _ => LabeledSpan::new_with_span(Some(label.text.clone()), range),
                 });
             }
         }
@@ -356,29 +356,29 @@ impl<'a> View<'a> {
     }
 }
 
-impl fmt::Display for View<'_> {
+impl fmt::Display for MietteDiag<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.diag.message)
     }
 }
 
-impl fmt::Debug for View<'_> {
+impl fmt::Debug for MietteDiag<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.diag.message)
     }
 }
 
-impl std::error::Error for View<'_> {}
+impl std::error::Error for MietteDiag<'_> {}
 
-impl Diagnostic for View<'_> {
+impl Diagnostic for MietteDiag<'_> {
     fn code<'b>(&'b self) -> Option<Box<dyn fmt::Display + 'b>> {
         Some(Box::new(self.diag.code.id))
     }
 
     fn severity(&self) -> Option<miette::Severity> {
         Some(match self.diag.severity {
-            Severity::Warning => miette::Severity::Warning,
-            Severity::Error => miette::Severity::Error,
+            DiagSeverity::Warning => miette::Severity::Warning,
+            DiagSeverity::Error => miette::Severity::Error,
         })
     }
 
@@ -398,30 +398,28 @@ impl Diagnostic for View<'_> {
     }
 
     fn related<'b>(&'b self) -> Option<Box<dyn Iterator<Item = &'b dyn Diagnostic> + 'b>> {
-        if self.elsewhere.is_empty() {
+        if self.related.is_empty() {
             return None;
         }
-        Some(Box::new(
-            self.elsewhere.iter().map(|e| e as &dyn Diagnostic),
-        ))
+        Some(Box::new(self.related.iter().map(|e| e as &dyn Diagnostic)))
     }
 }
 
-impl fmt::Display for Elsewhere {
+impl fmt::Display for RelatedLabel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} (in {})", self.text, self.excerpt.name)
     }
 }
 
-impl fmt::Debug for Elsewhere {
+impl fmt::Debug for RelatedLabel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
 }
 
-impl std::error::Error for Elsewhere {}
+impl std::error::Error for RelatedLabel {}
 
-impl Diagnostic for Elsewhere {
+impl Diagnostic for RelatedLabel {
     fn severity(&self) -> Option<miette::Severity> {
         Some(miette::Severity::Advice)
     }
@@ -440,7 +438,7 @@ const WIDEST_LINE: usize = 240;
 
 /// One file's text for miette, with lines that are too long to be shown cut around the labels.
 /// Without it, an error in a file of one 8 MB line would print all of it.
-struct Excerpt {
+struct SourceExcerpt {
     name: String,
     text: String,
     /// Where `text` starts in the file, in bytes.
@@ -451,8 +449,8 @@ struct Excerpt {
     first_column: usize,
 }
 
-impl Excerpt {
-    fn new(sources: &Sources, spans: &[Span]) -> Option<Self> {
+impl SourceExcerpt {
+    fn new(sources: &SourceMap, spans: &[Span]) -> Option<Self> {
         let source = sources.get(spans.first()?.file)?;
         let text: &str = &source.text;
         let from = spans
@@ -493,7 +491,7 @@ impl Excerpt {
     }
 
     /// A place of the file as a place of the excerpt, clipped to it.
-    fn place(&self, span: Span) -> SourceSpan {
+    fn local_span(&self, span: Span) -> SourceSpan {
         let clip = |n: u32| {
             floor_char(
                 &self.text,
@@ -542,7 +540,7 @@ fn floor_char(text: &str, mut at: usize) -> usize {
     at
 }
 
-impl SourceCode for Excerpt {
+impl SourceCode for SourceExcerpt {
     fn read_span<'a>(
         &'a self,
         span: &SourceSpan,

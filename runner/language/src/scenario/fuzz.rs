@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use super::diag::{Rendering, render};
-use super::source::Language;
+use super::diag::{DiagFormat, render};
+use super::source::ScenarioSyntax;
 use super::{kdl, load_text, toml_format};
 
 /// Reads bytes as a KDL scenario.
@@ -15,14 +15,14 @@ pub fn fuzz_kdl(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;
     };
-    if fuzz(text, Language::Kdl, "fuzz.kdl") {
+    if fuzz(text, ScenarioSyntax::Kdl, "fuzz.kdl") {
         let tidy = kdl::format(text);
         assert!(
             kdl::same(text, &tidy),
             "formatting changed the meaning:\n{tidy}"
         );
         assert!(
-            fuzz(&tidy, Language::Kdl, "fuzz.kdl"),
+            fuzz(&tidy, ScenarioSyntax::Kdl, "fuzz.kdl"),
             "formatting made a good text bad:\n{tidy}"
         );
         assert_eq!(kdl::format(&tidy), tidy, "formatting is not stable");
@@ -37,12 +37,12 @@ pub fn fuzz_toml(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;
     };
-    if fuzz(text, Language::Toml, "fuzz.toml") {
+    if fuzz(text, ScenarioSyntax::Toml, "fuzz.toml") {
         let Ok(tidy) = toml_format::format(text) else {
             return;
         };
         assert!(
-            fuzz(&tidy, Language::Toml, "fuzz.toml"),
+            fuzz(&tidy, ScenarioSyntax::Toml, "fuzz.toml"),
             "formatting made a good text bad:\n{tidy}"
         );
         assert_eq!(
@@ -54,18 +54,18 @@ pub fn fuzz_toml(bytes: &[u8]) {
 }
 
 /// Reads and renders. Returns whether there were no errors.
-fn fuzz(text: &str, language: Language, name: &str) -> bool {
+fn fuzz(text: &str, language: ScenarioSyntax, name: &str) -> bool {
     let loaded = load_text(text, language, name, Path::new("/nonexistent"));
     let good = !loaded.diags.has_errors();
     let diags = loaded.diags.into_sorted();
     for rendering in [
-        Rendering::Graphical {
+        DiagFormat::Graphical {
             color: false,
             width: 80,
         },
-        Rendering::Narrated,
-        Rendering::Json,
-        Rendering::Github,
+        DiagFormat::Narrated,
+        DiagFormat::Json,
+        DiagFormat::Github,
     ] {
         let _ = render(&loaded.sources, &diags, rendering);
     }

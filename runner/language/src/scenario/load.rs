@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use super::access::{Folder, HostAccess, host_access};
-use super::block::{Block, Datum, merge};
+use super::access::{HostAccess, ScenarioDir, host_access};
+use super::block::{FieldValue, ScenarioBlock, merge};
 use super::codes;
 use super::diag::{Diag, Diags};
-use super::shape::Shape;
-use super::source::{Language, Source, Sources, Span, Spanned, read};
+use super::source::{ScenarioSyntax, SourceFile, SourceMap, Span, Spanned, read};
 use super::suggest::did_you_mean;
-use super::tree::{Entry, Raw};
+use super::tree::{RawValue, TreeEntry};
+use super::validate::BlockValidator;
 use super::vocab::ROOT;
-use super::{kdl, spelling, toml, variant};
+use super::{kdl, matrix, toml, verbatim};
 
 /// How deep includes may be.
 const MAX_INCLUDE_DEPTH: usize = 16;
@@ -31,25 +31,25 @@ pub struct Scenario {
     /// Which combination it is, e.g. `kernel=tiny,loss=1%`; empty if there is no matrix.
     pub variant: String,
     /// Everything that was written, joined from all files.
-    pub body: Block,
+    pub body: ScenarioBlock,
 }
 
 /// What came of reading a file.
 #[derive(Debug, Default)]
-pub struct Loaded {
+pub struct LoadedFile {
     /// The files, for showing diagnostics.
-    pub sources: Sources,
+    pub sources: SourceMap,
     /// The scenarios; those with mistakes are there as far as they could be understood.
     pub scenarios: Vec<Scenario>,
     /// The whole document with its matrix, joined from all files.
-    pub root: Option<Block>,
+    pub root: Option<ScenarioBlock>,
     /// Whether this is a fragment: a file without a name, which other files include.
     pub fragment: bool,
     /// What is wrong.
     pub diags: Diags,
 }
 
-impl Loaded {
+impl LoadedFile {
     /// The paths of the files that were included.
     pub fn included(&self) -> impl Iterator<Item = &Path> {
         let files = self.sources.all().iter().skip(1);
@@ -59,38 +59,41 @@ impl Loaded {
 
 /// Reads a scenario file with all that it includes. Mistakes are in the result.
 #[must_use]
-pub fn load(path: &Path) -> Loaded {
+pub fn load(path: &Path) -> LoadedFile {
     load_as(path, false, None)
 }
 
 /// Reads a file that was found in a folder, which may be a fragment: that it has no name is no mistake.
 #[must_use]
-pub fn load_found(path: &Path) -> Loaded {
+pub fn load_found(path: &Path) -> LoadedFile {
     load_as(path, true, None)
 }
 
 /// Like [`load`] or, with `may_be_fragment`, [`load_found`], for a scenario that is not trusted. No file
 /// outside its folder is read. Each [`HostAccess`] is an error, and leaves no scenario to compile.
 #[must_use]
-pub fn load_confined(path: &Path, may_be_fragment: bool) -> Loaded {
-    let mut loaded = load_as(path, may_be_fragment, Some(Folder::of(path)));
+pub fn load_confined(path: &Path, may_be_fragment: bool) -> LoadedFile {
+    let mut loaded = load_as(path, may_be_fragment, Some(ScenarioDir::of(path)));
     for access in host_access(&loaded) {
-        loaded.diags.push(access.value.refusal(Some(access.span)));
+        loaded.diags.push(access.value.to_error(Some(access.span)));
         loaded.scenarios.clear();
     }
     loaded
 }
 
-fn load_as(path: &Path, may_be_fragment: bool, confined_to: Option<Folder>) -> Loaded {
+fn load_as(path: &Path, may_be_fragment: bool, confined_to: Option<ScenarioDir>) -> LoadedFile {
     let name = path.display().to_string();
-    let source = match confined_to.as_ref().and_then(|folder| folder.outside(path)) {
-        Some(target) => Err(Box::new(HostAccess::Read(target).refusal(None))),
+    let source = match confined_to
+        .as_ref()
+        .and_then(|dir| dir.resolve_if_outside(path))
+    {
+        Some(target) => Err(Box::new(HostAccess::Read(target).to_error(None))),
         None => read(path, &name, None),
     };
     match source {
         Ok(source) => load_source(source, may_be_fragment, confined_to),
         Err(diag) => {
-            let mut loaded = Loaded::default();
+            let mut loaded = LoadedFile::default();
             loaded.diags.push(*diag);
             loaded
         }
@@ -99,26 +102,30 @@ fn load_as(path: &Path, may_be_fragment: bool, confined_to: Option<Folder>) -> L
 
 /// Checks a scenario that is a text already. Paths in it are relative to `folder`.
 #[must_use]
-pub fn load_text(text: &str, language: Language, name: &str, folder: &Path) -> Loaded {
-    let source = Source {
+pub fn load_text(text: &str, language: ScenarioSyntax, name: &str, dir: &Path) -> LoadedFile {
+    let source = SourceFile {
         name: name.to_owned(),
-        path: folder.join(name),
+        path: dir.join(name),
         text: text.into(),
         language,
     };
     load_source(source, false, None)
 }
 
-fn load_source(source: Source, may_be_fragment: bool, confined_to: Option<Folder>) -> Loaded {
-    let mut loader = Loader {
-        sources: Sources::default(),
+fn load_source(
+    source: SourceFile,
+    may_be_fragment: bool,
+    confined_to: Option<ScenarioDir>,
+) -> LoadedFile {
+    let mut loader = ScenarioLoader {
+        sources: SourceMap::default(),
         diags: Diags::default(),
         seen: BTreeSet::new(),
         stack: Vec::new(),
         confined_to,
     };
     let root = loader.file(source, None);
-    let mut loaded = Loaded {
+    let mut loaded = LoadedFile {
         sources: loader.sources,
         scenarios: Vec::new(),
         root: None,
@@ -129,15 +136,15 @@ fn load_source(source: Source, may_be_fragment: bool, confined_to: Option<Folder
     loaded.fragment = may_be_fragment && !root.has("name");
     if loaded.fragment {
         // Nothing is asked of it but that it can be read.
-    } else if let Some(name) = main_keys(&root, &mut loaded.diags) {
-        loaded.scenarios = variant::expand(&name, &root, &mut loaded.diags);
+    } else if let Some(name) = check_main_keys(&root, &mut loaded.diags) {
+        loaded.scenarios = matrix::expand(&name, &root, &mut loaded.diags);
     }
     loaded.root = Some(root);
     loaded
 }
 
 /// What the main file must say itself. Returns the scenario's name.
-fn main_keys(root: &Block, diags: &mut Diags) -> Option<Spanned<String>> {
+fn check_main_keys(root: &ScenarioBlock, diags: &mut Diags) -> Option<Spanned<String>> {
     if !root.has("schema") {
         diags.push(
             Diag::error(
@@ -166,21 +173,21 @@ fn main_keys(root: &Block, diags: &mut Diags) -> Option<Spanned<String>> {
     }
 }
 
-struct Loader {
-    sources: Sources,
+struct ScenarioLoader {
+    sources: SourceMap,
     diags: Diags,
     /// Files that have been included, so that each counts once.
     seen: BTreeSet<PathBuf>,
     /// The files that are being read, the main one first, each with the `include` that led there.
     stack: Vec<(PathBuf, Option<Span>)>,
     /// Includes outside this folder are refused.
-    confined_to: Option<Folder>,
+    confined_to: Option<ScenarioDir>,
 }
 
-impl Loader {
+impl ScenarioLoader {
     /// Reads one file with its includes.
-    fn file(&mut self, source: Source, at: Option<Span>) -> Option<Block> {
-        let folder = source.path.parent().unwrap_or(Path::new("")).to_owned();
+    fn file(&mut self, source: SourceFile, at: Option<Span>) -> Option<ScenarioBlock> {
+        let dir = source.path.parent().unwrap_or(Path::new("")).to_owned();
         let display = Path::new(&source.name)
             .parent()
             .unwrap_or(Path::new(""))
@@ -192,36 +199,37 @@ impl Loader {
         let (language, text) = (source.language, source.text.clone());
         let file = self.sources.add(source);
         let block = match language {
-            Language::Kdl => {
+            ScenarioSyntax::Kdl => {
                 let mut entries = kdl::parse(&text, file, &mut self.diags);
                 kdl::check_quotes(&text, &mut entries, &mut self.diags);
-                spelling::keep(&text, "", &mut entries);
+                verbatim::restore_spelling(&text, "", &mut entries);
                 self.kdl_root(entries, file)?
             }
-            Language::Toml => {
+            ScenarioSyntax::Toml => {
                 let mut entries = toml::parse(&text, file, &mut self.diags);
-                spelling::keep(&text, "", &mut entries);
+                verbatim::restore_spelling(&text, "", &mut entries);
                 let span = entries
                     .first()
                     .map_or(Span::new(file, 0, 0), |e| e.key_span);
-                Shape {
+                BlockValidator {
                     language,
                     diags: &mut self.diags,
                 }
                 .block(&ROOT, &[], &entries, span)
             }
         };
-        self.schema(&block);
+        self.check_schema(&block);
         self.seen.insert(identity.clone());
         self.stack.push((identity, at));
-        let mut base: Option<Block> = None;
+        let mut base: Option<ScenarioBlock> = None;
         for include in block.blocks("include") {
             let Some(path) = include.spanned_text("path") else {
                 continue;
             };
             let path = Spanned::new(path.value.to_owned(), path.span);
-            let included = self.include(&folder, &display, &path);
-            let Some(included) = included.and_then(|file| self.part_of(file, include)) else {
+            let included = self.include(&dir, &display, &path);
+            let Some(included) = included.and_then(|file| self.select_included(file, include))
+            else {
                 continue;
             };
             base = Some(match base {
@@ -241,11 +249,20 @@ impl Loader {
         })
     }
 
-    fn include(&mut self, folder: &Path, display: &Path, path: &Spanned<String>) -> Option<Block> {
-        let target = folder.join(&path.value);
-        if let Some(target) = self.confined_to.as_ref().and_then(|f| f.outside(&target)) {
+    fn include(
+        &mut self,
+        dir: &Path,
+        display: &Path,
+        path: &Spanned<String>,
+    ) -> Option<ScenarioBlock> {
+        let target = dir.join(&path.value);
+        if let Some(target) = self
+            .confined_to
+            .as_ref()
+            .and_then(|f| f.resolve_if_outside(&target))
+        {
             self.diags
-                .push(HostAccess::Read(target).refusal(Some(path.span)));
+                .push(HostAccess::Read(target).to_error(Some(path.span)));
             return None;
         }
         let name = display.join(&path.value).display().to_string();
@@ -290,10 +307,14 @@ impl Loader {
     }
 
     /// What an `include` takes over of a file.
-    fn part_of(&mut self, mut file: Block, include: &Block) -> Option<Block> {
+    fn select_included(
+        &mut self,
+        mut file: ScenarioBlock,
+        include: &ScenarioBlock,
+    ) -> Option<ScenarioBlock> {
         if let Some(wanted) = include.spanned_text("variant") {
             let name = Spanned::new(String::new(), include.span);
-            let variants = variant::expand(&name, &file, &mut self.diags);
+            let variants = matrix::expand(&name, &file, &mut self.diags);
             let known = variants.iter().map(|one| one.variant.as_str());
             let help = did_you_mean(wanted.value, known.filter(|name| !name.is_empty()));
             let found = variants.into_iter().find(|one| one.variant == wanted.value);
@@ -318,8 +339,8 @@ impl Loader {
     }
 
     /// Finds the one node `scenario` of a KDL file.
-    fn kdl_root(&mut self, entries: Vec<Entry>, file: u32) -> Option<Block> {
-        let mut found: Option<Entry> = None;
+    fn kdl_root(&mut self, entries: Vec<TreeEntry>, file: u32) -> Option<ScenarioBlock> {
+        let mut found: Option<TreeEntry> = None;
         for entry in entries {
             if entry.key.starts_with("x-") {
                 continue;
@@ -362,23 +383,23 @@ impl Loader {
             }
             return None;
         };
-        let Raw::Node(args, inner) = &entry.value.raw else {
+        let RawValue::Node(args, inner) = &entry.value.raw else {
             return None;
         };
         Some(
-            Shape {
-                language: Language::Kdl,
+            BlockValidator {
+                language: ScenarioSyntax::Kdl,
                 diags: &mut self.diags,
             }
             .block(&ROOT, args, inner, entry.value.span),
         )
     }
 
-    fn schema(&mut self, block: &Block) {
+    fn check_schema(&mut self, block: &ScenarioBlock) {
         let Some(field) = block.field("schema") else {
             return;
         };
-        if let Datum::Int(version) = field.value.value
+        if let FieldValue::Int(version) = field.value.value
             && version > SCHEMA
         {
             self.diags.push(

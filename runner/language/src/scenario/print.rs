@@ -3,22 +3,22 @@
 
 use std::fmt::Write as _;
 
-use super::block::{Block, Datum, Field};
-use super::source::Language;
-use super::tree::Raw;
+use super::block::{BlockField, FieldValue, ScenarioBlock};
+use super::source::ScenarioSyntax;
+use super::tree::RawValue;
 use super::units::{bandwidth, date, duration, signed, size};
-use super::vocab::Kind;
+use super::vocab::ValueType;
 
 /// Prints a scenario.
 #[must_use]
-pub fn print(root: &Block, language: Language) -> String {
+pub fn print(root: &ScenarioBlock, language: ScenarioSyntax) -> String {
     match language {
-        Language::Kdl => {
+        ScenarioSyntax::Kdl => {
             let mut out = String::new();
             kdl(&mut out, "scenario", root, 0);
             out
         }
-        Language::Toml => toml(root),
+        ScenarioSyntax::Toml => toml(root),
     }
 }
 
@@ -48,61 +48,61 @@ fn range(a: u64, b: u64, text: impl Fn(u64) -> String) -> String {
 }
 
 /// The plain values of a field, each as it is written.
-fn values(field: &Field, language: Language) -> Vec<String> {
+fn values(field: &BlockField, language: ScenarioSyntax) -> Vec<String> {
     let truth = |b: bool| {
-        if language == Language::Kdl {
+        if language == ScenarioSyntax::Kdl {
             format!("#{b}")
         } else {
             b.to_string()
         }
     };
     let one = match &field.value.value {
-        Datum::Bool(b) => truth(*b),
-        Datum::Int(n) => match field.key.kind {
-            Kind::SignedDuration => quote(&signed(*n)),
-            Kind::Drift => quote(&format!("{n}ppb")),
-            Kind::Date => quote(&date(*n)),
+        FieldValue::Bool(b) => truth(*b),
+        FieldValue::Int(n) => match field.key.kind {
+            ValueType::SignedDuration => quote(&signed(*n)),
+            ValueType::Drift => quote(&format!("{n}ppb")),
+            ValueType::Date => quote(&date(*n)),
             _ => n.to_string(),
         },
-        Datum::Ints(list) => return list.iter().map(|n| n.value.to_string()).collect(),
-        Datum::Text(text) => quote(text),
-        Datum::Texts(list) => return list.iter().map(|t| quote(&t.value)).collect(),
-        Datum::Amount(n) => quote(&match field.key.kind {
-            Kind::Size => size(*n),
-            Kind::Bandwidth => bandwidth(*n),
+        FieldValue::Ints(list) => return list.iter().map(|n| n.value.to_string()).collect(),
+        FieldValue::Text(text) => quote(text),
+        FieldValue::Texts(list) => return list.iter().map(|t| quote(&t.value)).collect(),
+        FieldValue::Amount(n) => quote(&match field.key.kind {
+            ValueType::Size => size(*n),
+            ValueType::Bandwidth => bandwidth(*n),
             _ => duration(*n),
         }),
-        Datum::Range(a, b) => quote(&match field.key.kind {
-            Kind::SeedRange => format!("{a}..{b}"),
+        FieldValue::Range(a, b) => quote(&match field.key.kind {
+            ValueType::SeedRange => format!("{a}..{b}"),
             _ => range(*a, *b, duration),
         }),
-        Datum::Ratio(r) => quote(&format!("{}/{}", r.num(), r.den())),
-        Datum::Rate(r) => quote(&format!("{}/{}", r.count, duration(r.per_ns))),
-        Datum::Count(Some(n)) => n.to_string(),
-        Datum::Count(None) => quote("minority"),
-        Datum::Any(list) => {
-            let value = |raw: &Raw| match raw {
-                Raw::Int(n) => n.to_string(),
-                Raw::Bool(b) => truth(*b),
-                Raw::Str(s) => quote(s),
+        FieldValue::Ratio(r) => quote(&format!("{}/{}", r.num(), r.den())),
+        FieldValue::Rate(r) => quote(&format!("{}/{}", r.count, duration(r.per_ns))),
+        FieldValue::Count(Some(n)) => n.to_string(),
+        FieldValue::Count(None) => quote("minority"),
+        FieldValue::Any(list) => {
+            let value = |raw: &RawValue| match raw {
+                RawValue::Int(n) => n.to_string(),
+                RawValue::Bool(b) => truth(*b),
+                RawValue::Str(s) => quote(s),
                 _ => quote(""),
             };
             return list.iter().map(|v| value(&v.raw)).collect();
         }
-        Datum::Map(_) | Datum::Block(_) | Datum::Bad => return Vec::new(),
+        FieldValue::Map(_) | FieldValue::Block(_) | FieldValue::Bad => return Vec::new(),
     };
     vec![one]
 }
 
-fn is_list(field: &Field) -> bool {
+fn is_list(field: &BlockField) -> bool {
     matches!(
         field.value.value,
-        Datum::Ints(_) | Datum::Texts(_) | Datum::Any(_)
+        FieldValue::Ints(_) | FieldValue::Texts(_) | FieldValue::Any(_)
     )
 }
 
 /// The fields that stand as arguments behind a KDL node's key.
-fn argument_fields(block: &Block) -> Vec<&Field> {
+fn argument_fields(block: &ScenarioBlock) -> Vec<&BlockField> {
     let mut out = Vec::new();
     for arg in block.section.args {
         if block.name.is_some() && *arg == "name" {
@@ -111,7 +111,7 @@ fn argument_fields(block: &Block) -> Vec<&Field> {
         match block
             .fields
             .iter()
-            .find(|f| f.key.name == *arg && !matches!(f.value.value, Datum::Block(_)))
+            .find(|f| f.key.name == *arg && !matches!(f.value.value, FieldValue::Block(_)))
         {
             Some(field) => out.push(field),
             None => break,
@@ -120,7 +120,7 @@ fn argument_fields(block: &Block) -> Vec<&Field> {
     out
 }
 
-fn kdl(out: &mut String, key: &str, block: &Block, depth: usize) {
+fn kdl(out: &mut String, key: &str, block: &ScenarioBlock, depth: usize) {
     let indent = "    ".repeat(depth);
     let _ = write!(out, "{indent}{key}");
     if let Some(name) = &block.name {
@@ -128,21 +128,23 @@ fn kdl(out: &mut String, key: &str, block: &Block, depth: usize) {
     }
     let arguments = argument_fields(block);
     for field in &arguments {
-        for value in values(field, Language::Kdl) {
+        for value in values(field, ScenarioSyntax::Kdl) {
             let _ = write!(out, " {value}");
         }
     }
-    let rest: Vec<&Field> = block
+    let rest: Vec<&BlockField> = block
         .fields
         .iter()
         .filter(|f| !arguments.iter().any(|a| std::ptr::eq(*a, *f)))
         .collect();
     // Plain values of small blocks are properties on the same line.
-    let is_property = |f: &Field| {
-        !is_list(f) && !f.key.many && !matches!(f.value.value, Datum::Block(_) | Datum::Map(_))
+    let is_property = |f: &BlockField| {
+        !is_list(f)
+            && !f.key.many
+            && !matches!(f.value.value, FieldValue::Block(_) | FieldValue::Map(_))
     };
     let inline = !matches!(key, "node" | "template" | "run" | "explore" | "network") || depth > 1;
-    let (properties, children): (Vec<&Field>, Vec<&Field>) = rest
+    let (properties, children): (Vec<&BlockField>, Vec<&BlockField>) = rest
         .into_iter()
         .partition(|f| (inline && depth > 0 || f.key.name == "schema") && is_property(f));
     for field in properties {
@@ -150,7 +152,7 @@ fn kdl(out: &mut String, key: &str, block: &Block, depth: usize) {
             out,
             " {}={}",
             field.key.name,
-            values(field, Language::Kdl).concat()
+            values(field, ScenarioSyntax::Kdl).concat()
         );
     }
     if children.is_empty() {
@@ -160,8 +162,8 @@ fn kdl(out: &mut String, key: &str, block: &Block, depth: usize) {
     out.push_str(" {\n");
     for field in children {
         match &field.value.value {
-            Datum::Block(inner) => kdl(out, field.key.name, inner, depth + 1),
-            Datum::Map(entries) => {
+            FieldValue::Block(inner) => kdl(out, field.key.name, inner, depth + 1),
+            FieldValue::Map(entries) => {
                 let pairs: Vec<String> = entries
                     .iter()
                     .map(|(k, v)| format!("{}={}", quote(&k.value), quote(v)))
@@ -173,7 +175,7 @@ fn kdl(out: &mut String, key: &str, block: &Block, depth: usize) {
                     out,
                     "{indent}    {} {}",
                     field.key.name,
-                    values(field, Language::Kdl).join(" ")
+                    values(field, ScenarioSyntax::Kdl).join(" ")
                 );
             }
         }
@@ -190,27 +192,27 @@ fn bare(name: &str) -> String {
 }
 
 /// A field's plain value in TOML.
-fn toml_value(field: &Field) -> String {
+fn toml_value(field: &BlockField) -> String {
     match &field.value.value {
-        Datum::Map(entries) => {
+        FieldValue::Map(entries) => {
             let pairs: Vec<String> = entries
                 .iter()
                 .map(|(k, v)| format!("{} = {}", bare(&k.value), quote(v)))
                 .collect();
             format!("{{ {} }}", pairs.join(", "))
         }
-        _ if is_list(field) => format!("[{}]", values(field, Language::Toml).join(", ")),
-        _ => values(field, Language::Toml).concat(),
+        _ if is_list(field) => format!("[{}]", values(field, ScenarioSyntax::Toml).join(", ")),
+        _ => values(field, ScenarioSyntax::Toml).concat(),
     }
 }
 
 /// A block in braces; one that only has its first argument is written as that.
-fn toml_inline(block: &Block) -> String {
+fn toml_inline(block: &ScenarioBlock) -> String {
     if let ([only], [first, ..]) = (block.fields.as_slice(), block.section.args)
         && only.key.name == *first
         && !is_list(only)
         && block.name.is_none()
-        && !matches!(only.value.value, Datum::Block(_))
+        && !matches!(only.value.value, FieldValue::Block(_))
     {
         return toml_value(only);
     }
@@ -223,29 +225,30 @@ fn toml_inline(block: &Block) -> String {
 }
 
 /// `key = value` for each key, with what is written several times joined.
-fn toml_pairs(fields: &[&Field]) -> Vec<String> {
+fn toml_pairs(fields: &[&BlockField]) -> Vec<String> {
     let mut out: Vec<(&'static str, String)> = Vec::new();
     let mut done: Vec<(&str, bool)> = Vec::new();
     for field in fields {
-        let is_block = matches!(field.value.value, Datum::Block(_));
+        let is_block = matches!(field.value.value, FieldValue::Block(_));
         if done.contains(&(field.key.name, is_block)) {
             continue;
         }
         done.push((field.key.name, is_block));
-        let same: Vec<&&Field> = fields
+        let same: Vec<&&BlockField> = fields
             .iter()
             .filter(|f| {
-                f.key.name == field.key.name && matches!(f.value.value, Datum::Block(_)) == is_block
+                f.key.name == field.key.name
+                    && matches!(f.value.value, FieldValue::Block(_)) == is_block
             })
             .collect();
-        let blocks: Vec<&Block> = same
+        let blocks: Vec<&ScenarioBlock> = same
             .iter()
             .filter_map(|f| match &f.value.value {
-                Datum::Block(b) => Some(&**b),
+                FieldValue::Block(b) => Some(&**b),
                 _ => None,
             })
             .collect();
-        let value = if matches!(field.key.kind, Kind::Named(_)) {
+        let value = if matches!(field.key.kind, ValueType::Named(_)) {
             let pairs: Vec<String> = blocks
                 .iter()
                 .map(|b| {
@@ -302,17 +305,17 @@ fn join_meanings(pairs: Vec<(&'static str, String)>) -> Vec<(&'static str, Strin
 }
 
 /// Values of a key that is written several times: one list, or one table.
-fn toml_joined(same: &[&&Field]) -> String {
+fn toml_joined(same: &[&&BlockField]) -> String {
     let maps: Vec<String> = same
         .iter()
-        .filter(|f| matches!(f.value.value, Datum::Map(_)))
+        .filter(|f| matches!(f.value.value, FieldValue::Map(_)))
         .map(|f| toml_value(f))
         .collect();
     if maps.is_empty() {
         return format!(
             "[{}]",
             same.iter()
-                .flat_map(|f| values(f, Language::Toml))
+                .flat_map(|f| values(f, ScenarioSyntax::Toml))
                 .collect::<Vec<_>>()
                 .join(", ")
         );
@@ -320,19 +323,22 @@ fn toml_joined(same: &[&&Field]) -> String {
     format!("[{}]", maps.join(", "))
 }
 
-fn toml(root: &Block) -> String {
+fn toml(root: &ScenarioBlock) -> String {
     let mut out = String::new();
-    let is_header = |f: &&Field| match &f.value.value {
+    let is_header = |f: &&BlockField| match &f.value.value {
         // `kernel = "debian"` is shorter than a table.
-        Datum::Block(b) => matches!(f.key.kind, Kind::Named(_)) || b.section.args.is_empty(),
+        FieldValue::Block(b) => {
+            matches!(f.key.kind, ValueType::Named(_)) || b.section.args.is_empty()
+        }
         _ => false,
     };
-    let (tables, plain): (Vec<&Field>, Vec<&Field>) = root.fields.iter().partition(is_header);
+    let (tables, plain): (Vec<&BlockField>, Vec<&BlockField>) =
+        root.fields.iter().partition(is_header);
     for pair in toml_pairs(&plain) {
         let _ = writeln!(out, "{pair}");
     }
     for field in tables {
-        let Datum::Block(block) = &field.value.value else {
+        let FieldValue::Block(block) = &field.value.value else {
             continue;
         };
         match &block.name {
@@ -348,18 +354,18 @@ fn toml(root: &Block) -> String {
 }
 
 /// A table with a header; the triggers, properties and the like in it get headers of their own.
-fn toml_table(out: &mut String, header: &str, block: &Block) {
+fn toml_table(out: &mut String, header: &str, block: &ScenarioBlock) {
     let own = matches!(block.section.name, "faults" | "properties" | "matrix");
-    let (items, plain): (Vec<&Field>, Vec<&Field>) = block
+    let (items, plain): (Vec<&BlockField>, Vec<&BlockField>) = block
         .fields
         .iter()
-        .partition(|f| own && f.key.many && matches!(f.value.value, Datum::Block(_)));
+        .partition(|f| own && f.key.many && matches!(f.value.value, FieldValue::Block(_)));
     let _ = writeln!(out, "\n[{header}]");
     for pair in toml_pairs(&plain) {
         let _ = writeln!(out, "{pair}");
     }
     for field in items {
-        let Datum::Block(inner) = &field.value.value else {
+        let FieldValue::Block(inner) = &field.value.value else {
             continue;
         };
         match &inner.name {

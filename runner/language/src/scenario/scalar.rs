@@ -9,9 +9,9 @@ const SHOWN_CHARS: usize = 24;
 
 /// What is wrong with a value, and what to write instead.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wrong {
+pub struct ScalarError {
     /// Which kind of mistake.
-    pub fault: Fault,
+    pub fault: ScalarErrorKind,
     /// What is wrong with it, as the end of a sentence that begins with the value.
     pub why: String,
     /// What to write.
@@ -20,7 +20,7 @@ pub struct Wrong {
 
 /// Kinds of mistake in a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fault {
+pub enum ScalarErrorKind {
     /// A number without a unit.
     MissingUnit,
     /// Not of the form at all, or an unknown unit.
@@ -33,8 +33,12 @@ pub enum Fault {
     AboveOne,
 }
 
-fn wrong<T>(fault: Fault, why: impl Into<String>, help: impl Into<String>) -> Result<T, Wrong> {
-    Err(Wrong {
+fn invalid<T>(
+    fault: ScalarErrorKind,
+    why: impl Into<String>,
+    help: impl Into<String>,
+) -> Result<T, ScalarError> {
+    Err(ScalarError {
         fault,
         why: why.into(),
         help: help.into(),
@@ -95,17 +99,17 @@ const DURATION_HELP: &str =
 ///
 /// # Errors
 /// Says what is wrong and what to write.
-pub fn duration(text: &str) -> Result<u64, Wrong> {
+pub fn duration(text: &str) -> Result<u64, ScalarError> {
     let mut rest = text.trim();
     if rest.is_empty() {
-        return wrong(Fault::Malformed, "is empty", DURATION_HELP);
+        return invalid(ScalarErrorKind::Malformed, "is empty", DURATION_HELP);
     }
     if rest == "0" {
         return Ok(0);
     }
     if rest.starts_with('-') {
-        return wrong(
-            Fault::Range,
+        return invalid(
+            ScalarErrorKind::Range,
             "is negative",
             "a duration here can't be negative",
         );
@@ -114,7 +118,11 @@ pub fn duration(text: &str) -> Result<u64, Wrong> {
     while !rest.is_empty() {
         let (number, tail) = split_number(rest);
         if number.is_empty() {
-            return wrong(Fault::Malformed, "is not a duration", DURATION_HELP);
+            return invalid(
+                ScalarErrorKind::Malformed,
+                "is not a duration",
+                DURATION_HELP,
+            );
         }
         let end = tail
             .find(|c: char| c.is_ascii_digit() || c == '.')
@@ -122,8 +130,8 @@ pub fn duration(text: &str) -> Result<u64, Wrong> {
         let (unit, tail) = tail.split_at(end);
         let scale = nanoseconds(unit.trim(), number, text)?;
         let Some(part) = scaled(number, scale) else {
-            return wrong(
-                Fault::Malformed,
+            return invalid(
+                ScalarErrorKind::Malformed,
                 "is no whole number of nanoseconds",
                 DURATION_HELP,
             );
@@ -134,8 +142,8 @@ pub fn duration(text: &str) -> Result<u64, Wrong> {
     // The last virtual nanosecond is that of an i64, so that differences can be formed.
     match i64::try_from(total) {
         Ok(n) => Ok(n.unsigned_abs()),
-        Err(_) => wrong(
-            Fault::Range,
+        Err(_) => invalid(
+            ScalarErrorKind::Range,
             "is longer than 292 years",
             "the longest duration is about 2,500,000 hours",
         ),
@@ -143,10 +151,10 @@ pub fn duration(text: &str) -> Result<u64, Wrong> {
 }
 
 /// How many nanoseconds a unit of time has; `number` stands before it in `text`.
-fn nanoseconds(unit: &str, number: &str, text: &str) -> Result<u128, Wrong> {
+fn nanoseconds(unit: &str, number: &str, text: &str) -> Result<u128, ScalarError> {
     let unknown = |instead: String| {
         let what = format!("has the unknown unit `{}`", clipped(unit, SHOWN_CHARS));
-        wrong(Fault::Malformed, what, instead)
+        invalid(ScalarErrorKind::Malformed, what, instead)
     };
     match unit {
         "ns" => Ok(1),
@@ -155,15 +163,15 @@ fn nanoseconds(unit: &str, number: &str, text: &str) -> Result<u128, Wrong> {
         "s" => Ok(1_000_000_000),
         "m" => Ok(60_000_000_000),
         "h" => Ok(3_600_000_000_000),
-        "" => wrong(
-            Fault::MissingUnit,
+        "" => invalid(
+            ScalarErrorKind::MissingUnit,
             "has no unit",
             format!("write \"{text}s\" for seconds or \"{text}ms\" for milliseconds"),
         ),
         "sec" | "secs" | "second" | "seconds" => unknown(format!("write \"{number}s\"")),
         "min" | "mins" | "minute" | "minutes" => unknown(format!("write \"{number}m\"")),
-        "d" | "day" | "days" => wrong(
-            Fault::Malformed,
+        "d" | "day" | "days" => invalid(
+            ScalarErrorKind::Malformed,
             "is counted in days",
             "the longest unit is the hour: \"24h\"",
         ),
@@ -175,7 +183,7 @@ fn nanoseconds(unit: &str, number: &str, text: &str) -> Result<u128, Wrong> {
 ///
 /// # Errors
 /// Says what is wrong and what to write.
-pub fn signed_duration(text: &str) -> Result<i64, Wrong> {
+pub fn signed_duration(text: &str) -> Result<i64, ScalarError> {
     let text = text.trim();
     let (negative, rest) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),
@@ -189,15 +197,15 @@ pub fn signed_duration(text: &str) -> Result<i64, Wrong> {
 ///
 /// # Errors
 /// Says what is wrong and what to write.
-pub fn duration_range(text: &str) -> Result<(u64, u64), Wrong> {
+pub fn duration_range(text: &str) -> Result<(u64, u64), ScalarError> {
     let Some((from, to)) = text.split_once("..") else {
         let one = duration(text)?;
         return Ok((one, one));
     };
     let (from, to) = (duration(from)?, duration(to.trim_start_matches('='))?);
     if from > to {
-        return wrong(
-            Fault::Range,
+        return invalid(
+            ScalarErrorKind::Range,
             "ends before it begins",
             "write the shorter duration first",
         );
@@ -211,11 +219,11 @@ const SIZE_HELP: &str = "write a number and a unit (B, KiB, MiB, GiB, TiB), e.g.
 ///
 /// # Errors
 /// Says what is wrong and what to write.
-pub fn size(text: &str) -> Result<u64, Wrong> {
+pub fn size(text: &str) -> Result<u64, ScalarError> {
     let text = text.trim();
     let (number, unit) = split_number(text);
     if number.is_empty() {
-        return wrong(Fault::Malformed, "is not a size", SIZE_HELP);
+        return invalid(ScalarErrorKind::Malformed, "is not a size", SIZE_HELP);
     }
     let scale: u128 = match unit.trim() {
         "B" => 1,
@@ -224,8 +232,8 @@ pub fn size(text: &str) -> Result<u64, Wrong> {
         "GiB" => 1 << 30,
         "TiB" => 1 << 40,
         "" => {
-            return wrong(
-                Fault::MissingUnit,
+            return invalid(
+                ScalarErrorKind::MissingUnit,
                 "has no unit",
                 format!("write \"{number}MiB\", \"{number}GiB\" or \"{number}B\""),
             );
@@ -238,8 +246,8 @@ pub fn size(text: &str) -> Result<u64, Wrong> {
                 .filter(|c| "kmgt".contains(*c) && lower.len() <= 3)
             {
                 let binary = format!("{number}{}iB", letter.to_ascii_uppercase());
-                return wrong(
-                    Fault::Ambiguous,
+                return invalid(
+                    ScalarErrorKind::Ambiguous,
                     format!(
                         "has the unit `{}`, which some read as powers of 1000 and some of 1024",
                         clipped(other, SHOWN_CHARS)
@@ -247,8 +255,8 @@ pub fn size(text: &str) -> Result<u64, Wrong> {
                     format!("write \"{binary}\" for powers of 1024"),
                 );
             }
-            return wrong(
-                Fault::Malformed,
+            return invalid(
+                ScalarErrorKind::Malformed,
                 format!("has the unknown unit `{}`", clipped(other, SHOWN_CHARS)),
                 SIZE_HELP,
             );
@@ -256,8 +264,12 @@ pub fn size(text: &str) -> Result<u64, Wrong> {
     };
     match scaled(number, scale).map(u64::try_from) {
         Some(Ok(n)) if n <= i64::MAX.unsigned_abs() => Ok(n),
-        Some(_) => wrong(Fault::Range, "is too large", SIZE_HELP),
-        None => wrong(Fault::Malformed, "is no whole number of bytes", SIZE_HELP),
+        Some(_) => invalid(ScalarErrorKind::Range, "is too large", SIZE_HELP),
+        None => invalid(
+            ScalarErrorKind::Malformed,
+            "is no whole number of bytes",
+            SIZE_HELP,
+        ),
     }
 }
 
@@ -267,11 +279,15 @@ const BANDWIDTH_HELP: &str = "write bits per second, e.g. \"100Mbit\" or \"1Gbit
 ///
 /// # Errors
 /// Says what is wrong and what to write.
-pub fn bandwidth(text: &str) -> Result<u64, Wrong> {
+pub fn bandwidth(text: &str) -> Result<u64, ScalarError> {
     let text = text.trim();
     let (number, unit) = split_number(text);
     if number.is_empty() {
-        return wrong(Fault::Malformed, "is not a bandwidth", BANDWIDTH_HELP);
+        return invalid(
+            ScalarErrorKind::Malformed,
+            "is not a bandwidth",
+            BANDWIDTH_HELP,
+        );
     }
     let unit = unit.trim();
     let scale: u128 = match unit.strip_suffix("/s").unwrap_or(unit) {
@@ -280,15 +296,15 @@ pub fn bandwidth(text: &str) -> Result<u64, Wrong> {
         "Mbit" => 1_000_000,
         "Gbit" => 1_000_000_000,
         "" => {
-            return wrong(
-                Fault::MissingUnit,
+            return invalid(
+                ScalarErrorKind::MissingUnit,
                 "has no unit",
                 format!("write \"{number}Mbit\" or \"{number}Gbit\""),
             );
         }
         "bps" | "kbps" | "Mbps" | "Gbps" => {
-            return wrong(
-                Fault::Ambiguous,
+            return invalid(
+                ScalarErrorKind::Ambiguous,
                 format!(
                     "has the unit `{unit}`, in which b is read as bits by some and bytes by others"
                 ),
@@ -296,31 +312,35 @@ pub fn bandwidth(text: &str) -> Result<u64, Wrong> {
             );
         }
         "B" | "kB" | "KB" | "MB" | "GB" | "KiB" | "MiB" | "GiB" => {
-            return wrong(
-                Fault::Ambiguous,
+            return invalid(
+                ScalarErrorKind::Ambiguous,
                 format!("is counted in bytes (`{}`)", clipped(unit, SHOWN_CHARS)),
                 "bandwidth is counted in bits, as network cards are: multiply by 8 \
                  and write e.g. \"800Mbit\"",
             );
         }
         other => {
-            return wrong(
-                Fault::Malformed,
+            return invalid(
+                ScalarErrorKind::Malformed,
                 format!("has the unknown unit `{}`", clipped(other, SHOWN_CHARS)),
                 BANDWIDTH_HELP,
             );
         }
     };
     match scaled(number, scale).map(u64::try_from) {
-        Some(Ok(0)) => wrong(
-            Fault::Range,
+        Some(Ok(0)) => invalid(
+            ScalarErrorKind::Range,
             "lets nothing through",
             "to cut a link use `down` or a partition",
         ),
         Some(Ok(n)) if n <= 100_000_000_000_000 => Ok(n),
-        Some(_) => wrong(Fault::Range, "is too large", "the most is \"100000Gbit\""),
-        None => wrong(
-            Fault::Malformed,
+        Some(_) => invalid(
+            ScalarErrorKind::Range,
+            "is too large",
+            "the most is \"100000Gbit\"",
+        ),
+        None => invalid(
+            ScalarErrorKind::Malformed,
             "is no whole number of bits",
             BANDWIDTH_HELP,
         ),
@@ -333,22 +353,30 @@ const RATIO_HELP: &str = "write a percentage or a fraction, e.g. \"0.1%\" or \"1
 ///
 /// # Errors
 /// Says what is wrong and what to write.
-pub fn ratio(text: &str) -> Result<Chance, Wrong> {
+pub fn ratio(text: &str) -> Result<Chance, ScalarError> {
     let text = text.trim();
     let (num, den) = if let Some(number) = text.strip_suffix('%') {
         match scaled(number.trim(), 1_000_000_000) {
             Some(n) if n <= u128::from(u64::MAX) => {
                 reduced(u64::try_from(n).unwrap_or(u64::MAX), 100_000_000_000)
             }
-            _ => return wrong(Fault::Malformed, "is not a percentage", RATIO_HELP),
+            _ => {
+                return invalid(
+                    ScalarErrorKind::Malformed,
+                    "is not a percentage",
+                    RATIO_HELP,
+                );
+            }
         }
     } else if let Some((num, den)) = text.split_once('/') {
         match (num.trim().parse::<u64>(), den.trim().parse::<u64>()) {
-            (_, Ok(0)) => return wrong(Fault::Malformed, "divides by zero", RATIO_HELP),
+            (_, Ok(0)) => {
+                return invalid(ScalarErrorKind::Malformed, "divides by zero", RATIO_HELP);
+            }
             (Ok(num), Ok(den)) if den <= 1_000_000_000_000 => reduced(num, den),
             _ => {
-                return wrong(
-                    Fault::Malformed,
+                return invalid(
+                    ScalarErrorKind::Malformed,
                     "is not a fraction of two whole numbers",
                     RATIO_HELP,
                 );
@@ -366,8 +394,8 @@ pub fn ratio(text: &str) -> Result<Chance, Wrong> {
                         .trim_end_matches('0')
                         .to_owned()
                 };
-                wrong(
-                    Fault::MissingUnit,
+                invalid(
+                    ScalarErrorKind::MissingUnit,
                     "has no unit",
                     format!(
                         "write \"{exact}%\" if you mean the fraction {text}, or \
@@ -375,11 +403,15 @@ pub fn ratio(text: &str) -> Result<Chance, Wrong> {
                     ),
                 )
             }
-            None => wrong(Fault::Malformed, "is not a probability", RATIO_HELP),
+            None => invalid(
+                ScalarErrorKind::Malformed,
+                "is not a probability",
+                RATIO_HELP,
+            ),
         };
     };
-    Chance::checked(num, den).ok_or_else(|| Wrong {
-        fault: Fault::AboveOne,
+    Chance::checked(num, den).ok_or_else(|| ScalarError {
+        fault: ScalarErrorKind::AboveOne,
         why: "is more than 100%".to_owned(),
         help: "a probability is between \"0%\" and \"100%\"".to_owned(),
     })
@@ -387,29 +419,29 @@ pub fn ratio(text: &str) -> Result<Chance, Wrong> {
 
 /// A rate: so many events in so many nanoseconds, e.g. `1/s`, `5/100ms`, `30/m`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Rate {
+pub struct RateValue {
     /// How many.
     pub count: u64,
     /// In how many nanoseconds.
     pub per_ns: u64,
 }
 
-/// Parses a [`Rate`].
+/// Parses a [`RateValue`].
 ///
 /// # Errors
 /// Says what is wrong and what to write.
-pub fn rate(text: &str) -> Result<Rate, Wrong> {
+pub fn rate(text: &str) -> Result<RateValue, ScalarError> {
     const HELP: &str = "write how many in which time, e.g. \"1/s\", \"5/100ms\", \"30/m\"";
     let text = text.trim();
     let Some((count, per)) = text.split_once('/') else {
         if text.parse::<u64>().is_ok() {
-            return wrong(
-                Fault::MissingUnit,
+            return invalid(
+                ScalarErrorKind::MissingUnit,
                 "has no unit",
                 format!("write \"{text}/s\" for {text} per second"),
             );
         }
-        return wrong(Fault::Malformed, "is not a rate", HELP);
+        return invalid(ScalarErrorKind::Malformed, "is not a rate", HELP);
     };
     let per = per.trim();
     let per = if per.starts_with(|c: char| c.is_ascii_digit()) {
@@ -417,37 +449,37 @@ pub fn rate(text: &str) -> Result<Rate, Wrong> {
     } else {
         format!("1{per}")
     };
-    let per_ns = duration(&per).map_err(|w| Wrong {
+    let per_ns = duration(&per).map_err(|w| ScalarError {
         help: HELP.into(),
         ..w
     })?;
     if per_ns == 0 {
-        return wrong(Fault::Range, "divides by a time of zero", HELP);
+        return invalid(ScalarErrorKind::Range, "divides by a time of zero", HELP);
     }
     let (count, per_ns) = match count.trim().parse::<u64>() {
         Ok(n) => (n, per_ns),
         // A fraction, e.g. `0.5/s`.
         Err(_) => match scaled(count.trim(), 1_000_000).map(u64::try_from) {
             Some(Ok(n)) => (n, per_ns.saturating_mul(1_000_000)),
-            _ => return wrong(Fault::Malformed, "is not a rate", HELP),
+            _ => return invalid(ScalarErrorKind::Malformed, "is not a rate", HELP),
         },
     };
     if count == 0 {
-        return wrong(
-            Fault::Range,
+        return invalid(
+            ScalarErrorKind::Range,
             "never happens",
             "leave it out, or give a rate above zero",
         );
     }
     let (count, per_ns) = reduced(count, per_ns);
-    Ok(Rate { count, per_ns })
+    Ok(RateValue { count, per_ns })
 }
 
 /// A clock's drift in parts per billion, e.g. `50ppm`, `-0.1%`, `200ppb`.
 ///
 /// # Errors
 /// Says what is wrong and what to write.
-pub fn drift(text: &str) -> Result<i64, Wrong> {
+pub fn drift(text: &str) -> Result<i64, ScalarError> {
     const HELP: &str = "write how much faster (or, with a minus, slower) the clock runs, e.g. \"50ppm\" \
         or \"-0.1%\"";
     let text = text.trim();
@@ -461,25 +493,25 @@ pub fn drift(text: &str) -> Result<i64, Wrong> {
         "ppb" => 1,
         "%" => 10_000_000,
         "" if !number.is_empty() => {
-            return wrong(
-                Fault::MissingUnit,
+            return invalid(
+                ScalarErrorKind::MissingUnit,
                 "has no unit",
                 format!("write \"{text}ppm\" for millionths or \"{text}%\""),
             );
         }
-        _ => return wrong(Fault::Malformed, "is not a drift", HELP),
+        _ => return invalid(ScalarErrorKind::Malformed, "is not a drift", HELP),
     };
     match scaled(number, scale) {
         Some(n) if n <= 900_000_000 => {
             let n = i64::try_from(n).unwrap_or(i64::MAX);
             Ok(if negative { -n } else { n })
         }
-        Some(_) => wrong(
-            Fault::Range,
+        Some(_) => invalid(
+            ScalarErrorKind::Range,
             "is more than 90%",
             "a clock that stands still or runs twice as fast is better made by `clock-jump`",
         ),
-        None => wrong(Fault::Malformed, "is not a drift", HELP),
+        None => invalid(ScalarErrorKind::Malformed, "is not a drift", HELP),
     }
 }
 
@@ -487,7 +519,7 @@ pub fn drift(text: &str) -> Result<i64, Wrong> {
 ///
 /// # Errors
 /// Says what is wrong and what to write.
-pub fn seed_range(text: &str) -> Result<(u64, u64), Wrong> {
+pub fn seed_range(text: &str) -> Result<(u64, u64), ScalarError> {
     const HELP: &str = "write the first and the last seed, e.g. \"1..20\"";
     let parse = |s: &str| s.trim().replace('_', "").parse::<u64>();
     let (from, to) = match text.split_once("..") {
@@ -495,14 +527,14 @@ pub fn seed_range(text: &str) -> Result<(u64, u64), Wrong> {
         None => (parse(text), parse(text)),
     };
     let (Ok(from), Ok(to)) = (from, to) else {
-        return wrong(Fault::Malformed, "is not a range of seeds", HELP);
+        return invalid(ScalarErrorKind::Malformed, "is not a range of seeds", HELP);
     };
     if from > to {
-        return wrong(Fault::Range, "ends before it begins", HELP);
+        return invalid(ScalarErrorKind::Range, "ends before it begins", HELP);
     }
     if to - from >= 1_000_000 {
-        return wrong(
-            Fault::Range,
+        return invalid(
+            ScalarErrorKind::Range,
             "has more than a million seeds",
             "use `explore` to search further",
         );
@@ -514,7 +546,7 @@ pub fn seed_range(text: &str) -> Result<(u64, u64), Wrong> {
 mod tests {
     use super::*;
 
-    fn fault<T: std::fmt::Debug>(r: Result<T, Wrong>) -> Fault {
+    fn fault<T: std::fmt::Debug>(r: Result<T, ScalarError>) -> ScalarErrorKind {
         r.unwrap_err().fault
     }
 
@@ -527,63 +559,63 @@ mod tests {
             duration_range("100ms..2s"),
             Ok((100_000_000, 2_000_000_000))
         );
-        assert_eq!(fault(duration("5")), Fault::MissingUnit);
-        assert_eq!(fault(duration("0.5ns")), Fault::Malformed);
-        assert_eq!(fault(duration("5 parsecs")), Fault::Malformed);
-        assert_eq!(fault(duration("9999999999h")), Fault::Range);
-        assert_eq!(fault(duration_range("2s..1s")), Fault::Range);
+        assert_eq!(fault(duration("5")), ScalarErrorKind::MissingUnit);
+        assert_eq!(fault(duration("0.5ns")), ScalarErrorKind::Malformed);
+        assert_eq!(fault(duration("5 parsecs")), ScalarErrorKind::Malformed);
+        assert_eq!(fault(duration("9999999999h")), ScalarErrorKind::Range);
+        assert_eq!(fault(duration_range("2s..1s")), ScalarErrorKind::Range);
         for bad in ["", "s", "1s1", "..", "1..2", "1.2.3s", "é", "5sé"] {
             assert!(duration(bad).is_err(), "{bad}");
         }
     }
 
     #[test]
-    fn sizes_refuse_units_that_people_read_in_two_ways() {
+    fn sizes_reject_ambiguous_units() {
         assert_eq!(size("128MiB"), Ok(128 << 20));
         assert_eq!(size("1.5KiB"), Ok(1536));
-        assert_eq!(fault(size("128MB")), Fault::Ambiguous);
-        assert_eq!(fault(size("128m")), Fault::Ambiguous);
-        assert_eq!(fault(size("128")), Fault::MissingUnit);
+        assert_eq!(fault(size("128MB")), ScalarErrorKind::Ambiguous);
+        assert_eq!(fault(size("128m")), ScalarErrorKind::Ambiguous);
+        assert_eq!(fault(size("128")), ScalarErrorKind::MissingUnit);
         assert_eq!(bandwidth("1Gbit"), Ok(1_000_000_000));
-        assert_eq!(fault(bandwidth("10Mbps")), Fault::Ambiguous);
-        assert_eq!(fault(bandwidth("0bit")), Fault::Range);
+        assert_eq!(fault(bandwidth("10Mbps")), ScalarErrorKind::Ambiguous);
+        assert_eq!(fault(bandwidth("0bit")), ScalarErrorKind::Range);
     }
 
     #[test]
     fn probabilities_and_rates_are_integer_ratios() {
         assert_eq!(ratio("0.1%"), Ok(Chance::new(1, 1000)));
         assert_eq!(ratio("2/10"), Ok(Chance::new(1, 5)));
-        assert_eq!(fault(ratio("120%")), Fault::AboveOne);
-        assert_eq!(fault(ratio("1/0")), Fault::Malformed);
+        assert_eq!(fault(ratio("120%")), ScalarErrorKind::AboveOne);
+        assert_eq!(fault(ratio("1/0")), ScalarErrorKind::Malformed);
         let missing = ratio("0.25").unwrap_err();
         assert_eq!(
             (missing.fault, missing.help.contains("\"25%\"")),
-            (Fault::MissingUnit, true)
+            (ScalarErrorKind::MissingUnit, true)
         );
         assert_eq!(
             rate("1/s"),
-            Ok(Rate {
+            Ok(RateValue {
                 count: 1,
                 per_ns: 1_000_000_000
             })
         );
         assert_eq!(
             rate("0.5/s"),
-            Ok(Rate {
+            Ok(RateValue {
                 count: 1,
                 per_ns: 2_000_000_000
             })
         );
         assert_eq!(
             rate("5/100ms"),
-            Ok(Rate {
+            Ok(RateValue {
                 count: 1,
                 per_ns: 20_000_000
             })
         );
-        assert_eq!(fault(rate("3")), Fault::MissingUnit);
+        assert_eq!(fault(rate("3")), ScalarErrorKind::MissingUnit);
         assert_eq!(drift("-200ppm"), Ok(-200_000));
         assert_eq!(seed_range("1..20"), Ok((1, 20)));
-        assert_eq!(fault(seed_range("9..1")), Fault::Range);
+        assert_eq!(fault(seed_range("9..1")), ScalarErrorKind::Range);
     }
 }

@@ -17,7 +17,7 @@ pub const MAX_DEPTH: usize = 64;
 /// A half-open range of bytes in one source file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Span {
-    /// Which file, as numbered by [`Sources`].
+    /// Which file, as numbered by [`SourceMap`].
     pub file: u32,
     /// Offset of the first byte.
     pub start: u32,
@@ -66,14 +66,14 @@ impl<T> Spanned<T> {
 
 /// The language that a file is written in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Language {
+pub enum ScenarioSyntax {
     /// KDL 2.0.
     Kdl,
     /// TOML 1.0.
     Toml,
 }
 
-impl Language {
+impl ScenarioSyntax {
     /// Chooses the language by the file's extension, in upper or lower case.
     #[must_use]
     pub fn of_path(path: &Path) -> Option<Self> {
@@ -96,7 +96,7 @@ impl Language {
 
 /// One file's text.
 #[derive(Debug, Clone)]
-pub struct Source {
+pub struct SourceFile {
     /// The name to show: the path as the user gave it, or as the include resolved it.
     pub name: String,
     /// The path on the host, to which relative paths in the file refer.
@@ -104,20 +104,20 @@ pub struct Source {
     /// The whole text.
     pub text: Arc<str>,
     /// How it is written.
-    pub language: Language,
+    pub language: ScenarioSyntax,
 }
 
 /// Every file read so far; a [`Span`] names one by its number.
 #[derive(Debug, Clone, Default)]
-pub struct Sources {
-    files: Vec<Source>,
+pub struct SourceMap {
+    files: Vec<SourceFile>,
     /// The offset at which each line of each file starts.
     lines: Vec<Vec<u32>>,
 }
 
-impl Sources {
+impl SourceMap {
     /// Adds a file and returns its number.
-    pub fn add(&mut self, source: Source) -> u32 {
+    pub fn add(&mut self, source: SourceFile) -> u32 {
         let newlines = source
             .text
             .bytes()
@@ -132,21 +132,21 @@ impl Sources {
 
     /// The file of that number.
     #[must_use]
-    pub fn get(&self, file: u32) -> Option<&Source> {
+    pub fn get(&self, file: u32) -> Option<&SourceFile> {
         self.files.get(file as usize)
     }
 
     /// All files, in the order in which they were read.
     #[must_use]
-    pub fn all(&self) -> &[Source] {
+    pub fn all(&self) -> &[SourceFile] {
         &self.files
     }
 
     /// The host path for `path`, which is relative to the file that `span` is in.
     #[must_use]
     pub fn resolve(&self, path: &str, span: Span) -> PathBuf {
-        let folder = self.get(span.file).and_then(|source| source.path.parent());
-        folder.unwrap_or(Path::new("")).join(path)
+        let dir = self.get(span.file).and_then(|source| source.path.parent());
+        dir.unwrap_or(Path::new("")).join(path)
     }
 
     /// The text under a span.
@@ -179,7 +179,7 @@ impl Sources {
 ///
 /// # Errors
 /// A diagnostic that says what is wrong with the file and what to do about it.
-pub fn read(path: &Path, name: &str, at: Option<Span>) -> Result<Source, Box<Diag>> {
+pub fn read(path: &Path, name: &str, at: Option<Span>) -> Result<SourceFile, Box<Diag>> {
     let fail = |code, message: String, help: String| {
         Box::new(
             Diag::error(code, message)
@@ -187,7 +187,7 @@ pub fn read(path: &Path, name: &str, at: Option<Span>) -> Result<Source, Box<Dia
                 .help(help),
         )
     };
-    let Some(language) = Language::of_path(path) else {
+    let Some(language) = ScenarioSyntax::of_path(path) else {
         return Err(fail(
             codes::UNKNOWN_LANGUAGE,
             format!("`{name}` is neither a .kdl nor a .toml file"),
@@ -228,7 +228,7 @@ pub fn read(path: &Path, name: &str, at: Option<Span>) -> Result<Source, Box<Dia
             "a scenario is a text file; is this the right path?".into(),
         ));
     }
-    Ok(Source {
+    Ok(SourceFile {
         name: name.to_owned(),
         path: path.to_owned(),
         text: text.into(),
@@ -239,7 +239,7 @@ pub fn read(path: &Path, name: &str, at: Option<Span>) -> Result<Source, Box<Dia
 fn read_bytes(
     path: &Path,
     name: &str,
-    fail: &dyn Fn(&'static codes::Code, String, String) -> Box<Diag>,
+    fail: &dyn Fn(&'static codes::DiagCode, String, String) -> Box<Diag>,
 ) -> Result<Vec<u8>, Box<Diag>> {
     let io = |e: std::io::Error| {
         let (what, help) = match e.raw_os_error() {

@@ -10,17 +10,17 @@ pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) ->
     if word.len() > 64 {
         return None;
     }
-    let plain = normal(word);
+    let plain = normalize(word);
     let limit = (plain.chars().count() / 3).clamp(1, 3);
     candidates
         .into_iter()
         .filter(|c| c.len() <= 64)
-        .map(|c| (osa_distance(&plain, &normal(c)), c))
+        .map(|c| (osa_distance(&plain, &normalize(c)), c))
         // `n4` for `n1` is another thing of its kind, not a slip of the fingers.
         .filter(|(d, c)| {
             *d <= limit
                 && *d < c.chars().count()
-                && (*d == 0 || letters(&plain) != letters(&normal(c)))
+                && (*d == 0 || without_digits(&plain) != without_digits(&normalize(c)))
         })
         .min()
         .map(|(_, c)| c)
@@ -53,11 +53,11 @@ pub fn one_of<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
 }
 
 /// A word without its digits.
-fn letters(word: &str) -> String {
+fn without_digits(word: &str) -> String {
     word.chars().filter(|c| !c.is_ascii_digit()).collect()
 }
 
-fn normal(word: &str) -> String {
+fn normalize(word: &str) -> String {
     let word = word.to_lowercase().replace('_', "-");
     match word.strip_suffix('s') {
         Some(stem) if stem.len() > 2 => stem.to_owned(),
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slips_case_plural_and_underscores_are_recognised() {
+    fn typos_case_plurals_and_underscores_are_recognized() {
         let keys = ["memory", "vcpus", "restart-after", "network"];
         assert_eq!(nearest("memroy", keys), Some("memory"));
         assert_eq!(nearest("Memory", keys), Some("memory"));

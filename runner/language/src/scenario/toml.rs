@@ -9,7 +9,7 @@ use toml::de::{DeTable, DeValue};
 use super::codes;
 use super::diag::{Diag, Diags};
 use super::source::{MAX_DEPTH, Span};
-use super::tree::{Entry, Raw, Value};
+use super::tree::{RawValue, TreeEntry, TreeValue};
 use super::wording::{clipped, is_other_quote};
 
 /// How many syntax errors of one file are reported.
@@ -17,8 +17,8 @@ const MAX_ERRORS: usize = 100;
 
 /// Parses TOML. Whatever could be understood is returned, in the order of the text, and every
 /// mistake is told.
-pub fn parse(text: &str, file: u32, diags: &mut Diags) -> Vec<Entry> {
-    let mut scan = Scan {
+pub fn parse(text: &str, file: u32, diags: &mut Diags) -> Vec<TreeEntry> {
+    let mut scan = TomlPrescan {
         text,
         file,
         at: 0,
@@ -41,15 +41,15 @@ pub fn parse(text: &str, file: u32, diags: &mut Diags) -> Vec<Entry> {
         );
     }
     let root = table.span();
-    let mut told: Vec<(usize, usize)> = errors
+    let mut reported: Vec<(usize, usize)> = errors
         .iter()
         .filter_map(|error| error.span().map(|span| (span.start, span.end)))
         .collect();
-    told.sort_unstable();
-    let mut reading = Reading {
+    reported.sort_unstable();
+    let mut reading = TomlConverter {
         text,
         file,
-        told,
+        parser_errors: reported,
         count: 0,
         diags,
     };
@@ -59,7 +59,7 @@ pub fn parse(text: &str, file: u32, diags: &mut Diags) -> Vec<Entry> {
         false,
     );
     match value.raw {
-        Raw::Table(entries) => entries,
+        RawValue::Table(entries) => entries,
         _ => Vec::new(),
     }
 }
@@ -118,60 +118,60 @@ fn hint(message: &str, text: &str, at: usize) -> Option<String> {
 
 /// Turns what the parser found into our tree. The parser only finds where numbers and times are; whether
 /// they are some is looked at here, of each of them, whatever its key is.
-struct Reading<'a> {
+struct TomlConverter<'a> {
     text: &'a str,
     file: u32,
     /// The places of what the parser found wrong, in the order of the text.
-    told: Vec<(usize, usize)>,
+    parser_errors: Vec<(usize, usize)>,
     /// How many values were found wrong here.
     count: usize,
     diags: &'a mut Diags,
 }
 
-impl Reading<'_> {
+impl TomlConverter<'_> {
     /// `free`: nobody looks at the value again, since its key begins with `x-`.
-    fn convert(&mut self, value: DeValue<'_>, span: Span, free: bool) -> Value {
+    fn convert(&mut self, value: DeValue<'_>, span: Span, is_extension: bool) -> TreeValue {
         let raw = match value {
-            DeValue::String(s) => Raw::Str(s.into_owned()),
+            DeValue::String(s) => RawValue::Str(s.into_owned()),
             DeValue::Integer(n) => match i64::from_str_radix(n.as_str(), n.radix()) {
-                Ok(n) if self.is_written_right(span) => Raw::Int(n),
-                Err(e) if is_overflow(&e) => self.far_too_large(span, free),
-                _ => self.no_value(span),
+                Ok(n) if self.is_valid_literal(span) => RawValue::Int(n),
+                Err(e) if is_overflow(&e) => self.integer_overflow(span, is_extension),
+                _ => self.invalid_literal(span),
             },
-            DeValue::Float(_) if self.is_written_right(span) => Raw::Float,
-            DeValue::Datetime(time) if self.is_written_right(span) => {
+            DeValue::Float(_) if self.is_valid_literal(span) => RawValue::Float,
+            DeValue::Datetime(time) if self.is_valid_literal(span) => {
                 match time.time.is_some_and(|time| time.second.is_none()) {
                     true => self.without_seconds(span),
-                    false => Raw::Datetime,
+                    false => RawValue::Datetime,
                 }
             }
-            DeValue::Float(_) | DeValue::Datetime(_) => self.no_value(span),
-            DeValue::Boolean(b) => Raw::Bool(b),
+            DeValue::Float(_) | DeValue::Datetime(_) => self.invalid_literal(span),
+            DeValue::Boolean(b) => RawValue::Bool(b),
             DeValue::Array(items) => {
                 let convert_item = |item: toml::Spanned<DeValue<'_>>| {
-                    let place = item.span();
-                    let span = Span::new(self.file, place.start, place.end);
-                    self.convert(item.into_inner(), span, free)
+                    let range = item.span();
+                    let span = Span::new(self.file, range.start, range.end);
+                    self.convert(item.into_inner(), span, is_extension)
                 };
-                Raw::List(items.into_iter().map(convert_item).collect())
+                RawValue::List(items.into_iter().map(convert_item).collect())
             }
-            DeValue::Table(table) => Raw::Table(self.entries(table, free)),
+            DeValue::Table(table) => RawValue::Table(self.entries(table, is_extension)),
         };
-        Value { raw, span }
+        TreeValue { raw, span }
     }
 
     /// A table's entries in the order of the text; the crate keeps them in the order of the alphabet.
-    fn entries(&mut self, table: DeTable<'_>, free: bool) -> Vec<Entry> {
-        let mut out: Vec<Entry> = Vec::with_capacity(table.len());
+    fn entries(&mut self, table: DeTable<'_>, is_extension: bool) -> Vec<TreeEntry> {
+        let mut out: Vec<TreeEntry> = Vec::with_capacity(table.len());
         for (key, value) in table {
             let (k, v) = (key.span(), value.span());
             let key = key.into_inner().into_owned();
-            let free = free || key.starts_with("x-");
+            let is_extension = is_extension || key.starts_with("x-");
             let span = Span::new(self.file, v.start, v.end);
-            out.push(Entry {
+            out.push(TreeEntry {
                 key,
                 key_span: Span::new(self.file, k.start, k.end),
-                value: self.convert(value.into_inner(), span, free),
+                value: self.convert(value.into_inner(), span, is_extension),
             });
         }
         out.sort_by_key(|e| e.key_span);
@@ -179,22 +179,24 @@ impl Reading<'_> {
     }
 
     fn written(&self, span: Span) -> &str {
-        let place = span.start as usize..span.end as usize;
-        self.text.get(place).unwrap_or_default()
+        let range = span.start as usize..span.end as usize;
+        self.text.get(range).unwrap_or_default()
     }
 
     /// Whether the text of a number or a time is one to the `toml_edit` package.
-    fn is_written_right(&self, span: Span) -> bool {
+    fn is_valid_literal(&self, span: Span) -> bool {
         self.written(span).parse::<toml_edit::Value>().is_ok()
     }
 
-    fn error(&mut self, span: Span, why: &str, label: &str, help: String) -> Raw {
+    fn error(&mut self, span: Span, why: &str, label: &str, help: String) -> RawValue {
         let shown: String = self.written(span).chars().take(40).collect();
         // What the parser has told already is not told again in other words.
         let (start, end) = (span.start as usize, span.end as usize);
-        let behind = self.told.partition_point(|told| told.0 <= end);
-        let near = &self.told[behind.saturating_sub(4)..behind];
-        if near.iter().all(|told| told.1 < start) && self.count < MAX_ERRORS {
+        let after = self
+            .parser_errors
+            .partition_point(|reported| reported.0 <= end);
+        let near = &self.parser_errors[after.saturating_sub(4)..after];
+        if near.iter().all(|reported| reported.1 < start) && self.count < MAX_ERRORS {
             self.count += 1;
             self.diags.push(
                 Diag::error(
@@ -205,10 +207,10 @@ impl Reading<'_> {
                 .help(help),
             );
         }
-        Raw::Broken
+        RawValue::Broken
     }
 
-    fn no_value(&mut self, span: Span) -> Raw {
+    fn invalid_literal(&mut self, span: Span) -> RawValue {
         let text = self.written(span);
         let help = match text.get(..2) {
             Some("0x" | "0o" | "0b") if text.len() == 2 => {
@@ -219,7 +221,7 @@ impl Reading<'_> {
         self.error(span, "is neither a number nor a time", "not a value", help)
     }
 
-    fn without_seconds(&mut self, span: Span) -> Raw {
+    fn without_seconds(&mut self, span: Span) -> RawValue {
         let help =
             "write the seconds, or quotes around it: other readers of the file want TOML 1.0";
         self.error(
@@ -231,9 +233,9 @@ impl Reading<'_> {
     }
 
     /// No reader of TOML keeps such a number. Where a key of ours has it, what it may be is told there.
-    fn far_too_large(&mut self, span: Span, free: bool) -> Raw {
-        if !free {
-            return Raw::BigInt;
+    fn integer_overflow(&mut self, span: Span, is_extension: bool) -> RawValue {
+        if !is_extension {
+            return RawValue::BigInt;
         }
         let help = "numbers in TOML have 64 bits; a larger one needs quotes".to_owned();
         self.error(span, "is far too large", "does not fit 64 bits", help)
@@ -246,7 +248,7 @@ fn is_overflow(error: &std::num::ParseIntError) -> bool {
 }
 
 /// A pass over the bytes that knows strings, comments and brackets, and nothing else.
-struct Scan<'a> {
+struct TomlPrescan<'a> {
     text: &'a str,
     file: u32,
     at: usize,
@@ -259,7 +261,7 @@ struct Scan<'a> {
     diags: &'a mut Diags,
 }
 
-impl Scan<'_> {
+impl TomlPrescan<'_> {
     /// Whether the text may be parsed.
     fn run(&mut self) -> bool {
         let bytes = self.text.as_bytes();
@@ -289,13 +291,13 @@ impl Scan<'_> {
                 _ => self.step(byte, matches!(byte, b'=' | b',')),
             }
             if self.stack.len() > MAX_DEPTH || self.dots > MAX_DEPTH {
-                let place = Span::new(self.file, self.at.saturating_sub(1), self.at);
+                let range = Span::new(self.file, self.at.saturating_sub(1), self.at);
                 self.diags.push(
                     Diag::error(
                         codes::TOO_DEEP,
                         format!("tables and lists are nested more than {MAX_DEPTH} deep"),
                     )
-                    .label(place, "too deep")
+                    .label(range, "too deep")
                     .help(
                         "the deepest value of the language is five deep; is a `]` or `}` missing?",
                     ),
@@ -409,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_and_times_are_ones_under_every_key() {
+    fn malformed_literals_are_errors_under_every_key() {
         for key in ["seed", "x-mine", "x-a.b"] {
             for bad in [
                 "0x",
@@ -455,10 +457,11 @@ mod tests {
     fn a_radix_without_digits_is_not_called_large() {
         let mut diags = Diags::default();
         parse("seed = 0x\n", 0, &mut diags);
-        let told = diags.into_sorted().remove(0);
-        assert_eq!(told.message, "`0x` is neither a number nor a time");
+        let reported = diags.into_sorted().remove(0);
+        assert_eq!(reported.message, "`0x` is neither a number nor a time");
         assert!(
-            told.help
+            reported
+                .help
                 .is_some_and(|help| help.contains("digits belong behind"))
         );
     }

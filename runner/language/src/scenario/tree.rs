@@ -8,23 +8,23 @@ use super::source::Span;
 
 /// A value and where it stands.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Value {
+pub struct TreeValue {
     /// What was written.
-    pub raw: Raw,
+    pub raw: RawValue,
     /// Where.
     pub span: Span,
 }
 
 /// What can be written.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Raw {
+pub enum RawValue {
     /// Something that could not be read, which has been told.
     Broken,
     /// KDL's `#null`.
     Null,
     /// A boolean.
     Bool(bool),
-    /// An integer. Those that do not fit are [`Raw::BigInt`].
+    /// An integer. Those that do not fit are [`RawValue::BigInt`].
     Int(i64),
     /// An integer that does not fit 64 bits.
     BigInt,
@@ -35,14 +35,14 @@ pub enum Raw {
     /// Text.
     Str(String),
     /// A TOML array.
-    List(Vec<Value>),
+    List(Vec<TreeValue>),
     /// A TOML table.
-    Table(Vec<Entry>),
+    Table(Vec<TreeEntry>),
     /// A KDL node: arguments, then properties and children in the order of writing.
-    Node(Vec<Value>, Vec<Entry>),
+    Node(Vec<TreeValue>, Vec<TreeEntry>),
 }
 
-impl Raw {
+impl RawValue {
     /// What a person would call it.
     #[must_use]
     pub fn describe(&self) -> &'static str {
@@ -68,25 +68,25 @@ impl Raw {
 
 /// A key with its value.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Entry {
+pub struct TreeEntry {
     /// The key, or the KDL node's name.
     pub key: String,
     /// Where the key stands.
     pub key_span: Span,
     /// The value.
-    pub value: Value,
+    pub value: TreeValue,
 }
 
-impl Value {
+impl TreeValue {
     /// The same, as if it stood nowhere.
     #[must_use]
-    pub fn without_places(&self) -> Self {
-        let values = |list: &[Self]| list.iter().map(Self::without_places).collect();
-        let entries = |list: &[Entry]| list.iter().map(Entry::without_places).collect();
+    pub fn without_spans(&self) -> Self {
+        let values = |list: &[Self]| list.iter().map(Self::without_spans).collect();
+        let entries = |list: &[TreeEntry]| list.iter().map(TreeEntry::without_spans).collect();
         let raw = match &self.raw {
-            Raw::List(items) => Raw::List(values(items)),
-            Raw::Table(inner) => Raw::Table(entries(inner)),
-            Raw::Node(args, inner) => Raw::Node(values(args), entries(inner)),
+            RawValue::List(items) => RawValue::List(values(items)),
+            RawValue::Table(inner) => RawValue::Table(entries(inner)),
+            RawValue::Node(args, inner) => RawValue::Node(values(args), entries(inner)),
             plain => plain.clone(),
         };
         Self {
@@ -96,14 +96,14 @@ impl Value {
     }
 }
 
-impl Entry {
+impl TreeEntry {
     /// The same, as if it stood nowhere.
     #[must_use]
-    pub fn without_places(&self) -> Self {
+    pub fn without_spans(&self) -> Self {
         Self {
             key: self.key.clone(),
             key_span: Span::default(),
-            value: self.value.without_places(),
+            value: self.value.without_spans(),
         }
     }
 }

@@ -1,53 +1,56 @@
 //! Plain values: parsed as their keys demand.
 
-use super::block::{Block, Datum, Field};
-use super::codes::{self, Code};
+use super::block::{BlockField, FieldValue, ScenarioBlock};
+use super::codes::{self, DiagCode};
 use super::date;
 use super::diag::Diag;
-use super::scalar::{self, Fault, Wrong};
-use super::source::{Language, Span, Spanned};
+use super::scalar::{self, ScalarError, ScalarErrorKind};
+use super::source::{ScenarioSyntax, Span, Spanned};
 use super::suggest::{did_you_mean, one_of};
-use super::tree::{Raw, Value};
-use super::vocab::{Key, Kind, Ref};
+use super::tree::{RawValue, TreeValue};
+use super::vocab::{KeyDef, NameKind, ValueType};
 use super::wording::{describe, example_value};
 
-use super::shape::{Shape, has_broken};
+use super::validate::{BlockValidator, has_broken};
 
-impl Shape<'_> {
+impl BlockValidator<'_> {
     /// Parses a plain value and files it.
     pub(super) fn value(
         &mut self,
-        block: &mut Block,
-        key: &'static Key,
+        block: &mut ScenarioBlock,
+        key: &'static KeyDef,
         key_span: Span,
-        value: &Value,
+        value: &TreeValue,
     ) {
-        if !key.many && self.duplicate(block, key, key_span, false) {
+        if !key.many && self.report_duplicate(block, key, key_span, false) {
             return;
         }
         let datum = match has_broken(value) {
-            true => Datum::Bad,
-            false => self.datum(key, value).unwrap_or(Datum::Bad),
+            true => FieldValue::Bad,
+            false => self.datum(key, value).unwrap_or(FieldValue::Bad),
         };
-        block.fields.push(Field {
+        block.fields.push(BlockField {
             key,
             key_span,
             value: Spanned::new(datum, inner_span(value)),
         });
     }
 
-    fn datum(&mut self, key: &'static Key, value: &Value) -> Option<Datum> {
+    fn datum(&mut self, key: &'static KeyDef, value: &TreeValue) -> Option<FieldValue> {
         match key.kind {
-            Kind::Map => return self.map(key, value),
-            Kind::Any => return Some(Datum::Any(items(value).to_vec())),
-            Kind::Texts | Kind::Names(_) | Kind::Choices(_) | Kind::Ints(..) => {
+            ValueType::Map => return self.map(key, value),
+            ValueType::Any => return Some(FieldValue::Any(items(value).to_vec())),
+            ValueType::Texts
+            | ValueType::Names(_)
+            | ValueType::Choices(_)
+            | ValueType::Ints(..) => {
                 return self.list(key, value);
             }
             _ => {}
         }
         let one = match &value.raw {
-            Raw::Node(args, entries) if entries.is_empty() => match args.as_slice() {
-                [] if matches!(key.kind, Kind::Bool) => return Some(Datum::Bool(true)),
+            RawValue::Node(args, entries) if entries.is_empty() => match args.as_slice() {
+                [] if matches!(key.kind, ValueType::Bool) => return Some(FieldValue::Bool(true)),
                 [one] => one,
                 [] => return self.wrong_type(key, value),
                 [_, second, ..] => {
@@ -67,57 +70,61 @@ impl Shape<'_> {
         self.scalar(key, one)
     }
 
-    fn scalar(&mut self, key: &'static Key, value: &Value) -> Option<Datum> {
+    fn scalar(&mut self, key: &'static KeyDef, value: &TreeValue) -> Option<FieldValue> {
         match (key.kind, &value.raw) {
-            (Kind::Bool, Raw::Bool(b)) => Some(Datum::Bool(*b)),
-            (Kind::Int(low, high), Raw::Int(n)) => {
-                self.int(key, *n, low, high, value.span).map(Datum::Int)
-            }
-            (Kind::Count, Raw::Int(n)) => self
+            (ValueType::Bool, RawValue::Bool(b)) => Some(FieldValue::Bool(*b)),
+            (ValueType::Int(low, high), RawValue::Int(n)) => self
+                .int(key, *n, low, high, value.span)
+                .map(FieldValue::Int),
+            (ValueType::Count, RawValue::Int(n)) => self
                 .int(key, *n, 0, 4096, value.span)
-                .map(|n| Datum::Count(Some(n.unsigned_abs()))),
-            (Kind::Int(..) | Kind::Count, Raw::BigInt) => {
+                .map(|n| FieldValue::Count(Some(n.unsigned_abs()))),
+            (ValueType::Int(..) | ValueType::Count, RawValue::BigInt) => {
                 self.range_error(key, value.span, "is far too large");
                 None
             }
-            (Kind::Count, Raw::Str(s)) if s == "minority" => Some(Datum::Count(None)),
-            (Kind::Text | Kind::Path | Kind::Pattern | Kind::Name(_), Raw::Str(s)) => {
-                Some(Datum::Text(s.clone()))
+            (ValueType::Count, RawValue::Str(s)) if s == "minority" => {
+                Some(FieldValue::Count(None))
             }
-            (Kind::Choice(words), Raw::Str(s)) => {
-                self.choice(key, words, s, value.span).map(Datum::Text)
+            (
+                ValueType::Text | ValueType::Path | ValueType::Pattern | ValueType::Name(_),
+                RawValue::Str(s),
+            ) => Some(FieldValue::Text(s.clone())),
+            (ValueType::Choice(words), RawValue::Str(s)) => {
+                self.choice(key, words, s, value.span).map(FieldValue::Text)
             }
-            (Kind::Duration | Kind::Size | Kind::Bandwidth, Raw::Str(s)) => {
+            (ValueType::Duration | ValueType::Size | ValueType::Bandwidth, RawValue::Str(s)) => {
                 let parse = match key.kind {
-                    Kind::Size => scalar::size,
-                    Kind::Bandwidth => scalar::bandwidth,
+                    ValueType::Size => scalar::size,
+                    ValueType::Bandwidth => scalar::bandwidth,
                     _ => scalar::duration,
                 };
-                self.parsed(key, s, value.span, parse(s)).map(Datum::Amount)
+                self.parsed(key, s, value.span, parse(s))
+                    .map(FieldValue::Amount)
             }
-            (Kind::SignedDuration, Raw::Str(s)) => self
+            (ValueType::SignedDuration, RawValue::Str(s)) => self
                 .parsed(key, s, value.span, scalar::signed_duration(s))
-                .map(Datum::Int),
-            (Kind::Drift, Raw::Str(s)) => self
+                .map(FieldValue::Int),
+            (ValueType::Drift, RawValue::Str(s)) => self
                 .parsed(key, s, value.span, scalar::drift(s))
-                .map(Datum::Int),
-            (Kind::DurationRange, Raw::Str(s)) => self
+                .map(FieldValue::Int),
+            (ValueType::DurationRange, RawValue::Str(s)) => self
                 .parsed(key, s, value.span, scalar::duration_range(s))
-                .map(|(a, b)| Datum::Range(a, b)),
-            (Kind::Ratio, Raw::Str(s)) => self
+                .map(|(a, b)| FieldValue::Range(a, b)),
+            (ValueType::Ratio, RawValue::Str(s)) => self
                 .parsed(key, s, value.span, scalar::ratio(s))
-                .map(Datum::Ratio),
-            (Kind::Rate, Raw::Str(s)) => self
+                .map(FieldValue::Ratio),
+            (ValueType::Rate, RawValue::Str(s)) => self
                 .parsed(key, s, value.span, scalar::rate(s))
-                .map(Datum::Rate),
-            (Kind::Date, Raw::Str(s)) => self
+                .map(FieldValue::Rate),
+            (ValueType::Date, RawValue::Str(s)) => self
                 .parsed(key, s, value.span, date::parse(s))
-                .map(Datum::Int),
-            (Kind::SeedRange, Raw::Str(s)) => self
+                .map(FieldValue::Int),
+            (ValueType::SeedRange, RawValue::Str(s)) => self
                 .parsed(key, s, value.span, scalar::seed_range(s))
-                .map(|(a, b)| Datum::Range(a, b)),
-            (Kind::SeedRange, Raw::Int(n)) if *n >= 0 => {
-                Some(Datum::Range(n.unsigned_abs(), n.unsigned_abs()))
+                .map(|(a, b)| FieldValue::Range(a, b)),
+            (ValueType::SeedRange, RawValue::Int(n)) if *n >= 0 => {
+                Some(FieldValue::Range(n.unsigned_abs(), n.unsigned_abs()))
             }
             _ => self.wrong_type(key, value),
         }
@@ -125,21 +132,21 @@ impl Shape<'_> {
 
     fn parsed<T>(
         &mut self,
-        key: &Key,
+        key: &KeyDef,
         text: &str,
         span: Span,
-        result: Result<T, Wrong>,
+        result: Result<T, ScalarError>,
     ) -> Option<T> {
         let wrong = match result {
             Ok(value) => return Some(value),
             Err(wrong) => wrong,
         };
-        let (code, label): (&'static Code, _) = match wrong.fault {
-            Fault::MissingUnit => (codes::MISSING_UNIT, "the unit is missing"),
-            Fault::Malformed => (codes::BAD_VALUE, "can't be read"),
-            Fault::Ambiguous => (codes::AMBIGUOUS_UNIT, "ambiguous"),
-            Fault::Range => (codes::OUT_OF_RANGE, "out of range"),
-            Fault::AboveOne => (codes::PROBABILITY_ABOVE_ONE, "more than always"),
+        let (code, label): (&'static DiagCode, _) = match wrong.fault {
+            ScalarErrorKind::MissingUnit => (codes::MISSING_UNIT, "the unit is missing"),
+            ScalarErrorKind::Malformed => (codes::BAD_VALUE, "can't be read"),
+            ScalarErrorKind::Ambiguous => (codes::AMBIGUOUS_UNIT, "ambiguous"),
+            ScalarErrorKind::Range => (codes::OUT_OF_RANGE, "out of range"),
+            ScalarErrorKind::AboveOne => (codes::PROBABILITY_ABOVE_ONE, "more than always"),
         };
         let shown: String = text.chars().take(40).collect();
         self.push(
@@ -153,7 +160,7 @@ impl Shape<'_> {
         None
     }
 
-    fn int(&mut self, key: &Key, n: i64, low: i64, high: i64, span: Span) -> Option<i64> {
+    fn int(&mut self, key: &KeyDef, n: i64, low: i64, high: i64, span: Span) -> Option<i64> {
         if (low..=high).contains(&n) {
             return Some(n);
         }
@@ -166,7 +173,7 @@ impl Shape<'_> {
         None
     }
 
-    fn range_error(&mut self, key: &Key, span: Span, why: &str) {
+    fn range_error(&mut self, key: &KeyDef, span: Span, why: &str) {
         let (code, help) = match key.name {
             "seed" => (
                 codes::SEED_OUT_OF_RANGE,
@@ -183,7 +190,7 @@ impl Shape<'_> {
 
     fn choice(
         &mut self,
-        key: &Key,
+        key: &KeyDef,
         words: &'static [&'static str],
         text: &str,
         span: Span,
@@ -205,34 +212,34 @@ impl Shape<'_> {
         None
     }
 
-    fn list(&mut self, key: &'static Key, value: &Value) -> Option<Datum> {
-        if matches!(&value.raw, Raw::Node(_, entries) if !entries.is_empty()) {
+    fn list(&mut self, key: &'static KeyDef, value: &TreeValue) -> Option<FieldValue> {
+        if matches!(&value.raw, RawValue::Node(_, entries) if !entries.is_empty()) {
             return self.wrong_type(key, value);
         }
         let items = items(value);
-        if let Kind::Ints(low, high) = key.kind {
+        if let ValueType::Ints(low, high) = key.kind {
             let mut out = Vec::new();
             for item in items {
                 match &item.raw {
-                    Raw::Int(n) => out.push(Spanned::new(
+                    RawValue::Int(n) => out.push(Spanned::new(
                         self.int(key, *n, low, high, item.span)?,
                         item.span,
                     )),
                     _ => return self.wrong_type(key, item),
                 }
             }
-            return Some(Datum::Ints(out));
+            return Some(FieldValue::Ints(out));
         }
         let mut out = Vec::new();
         for item in items {
-            let Raw::Str(text) = &item.raw else {
+            let RawValue::Str(text) = &item.raw else {
                 return self.wrong_type(key, item);
             };
             match key.kind {
-                Kind::Names(Ref::Definition) | Kind::Texts => {
+                ValueType::Names(NameKind::Definition) | ValueType::Texts => {
                     out.push(Spanned::new(text.clone(), item.span))
                 }
-                Kind::Choices(words) => {
+                ValueType::Choices(words) => {
                     for word in split_commas(text) {
                         out.push(Spanned::new(
                             self.choice(key, words, word, item.span)?,
@@ -243,7 +250,7 @@ impl Shape<'_> {
                 _ => out.extend(split_commas(text).map(|w| Spanned::new(w.to_owned(), item.span))),
             }
         }
-        if out.is_empty() && !matches!(key.kind, Kind::Texts) {
+        if out.is_empty() && !matches!(key.kind, ValueType::Texts) {
             self.push(
                 Diag::error(codes::EMPTY_LIST, format!("`{}` lists nothing", key.name))
                     .label(value.span, "empty")
@@ -251,25 +258,25 @@ impl Shape<'_> {
             );
             return None;
         }
-        Some(Datum::Texts(out))
+        Some(FieldValue::Texts(out))
     }
 
-    fn map(&mut self, key: &'static Key, value: &Value) -> Option<Datum> {
+    fn map(&mut self, key: &'static KeyDef, value: &TreeValue) -> Option<FieldValue> {
         let entries = match &value.raw {
-            Raw::Table(entries) => entries,
-            Raw::Node(args, entries) if args.is_empty() => entries,
+            RawValue::Table(entries) => entries,
+            RawValue::Node(args, entries) if args.is_empty() => entries,
             _ => return self.wrong_type(key, value),
         };
         let mut out: Vec<(Spanned<String>, String)> = Vec::new();
         for entry in entries {
             let value = match &entry.value.raw {
-                Raw::Node(args, inner) if inner.is_empty() && args.len() == 1 => &args[0],
+                RawValue::Node(args, inner) if inner.is_empty() && args.len() == 1 => &args[0],
                 _ => &entry.value,
             };
             let text = match &value.raw {
-                Raw::Str(s) => s.clone(),
-                Raw::Int(n) => n.to_string(),
-                Raw::Bool(b) => b.to_string(),
+                RawValue::Str(s) => s.clone(),
+                RawValue::Int(n) => n.to_string(),
+                RawValue::Bool(b) => b.to_string(),
                 _ => return self.wrong_type(key, value),
             };
             if let Some((earlier, _)) = out.iter().find(|(k, _)| k.value == entry.key) {
@@ -287,36 +294,46 @@ impl Shape<'_> {
         }
         // Freely chosen keys have no order of their own, and a table is not read in one.
         out.sort_by(|a, b| a.0.value.cmp(&b.0.value));
-        Some(Datum::Map(out))
+        Some(FieldValue::Map(out))
     }
 
     /// Tells that a value is of the wrong type, with what to write instead.
-    fn wrong_type(&mut self, key: &'static Key, value: &Value) -> Option<Datum> {
+    fn wrong_type(&mut self, key: &'static KeyDef, value: &TreeValue) -> Option<FieldValue> {
         let span = inner_span(value);
         let help = match (key.kind, inner(value)) {
-            (Kind::Duration | Kind::DurationRange | Kind::SignedDuration, Raw::Int(n)) => {
+            (
+                ValueType::Duration | ValueType::DurationRange | ValueType::SignedDuration,
+                RawValue::Int(n),
+            ) => {
                 format!("write \"{n}s\" for seconds or \"{n}ms\" for milliseconds")
             }
-            (Kind::Size, Raw::Int(n)) => format!("write \"{n}MiB\", \"{n}GiB\" or \"{n}B\""),
-            (Kind::Bandwidth, Raw::Int(n)) => format!("write \"{n}Mbit\" or \"{n}Gbit\""),
-            (Kind::Rate, Raw::Int(n)) => format!("write \"{n}/s\" for {n} per second"),
-            (Kind::Ratio, Raw::Int(n)) => format!("write \"{n}%\""),
-            (Kind::Drift, Raw::Int(n)) => format!("write \"{n}ppm\""),
-            (Kind::Int(..) | Kind::Ints(..) | Kind::Count, Raw::Str(s))
+            (ValueType::Size, RawValue::Int(n)) => {
+                format!("write \"{n}MiB\", \"{n}GiB\" or \"{n}B\"")
+            }
+            (ValueType::Bandwidth, RawValue::Int(n)) => format!("write \"{n}Mbit\" or \"{n}Gbit\""),
+            (ValueType::Rate, RawValue::Int(n)) => format!("write \"{n}/s\" for {n} per second"),
+            (ValueType::Ratio, RawValue::Int(n)) => format!("write \"{n}%\""),
+            (ValueType::Drift, RawValue::Int(n)) => format!("write \"{n}ppm\""),
+            (ValueType::Int(..) | ValueType::Ints(..) | ValueType::Count, RawValue::Str(s))
                 if s.parse::<i64>().is_ok() =>
             {
                 format!("remove the quotes: {s}")
             }
             (
-                Kind::Text | Kind::Texts | Kind::Pattern | Kind::Name(_) | Kind::Names(_),
-                Raw::Int(n),
+                ValueType::Text
+                | ValueType::Texts
+                | ValueType::Pattern
+                | ValueType::Name(_)
+                | ValueType::Names(_),
+                RawValue::Int(n),
             ) => {
                 format!("put it in quotes: \"{n}\"")
             }
-            (Kind::Text | Kind::Texts | Kind::Pattern | Kind::Map, Raw::Float | Raw::Datetime) => {
-                "put it in quotes".into()
-            }
-            (Kind::Bool, Raw::Str(_)) if self.language == Language::Kdl => {
+            (
+                ValueType::Text | ValueType::Texts | ValueType::Pattern | ValueType::Map,
+                RawValue::Float | RawValue::Datetime,
+            ) => "put it in quotes".into(),
+            (ValueType::Bool, RawValue::Str(_)) if self.language == ScenarioSyntax::Kdl => {
                 "write `#true` or `#false`".into()
             }
             (kind, _) => match example_value(kind) {
@@ -325,11 +342,11 @@ impl Shape<'_> {
             },
         };
         let found = match &value.raw {
-            Raw::Node(args, entries) if args.is_empty() && entries.is_empty() => {
+            RawValue::Node(args, entries) if args.is_empty() && entries.is_empty() => {
                 "nothing".to_owned()
             }
             _ => match inner(value) {
-                Raw::Int(n) => format!("the integer {n}"),
+                RawValue::Int(n) => format!("the integer {n}"),
                 other => other.describe().to_owned(),
             },
         };
@@ -345,16 +362,16 @@ impl Shape<'_> {
 }
 
 /// The value inside of a KDL node that has only one.
-fn inner(value: &Value) -> &Raw {
+fn inner(value: &TreeValue) -> &RawValue {
     match &value.raw {
-        Raw::Node(args, entries) if entries.is_empty() && args.len() == 1 => &args[0].raw,
+        RawValue::Node(args, entries) if entries.is_empty() && args.len() == 1 => &args[0].raw,
         raw => raw,
     }
 }
 
-fn inner_span(value: &Value) -> Span {
+fn inner_span(value: &TreeValue) -> Span {
     match &value.raw {
-        Raw::Node(args, entries) if entries.is_empty() && !args.is_empty() => {
+        RawValue::Node(args, entries) if entries.is_empty() && !args.is_empty() => {
             args.iter().fold(args[0].span, |s, a| s.to(a.span))
         }
         _ => value.span,
@@ -362,14 +379,14 @@ fn inner_span(value: &Value) -> Span {
 }
 
 /// The items of a list, or the one value.
-fn items(value: &Value) -> &[Value] {
+fn items(value: &TreeValue) -> &[TreeValue] {
     match &value.raw {
-        Raw::List(items) => items,
-        Raw::Node(args, _) => match args.as_slice() {
+        RawValue::List(items) => items,
+        RawValue::Node(args, _) => match args.as_slice() {
             // `tag ["a"]` can't be written in KDL; a list here comes from an axis.
             [
-                Value {
-                    raw: Raw::List(items),
+                TreeValue {
+                    raw: RawValue::List(items),
                     ..
                 },
             ] => items,

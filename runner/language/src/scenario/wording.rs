@@ -1,38 +1,38 @@
 //! Words for messages: what a kind of value is called, an example of it, and what people call keys
 //! elsewhere.
 
-use super::source::Language;
-use super::vocab::{KINDS, Kind, Section};
+use super::source::ScenarioSyntax;
+use super::vocab::{KINDS, SectionDef, ValueType};
 
 /// What a kind of value is called in messages.
 #[must_use]
-pub fn describe(kind: Kind) -> &'static str {
+pub fn describe(kind: ValueType) -> &'static str {
     match kind {
-        Kind::Bool => "true or false",
-        Kind::Int(..) => "a whole number",
-        Kind::Ints(..) => "whole numbers",
-        Kind::Text => "a text",
-        Kind::Texts => "texts",
-        Kind::Pattern => "a pattern",
-        Kind::Path => "a path",
-        Kind::Name(_) => "a name",
-        Kind::Names(_) => "names",
-        Kind::Choice(_) => "a word",
-        Kind::Choices(_) => "words",
-        Kind::Duration => "a duration with a unit",
-        Kind::SignedDuration => "a duration with a unit, perhaps negative",
-        Kind::DurationRange => "a duration or a range of durations",
-        Kind::Size => "a size with a unit",
-        Kind::Bandwidth => "a bandwidth with a unit",
-        Kind::Ratio => "a probability",
-        Kind::Rate => "a rate",
-        Kind::Drift => "a drift with a unit",
-        Kind::Date => "a date or an RFC 3339 time",
-        Kind::SeedRange => "a range of seeds",
-        Kind::Count => "a number of nodes or `minority`",
-        Kind::Map => "keys with texts",
-        Kind::Any => "values",
-        Kind::Block(_) | Kind::Named(_) => "a block of keys",
+        ValueType::Bool => "true or false",
+        ValueType::Int(..) => "a whole number",
+        ValueType::Ints(..) => "whole numbers",
+        ValueType::Text => "a text",
+        ValueType::Texts => "texts",
+        ValueType::Pattern => "a pattern",
+        ValueType::Path => "a path",
+        ValueType::Name(_) => "a name",
+        ValueType::Names(_) => "names",
+        ValueType::Choice(_) => "a word",
+        ValueType::Choices(_) => "words",
+        ValueType::Duration => "a duration with a unit",
+        ValueType::SignedDuration => "a duration with a unit, perhaps negative",
+        ValueType::DurationRange => "a duration or a range of durations",
+        ValueType::Size => "a size with a unit",
+        ValueType::Bandwidth => "a bandwidth with a unit",
+        ValueType::Ratio => "a probability",
+        ValueType::Rate => "a rate",
+        ValueType::Drift => "a drift with a unit",
+        ValueType::Date => "a date or an RFC 3339 time",
+        ValueType::SeedRange => "a range of seeds",
+        ValueType::Count => "a number of nodes or `minority`",
+        ValueType::Map => "keys with texts",
+        ValueType::Any => "values",
+        ValueType::Block(_) | ValueType::Named(_) => "a block of keys",
     }
 }
 
@@ -52,29 +52,37 @@ pub(super) fn is_other_quote(c: char) -> bool {
 
 /// A value of a kind, as it is written in both languages.
 #[must_use]
-pub fn example_value(kind: Kind) -> Option<&'static str> {
+pub fn example_value(kind: ValueType) -> Option<&'static str> {
     Some(match kind {
-        Kind::Int(..) | Kind::Ints(..) | Kind::Count => "3",
-        Kind::Text | Kind::Texts | Kind::Pattern => "\"text\"",
-        Kind::Path => "\"path/to/it\"",
-        Kind::Name(_) | Kind::Names(_) => "\"name\"",
-        Kind::Choice(words) | Kind::Choices(words) => return words.first().copied(),
-        Kind::Duration => "\"5s\"",
-        Kind::SignedDuration => "\"-200ms\"",
-        Kind::DurationRange => "\"100ms..2s\"",
-        Kind::Size => "\"64MiB\"",
-        Kind::Bandwidth => "\"100Mbit\"",
-        Kind::Ratio => "\"1%\"",
-        Kind::Rate => "\"1/s\"",
-        Kind::Drift => "\"50ppm\"",
-        Kind::Date => "\"2026-12-26\"",
-        Kind::SeedRange => "\"1..20\"",
-        Kind::Bool | Kind::Map | Kind::Any | Kind::Block(_) | Kind::Named(_) => return None,
+        ValueType::Int(..) | ValueType::Ints(..) | ValueType::Count => "3",
+        ValueType::Text | ValueType::Texts | ValueType::Pattern => "\"text\"",
+        ValueType::Path => "\"path/to/it\"",
+        ValueType::Name(_) | ValueType::Names(_) => "\"name\"",
+        ValueType::Choice(words) | ValueType::Choices(words) => return words.first().copied(),
+        ValueType::Duration => "\"5s\"",
+        ValueType::SignedDuration => "\"-200ms\"",
+        ValueType::DurationRange => "\"100ms..2s\"",
+        ValueType::Size => "\"64MiB\"",
+        ValueType::Bandwidth => "\"100Mbit\"",
+        ValueType::Ratio => "\"1%\"",
+        ValueType::Rate => "\"1/s\"",
+        ValueType::Drift => "\"50ppm\"",
+        ValueType::Date => "\"2026-12-26\"",
+        ValueType::SeedRange => "\"1..20\"",
+        ValueType::Bool
+        | ValueType::Map
+        | ValueType::Any
+        | ValueType::Block(_)
+        | ValueType::Named(_) => return None,
     })
 }
 
 /// Words that people bring from elsewhere, or that belong into another block.
-pub(super) fn moved(section: &Section, key: &str, language: Language) -> Option<String> {
+pub(super) fn unknown_key_hint(
+    section: &SectionDef,
+    key: &str,
+    language: ScenarioSyntax,
+) -> Option<String> {
     let known = match (section.name, key) {
         (_, "image") if section.name == "node" => {
             "a node boots a `kernel` and runs a `guest`; disk images belong to `disk`"
@@ -96,10 +104,10 @@ pub(super) fn moved(section: &Section, key: &str, language: Language) -> Option<
         }
         ("faults", fault) if KINDS.iter().any(|k| k.name == fault) => {
             return Some(match language {
-                Language::Kdl => format!(
+                ScenarioSyntax::Kdl => format!(
                     "a fault needs a moment: `at \"2s\" {{ {fault} ... }}`, `every`, `between` or `after`"
                 ),
-                Language::Toml => format!(
+                ScenarioSyntax::Toml => format!(
                     "a fault needs a moment: `[[faults.at]]` with `time = \"2s\"` and `{fault} = {{ ... }}`"
                 ),
             });

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use crate::scenario::example_value;
-use crate::scenario::vocab::{Key, Kind, ROOT, Section};
+use crate::scenario::vocab::{KeyDef, ROOT, SectionDef, ValueType};
 
 /// Generates the schema (draft 2020-12).
 pub(super) fn generate() -> String {
-    let mut sections = Sections::default();
+    let mut sections = SchemaDefinitions::default();
     let mut root = sections.object(&ROOT);
     let fields = root.as_object_mut().expect("an object schema is an object");
     fields.insert(
@@ -25,14 +25,14 @@ pub(super) fn generate() -> String {
 
 /// The definitions made so far. A section is known by its address: several have the same name.
 #[derive(Default)]
-struct Sections {
+struct SchemaDefinitions {
     names: BTreeMap<usize, String>,
     definitions: Map<String, Value>,
 }
 
-impl Sections {
+impl SchemaDefinitions {
     /// A reference to a section's definition, which is made when it is first needed.
-    fn reference(&mut self, section: &'static Section) -> Value {
+    fn reference(&mut self, section: &'static SectionDef) -> Value {
         let address = std::ptr::from_ref(section).addr();
         if let Some(name) = self.names.get(&address) {
             return json!({ "$ref": format!("#/$defs/{name}") });
@@ -49,7 +49,7 @@ impl Sections {
         json!({ "$ref": format!("#/$defs/{name}") })
     }
 
-    fn object(&mut self, section: &'static Section) -> Value {
+    fn object(&mut self, section: &'static SectionDef) -> Value {
         let mut properties: Map<String, Value> = Map::new();
         for key in section.keys() {
             let schema = self.key(key);
@@ -78,10 +78,10 @@ impl Sections {
         object
     }
 
-    fn key(&mut self, key: &'static Key) -> Value {
+    fn key(&mut self, key: &'static KeyDef) -> Value {
         let mut schema = match key.kind {
-            Kind::Block(section) => self.block(key, section),
-            Kind::Named(section) => {
+            ValueType::Block(section) => self.block(key, section),
+            ValueType::Named(section) => {
                 // `[node.n1]`, `[[node]]` with a `name`, or just names.
                 let one = self.reference(section);
                 let name = json!({ "type": "string" });
@@ -96,7 +96,7 @@ impl Sections {
                 ] })
             }
             // A list of tables is a key that is written several times.
-            kind if key.many && matches!(kind, Kind::Map) => one_or_several(&scalar(kind)),
+            kind if key.many && matches!(kind, ValueType::Map) => one_or_several(&scalar(kind)),
             kind => scalar(kind),
         };
         schema["description"] = json!(key.doc);
@@ -107,7 +107,7 @@ impl Sections {
     }
 
     /// A block, or the short form that gives only the values a KDL node's arguments stand for.
-    fn block(&mut self, key: &'static Key, section: &'static Section) -> Value {
+    fn block(&mut self, key: &'static KeyDef, section: &'static SectionDef) -> Value {
         let one = self.forms(section);
         if !key.many {
             return one;
@@ -116,7 +116,7 @@ impl Sections {
     }
 
     /// A reference to what may be written for a section, which many keys share.
-    fn forms(&mut self, section: &'static Section) -> Value {
+    fn forms(&mut self, section: &'static SectionDef) -> Value {
         let block = self.reference(section);
         let address = std::ptr::from_ref(section).addr();
         let name = format!("{}:value", self.names[&address]);
@@ -145,7 +145,7 @@ fn one_or_several(one: &Value) -> Value {
     json!({ "anyOf": [one, { "type": "array", "items": one }] })
 }
 
-fn scalar(kind: Kind) -> Value {
+fn scalar(kind: ValueType) -> Value {
     let text = || {
         let example =
             example_value(kind).and_then(|example| serde_json::from_str::<Value>(example).ok());
@@ -157,25 +157,25 @@ fn scalar(kind: Kind) -> Value {
         }
     };
     match kind {
-        Kind::Bool => json!({ "type": "boolean" }),
-        Kind::Int(low, high) => integer(low, high),
-        Kind::Ints(low, high) => one_or_several(&integer(low, high)),
-        Kind::Count => json!({ "anyOf": [integer(0, 4096), { "const": "minority" }] }),
-        Kind::SeedRange => json!({ "anyOf": [text(), integer(0, i64::MAX)] }),
-        Kind::Choice(words) => json!({ "enum": words }),
-        Kind::Choices(words) => {
+        ValueType::Bool => json!({ "type": "boolean" }),
+        ValueType::Int(low, high) => integer(low, high),
+        ValueType::Ints(low, high) => one_or_several(&integer(low, high)),
+        ValueType::Count => json!({ "anyOf": [integer(0, 4096), { "const": "minority" }] }),
+        ValueType::SeedRange => json!({ "anyOf": [text(), integer(0, i64::MAX)] }),
+        ValueType::Choice(words) => json!({ "enum": words }),
+        ValueType::Choices(words) => {
             let word = words.join("|");
             let list = format!("^\\s*({word})(\\s*,\\s*({word}))*\\s*$");
             let one =
                 json!({ "anyOf": [{ "enum": words }, { "type": "string", "pattern": list }] });
             one_or_several(&one)
         }
-        Kind::Texts | Kind::Names(_) => one_or_several(&text()),
-        Kind::Map => json!({
+        ValueType::Texts | ValueType::Names(_) => one_or_several(&text()),
+        ValueType::Map => json!({
             "type": "object",
             "additionalProperties": { "type": ["string", "integer", "boolean"] },
         }),
-        Kind::Any | Kind::Block(_) | Kind::Named(_) => json!({}),
+        ValueType::Any | ValueType::Block(_) | ValueType::Named(_) => json!({}),
         _ => text(),
     }
 }
@@ -187,12 +187,12 @@ fn integer(low: i64, high: i64) -> Value {
     }
 }
 
-fn default(key: &Key) -> Option<Value> {
+fn default(key: &KeyDef) -> Option<Value> {
     let text = key.default;
     match key.kind {
         _ if text.is_empty() => None,
-        Kind::Bool => text.parse::<bool>().ok().map(Value::from),
-        Kind::Int(..) | Kind::Ints(..) | Kind::Count => Some(
+        ValueType::Bool => text.parse::<bool>().ok().map(Value::from),
+        ValueType::Int(..) | ValueType::Ints(..) | ValueType::Count => Some(
             text.parse::<i64>()
                 .map_or_else(|_| Value::from(text), Value::from),
         ),

@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use crate::scenario::describe;
-use crate::scenario::vocab::{Key, Kind, ROOT, Section};
+use crate::scenario::vocab::{KeyDef, ROOT, SectionDef, ValueType};
 
 /// Generates the schema document.
 pub(super) fn generate() -> String {
-    let mut writer = Writer::default();
+    let mut writer = KdlSchemaWriter::default();
     writer.line(0, "document {");
     writer.line(1, "info {");
     writer.line(2, "title \"chaosrun scenario\" lang=\"en\"");
@@ -25,13 +25,13 @@ pub(super) fn generate() -> String {
     writer.line(1, "other-nodes-allowed #true");
     writer.line(1, "definitions {");
     let mut seen: BTreeSet<usize> = BTreeSet::new();
-    let mut open: Vec<&'static Section> = vec![&ROOT];
+    let mut open: Vec<&'static SectionDef> = vec![&ROOT];
     while let Some(section) = open.pop() {
         if !seen.insert(std::ptr::from_ref(section).addr()) {
             continue;
         }
         writer.section(section);
-        let blocks: Vec<&'static Section> = section
+        let blocks: Vec<&'static SectionDef> = section
             .keys()
             .filter_map(|key| block_of(key.kind))
             .collect();
@@ -43,21 +43,21 @@ pub(super) fn generate() -> String {
     writer.text
 }
 
-fn block_of(kind: Kind) -> Option<&'static Section> {
+fn block_of(kind: ValueType) -> Option<&'static SectionDef> {
     match kind {
-        Kind::Block(section) | Kind::Named(section) => Some(section),
+        ValueType::Block(section) | ValueType::Named(section) => Some(section),
         _ => None,
     }
 }
 
 /// The query for a section's definition.
-fn reference(section: &'static Section) -> String {
+fn reference(section: &'static SectionDef) -> String {
     quoted(&format!("[id=\"{}\"]", id(section)))
 }
 
 /// A section's id. Two sections of one name differ in their number of keys or in their doc, so that
 /// a short hash of both tells them apart.
-fn id(section: &'static Section) -> String {
+fn id(section: &'static SectionDef) -> String {
     let mut hasher = blake3::Hasher::new();
     hasher.update(section.doc.as_bytes());
     for key in section.keys() {
@@ -69,17 +69,17 @@ fn id(section: &'static Section) -> String {
 }
 
 #[derive(Default)]
-struct Writer {
+struct KdlSchemaWriter {
     text: String,
 }
 
-impl Writer {
+impl KdlSchemaWriter {
     fn line(&mut self, depth: usize, line: &str) {
         let indent = "    ".repeat(depth);
         writeln!(self.text, "{indent}{line}").expect("a string can be written to");
     }
 
-    fn section(&mut self, section: &'static Section) {
+    fn section(&mut self, section: &'static SectionDef) {
         self.line(2, &format!("node id={} {{", quoted(&id(section))));
         self.line(
             3,
@@ -103,7 +103,7 @@ impl Writer {
         self.line(2, "}");
     }
 
-    fn children(&mut self, section: &'static Section) {
+    fn children(&mut self, section: &'static SectionDef) {
         self.line(3, "children {");
         for key in section.keys() {
             let max = if key.many { "" } else { "max 1" };
@@ -133,9 +133,9 @@ impl Writer {
         self.line(3, "}");
     }
 
-    fn value(&mut self, depth: usize, key: &Key) {
+    fn value(&mut self, depth: usize, key: &KeyDef) {
         match key.kind {
-            Kind::Map => {
+            ValueType::Map => {
                 self.line(
                     depth,
                     &format!("description {} lang=\"en\"", quoted(key.doc)),
@@ -154,7 +154,7 @@ impl Writer {
         }
     }
 
-    fn description(&mut self, depth: usize, key: &Key) {
+    fn description(&mut self, depth: usize, key: &KeyDef) {
         let mut doc = format!("{} ({})", key.doc, describe(key.kind));
         if !key.default.is_empty() {
             write!(doc, " Default: {}.", key.default).expect("a string can be written to");
@@ -162,10 +162,10 @@ impl Writer {
         self.line(depth, &format!("description {} lang=\"en\"", quoted(&doc)));
     }
 
-    fn constraints(&mut self, depth: usize, key: &Key) {
+    fn constraints(&mut self, depth: usize, key: &KeyDef) {
         match key.kind {
-            Kind::Bool => self.line(depth, "type \"boolean\""),
-            Kind::Int(low, high) | Kind::Ints(low, high) => {
+            ValueType::Bool => self.line(depth, "type \"boolean\""),
+            ValueType::Int(low, high) | ValueType::Ints(low, high) => {
                 self.line(depth, "type \"number\"");
                 self.line(depth, &format!("\">=\" {low}"));
                 if high != i64::MAX {
@@ -173,21 +173,21 @@ impl Writer {
                 }
             }
             // A comma-separated list of words has no enumeration.
-            Kind::Choice(words) => {
+            ValueType::Choice(words) => {
                 let list: Vec<String> = words.iter().map(|word| quoted(word)).collect();
                 self.line(depth, &format!("enum {}", list.join(" ")));
             }
-            Kind::Any | Kind::Count | Kind::SeedRange => {}
+            ValueType::Any | ValueType::Count | ValueType::SeedRange => {}
             _ => self.line(depth, "type \"string\""),
         }
     }
 }
 
 /// Whether a property can hold a value of a kind: a block or a map needs children.
-const fn fits_a_property(kind: Kind) -> bool {
+const fn fits_a_property(kind: ValueType) -> bool {
     !matches!(
         kind,
-        Kind::Block(_) | Kind::Named(_) | Kind::Map | Kind::Any
+        ValueType::Block(_) | ValueType::Named(_) | ValueType::Map | ValueType::Any
     )
 }
 

@@ -52,7 +52,7 @@ fn the_kdl_schema_is_kdl_and_each_reference_has_its_definition() {
 }
 
 #[test]
-fn a_scenario_with_a_wrong_word_breaks_the_schema() {
+fn the_schema_rejects_unknown_keys_and_values() {
     let validator = validator("scenario");
     let good = r#"{"name": "a", "schema": 1, "engine": "exact", "x-note": 1}"#;
     let bad = r#"{"name": "a", "schema": 1, "engine": "fast"}"#;
@@ -65,10 +65,10 @@ fn a_scenario_with_a_wrong_word_breaks_the_schema() {
 
 /// Every TOML scenario of the repository keeps the schema that editors use for it.
 #[test]
-fn toml_scenarios_of_the_repository_keep_the_schema() {
+fn example_toml_scenarios_match_the_schema() {
     let validator = validator("scenario");
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scenarios");
-    let Ok(entries) = std::fs::read_dir(&folder) else {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scenarios");
+    let Ok(entries) = std::fs::read_dir(&dir) else {
         return;
     };
     for entry in entries {

@@ -7,12 +7,12 @@ use chaosrun_language::scenario::access::{HostAccess, host_access};
 use chaosrun_language::scenario::{codes, load, load_confined};
 
 /// A folder `project` with links in it, and a file beside it.
-struct Project {
+struct LinkedProject {
     _temporary: tempfile::TempDir,
     outer: PathBuf,
 }
 
-impl Project {
+impl LinkedProject {
     fn new() -> Self {
         let temporary = tempfile::tempdir().unwrap();
         let outer = temporary.path().canonicalize().unwrap();
@@ -63,7 +63,7 @@ impl Project {
 
 #[test]
 fn every_key_that_names_a_host_file_is_listed_if_it_leads_outside() {
-    let project = Project::new();
+    let project = LinkedProject::new();
     for form in [
         "kernel path=PATH",
         "kernel tiny initrd=PATH",
@@ -92,7 +92,7 @@ fn every_key_that_names_a_host_file_is_listed_if_it_leads_outside() {
 
 #[test]
 fn paths_count_by_where_they_lead() {
-    let project = Project::new();
+    let project = LinkedProject::new();
     let access = |path: &str| project.access(&format!("guest g binary={path:?}"));
     for (path, target) in [
         ("up/base.toml", "base.toml"),
@@ -122,7 +122,7 @@ fn paths_count_by_where_they_lead() {
 
 #[test]
 fn commands_and_crates_are_listed_also_from_included_files() {
-    let project = Project::new();
+    let project = LinkedProject::new();
     let part = "guest.g.crate = '.'\nnode.n2.file = { path = '/a', build = 'make' }";
     std::fs::write(project.outer.join("project/sub/part.toml"), part).unwrap();
     let wanted = [
@@ -134,7 +134,7 @@ fn commands_and_crates_are_listed_also_from_included_files() {
 
 #[test]
 fn a_confined_scenario_reads_no_file_outside() {
-    let project = Project::new();
+    let project = LinkedProject::new();
     let has_outer_text = |path: &Path| {
         let confined = load_confined(path, true);
         assert!(confined.diags.any(|diag| diag.code == codes::HOST_ACCESS));

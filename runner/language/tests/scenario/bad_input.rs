@@ -3,26 +3,26 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use chaosrun_language::plan::model::Program;
-use chaosrun_language::scenario::codes::{self, Code};
+use chaosrun_language::plan::model::GuestSource;
+use chaosrun_language::scenario::codes::{self, DiagCode};
 use chaosrun_language::scenario::fuzz::{fuzz_kdl, fuzz_toml};
-use chaosrun_language::scenario::source::Language;
+use chaosrun_language::scenario::source::ScenarioSyntax;
 use chaosrun_language::scenario::{load, load_text};
 
 /// How much of a processor's time any single bad file may take, also in a debug build.
 const BOUND: Duration = Duration::from_secs(20);
 
 fn timed<T>(what: &str, f: impl FnOnce() -> T) -> T {
-    let start = processor_time();
+    let start = thread_cpu_time();
     let out = f();
-    let took = processor_time() - start;
+    let took = thread_cpu_time() - start;
     assert!(took < BOUND, "{what} took {took:?}");
     out
 }
 
 /// How long this thread has been on a processor, which what else the host does has no effect on. Counted in
 /// hundredths of a second, whatever the kernel's configuration (`utime` and `stime` of proc_pid_stat(5)).
-fn processor_time() -> Duration {
+fn thread_cpu_time() -> Duration {
     let stat = std::fs::read_to_string("/proc/thread-self/stat").expect("there is /proc");
     // The name of the thread, in parentheses, may have blanks.
     let (_, numbers) = stat.rsplit_once(')').expect("it has a name");
@@ -43,8 +43,8 @@ fn code_of(path: &Path) -> &'static str {
         .id
 }
 
-fn code_of_text(text: &str, language: Language) -> Vec<&'static str> {
-    let name = if language == Language::Kdl {
+fn code_of_text(text: &str, language: ScenarioSyntax) -> Vec<&'static str> {
+    let name = if language == ScenarioSyntax::Kdl {
         "t.kdl"
     } else {
         "t.toml"
@@ -60,14 +60,14 @@ fn code_of_text(text: &str, language: Language) -> Vec<&'static str> {
         .collect()
 }
 
-fn expect(path: &Path, code: &Code) {
+fn expect(path: &Path, code: &DiagCode) {
     assert_eq!(code_of(path), code.id, "{}", path.display());
 }
 
 #[test]
-fn files_that_are_no_scenarios_are_refused_by_name() {
-    let folder = tempfile::tempdir().unwrap();
-    let at = |name: &str| folder.path().join(name);
+fn unusable_files_get_specific_errors() {
+    let dir = tempfile::tempdir().unwrap();
+    let at = |name: &str| dir.path().join(name);
     for extension in ["kdl", "toml"] {
         let file = |name: &str| at(&format!("{name}.{extension}"));
         expect(&file("missing"), codes::UNREADABLE);
@@ -96,22 +96,24 @@ fn files_that_are_no_scenarios_are_refused_by_name() {
 #[test]
 fn nesting_of_any_depth_is_refused() {
     for n in [100, 10_000, 200_000] {
-        assert!(code_of_text(&"a {".repeat(n), Language::Kdl).contains(&codes::TOO_DEEP.id));
-        assert!(code_of_text(&"a {\n".repeat(n), Language::Kdl).contains(&codes::TOO_DEEP.id));
-        let _ = code_of_text(&"/-a {".repeat(n), Language::Kdl);
-        let _ = code_of_text(&"/*".repeat(n), Language::Kdl);
-        let _ = code_of_text(&"}".repeat(n.min(10_000)), Language::Kdl);
-        let _ = code_of_text(&"(".repeat(n), Language::Kdl);
+        assert!(code_of_text(&"a {".repeat(n), ScenarioSyntax::Kdl).contains(&codes::TOO_DEEP.id));
         assert!(
-            code_of_text(&format!("a = {}", "[".repeat(n)), Language::Toml)
+            code_of_text(&"a {\n".repeat(n), ScenarioSyntax::Kdl).contains(&codes::TOO_DEEP.id)
+        );
+        let _ = code_of_text(&"/-a {".repeat(n), ScenarioSyntax::Kdl);
+        let _ = code_of_text(&"/*".repeat(n), ScenarioSyntax::Kdl);
+        let _ = code_of_text(&"}".repeat(n.min(10_000)), ScenarioSyntax::Kdl);
+        let _ = code_of_text(&"(".repeat(n), ScenarioSyntax::Kdl);
+        assert!(
+            code_of_text(&format!("a = {}", "[".repeat(n)), ScenarioSyntax::Toml)
                 .contains(&codes::TOO_DEEP.id)
         );
         assert!(
-            code_of_text(&format!("a = {}", "{a=".repeat(n)), Language::Toml)
+            code_of_text(&format!("a = {}", "{a=".repeat(n)), ScenarioSyntax::Toml)
                 .contains(&codes::TOO_DEEP.id)
         );
         assert!(
-            code_of_text(&format!("[{}a]", "a.".repeat(n)), Language::Toml)
+            code_of_text(&format!("[{}a]", "a.".repeat(n)), ScenarioSyntax::Toml)
                 .contains(&codes::TOO_DEEP.id)
         );
     }
@@ -119,7 +121,7 @@ fn nesting_of_any_depth_is_refused() {
 
 #[test]
 fn large_files_of_mistakes_end_in_bounded_time() {
-    for language in [Language::Kdl, Language::Toml] {
+    for language in [ScenarioSyntax::Kdl, ScenarioSyntax::Toml] {
         for piece in [
             "x ",
             "= \n",
@@ -143,17 +145,17 @@ fn large_files_of_mistakes_end_in_bounded_time() {
 }
 
 /// Writes a scenario with this body into a folder, and tells where it is.
-fn written(folder: &Path, name: &str, body: &str) -> PathBuf {
+fn write_scenario(dir: &Path, name: &str, body: &str) -> PathBuf {
     let text = format!("scenario \"s\" schema=1 {{\n{body}\n}}\n");
-    let path = folder.join(name);
+    let path = dir.join(name);
     std::fs::write(&path, text).unwrap();
     path
 }
 
 #[test]
-fn an_include_takes_over_one_variant_and_leaves_blocks_out() {
-    let folder = tempfile::tempdir().unwrap();
-    let write = |name: &str, body: &str| written(folder.path(), name, body);
+fn an_include_can_select_a_variant_and_omit_blocks() {
+    let dir = tempfile::tempdir().unwrap();
+    let write = |name: &str, body: &str| write_scenario(dir.path(), name, body);
     let matrix = "matrix { variant \"one\"; variant \"two\" { node \"n2\"; }; }";
     write(
         "all.kdl",
@@ -178,48 +180,48 @@ fn an_include_takes_over_one_variant_and_leaves_blocks_out() {
 }
 
 #[test]
-fn a_guest_is_made_of_what_the_including_file_says() {
-    let folder = tempfile::tempdir().unwrap();
-    let write = |name: &str, body: &str| written(folder.path(), name, body);
+fn the_including_file_overrides_a_guests_source() {
+    let dir = tempfile::tempdir().unwrap();
+    let write = |name: &str, body: &str| write_scenario(dir.path(), name, body);
     write(
         "base.kdl",
         "guest \"app\" crate=\"app\" bin=\"a\" { args \"-v\"; }\nnode \"n1\" { guest \"app\"; }",
     );
     let guest = |body: &str| {
         let mut loaded = load(&write("s.kdl", &format!("include \"base.kdl\"\n{body}")));
-        let (plans, said) = crate::plan(&mut loaded);
-        assert_eq!(said, "");
+        let (plans, messages) = crate::plan(&mut loaded);
+        assert_eq!(messages, "");
         plans[0].plan.guests["app"].clone()
     };
     let built = guest("guest \"app\" { features \"loud\"; }");
-    assert!(matches!(built.program, Program::Crate { ref bin, .. } if bin == "a"));
+    assert!(matches!(built.program, GuestSource::Crate { ref bin, .. } if bin == "a"));
     let given = guest("guest \"app\" binary=\"made/elsewhere\"");
-    assert!(matches!(given.program, Program::Binary { .. }));
+    assert!(matches!(given.program, GuestSource::Binary { .. }));
     assert_eq!(given.args, built.args);
 }
 
 #[test]
-fn includes_in_circles_and_chains_are_refused() {
-    let folder = tempfile::tempdir().unwrap();
+fn include_cycles_and_long_chains_are_rejected() {
+    let dir = tempfile::tempdir().unwrap();
     let write = |name: &str, include: &str| {
         std::fs::write(
-            folder.path().join(name),
+            dir.path().join(name),
             format!("scenario \"s\" schema=1 {{ {include}\n node \"n1\"\n}}\n"),
         )
         .unwrap()
     };
     write("a.kdl", "include \"b.kdl\"");
     write("b.kdl", "include \"./a.kdl\"");
-    expect(&folder.path().join("a.kdl"), codes::INCLUDE_CYCLE);
+    expect(&dir.path().join("a.kdl"), codes::INCLUDE_CYCLE);
     for n in 0..40 {
         write(
             &format!("chain{n}.kdl"),
             &format!("include \"chain{}.kdl\"", n + 1),
         );
     }
-    expect(&folder.path().join("chain0.kdl"), codes::TOO_MANY_INCLUDES);
+    expect(&dir.path().join("chain0.kdl"), codes::TOO_MANY_INCLUDES);
     write("missing.kdl", "include \"nowhere.toml\"");
-    expect(&folder.path().join("missing.kdl"), codes::UNREADABLE);
+    expect(&dir.path().join("missing.kdl"), codes::UNREADABLE);
     // A file that is included twice counts once, and is no circle.
     write("base.kdl", "faults { at \"1s\" { kill \"n1\" } }");
     write("left.kdl", "include \"base.kdl\"");
@@ -228,7 +230,7 @@ fn includes_in_circles_and_chains_are_refused() {
         "diamond.kdl",
         "include \"left.kdl\"\n include \"right.kdl\"",
     );
-    let loaded = load(&folder.path().join("diamond.kdl"));
+    let loaded = load(&dir.path().join("diamond.kdl"));
     assert!(loaded.diags.is_empty());
     assert_eq!(
         loaded.scenarios[0]
@@ -242,12 +244,11 @@ fn includes_in_circles_and_chains_are_refused() {
 }
 
 #[test]
-fn the_seed_corpus_and_its_mutations_do_no_harm() {
-    let folders = ["tests/diag", "../../scenarios", "tests/reference"];
+fn the_fuzz_targets_accept_mutated_examples() {
+    let dirs = ["tests/diag", "../../scenarios", "tests/reference"];
     let mut corpus: Vec<Vec<u8>> = Vec::new();
-    for folder in folders {
-        for entry in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(folder)).unwrap()
-        {
+    for dir in dirs {
+        for entry in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(dir)).unwrap() {
             let path = entry.unwrap().path();
             if path.is_file() {
                 corpus.push(std::fs::read(path).unwrap());

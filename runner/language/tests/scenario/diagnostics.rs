@@ -5,32 +5,34 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-use chaosrun_language::plan::artifacts::{Artifacts, NamesOnly, Package, Problem};
+use chaosrun_language::plan::artifacts::{
+    ArtifactLookupError, ArtifactResolver, CargoPackage, NameOnlyResolver,
+};
 use chaosrun_language::plan::compile;
 use chaosrun_language::plan::model::Artifact;
 use chaosrun_language::scenario::codes;
-use chaosrun_language::scenario::diag::{Diag, Rendering, render};
-use chaosrun_language::scenario::source::{Language, Sources};
+use chaosrun_language::scenario::diag::{Diag, DiagFormat, render};
+use chaosrun_language::scenario::source::{ScenarioSyntax, SourceMap};
 use chaosrun_language::scenario::{load, load_text};
 
 /// No files, but a guest whose assertions are known.
-struct WithCatalogue;
+struct CatalogResolver;
 
-impl Artifacts for WithCatalogue {
-    fn kernel(&self, name: &str) -> Result<Artifact, Problem> {
-        NamesOnly.kernel(name)
+impl ArtifactResolver for CatalogResolver {
+    fn kernel(&self, name: &str) -> Result<Artifact, ArtifactLookupError> {
+        NameOnlyResolver.kernel(name)
     }
-    fn file(&self, path: &Path) -> Result<Artifact, Problem> {
-        NamesOnly.file(path)
+    fn file(&self, path: &Path) -> Result<Artifact, ArtifactLookupError> {
+        NameOnlyResolver.file(path)
     }
-    fn tree(&self, path: &Path) -> Result<Artifact, Problem> {
-        NamesOnly.tree(path)
+    fn tree(&self, path: &Path) -> Result<Artifact, ArtifactLookupError> {
+        NameOnlyResolver.tree(path)
     }
-    fn package(&self, path: &Path) -> Result<Package, Problem> {
-        NamesOnly.package(path)
+    fn package(&self, path: &Path) -> Result<CargoPackage, ArtifactLookupError> {
+        NameOnlyResolver.package(path)
     }
-    fn packages(&self, names: &[String]) -> Result<Artifact, Problem> {
-        NamesOnly.packages(names)
+    fn packages(&self, names: &[String]) -> Result<Artifact, ArtifactLookupError> {
+        NameOnlyResolver.packages(names)
     }
     fn assertions(&self, package: &Path) -> Option<Vec<String>> {
         package
@@ -40,41 +42,43 @@ impl Artifacts for WithCatalogue {
 }
 
 /// What is at a path, as the program says it.
-struct OnDisk;
+struct DiskResolver;
 
-fn missing() -> Problem {
-    Problem::Missing("there is nothing at this path".into())
+fn missing() -> ArtifactLookupError {
+    ArtifactLookupError::Missing("there is nothing at this path".into())
 }
 
-impl Artifacts for OnDisk {
-    fn kernel(&self, name: &str) -> Result<Artifact, Problem> {
-        NamesOnly.kernel(name)
+impl ArtifactResolver for DiskResolver {
+    fn kernel(&self, name: &str) -> Result<Artifact, ArtifactLookupError> {
+        NameOnlyResolver.kernel(name)
     }
-    fn file(&self, path: &Path) -> Result<Artifact, Problem> {
+    fn file(&self, path: &Path) -> Result<Artifact, ArtifactLookupError> {
         match std::fs::metadata(path) {
             Err(_) => Err(missing()),
-            Ok(meta) if !meta.is_file() => Err(Problem::Wrong("it is not a file".into())),
-            Ok(_) => NamesOnly.file(path),
+            Ok(meta) if !meta.is_file() => {
+                Err(ArtifactLookupError::Wrong("it is not a file".into()))
+            }
+            Ok(_) => NameOnlyResolver.file(path),
         }
     }
-    fn tree(&self, path: &Path) -> Result<Artifact, Problem> {
-        NamesOnly.tree(path)
+    fn tree(&self, path: &Path) -> Result<Artifact, ArtifactLookupError> {
+        NameOnlyResolver.tree(path)
     }
-    fn package(&self, path: &Path) -> Result<Package, Problem> {
+    fn package(&self, path: &Path) -> Result<CargoPackage, ArtifactLookupError> {
         if !path.exists() {
             return Err(missing());
         }
         let why = "its Cargo.toml can't be read: there is nothing at this path";
-        Err(Problem::Wrong(why.into()))
+        Err(ArtifactLookupError::Wrong(why.into()))
     }
-    fn packages(&self, names: &[String]) -> Result<Artifact, Problem> {
-        NamesOnly.packages(names)
+    fn packages(&self, names: &[String]) -> Result<Artifact, ArtifactLookupError> {
+        NameOnlyResolver.packages(names)
     }
 }
 
 fn fixtures() -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/diag");
-    let mut all: Vec<PathBuf> = std::fs::read_dir(folder)
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/diag");
+    let mut all: Vec<PathBuf> = std::fs::read_dir(dir)
         .unwrap()
         .map(|e| e.unwrap().path())
         .collect();
@@ -83,13 +87,17 @@ fn fixtures() -> Vec<PathBuf> {
 }
 
 /// What is wrong with a fixture. Its name is shown without the folder, which differs by machine.
-fn diagnose(path: &Path) -> (Sources, Vec<Diag>) {
-    let language = Language::of_path(path).unwrap();
+fn diagnose(path: &Path) -> (SourceMap, Vec<Diag>) {
+    let language = ScenarioSyntax::of_path(path).unwrap();
     let name = path.file_name().unwrap().to_str().unwrap();
     let text = std::fs::read_to_string(path).unwrap();
     let mut loaded = load_text(&text, language, name, path.parent().unwrap());
     let wants_files = name.starts_with("missing_file") || name.starts_with("bad_file");
-    let files: &dyn Artifacts = if wants_files { &OnDisk } else { &WithCatalogue };
+    let files: &dyn ArtifactResolver = if wants_files {
+        &DiskResolver
+    } else {
+        &CatalogResolver
+    };
     for scenario in &loaded.scenarios {
         let _ = compile(scenario, &loaded.sources, files, &mut loaded.diags);
     }
@@ -114,7 +122,7 @@ fn every_fixture_shows_its_mistake() {
 }
 
 #[test]
-fn every_message_has_a_place_and_says_what_to_do() {
+fn every_diagnostic_has_a_span_and_help() {
     for path in fixtures() {
         let (_, diags) = diagnose(&path);
         for diag in diags {
@@ -134,7 +142,7 @@ fn every_message_has_a_place_and_says_what_to_do() {
 }
 
 #[test]
-fn messages_look_as_they_did() {
+fn diagnostics_match_their_snapshots() {
     for path in fixtures() {
         let name = path
             .file_name()
@@ -147,14 +155,14 @@ fn messages_look_as_they_did() {
         for (title, rendering) in [
             (
                 "graphical",
-                Rendering::Graphical {
+                DiagFormat::Graphical {
                     color: false,
                     width: 100,
                 },
             ),
-            ("narrated", Rendering::Narrated),
-            ("json", Rendering::Json),
-            ("github", Rendering::Github),
+            ("narrated", DiagFormat::Narrated),
+            ("json", DiagFormat::Json),
+            ("github", DiagFormat::Github),
         ] {
             let _ = writeln!(
                 shown,
@@ -211,11 +219,11 @@ fn a_missing_file_gets_advice_that_fits_its_path() {
         (r#"binary="~/db""#, "not expanded"),
     ] {
         let text = format!("scenario t schema=1 {{ guest g {guest}; node n {{ guest g }} }}");
-        let mut loaded = load_text(&text, Language::Kdl, "t.kdl", Path::new("/none"));
+        let mut loaded = load_text(&text, ScenarioSyntax::Kdl, "t.kdl", Path::new("/none"));
         let _ = compile(
             &loaded.scenarios[0],
             &loaded.sources,
-            &OnDisk,
+            &DiskResolver,
             &mut loaded.diags,
         );
         let help = loaded.diags.into_sorted().remove(0).help.unwrap();
@@ -224,14 +232,14 @@ fn a_missing_file_gets_advice_that_fits_its_path() {
 }
 
 #[test]
-fn several_mistakes_are_told_in_one_pass() {
+fn several_errors_are_reported_in_one_pass() {
     let text = "scenario \"t\" schema=1 {\n node \"n1\" { memroy \"1MiB\" }\n run duration=5\n \
         faults { at \"1s\" { kill \"n2\" } }\n b true\n}\n";
-    let mut loaded = load_text(text, Language::Kdl, "t.kdl", Path::new(""));
+    let mut loaded = load_text(text, ScenarioSyntax::Kdl, "t.kdl", Path::new(""));
     let _ = compile(
         &loaded.scenarios[0],
         &loaded.sources,
-        &NamesOnly,
+        &NameOnlyResolver,
         &mut loaded.diags,
     );
     let found: Vec<_> = loaded
@@ -251,26 +259,26 @@ fn several_mistakes_are_told_in_one_pass() {
 }
 
 #[test]
-fn the_other_half_of_a_mistake_can_be_in_another_file() {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("base.toml"), "schema = 1\n[node.n1]\n").unwrap();
+fn a_secondary_label_can_be_in_another_file() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("base.toml"), "schema = 1\n[node.n1]\n").unwrap();
     std::fs::write(
-        folder.path().join("main.kdl"),
+        dir.path().join("main.kdl"),
         "scenario \"t\" schema=1 {\n    include \"base.toml\"\n    node \"n\" replicas=1\n}\n",
     )
     .unwrap();
-    let mut loaded = load(&folder.path().join("main.kdl"));
+    let mut loaded = load(&dir.path().join("main.kdl"));
     let _ = compile(
         &loaded.scenarios[0],
         &loaded.sources,
-        &NamesOnly,
+        &NameOnlyResolver,
         &mut loaded.diags,
     );
     let diags = loaded.diags.into_sorted();
     let shown = render(
         &loaded.sources,
         &diags,
-        Rendering::Graphical {
+        DiagFormat::Graphical {
             color: false,
             width: 100,
         },

@@ -1,7 +1,7 @@
 //! Every example means the same in both languages.
 
 use chaosrun_language::scenario::print::print;
-use chaosrun_language::scenario::source::Language;
+use chaosrun_language::scenario::source::ScenarioSyntax;
 use chaosrun_language::scenario::{kdl, load, load_text, toml_format};
 
 use super::{json, plan, root};
@@ -68,7 +68,10 @@ fn a_printed_example_gives_the_same_plan() {
         }
         let document = loaded.root.clone().unwrap();
         let wanted = json(&plan(&mut loaded).0);
-        for (language, name) in [(Language::Kdl, "x.kdl"), (Language::Toml, "x.toml")] {
+        for (language, name) in [
+            (ScenarioSyntax::Kdl, "x.kdl"),
+            (ScenarioSyntax::Toml, "x.toml"),
+        ] {
             let text = print(&document, language);
             let (plans, messages) = plan(&mut load_text(
                 &text,

@@ -5,7 +5,7 @@ use chaosrun_language::scenario::diag::Diags;
 use chaosrun_language::scenario::fuzz::fuzz_kdl;
 use chaosrun_language::scenario::kdl::parse;
 use chaosrun_language::scenario::source::Span;
-use chaosrun_language::scenario::tree::{Entry, Raw, Value};
+use chaosrun_language::scenario::tree::{RawValue, TreeEntry, TreeValue};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
@@ -116,7 +116,7 @@ const BAD: &[&str] = &[
     "a \"\u{202a}\"",
 ];
 
-fn read(text: &str) -> (Vec<Entry>, Vec<chaosrun_language::scenario::diag::Diag>) {
+fn read(text: &str) -> (Vec<TreeEntry>, Vec<chaosrun_language::scenario::diag::Diag>) {
     let mut diags = Diags::default();
     let entries = parse(text, 0, &mut diags);
     (entries, diags.into_sorted())
@@ -128,16 +128,16 @@ fn sizes(text: &str) -> [String; 2] {
     [text.to_owned(), format!("{text}\n\n{padding}")]
 }
 
-fn shown(entries: &[Entry]) -> String {
+fn shown(entries: &[TreeEntry]) -> String {
     let shown: Vec<String> = entries.iter().map(shown_entry).collect();
     shown.join(" ")
 }
 
-fn shown_entry(entry: &Entry) -> String {
-    let Raw::Node(args, inner) = &entry.value.raw else {
+fn shown_entry(entry: &TreeEntry) -> String {
+    let RawValue::Node(args, inner) = &entry.value.raw else {
         return format!("{}={}", entry.key, shown_value(&entry.value));
     };
-    let is_node = |entry: &&Entry| matches!(entry.value.raw, Raw::Node(..));
+    let is_node = |entry: &&TreeEntry| matches!(entry.value.raw, RawValue::Node(..));
     let mut parts = vec![entry.key.clone()];
     parts.extend(args.iter().map(shown_value));
     parts.extend(inner.iter().filter(|e| !is_node(e)).map(shown_entry));
@@ -148,20 +148,20 @@ fn shown_entry(entry: &Entry) -> String {
     parts.join(" ")
 }
 
-fn shown_value(value: &Value) -> String {
+fn shown_value(value: &TreeValue) -> String {
     match &value.raw {
-        Raw::Null => "null".into(),
-        Raw::Bool(b) => b.to_string(),
-        Raw::Int(n) => n.to_string(),
-        Raw::BigInt => "big".into(),
-        Raw::Float => "float".into(),
-        Raw::Str(s) => format!("{s:?}"),
+        RawValue::Null => "null".into(),
+        RawValue::Bool(b) => b.to_string(),
+        RawValue::Int(n) => n.to_string(),
+        RawValue::BigInt => "big".into(),
+        RawValue::Float => "float".into(),
+        RawValue::Str(s) => format!("{s:?}"),
         other => format!("<{}>", other.describe()),
     }
 }
 
 #[test]
-fn what_is_kdl_means_the_same_at_every_size() {
+fn valid_kdl_parses_the_same_at_every_size() {
     for (text, meaning) in GOOD {
         for text in sizes(text) {
             let (entries, diags) = read(&text);
@@ -173,24 +173,24 @@ fn what_is_kdl_means_the_same_at_every_size() {
 }
 
 #[test]
-fn what_is_no_kdl_is_refused_at_every_size_with_the_same_words() {
+fn invalid_kdl_gets_the_same_errors_at_every_size() {
     for text in BAD {
-        let told = |text: &str| -> Vec<String> {
+        let errors = |text: &str| -> Vec<String> {
             let (_, diags) = read(text);
             diags.into_iter().map(|d| d.message).collect()
         };
-        let alone = told(text);
+        let alone = errors(text);
         assert!(!alone.is_empty(), "{text:?} is accepted");
         for text in sizes(text) {
-            assert!(!told(&text).is_empty(), "{text:?} is accepted");
+            assert!(!errors(&text).is_empty(), "{text:?} is accepted");
         }
-        let behind = format!("{}{text}", "// x\n".repeat(7_000));
-        assert_eq!(alone, told(&behind), "{text:?}");
+        let padded = format!("{}{text}", "// x\n".repeat(7_000));
+        assert_eq!(alone, errors(&padded), "{text:?}");
     }
 }
 
 #[test]
-fn places_are_those_of_the_text() {
+fn spans_refer_to_the_original_text() {
     let text =
         "/* é */ \u{a0}\"a b\"/-0 (t)1 k = (u)\"vé\" \\\n  {\n  c #true/-2 { d } /-{}\n} // e\nf";
     let (entries, diags) = read(text);
@@ -198,7 +198,7 @@ fn places_are_those_of_the_text() {
     let node = &entries[0];
     assert_eq!(at(node.key_span), "\"a b\"");
     assert!(at(node.value.span).starts_with("\"a b\"") && at(node.value.span).ends_with("/-{}\n}"));
-    let Raw::Node(args, inner) = &node.value.raw else {
+    let RawValue::Node(args, inner) = &node.value.raw else {
         panic!("a node")
     };
     assert_eq!(at(args[0].span), "1");
@@ -207,7 +207,7 @@ fn places_are_those_of_the_text() {
         ("k", "\"vé\"")
     );
     assert_eq!(at(inner[1].value.span), "c #true/-2 { d }");
-    let Raw::Node(args, inner) = &inner[1].value.raw else {
+    let RawValue::Node(args, inner) = &inner[1].value.raw else {
         panic!("a node")
     };
     assert_eq!((at(args[0].span), at(inner[0].key_span)), ("#true", "d"));
@@ -217,7 +217,7 @@ fn places_are_those_of_the_text() {
 }
 
 #[test]
-fn what_stands_behind_a_mistake_is_read() {
+fn parsing_continues_after_an_error() {
     for (text, meaning) in [
         ("a 5s\nb 1", "a <something unreadable> b 1"),
         ("a [ 1 ]\nb", "a <something unreadable> b"),
@@ -239,7 +239,7 @@ fn what_stands_behind_a_mistake_is_read() {
 }
 
 #[test]
-fn every_refusal_has_a_place_and_words() {
+fn every_error_has_a_span_and_a_message() {
     for text in BAD {
         let (_, diags) = read(text);
         for diag in diags {
@@ -252,7 +252,7 @@ fn every_refusal_has_a_place_and_words() {
 
 /// What the package takes a stack frame, or twice the time, for each of.
 #[test]
-fn what_the_package_cannot_bear_it_is_not_given() {
+fn pathological_input_never_reaches_the_kdl_crate() {
     let deep = |n: usize, open: &str, close: &str| open.repeat(n) + "x" + &close.repeat(n);
     for (text, good) in [
         (format!("/* {} */ a", "* / ".repeat(200_000)), true),
@@ -282,17 +282,17 @@ fn what_the_package_cannot_bear_it_is_not_given() {
 }
 
 #[test]
-fn a_number_that_no_reader_keeps_is_refused() {
+fn an_oversized_integer_is_rejected() {
     let (_, diags) = read(&format!("a {}", "9".repeat(60)));
     assert_eq!(diags[0].code.id, codes::KDL_SYNTAX.id);
 }
 
 #[test]
-fn what_a_mistake_leaves_of_a_comment_is_not_a_second_mistake() {
-    let told = |text: &str| read(text).1.len();
-    assert_eq!(told("\"s\" /-"), 1);
-    assert_eq!(told("\"s\" /-\""), 1);
-    assert_eq!(told("\"s\" /-\"\nb"), 1);
+fn recovery_after_a_slashdash_reports_one_error() {
+    let errors = |text: &str| read(text).1.len();
+    assert_eq!(errors("\"s\" /-"), 1);
+    assert_eq!(errors("\"s\" /-\""), 1);
+    assert_eq!(errors("\"s\" /-\"\nb"), 1);
 }
 
 /// Whether a text is KDL to us. Types have no meaning in a scenario, but are KDL.

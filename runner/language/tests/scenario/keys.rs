@@ -6,16 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chaosrun_language::plan::{NamesOnly, compile_all};
-use chaosrun_language::scenario::block::{Block, Datum, Field};
+use chaosrun_language::plan::{NameOnlyResolver, compile_all};
+use chaosrun_language::scenario::block::{BlockField, FieldValue, ScenarioBlock};
 use chaosrun_language::scenario::print::print;
-use chaosrun_language::scenario::scalar::{self, Rate};
-use chaosrun_language::scenario::source::{Language, Span, Spanned};
-use chaosrun_language::scenario::vocab::{Key, Kind, Section};
+use chaosrun_language::scenario::scalar::{self, RateValue};
+use chaosrun_language::scenario::source::{ScenarioSyntax, Span, Spanned};
+use chaosrun_language::scenario::vocab::{KeyDef, SectionDef, ValueType};
 use chaosrun_language::scenario::{load, load_text};
 
 use super::json;
-use super::reference::{examples, folder, sections};
+use super::reference::{examples, examples_dir, sections};
 
 /// Keys that the examples use where no other value is valid, or where they have no effect.
 const MORE: &str = r#"scenario more schema=1 {
@@ -37,41 +37,41 @@ const TEXTS: [&str; 7] = ["all", "n1", "n2", "debian", "description", "kill", "p
 
 /// The plans of a scenario, if it is valid.
 fn plans_of(text: &str) -> Option<String> {
-    let mut loaded = load_text(text, Language::Kdl, "x.kdl", &folder());
-    let plans = compile_all(&mut loaded, &NamesOnly);
+    let mut loaded = load_text(text, ScenarioSyntax::Kdl, "x.kdl", &examples_dir());
+    let plans = compile_all(&mut loaded, &NameOnlyResolver);
     (!plans.is_empty()).then(|| json(&plans))
 }
 
-fn plans(root: &Block) -> Option<String> {
-    plans_of(&print(root, Language::Kdl))
+fn plans(root: &ScenarioBlock) -> Option<String> {
+    plans_of(&print(root, ScenarioSyntax::Kdl))
 }
 
 /// The examples, without those that include other files: they are already merged when they are printed.
-fn documents() -> Vec<Block> {
+fn documents() -> Vec<ScenarioBlock> {
     let own = examples()
         .into_iter()
         .filter(|(name, _)| !name.starts_with("include"));
-    let own = own.map(|(name, _)| load(&folder().join(format!("{name}.kdl"))));
-    let more = load_text(MORE, Language::Kdl, "more.kdl", &folder());
+    let own = own.map(|(name, _)| load(&examples_dir().join(format!("{name}.kdl"))));
+    let more = load_text(MORE, ScenarioSyntax::Kdl, "more.kdl", &examples_dir());
     own.chain([more])
         .map(|loaded| loaded.root.unwrap())
         .collect()
 }
 
 /// A field, with the indices that lead to it from the root.
-struct Site<'a> {
+struct FieldPath<'a> {
     path: Vec<usize>,
-    section: &'static Section,
-    field: &'a Field,
+    section: &'static SectionDef,
+    field: &'a BlockField,
 }
 
-fn sites<'a>(block: &'a Block, path: &[usize], out: &mut Vec<Site<'a>>) {
+fn sites<'a>(block: &'a ScenarioBlock, path: &[usize], out: &mut Vec<FieldPath<'a>>) {
     for (index, field) in block.fields.iter().enumerate() {
         let path = [path, &[index]].concat();
-        if let Datum::Block(inner) = &field.value.value {
+        if let FieldValue::Block(inner) = &field.value.value {
             sites(inner, &path, out);
         }
-        out.push(Site {
+        out.push(FieldPath {
             path,
             section: block.section,
             field,
@@ -80,14 +80,14 @@ fn sites<'a>(block: &'a Block, path: &[usize], out: &mut Vec<Site<'a>>) {
 }
 
 /// A copy of `block` in which a field has another value, or is removed.
-fn with(block: &Block, path: &[usize], value: Option<Datum>) -> Block {
+fn with(block: &ScenarioBlock, path: &[usize], value: Option<FieldValue>) -> ScenarioBlock {
     let mut block = block.clone();
     let old = &mut block.fields[path[0]].value.value;
     match (&path[1..], value) {
         ([], None) => drop(block.fields.remove(path[0])),
         ([], Some(value)) => *old = value,
         (rest, value) => {
-            let Datum::Block(inner) = old else {
+            let FieldValue::Block(inner) = old else {
                 unreachable!()
             };
             *inner = Arc::new(with(inner, rest, value));
@@ -100,40 +100,40 @@ fn spanned<T>(value: T) -> Spanned<T> {
     Spanned::new(value, Span::default())
 }
 
-fn texts(text: &str) -> Datum {
-    Datum::Texts(vec![spanned(text.to_owned())])
+fn texts(text: &str) -> FieldValue {
+    FieldValue::Texts(vec![spanned(text.to_owned())])
 }
 
 /// Each word of a key as its value.
-fn words(key: &Key) -> Vec<(&'static str, Datum)> {
+fn words(key: &KeyDef) -> Vec<(&'static str, FieldValue)> {
     match key.kind {
-        Kind::Choice(words) => words
+        ValueType::Choice(words) => words
             .iter()
-            .map(|w| (*w, Datum::Text((*w).into())))
+            .map(|w| (*w, FieldValue::Text((*w).into())))
             .collect(),
-        Kind::Choices(words) => words.iter().map(|w| (*w, texts(w))).collect(),
+        ValueType::Choices(words) => words.iter().map(|w| (*w, texts(w))).collect(),
         _ => Vec::new(),
     }
 }
 
 /// Other values for a field. `names` are those that the example defines.
-fn other_values(field: &Field, names: &[&str]) -> Vec<Datum> {
+fn other_values(field: &BlockField, names: &[&str]) -> Vec<FieldValue> {
     let mut out = match &field.value.value {
-        Datum::Bool(b) => vec![Datum::Bool(!b)],
-        Datum::Int(n) => vec![Datum::Int(n + 1), Datum::Int(n - 1)],
-        Datum::Ints(_) => vec![Datum::Ints(vec![spanned(77)])],
-        Datum::Text(text) => {
+        FieldValue::Bool(b) => vec![FieldValue::Bool(!b)],
+        FieldValue::Int(n) => vec![FieldValue::Int(n + 1), FieldValue::Int(n - 1)],
+        FieldValue::Ints(_) => vec![FieldValue::Ints(vec![spanned(77)])],
+        FieldValue::Text(text) => {
             let others = names.iter().map(|name| (*name).to_owned());
             [format!("{text}0")]
                 .into_iter()
                 .chain(others)
-                .map(Datum::Text)
+                .map(FieldValue::Text)
                 .collect()
         }
-        Datum::Texts(list) => {
+        FieldValue::Texts(list) => {
             let with_first = |name: &&str| {
                 let rest = list.iter().skip(1).cloned();
-                Datum::Texts(
+                FieldValue::Texts(
                     [spanned((*name).to_owned())]
                         .into_iter()
                         .chain(rest)
@@ -142,28 +142,27 @@ fn other_values(field: &Field, names: &[&str]) -> Vec<Datum> {
             };
             names.iter().map(with_first).collect()
         }
-        Datum::Amount(n) => vec![Datum::Amount(n * 2 + 4096), Datum::Amount(n / 2)],
-        Datum::Range(first, last) => vec![Datum::Range(*first, last + 1)],
-        Datum::Ratio(_) => vec![Datum::Ratio(scalar::ratio("1/77").unwrap())],
-        Datum::Rate(rate) => vec![Datum::Rate(Rate {
+        FieldValue::Amount(n) => vec![FieldValue::Amount(n * 2 + 4096), FieldValue::Amount(n / 2)],
+        FieldValue::Range(first, last) => vec![FieldValue::Range(*first, last + 1)],
+        FieldValue::Ratio(_) => vec![FieldValue::Ratio(scalar::ratio("1/77").unwrap())],
+        FieldValue::Rate(rate) => vec![FieldValue::Rate(RateValue {
             per_ns: rate.per_ns * 2,
             ..*rate
         })],
-        Datum::Count(_) => vec![Datum::Count(Some(1)), Datum::Count(Some(2))],
-        Datum::Any(values) => vec![Datum::Any(values[1..].to_vec())],
-        Datum::Map(_) | Datum::Block(_) | Datum::Bad => Vec::new(),
+        FieldValue::Count(_) => vec![FieldValue::Count(Some(1)), FieldValue::Count(Some(2))],
+        FieldValue::Any(values) => vec![FieldValue::Any(values[1..].to_vec())],
+        FieldValue::Map(_) | FieldValue::Block(_) | FieldValue::Bad => Vec::new(),
     };
     out.extend(words(field.key).into_iter().map(|(_, datum)| datum));
     out
 }
 
 /// Keys that need not change a plan in the examples.
-fn is_exempt(section: &Section, key: &Key) -> bool {
-    let names_a_block = sections()
-        .iter()
-        .flat_map(|parent| parent.keys())
-        .any(|parent| matches!(parent.kind, Kind::Named(named) if std::ptr::eq(named, section)));
-    let is_fault = matches!(key.kind, Kind::Block(_));
+fn is_exempt(section: &SectionDef, key: &KeyDef) -> bool {
+    let names_a_block = sections().iter().flat_map(|parent| parent.keys()).any(
+        |parent| matches!(parent.kind, ValueType::Named(named) if std::ptr::eq(named, section)),
+    );
+    let is_fault = matches!(key.kind, ValueType::Block(_));
     match (section.name, key.name) {
         // There is only one version.
         ("scenario", "schema") => true,
@@ -184,7 +183,7 @@ fn every_key_changes_the_plan() {
         let mut all = Vec::new();
         sites(&root, &[], &mut all);
         let names = all.iter().filter_map(|site| match &site.field.value.value {
-            Datum::Block(block) => Some(block.name.as_ref()?.value.as_str()),
+            FieldValue::Block(block) => Some(block.name.as_ref()?.value.as_str()),
             _ => None,
         });
         let names: BTreeSet<&str> = names.chain(TEXTS).collect();
@@ -254,8 +253,8 @@ fn every_word_of_a_key_gives_a_plan_of_its_own() {
 
 #[test]
 fn every_key_of_include_changes_the_plan() {
-    let folder = tempfile::tempdir().unwrap();
-    let base = folder.path().join("base.kdl");
+    let dir = tempfile::tempdir().unwrap();
+    let base = dir.path().join("base.kdl");
     let text = r#"scenario {
         tag "a"; ready after="1s"; run seed=2; explore seed=2; shard 2; properties { no-hang #false }
         faults { quiet "1s" }; matrix { axis "description" "one" "two" }

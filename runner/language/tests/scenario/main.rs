@@ -14,9 +14,9 @@ mod suites;
 
 use std::path::PathBuf;
 
-use chaosrun_language::plan::{Compiled, NamesOnly, compile};
-use chaosrun_language::scenario::Loaded;
-use chaosrun_language::scenario::diag::{Rendering, render};
+use chaosrun_language::plan::{CompiledPlan, NameOnlyResolver, compile};
+use chaosrun_language::scenario::LoadedFile;
+use chaosrun_language::scenario::diag::{DiagFormat, render};
 
 /// The workspace's folder.
 fn root() -> PathBuf {
@@ -24,11 +24,11 @@ fn root() -> PathBuf {
 }
 
 /// Plans of a loaded file whose files are not looked at, and what is wrong with it.
-fn plan(loaded: &mut Loaded) -> (Vec<Compiled>, String) {
+fn plan(loaded: &mut LoadedFile) -> (Vec<CompiledPlan>, String) {
     let plans = loaded
         .scenarios
         .iter()
-        .map(|s| compile(s, &loaded.sources, &NamesOnly, &mut loaded.diags))
+        .map(|s| compile(s, &loaded.sources, &NameOnlyResolver, &mut loaded.diags))
         .collect();
     let diags = std::mem::take(&mut loaded.diags).into_sorted();
     (
@@ -36,7 +36,7 @@ fn plan(loaded: &mut Loaded) -> (Vec<Compiled>, String) {
         render(
             &loaded.sources,
             &diags,
-            Rendering::Graphical {
+            DiagFormat::Graphical {
                 color: false,
                 width: 100,
             },
@@ -45,7 +45,7 @@ fn plan(loaded: &mut Loaded) -> (Vec<Compiled>, String) {
 }
 
 /// The canonical JSON of plans, one per line.
-fn json(plans: &[Compiled]) -> String {
+fn json(plans: &[CompiledPlan]) -> String {
     plans
         .iter()
         .map(|p| p.plan.to_canonical_json() + "\n")

@@ -4,38 +4,40 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use chaosrun_language::plan::model::DEFAULT_DATE_NS;
-use chaosrun_language::plan::{NamesOnly, Plan, compile_all};
+use chaosrun_language::plan::{NameOnlyResolver, Plan, compile_all};
 use chaosrun_language::scenario::codes;
 use chaosrun_language::scenario::diag::Diag;
 use chaosrun_language::scenario::load_text;
-use chaosrun_language::scenario::source::Language;
+use chaosrun_language::scenario::source::ScenarioSyntax;
 
-type Outcome = (Option<Plan>, Vec<Diag>);
+type CompileResult = (Option<Plan>, Vec<Diag>);
 
-fn compile(text: &str, language: Language) -> Outcome {
+fn compile(text: &str, language: ScenarioSyntax) -> CompileResult {
     let mut loaded = load_text(text, language, "s", Path::new("/none"));
-    let plan = compile_all(&mut loaded, &NamesOnly).pop().map(|c| c.plan);
+    let plan = compile_all(&mut loaded, &NameOnlyResolver)
+        .pop()
+        .map(|c| c.plan);
     (plan, loaded.diags.into_sorted())
 }
 
-fn kdl(body: &str) -> Outcome {
+fn kdl(body: &str) -> CompileResult {
     let cluster = "guest app binary=app; node n1 { guest app }";
     compile(
         &format!("scenario s schema=1 {{\n{cluster}\n{body}\n}}"),
-        Language::Kdl,
+        ScenarioSyntax::Kdl,
     )
 }
 
-fn toml(body: &str) -> Outcome {
+fn toml(body: &str) -> CompileResult {
     let cluster = "guest.app.binary = 'app'\nnode.n1.guest = 'app'";
     compile(
         &format!("name = 's'\nschema = 1\n{cluster}\n{body}\n"),
-        Language::Toml,
+        ScenarioSyntax::Toml,
     )
 }
 
 /// The plan of a scenario about which nothing is said.
-fn clean((plan, diags): Outcome) -> Plan {
+fn clean((plan, diags): CompileResult) -> Plan {
     assert_eq!(diags, []);
     plan.unwrap()
 }
@@ -165,7 +167,7 @@ fn one_number_for_seeds_gets_a_warning() {
 }
 
 #[test]
-fn slips_get_one_error_with_what_to_write() {
+fn common_mistakes_get_one_error_with_a_hint() {
     for ((plan, diags), hint) in [
         (kdl("# don't read /var/*.log { or \"this"), "`//`"),
         (kdl("#note"), "`//`"),

@@ -3,20 +3,20 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use chaosrun_language::scenario::block::{Block, Datum, Field};
+use chaosrun_language::scenario::block::{BlockField, FieldValue, ScenarioBlock};
 use chaosrun_language::scenario::load_text;
 use chaosrun_language::scenario::print::print;
-use chaosrun_language::scenario::scalar::{self, Rate};
-use chaosrun_language::scenario::source::{Language, Span, Spanned};
-use chaosrun_language::scenario::vocab::{Family, Key, Kind, ROOT, Ref, Section};
+use chaosrun_language::scenario::scalar::{self, RateValue};
+use chaosrun_language::scenario::source::{ScenarioSyntax, Span, Spanned};
+use chaosrun_language::scenario::vocab::{Family, KeyDef, NameKind, ROOT, SectionDef, ValueType};
 use proptest::prelude::*;
 
 use super::json;
 
 /// A source of choices.
-struct Choices(u64);
+struct ScenarioRng(u64);
 
-impl Choices {
+impl ScenarioRng {
     fn next(&mut self, n: u64) -> u64 {
         self.0 = self
             .0
@@ -108,34 +108,35 @@ fn spanned<T>(value: T) -> Spanned<T> {
     Spanned::new(value, Span::default())
 }
 
-fn field(key: &'static Key, datum: Datum) -> Field {
-    Field {
+fn field(key: &'static KeyDef, datum: FieldValue) -> BlockField {
+    BlockField {
         key,
         key_span: Span::default(),
         value: spanned(datum),
     }
 }
 
-fn block(c: &mut Choices, section: &'static Section, depth: usize) -> Block {
-    let mut out = Block::empty(section, Span::default());
+fn block(c: &mut ScenarioRng, section: &'static SectionDef, depth: usize) -> ScenarioBlock {
+    let mut out = ScenarioBlock::empty(section, Span::default());
     let groups: Vec<_> = EXCLUSIVE
         .iter()
         .filter(|(s, _, _)| *s == section.name)
         .collect();
-    let mut kept: Vec<&str> = Vec::new();
+    let mut chosen: Vec<&str> = Vec::new();
     for (_, keys, must) in &groups {
         if *must || c.chance(50) {
-            kept.push(c.pick(keys));
+            chosen.push(c.pick(keys));
         }
     }
     let forbidden = |name: &str| {
-        groups.iter().any(|(_, keys, _)| keys.contains(&name)) && !kept.contains(&name)
+        groups.iter().any(|(_, keys, _)| keys.contains(&name)) && !chosen.contains(&name)
     };
     for key in section.keys() {
-        let trigger_after =
-            key.name == "after" && matches!(key.kind, Kind::Block(_)) && section.name == "faults";
+        let trigger_after = key.name == "after"
+            && matches!(key.kind, ValueType::Block(_))
+            && section.name == "faults";
         let needed = key.required
-            || kept.contains(&key.name)
+            || chosen.contains(&key.name)
             || (section.name == "between" && matches!(key.name, "start" | "end"));
         if forbidden(key.name)
             || (section.name == "guest" && key.name == "ready")
@@ -154,7 +155,7 @@ fn block(c: &mut Choices, section: &'static Section, depth: usize) -> Block {
         {
             continue;
         }
-        let is_block = matches!(key.kind, Kind::Block(_) | Kind::Named(_));
+        let is_block = matches!(key.kind, ValueType::Block(_) | ValueType::Named(_));
         let percent = if depth > 3 {
             10
         } else if is_block && section.name != "scenario" && section.keys().count() > 30 {
@@ -166,16 +167,16 @@ fn block(c: &mut Choices, section: &'static Section, depth: usize) -> Block {
             continue;
         }
         match key.kind {
-            Kind::Block(inner) => {
+            ValueType::Block(inner) => {
                 let times = if key.many { 1 + c.next(2) } else { 1 };
                 for _ in 0..times {
                     out.fields.push(field(
                         key,
-                        Datum::Block(Arc::new(block(c, inner, depth + 1))),
+                        FieldValue::Block(Arc::new(block(c, inner, depth + 1))),
                     ));
                 }
             }
-            Kind::Named(_) => {}
+            ValueType::Named(_) => {}
             _ => out.fields.push(field(key, datum(c, section, key))),
         }
     }
@@ -183,29 +184,29 @@ fn block(c: &mut Choices, section: &'static Section, depth: usize) -> Block {
 }
 
 fn named(
-    c: &mut Choices,
-    section: &'static Section,
-    key: &'static Key,
+    c: &mut ScenarioRng,
+    section: &'static SectionDef,
+    key: &'static KeyDef,
     name: &str,
-    mut fields: Vec<Field>,
-) -> Field {
+    mut fields: Vec<BlockField>,
+) -> BlockField {
     let mut inner = block(c, section, 1);
     inner.name = Some(spanned(name.to_owned()));
     inner
         .fields
         .retain(|f| !fields.iter().any(|g| g.key.name == f.key.name));
     inner.fields.append(&mut fields);
-    field(key, Datum::Block(Arc::new(inner)))
+    field(key, FieldValue::Block(Arc::new(inner)))
 }
 
-fn ns(c: &mut Choices) -> u64 {
+fn ns(c: &mut ScenarioRng) -> u64 {
     let unit = c.pick(&[1, 1_000, 1_000_000, 1_000_000_000]);
     1 + c.next(5) * unit + if c.chance(50) { 0 } else { c.next(999) }
 }
 
-fn names(c: &mut Choices, of: Ref) -> Vec<&'static str> {
+fn names(c: &mut ScenarioRng, of: NameKind) -> Vec<&'static str> {
     match of {
-        Ref::Selector => c
+        NameKind::Selector => c
             .pick(&[
                 &["n1"][..],
                 &["n1", "n2"],
@@ -215,35 +216,38 @@ fn names(c: &mut Choices, of: Ref) -> Vec<&'static str> {
                 &["any"],
             ])
             .to_vec(),
-        Ref::Network => vec![c.pick(&["lan", "wan"])],
-        Ref::Guest | Ref::Process => vec![c.pick(&["app", "aux"])],
-        Ref::Disk => vec!["data"],
-        Ref::Tag => vec!["db"],
-        Ref::Role => vec!["client"],
-        Ref::FaultKind => vec![c.pick(Family::ALL).name()],
-        Ref::Template => vec!["base"],
-        Ref::Definition | Ref::Free => vec!["x"],
+        NameKind::Network => vec![c.pick(&["lan", "wan"])],
+        NameKind::Guest | NameKind::Process => vec![c.pick(&["app", "aux"])],
+        NameKind::Disk => vec!["data"],
+        NameKind::Tag => vec!["db"],
+        NameKind::Role => vec!["client"],
+        NameKind::FaultKind => vec![c.pick(Family::ALL).name()],
+        NameKind::Template => vec!["base"],
+        NameKind::Definition | NameKind::Free => vec!["x"],
     }
 }
 
-fn datum(c: &mut Choices, section: &Section, key: &Key) -> Datum {
-    let texts =
-        |words: Vec<&str>| Datum::Texts(words.into_iter().map(|w| spanned(w.to_owned())).collect());
+fn datum(c: &mut ScenarioRng, section: &SectionDef, key: &KeyDef) -> FieldValue {
+    let texts = |words: Vec<&str>| {
+        FieldValue::Texts(words.into_iter().map(|w| spanned(w.to_owned())).collect())
+    };
     match key.kind {
-        Kind::Bool => Datum::Bool(c.chance(50)),
-        Kind::Int(low, high) => {
+        ValueType::Bool => FieldValue::Bool(c.chance(50)),
+        ValueType::Int(low, high) => {
             let room = u64::try_from(high.saturating_sub(low)).unwrap_or(0).min(2);
-            Datum::Int(low + i64::try_from(c.next(room + 1)).unwrap())
+            FieldValue::Int(low + i64::try_from(c.next(room + 1)).unwrap())
         }
-        Kind::Ints(low, _) => Datum::Ints(vec![spanned(low + 1), spanned(low)]),
-        Kind::Text if section.name == "kernel" => {
-            Datum::Text(c.pick(&["tiny", "debian"]).to_owned())
+        ValueType::Ints(low, _) => FieldValue::Ints(vec![spanned(low + 1), spanned(low)]),
+        ValueType::Text if section.name == "kernel" => {
+            FieldValue::Text(c.pick(&["tiny", "debian"]).to_owned())
         }
-        Kind::Text if section.name == "file" && key.name == "path" => {
-            Datum::Text(c.pick(&["/etc/a", "/b"]).to_owned())
+        ValueType::Text if section.name == "file" && key.name == "path" => {
+            FieldValue::Text(c.pick(&["/etc/a", "/b"]).to_owned())
         }
-        Kind::Text if section.name == "guest" => Datum::Text(c.pick(&["/", "/data"]).to_owned()),
-        Kind::Text => Datum::Text(
+        ValueType::Text if section.name == "guest" => {
+            FieldValue::Text(c.pick(&["/", "/data"]).to_owned())
+        }
+        ValueType::Text => FieldValue::Text(
             c.pick(&[
                 "simple",
                 "with \"quotes\" and \\",
@@ -256,74 +260,76 @@ fn datum(c: &mut Choices, section: &Section, key: &Key) -> Datum {
             .to_owned()
                 + &c.next(1000).to_string(),
         ),
-        Kind::Texts if key.name == "collect" => texts(vec!["/var/log", "/*.log"]),
-        Kind::Texts => texts(vec![c.pick(&["--flag", "a b", "\"q\""]), "last"]),
-        Kind::Pattern => Datum::Text(
+        ValueType::Texts if key.name == "collect" => texts(vec!["/var/log", "/*.log"]),
+        ValueType::Texts => texts(vec![c.pick(&["--flag", "a b", "\"q\""]), "last"]),
+        ValueType::Pattern => FieldValue::Text(
             c.pick(&["panicked at", "/[0-9]+ errors?/", "\"", "\\"])
                 .to_owned(),
         ),
-        Kind::Path => Datum::Text(c.pick(&["a", "b/c.img"]).to_owned()),
-        Kind::Name(of) => Datum::Text(names(c, of)[0].to_owned()),
-        Kind::Names(of) => texts(names(c, of)),
-        Kind::Choice(words) => Datum::Text(c.pick(words).to_owned()),
-        Kind::Choices(words) => texts(vec![c.pick(words)]),
-        Kind::Duration => {
+        ValueType::Path => FieldValue::Text(c.pick(&["a", "b/c.img"]).to_owned()),
+        ValueType::Name(of) => FieldValue::Text(names(c, of)[0].to_owned()),
+        ValueType::Names(of) => texts(names(c, of)),
+        ValueType::Choice(words) => FieldValue::Text(c.pick(words).to_owned()),
+        ValueType::Choices(words) => texts(vec![c.pick(words)]),
+        ValueType::Duration => {
             // A span has to end behind its beginning.
             let late = if key.name == "end" || key.name == "within" {
                 6_000_000_000
             } else {
                 0
             };
-            Datum::Amount(late + ns(c))
+            FieldValue::Amount(late + ns(c))
         }
-        Kind::SignedDuration => {
-            Datum::Int(i64::try_from(ns(c)).unwrap() * if c.chance(50) { -1 } else { 1 })
+        ValueType::SignedDuration => {
+            FieldValue::Int(i64::try_from(ns(c)).unwrap() * if c.chance(50) { -1 } else { 1 })
         }
-        Kind::DurationRange => {
+        ValueType::DurationRange => {
             let (a, b) = (ns(c), ns(c));
-            Datum::Range(a.min(b), a.max(b))
+            FieldValue::Range(a.min(b), a.max(b))
         }
-        Kind::Size => Datum::Amount((16 << 20) + 4096 * c.next(5000)),
-        Kind::Bandwidth => Datum::Amount(1 + c.next(10) * c.pick(&[1, 1000, 1_000_000])),
-        Kind::Ratio => {
+        ValueType::Size => FieldValue::Amount((16 << 20) + 4096 * c.next(5000)),
+        ValueType::Bandwidth => FieldValue::Amount(1 + c.next(10) * c.pick(&[1, 1000, 1_000_000])),
+        ValueType::Ratio => {
             let text = format!("{}/{}", 1 + c.next(9), 10 + c.next(100));
-            Datum::Ratio(scalar::ratio(&text).unwrap())
+            FieldValue::Ratio(scalar::ratio(&text).unwrap())
         }
-        Kind::Rate => Datum::Rate(Rate {
+        ValueType::Rate => FieldValue::Rate(RateValue {
             count: 1,
             per_ns: 1 + ns(c),
         }),
-        Kind::Drift => Datum::Int(i64::try_from(c.next(100_000)).unwrap() - 50_000),
-        Kind::Date => Datum::Int(i64::try_from(c.next(100_000)).unwrap() * 21_600_000_000_000),
-        Kind::SeedRange => Datum::Range(c.next(10), 10 + c.next(10)),
-        Kind::Count => Datum::Count(c.chance(50).then_some(3)),
-        Kind::Map => Datum::Map(vec![
+        ValueType::Drift => FieldValue::Int(i64::try_from(c.next(100_000)).unwrap() - 50_000),
+        ValueType::Date => {
+            FieldValue::Int(i64::try_from(c.next(100_000)).unwrap() * 21_600_000_000_000)
+        }
+        ValueType::SeedRange => FieldValue::Range(c.next(10), 10 + c.next(10)),
+        ValueType::Count => FieldValue::Count(c.chance(50).then_some(3)),
+        ValueType::Map => FieldValue::Map(vec![
             (spanned("A".into()), "1".into()),
             (spanned("B_2".into()), "x \"y\"".into()),
         ]),
-        Kind::Any | Kind::Block(_) | Kind::Named(_) => Datum::Any(Vec::new()),
+        ValueType::Any | ValueType::Block(_) | ValueType::Named(_) => FieldValue::Any(Vec::new()),
     }
 }
 
-fn key(section: &'static Section, name: &str, block: bool) -> &'static Key {
+fn key(section: &'static SectionDef, name: &str, block: bool) -> &'static KeyDef {
     section.key(name, block).unwrap()
 }
 
-fn inner(section: &'static Section, name: &str) -> &'static Section {
+fn inner(section: &'static SectionDef, name: &str) -> &'static SectionDef {
     match key(section, name, true).kind {
-        Kind::Named(s) | Kind::Block(s) => s,
+        ValueType::Named(s) | ValueType::Block(s) => s,
         _ => unreachable!(),
     }
 }
 
 /// A block of a fixed name in `section`, with these fields and others that are drawn.
 fn framed(
-    c: &mut Choices,
-    section: &'static Section,
+    c: &mut ScenarioRng,
+    section: &'static SectionDef,
     kind: &str,
     name: &str,
-    fields: Vec<Field>,
-) -> Field {
+    fields: Vec<BlockField>,
+) -> BlockField {
     named(
         c,
         inner(section, kind),
@@ -334,16 +340,16 @@ fn framed(
 }
 
 /// A scenario with a fixed frame of names and everything else drawn.
-fn scenario(seed: u64) -> Block {
-    let mut c = Choices(seed);
+fn scenario(seed: u64) -> ScenarioBlock {
+    let mut c = ScenarioRng(seed);
     for _ in 0..4 {
         c.next(2);
     }
     let mut root = block(&mut c, &ROOT, 0);
     root.fields.retain(|f| !matches!(f.key.name, "schema"));
     let mut frame = vec![
-        field(key(&ROOT, "name", false), Datum::Text("random".into())),
-        field(key(&ROOT, "schema", false), Datum::Int(1)),
+        field(key(&ROOT, "name", false), FieldValue::Text("random".into())),
+        field(key(&ROOT, "schema", false), FieldValue::Int(1)),
     ];
     for name in ["app", "aux"] {
         frame.push(framed(&mut c, &ROOT, "guest", name, vec![]));
@@ -361,9 +367,9 @@ fn scenario(seed: u64) -> Block {
 }
 
 /// A node that everything in a random scenario can refer to.
-fn node(c: &mut Choices, name: &str) -> Field {
+fn node(c: &mut ScenarioRng, name: &str) -> BlockField {
     let section = inner(&ROOT, "node");
-    let texts = |text: &str| Datum::Texts(vec![spanned(text.into())]);
+    let texts = |text: &str| FieldValue::Texts(vec![spanned(text.into())]);
     let mut fields = vec![
         field(key(section, "tag", false), texts("db")),
         field(key(section, "role", false), texts("client")),
@@ -373,14 +379,16 @@ fn node(c: &mut Choices, name: &str) -> Field {
         fields.push(framed(c, section, "network", network, vec![]));
     }
     for guest in ["app", "aux"] {
-        let mut block = Block::empty(inner(section, "guest"), Span::default());
+        let mut block = ScenarioBlock::empty(inner(section, "guest"), Span::default());
         let name = key(block.section, "name", false);
-        block.fields.push(field(name, Datum::Text(guest.into())));
-        let datum = Datum::Block(Arc::new(block));
+        block
+            .fields
+            .push(field(name, FieldValue::Text(guest.into())));
+        let datum = FieldValue::Block(Arc::new(block));
         fields.push(field(key(section, "guest", true), datum));
     }
     let mut node = framed(c, &ROOT, "node", name, fields);
-    if let Datum::Block(block) = &mut node.value.value {
+    if let FieldValue::Block(block) = &mut node.value.value {
         Arc::make_mut(block)
             .fields
             .retain(|f| f.key.name != "replicas");
@@ -389,8 +397,8 @@ fn node(c: &mut Choices, name: &str) -> Field {
 }
 
 /// The plans' JSON, and the codes of what is wrong.
-fn meaning(text: &str, language: Language) -> (String, Vec<&'static str>) {
-    let name = if language == Language::Kdl {
+fn meaning(text: &str, language: ScenarioSyntax) -> (String, Vec<&'static str>) {
+    let name = if language == ScenarioSyntax::Kdl {
         "x.kdl"
     } else {
         "x.toml"
@@ -403,7 +411,7 @@ fn meaning(text: &str, language: Language) -> (String, Vec<&'static str>) {
             chaosrun_language::plan::compile(
                 s,
                 &loaded.sources,
-                &chaosrun_language::plan::NamesOnly,
+                &chaosrun_language::plan::NameOnlyResolver,
                 &mut loaded.diags,
             )
         })
@@ -425,26 +433,29 @@ proptest! {
     #[test]
     fn both_languages_mean_the_same(seed in any::<u64>()) {
         let document = scenario(seed);
-        let (kdl, toml) = (print(&document, Language::Kdl), print(&document, Language::Toml));
-        let (of_kdl, of_toml) = (meaning(&kdl, Language::Kdl), meaning(&toml, Language::Toml));
+        let (kdl, toml) = (print(&document, ScenarioSyntax::Kdl), print(&document, ScenarioSyntax::Toml));
+        let (of_kdl, of_toml) = (meaning(&kdl, ScenarioSyntax::Kdl), meaning(&toml, ScenarioSyntax::Toml));
         prop_assert_eq!(&of_kdl.1, &of_toml.1, "{}\n{}", kdl, toml);
         prop_assert_eq!(&of_kdl.0, &of_toml.0, "{}\n{}", kdl, toml);
         let mistakes = ["syntax", "unknown_key", "wrong_type"];
         let syntax = of_kdl.1.iter().any(|c| mistakes.iter().any(|mistake| c.contains(mistake)));
         prop_assert!(!syntax, "{:?}\n{}", of_kdl.1, kdl);
         // Printing what was read changes nothing.
-        let again = load_text(&kdl, Language::Kdl, "x.kdl", Path::new("/folder")).root.unwrap();
-        prop_assert_eq!(print(&again, Language::Kdl), kdl);
+        let again = load_text(&kdl, ScenarioSyntax::Kdl, "x.kdl", Path::new("/folder")).root.unwrap();
+        prop_assert_eq!(print(&again, ScenarioSyntax::Kdl), kdl);
     }
 }
 
 #[test]
-fn enough_of_the_random_scenarios_are_right() {
+fn enough_random_scenarios_are_valid() {
     let good = (0..200)
         .filter(|seed| {
-            !meaning(&print(&scenario(*seed), Language::Kdl), Language::Kdl)
-                .0
-                .is_empty()
+            !meaning(
+                &print(&scenario(*seed), ScenarioSyntax::Kdl),
+                ScenarioSyntax::Kdl,
+            )
+            .0
+            .is_empty()
         })
         .count();
     assert!(good >= 40, "only {good} of 200 have a plan");

@@ -6,21 +6,21 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-use chaosrun_language::scenario::block::{Block, Datum};
+use chaosrun_language::scenario::block::{FieldValue, ScenarioBlock};
 use chaosrun_language::scenario::print::print;
-use chaosrun_language::scenario::source::Language;
-use chaosrun_language::scenario::vocab::{Key, Kind, ROOT, Section};
+use chaosrun_language::scenario::source::ScenarioSyntax;
+use chaosrun_language::scenario::vocab::{KeyDef, ROOT, SectionDef, ValueType};
 use chaosrun_language::scenario::{describe, kdl, load, load_text};
 
 use super::{json, plan, root};
 
-pub fn folder() -> PathBuf {
+pub fn examples_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/reference")
 }
 
 /// The examples of the reference: name and text.
 pub fn examples() -> Vec<(String, String)> {
-    let files = std::fs::read_dir(folder())
+    let files = std::fs::read_dir(examples_dir())
         .unwrap()
         .map(|e| e.unwrap().path())
         .filter(|p| p.is_file());
@@ -37,14 +37,14 @@ pub fn examples() -> Vec<(String, String)> {
 }
 
 /// Every section that can be reached, in the order of the language, each once.
-pub fn sections() -> Vec<&'static Section> {
-    fn walk(section: &'static Section, out: &mut Vec<&'static Section>) {
+pub fn sections() -> Vec<&'static SectionDef> {
+    fn walk(section: &'static SectionDef, out: &mut Vec<&'static SectionDef>) {
         if out.iter().any(|s| std::ptr::eq(*s, section)) {
             return;
         }
         out.push(section);
         for key in section.keys() {
-            if let Kind::Block(inner) | Kind::Named(inner) = key.kind {
+            if let ValueType::Block(inner) | ValueType::Named(inner) = key.kind {
                 walk(inner, out);
             }
         }
@@ -55,18 +55,22 @@ pub fn sections() -> Vec<&'static Section> {
 }
 
 #[test]
-fn every_example_of_the_reference_is_right_in_both_languages() {
+fn every_reference_example_is_valid_in_both_syntaxes() {
     for (name, text) in examples() {
         assert_eq!(kdl::format(&text), text, "{name} is not tidy");
-        let mut loaded = load(&folder().join(format!("{name}.kdl")));
+        let mut loaded = load(&examples_dir().join(format!("{name}.kdl")));
         let document = loaded.root.clone();
         let (plans, messages) = plan(&mut loaded);
         assert_eq!(messages, "", "{name}");
         // Includes are joined already; the rest is printed and read again.
-        let toml = print(&document.unwrap(), Language::Toml);
+        let toml = print(&document.unwrap(), ScenarioSyntax::Toml);
         if !name.starts_with("include") {
-            let (again, messages) =
-                plan(&mut load_text(&toml, Language::Toml, "x.toml", &folder()));
+            let (again, messages) = plan(&mut load_text(
+                &toml,
+                ScenarioSyntax::Toml,
+                "x.toml",
+                &examples_dir(),
+            ));
             assert_eq!(messages, "", "{name}\n{toml}");
             assert_eq!(json(&again), json(&plans), "{name}\n{toml}");
         }
@@ -75,13 +79,13 @@ fn every_example_of_the_reference_is_right_in_both_languages() {
 
 #[test]
 fn every_key_has_an_example() {
-    fn walk(block: &Block, used: &mut BTreeSet<(&'static str, &'static str)>) {
+    fn walk(block: &ScenarioBlock, used: &mut BTreeSet<(&'static str, &'static str)>) {
         if block.name.is_some() {
             used.insert((block.section.name, "name"));
         }
         for field in &block.fields {
             used.insert((block.section.name, field.key.name));
-            if let Datum::Block(inner) = &field.value.value {
+            if let FieldValue::Block(inner) = &field.value.value {
                 walk(inner, used);
             }
         }
@@ -89,7 +93,7 @@ fn every_key_has_an_example() {
     let mut used = BTreeSet::new();
     for (name, _) in examples() {
         walk(
-            load(&folder().join(format!("{name}.kdl")))
+            load(&examples_dir().join(format!("{name}.kdl")))
                 .root
                 .as_ref()
                 .unwrap(),
@@ -105,7 +109,7 @@ fn every_key_has_an_example() {
                 || section.name == "every"
                 || section.name == "between"
                 || section.name == "at";
-            let is_fault = matches!(key.kind, Kind::Block(_)) && by_kind;
+            let is_fault = matches!(key.kind, ValueType::Block(_)) && by_kind;
             if is_fault {
                 if !used.contains(&("at", key.name)) {
                     missing.push(("at", key.name));
@@ -135,16 +139,16 @@ fn the_reference_is_up_to_date() {
 }
 
 #[test]
-fn every_block_of_code_in_the_reference_is_a_right_scenario() {
+fn every_code_block_in_the_reference_is_a_valid_scenario() {
     let text = std::fs::read_to_string(root().join("docs/SCENARIOS.md")).unwrap();
     let mut count = 0;
     for (fence, language, name) in [
-        ("```kdl\n", Language::Kdl, "doc.kdl"),
-        ("```toml\n", Language::Toml, "doc.toml"),
+        ("```kdl\n", ScenarioSyntax::Kdl, "doc.kdl"),
+        ("```toml\n", ScenarioSyntax::Toml, "doc.toml"),
     ] {
         for block in text.split(fence).skip(1) {
             let code = block.split("```").next().unwrap();
-            let (plans, messages) = plan(&mut load_text(code, language, name, &folder()));
+            let (plans, messages) = plan(&mut load_text(code, language, name, &examples_dir()));
             assert_eq!(messages, "", "{code}");
             assert!(!plans.is_empty());
             count += 1;
@@ -158,7 +162,7 @@ const INTRODUCTION: &str = include_str!("../reference/parts/introduction.md");
 fn reference() -> String {
     let mut out = INTRODUCTION.to_owned();
     let all = examples();
-    let mut told = BTreeSet::new();
+    let mut used_examples = BTreeSet::new();
     for section in sections() {
         // Triggers share the list of faults; each kind of fault has its own part.
         let _ = writeln!(out, "\n## `{}`\n\n{}\n", section.name, section.doc);
@@ -172,27 +176,27 @@ fn reference() -> String {
         }
         for (name, text) in &all {
             let stem = name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-');
-            if stem == section.name && told.insert(name.clone()) {
+            if stem == section.name && used_examples.insert(name.clone()) {
                 example(&mut out, name, text);
             }
         }
         if section.name == "faults" {
             for (name, text) in all.iter().filter(|(n, _)| n.starts_with("faults-")) {
-                told.insert(name.clone());
+                used_examples.insert(name.clone());
                 example(&mut out, name, text);
             }
         }
     }
     let left: Vec<_> = all
         .iter()
-        .filter(|(n, _)| !told.contains(n))
+        .filter(|(n, _)| !used_examples.contains(n))
         .map(|(n, _)| n)
         .collect();
     assert!(left.is_empty(), "examples of no section: {left:?}");
     out
 }
 
-fn arguments(out: &mut String, section: &Section) {
+fn arguments(out: &mut String, section: &SectionDef) {
     if section.args.is_empty() {
         return;
     }
@@ -209,19 +213,21 @@ fn arguments(out: &mut String, section: &Section) {
     );
 }
 
-fn row(out: &mut String, section: &Section, key: &Key) {
+fn row(out: &mut String, section: &SectionDef, key: &KeyDef) {
     let value = match key.kind {
-        Kind::Choice(words) | Kind::Choices(words) => words
+        ValueType::Choice(words) | ValueType::Choices(words) => words
             .iter()
             .map(|w| format!("`{w}`"))
             .collect::<Vec<_>>()
             .join(" "),
-        Kind::Int(low, high) if high == i64::MAX => format!("a whole number from {low}"),
-        Kind::Int(low, high) => format!("{low} to {high}"),
-        Kind::Block(inner) | Kind::Named(inner) => format!("[block](#{})", anchor(inner.name)),
+        ValueType::Int(low, high) if high == i64::MAX => format!("a whole number from {low}"),
+        ValueType::Int(low, high) => format!("{low} to {high}"),
+        ValueType::Block(inner) | ValueType::Named(inner) => {
+            format!("[block](#{})", anchor(inner.name))
+        }
         kind => describe(kind).to_owned(),
     };
-    let many = if key.many && matches!(key.kind, Kind::Block(_) | Kind::Named(_)) {
+    let many = if key.many && matches!(key.kind, ValueType::Block(_) | ValueType::Named(_)) {
         ", several"
     } else {
         ""
@@ -249,10 +255,12 @@ fn example(out: &mut String, name: &str, text: &str) {
     if name.starts_with("include") {
         return;
     }
-    let document = load(&folder().join(format!("{name}.kdl"))).root.unwrap();
+    let document = load(&examples_dir().join(format!("{name}.kdl")))
+        .root
+        .unwrap();
     let _ = writeln!(
         out,
         "\n<details><summary>The same in TOML</summary>\n\n```toml\n{}```\n\n</details>",
-        print(&document, Language::Toml)
+        print(&document, ScenarioSyntax::Toml)
     );
 }

@@ -4,9 +4,9 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
-use chaosrun_language::plan::{NamesOnly, compile};
+use chaosrun_language::plan::{NameOnlyResolver, compile};
 use chaosrun_language::scenario::load_text;
-use chaosrun_language::scenario::source::Language;
+use chaosrun_language::scenario::source::ScenarioSyntax;
 
 /// A scenario of so many nodes and ten times as many faults.
 fn large(nodes: usize) -> String {
@@ -66,11 +66,11 @@ fn times(text: &str) -> (Duration, Duration) {
     let mut best = (Duration::MAX, Duration::MAX);
     for _ in 0..5 {
         let start = cpu_time();
-        let mut loaded = load_text(text, Language::Kdl, "large.kdl", Path::new(""));
+        let mut loaded = load_text(text, ScenarioSyntax::Kdl, "large.kdl", Path::new(""));
         let compiled = compile(
             &loaded.scenarios[0],
             &loaded.sources,
-            &NamesOnly,
+            &NameOnlyResolver,
             &mut loaded.diags,
         );
         best.0 = best.0.min(cpu_time() - start);

@@ -8,7 +8,7 @@
 use std::path::{Path, PathBuf};
 
 use chaosrun_language::scenario::diag::{Diag, Diags};
-use chaosrun_language::scenario::tree::{Entry, Raw, Value};
+use chaosrun_language::scenario::tree::{RawValue, TreeEntry, TreeValue};
 use chaosrun_language::scenario::{kdl, toml};
 
 /// More than enough comments for a file of 32 KiB.
@@ -35,7 +35,7 @@ fn suite(variable: &str) -> PathBuf {
     PathBuf::from(std::env::var_os(variable).unwrap_or_else(|| panic!("{variable} is not set")))
 }
 
-fn kdl_of(text: &str) -> Result<Vec<Entry>, Vec<Diag>> {
+fn kdl_of(text: &str) -> Result<Vec<TreeEntry>, Vec<Diag>> {
     let mut diags = Diags::default();
     let entries = kdl::parse(text, 0, &mut diags);
     // A type has no meaning in a scenario, but is KDL.
@@ -51,11 +51,12 @@ fn kdl_of(text: &str) -> Result<Vec<Entry>, Vec<Diag>> {
 }
 
 /// An entry without places, and with properties as the suite prints them: sorted, each once.
-fn plain(entry: &Entry) -> Entry {
-    let mut entry = entry.without_places();
-    if let Raw::Node(_, inner) = &mut entry.value.raw {
-        let is_node = |entry: &Entry| matches!(entry.value.raw, Raw::Node(..));
-        let (nodes, mut properties): (Vec<Entry>, Vec<Entry>) = inner.drain(..).partition(is_node);
+fn plain(entry: &TreeEntry) -> TreeEntry {
+    let mut entry = entry.without_spans();
+    if let RawValue::Node(_, inner) = &mut entry.value.raw {
+        let is_node = |entry: &TreeEntry| matches!(entry.value.raw, RawValue::Node(..));
+        let (nodes, mut properties): (Vec<TreeEntry>, Vec<TreeEntry>) =
+            inner.drain(..).partition(is_node);
         properties.reverse();
         properties.sort_by(|a, b| a.key.cmp(&b.key));
         properties.dedup_by(|a, b| a.key == b.key);
@@ -126,7 +127,7 @@ fn toml_agrees_at_every_size() {
             let mut diags = Diags::default();
             let entries = toml::parse(&text, 0, &mut diags);
             let agrees = match &wanted {
-                Some(wanted) => !diags.has_errors() && shown(&Raw::Table(entries)) == *wanted,
+                Some(wanted) => !diags.has_errors() && shown(&RawValue::Table(entries)) == *wanted,
                 None => diags.has_errors(),
             };
             if !agrees {
@@ -178,17 +179,17 @@ fn tagged(value: &serde_json::Value) -> serde_json::Value {
     }
 }
 
-fn shown(raw: &Raw) -> serde_json::Value {
+fn shown(raw: &RawValue) -> serde_json::Value {
     use serde_json::json;
-    let of = |value: &Value| shown(&value.raw);
+    let of = |value: &TreeValue| shown(&value.raw);
     match raw {
-        Raw::Bool(b) => json!(b),
-        Raw::Int(n) => json!(n),
-        Raw::Str(s) => json!(s),
-        Raw::Float => json!({ "a": "float" }),
-        Raw::Datetime => json!({ "a": "time" }),
-        Raw::List(items) => items.iter().map(of).collect(),
-        Raw::Table(entries) => {
+        RawValue::Bool(b) => json!(b),
+        RawValue::Int(n) => json!(n),
+        RawValue::Str(s) => json!(s),
+        RawValue::Float => json!({ "a": "float" }),
+        RawValue::Datetime => json!({ "a": "time" }),
+        RawValue::List(items) => items.iter().map(of).collect(),
+        RawValue::Table(entries) => {
             let inner = entries.iter().map(|e| (e.key.clone(), of(&e.value)));
             serde_json::Value::Object(inner.collect())
         }

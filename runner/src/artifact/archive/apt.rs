@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use super::sources::{self, Origin};
-use super::{Index, Stanza, Suite, packages_in};
+use super::sources::{self, AptSource};
+use super::{PackageIndex, Stanza, SuiteSpec, packages_in};
 use crate::artifact::error::{ArtifactError, tail};
-use crate::artifact::progress::{Progress, Step};
-use crate::artifact::tools;
+use crate::artifact::process;
+use crate::artifact::progress::{ArtifactProgress, ProgressStep};
 
 /// Prints a package list, however apt has compressed it.
 const HELPER: &str = "/usr/lib/apt/apt-helper";
@@ -36,7 +36,7 @@ pub(super) struct Apt {
 
 impl Apt {
     pub fn is_installed() -> bool {
-        tools::is_installed("apt-get") && Path::new(HELPER).is_file()
+        process::is_installed("apt-get") && Path::new(HELPER).is_file()
     }
 
     /// The host's sources and lists, as they are.
@@ -50,10 +50,10 @@ impl Apt {
     /// The host's sources with fresh lists below `directory`, and apt's warnings.
     pub fn host_sources(
         directory: &Path,
-        progress: Progress,
+        progress: ArtifactProgress,
     ) -> Result<(Self, String), ArtifactError> {
         let _lock = lock(directory)?;
-        let apt = Self::below(directory);
+        let apt = Self::in_directory(directory);
         let _step = progress.spinner("fetching the package lists of this host's apt");
         let warnings = apt.update()?;
         Ok((apt, warnings))
@@ -63,7 +63,7 @@ impl Apt {
     pub fn suite_lists(suite: &str, lists: &Path) -> Self {
         let directory = lists.join("suites").join(suite);
         let none = Path::new("/dev/null");
-        Self::below(&directory)
+        Self::in_directory(&directory)
             .with("Dir::Etc::sourcelist", none)
             .with("Dir::Etc::sourceparts", &directory.join("sources"))
             .with("Dir::Etc::preferences", none)
@@ -74,13 +74,13 @@ impl Apt {
     /// updates, so a missing source is only a warning.
     pub fn suite(
         suite: &str,
-        origins: &[Origin],
+        origins: &[AptSource],
         lists: &Path,
     ) -> Result<(Self, String), ArtifactError> {
         let directory = lists.join("suites").join(suite);
         let _lock = lock(&directory)?;
         let file = directory.join("sources/suite.sources");
-        let text = sources::of_suite(Suite::parse(suite), origins);
+        let text = sources::of_suite(SuiteSpec::parse(suite), origins);
         // Another process may be downloading with these sources.
         if fs::read_to_string(&file).ok().as_ref() != Some(&text) {
             fs::write(&file, text).map_err(ArtifactError::io("write", &file))?;
@@ -92,13 +92,16 @@ impl Apt {
 
     /// The host's sources of Debian and Ubuntu. apt learns whose a source is from its Release file, so
     /// lists are fetched if the host has none, as in most containers.
-    pub fn origins(lists: &Path, progress: Progress) -> Result<Vec<Origin>, ArtifactError> {
-        let of = |apt: &Self| -> Result<Vec<Origin>, ArtifactError> {
-            let rows = apt.targets(Origin::FORMAT)?;
-            let distinct: BTreeSet<Origin> = rows.lines().filter_map(Origin::parse).collect();
+    pub fn origins(
+        lists: &Path,
+        progress: ArtifactProgress,
+    ) -> Result<Vec<AptSource>, ArtifactError> {
+        let of = |apt: &Self| -> Result<Vec<AptSource>, ArtifactError> {
+            let rows = apt.targets(AptSource::FORMAT)?;
+            let distinct: BTreeSet<AptSource> = rows.lines().filter_map(AptSource::parse).collect();
             Ok(distinct.into_iter().collect())
         };
-        for apt in [Self::system(), Self::below(lists)] {
+        for apt in [Self::system(), Self::in_directory(lists)] {
             let found = of(&apt)?;
             if !found.is_empty() {
                 return Ok(found);
@@ -116,9 +119,9 @@ impl Apt {
     }
 
     /// The packages in these lists; with `only`, just those of that suite.
-    pub fn index(&self, only: Option<&str>) -> Result<Index, ArtifactError> {
-        let only = only.map(|suite| Suite::parse(suite).distributions());
-        let mut index = Index::default();
+    pub fn index(&self, only: Option<&str>) -> Result<PackageIndex, ArtifactError> {
+        let only = only.map(|suite| SuiteSpec::parse(suite).distributions());
+        let mut index = PackageIndex::default();
         for row in self.targets("$(RELEASE)|$(FILENAME)")?.lines() {
             let Some((release, file)) = row.split_once('|') else {
                 continue;
@@ -126,7 +129,7 @@ impl Apt {
             if (only.as_ref()).is_some_and(|only| only.iter().all(|name| name != release)) {
                 continue;
             }
-            let output = run(tools::command(HELPER).args(["cat-file", file]))?;
+            let output = run(process::command(HELPER).args(["cat-file", file]))?;
             if !output.status.success() {
                 return Err(failed(&format!("read {file}"), &output));
             }
@@ -145,7 +148,7 @@ impl Apt {
         &self,
         packages: &[Stanza],
         into: &Path,
-        step: &Step,
+        step: &ProgressStep,
     ) -> Result<Vec<PathBuf>, ArtifactError> {
         let unstarted = || ArtifactError::io("run", Path::new("apt-get"));
         let exact = |stanza: &Stanza| format!("{}={}", stanza.package, stanza.version);
@@ -153,11 +156,11 @@ impl Apt {
         command.args(["download", "--"]);
         command.args(packages.iter().map(exact)).current_dir(into);
         command.stdout(Stdio::null()).stderr(Stdio::piped());
-        let (child, _group) = tools::start(&mut command).map_err(unstarted())?;
+        let (child, _group) = process::start(&mut command).map_err(unstarted())?;
         let output = std::thread::scope(|scope| {
             let waiting = scope.spawn(|| child.wait_with_output());
             while !waiting.is_finished() {
-                step.at(bytes_in(into));
+                step.set_position(bytes_in(into));
                 std::thread::sleep(Duration::from_millis(100));
             }
             waiting.join().expect("waiting does not panic")
@@ -171,7 +174,7 @@ impl Apt {
     }
 
     /// The host's sources with state and lists below `directory`.
-    fn below(directory: &Path) -> Self {
+    fn in_directory(directory: &Path) -> Self {
         Self::system()
             .with("Dir::State", &directory.join("state"))
             .with("Dir::State::lists", &directory.join("state/lists"))
@@ -200,7 +203,7 @@ impl Apt {
     }
 
     fn command(&self) -> Command {
-        let mut command = tools::command("apt-get");
+        let mut command = process::command("apt-get");
         command.args(&self.options);
         command
     }
@@ -208,7 +211,7 @@ impl Apt {
 
 fn run(command: &mut Command) -> Result<Output, ArtifactError> {
     let program = PathBuf::from(command.get_program());
-    tools::output(command).map_err(ArtifactError::io("run", &program))
+    process::output(command).map_err(ArtifactError::io("run", &program))
 }
 
 fn failed(action: &str, output: &Output) -> ArtifactError {

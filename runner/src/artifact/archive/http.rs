@@ -18,9 +18,9 @@ const BACKOFF: [Duration; 3] = [
     Duration::from_secs(4),
 ];
 
-pub(super) struct Http(Agent);
+pub(super) struct HttpClient(Agent);
 
-impl Http {
+impl HttpClient {
     pub fn new() -> Self {
         #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
         use_built_in_resolvers();
@@ -54,7 +54,10 @@ impl Http {
         loop {
             let error = match self.attempt(url, limit, progress) {
                 Ok(body) if body.len() as u64 > limit => {
-                    return Err(failed(url, &format!("it is larger than {limit} bytes")));
+                    return Err(download_error(
+                        url,
+                        &format!("it is larger than {limit} bytes"),
+                    ));
                 }
                 Ok(body) => return Ok(Some(body)),
                 Err(ureq::Error::StatusCode(404)) => return Ok(None),
@@ -62,7 +65,7 @@ impl Http {
             };
             match pauses.next().filter(|_| is_transient(&error)) {
                 Some(pause) => std::thread::sleep(*pause),
-                None => return Err(failed(url, &error.to_string())),
+                None => return Err(download_error(url, &error.to_string())),
             }
         }
     }
@@ -114,7 +117,7 @@ fn is_transient(error: &ureq::Error) -> bool {
 }
 
 /// The error for a file that cannot be fetched or trusted. A password in the URL is left out.
-pub(super) fn failed(url: &str, why: &str) -> ArtifactError {
+pub(super) fn download_error(url: &str, why: &str) -> ArtifactError {
     let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
     let authority = rest.split('/').next().unwrap_or_default();
     let shown = match authority.rfind('@') {
@@ -131,7 +134,8 @@ pub(super) fn failed(url: &str, why: &str) -> ArtifactError {
 mod tests {
     #[test]
     fn credentials_are_not_printed() {
-        let message = super::failed("https://me:secret@mirror/debian/a@b", "why").to_string();
+        let message =
+            super::download_error("https://me:secret@mirror/debian/a@b", "why").to_string();
         assert!(message.contains("https://mirror/debian/a@b"), "{message}");
     }
 }

@@ -1,4 +1,4 @@
-//! The `Packages` files of an archive (Debian Policy, chapters 5 and 7).
+//! The `PackageRoot` files of an archive (Debian Policy, chapters 5 and 7).
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -45,17 +45,17 @@ impl Stanza {
     }
 }
 
-/// The packages of one or more `Packages` files.
+/// The packages of one or more `PackageRoot` files.
 #[derive(Debug, Default)]
-pub(in crate::artifact) struct Index {
+pub(in crate::artifact) struct PackageIndex {
     /// The versions of each package, the preferred one first.
     packages: BTreeMap<String, Vec<Stanza>>,
     /// The packages that provide each virtual name, in the order of the files.
     providers: BTreeMap<String, Vec<String>>,
 }
 
-impl Index {
-    /// Adds the packages of a `Packages` file of the archive at `root`.
+impl PackageIndex {
+    /// Adds the packages of a `PackageRoot` file of the archive at `root`.
     pub fn read(&mut self, text: &str, root: &str, is_optional: bool) -> Result<(), ArtifactError> {
         for paragraph in iter_paragraphs_borrowed(text) {
             let paragraph = paragraph.map_err(|error| ArtifactError::Fetch {
@@ -123,13 +123,13 @@ pub(in crate::artifact) fn is_newer(version: &str, than: &str) -> bool {
 
 /// One alternative of a dependency, such as `libc6 (>= 2.34)`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::artifact) struct Relation<'a> {
+pub(in crate::artifact) struct PackageRelation<'a> {
     pub name: &'a str,
     /// The operator and the version.
     pub constraint: Option<(&'a str, &'a str)>,
 }
 
-impl<'a> Relation<'a> {
+impl<'a> PackageRelation<'a> {
     fn parse(text: &'a str) -> Option<Self> {
         let text = text.trim();
         let end = text.find([' ', '(', ':', '[']).unwrap_or(text.len());
@@ -162,7 +162,7 @@ impl<'a> Relation<'a> {
 
     /// Whether a package satisfies the relation, by its own name or by one that it provides.
     pub fn is_met_by(&self, stanza: &Stanza) -> bool {
-        let provides = |provided: &Relation<'_>| {
+        let provides = |provided: &PackageRelation<'_>| {
             // An unversioned `Provides` does not satisfy a versioned dependency.
             let version = provided.constraint.map(|(_, version)| version);
             provided.name == self.name
@@ -174,11 +174,16 @@ impl<'a> Relation<'a> {
 }
 
 /// The entries of a field such as `a (>= 1), b | c:any`, each with its alternatives.
-pub(in crate::artifact) fn relations(field: &str) -> Vec<Vec<Relation<'_>>> {
+pub(in crate::artifact) fn relations(field: &str) -> Vec<Vec<PackageRelation<'_>>> {
     field
         .split(',')
-        .map(|entry| entry.split('|').filter_map(Relation::parse).collect())
-        .filter(|alternatives: &Vec<Relation<'_>>| !alternatives.is_empty())
+        .map(|entry| {
+            entry
+                .split('|')
+                .filter_map(PackageRelation::parse)
+                .collect()
+        })
+        .filter(|alternatives: &Vec<PackageRelation<'_>>| !alternatives.is_empty())
         .collect()
 }
 
@@ -194,7 +199,7 @@ mod tests {
 
     #[test]
     fn the_newest_version_is_preferred_unless_its_suite_is_optional() {
-        let mut index = Index::default();
+        let mut index = PackageIndex::default();
         let text = ["1.9-1", "1.10~rc1-1", "1.10-1", "1.10-1"].map(|v| entry(v, ""));
         index.read(&text.concat(), "root", false).unwrap();
         index.read(&entry("1:0.1-1", ""), "root", true).unwrap();
@@ -204,7 +209,7 @@ mod tests {
 
     #[test]
     fn folded_fields_are_joined_and_other_architectures_skipped() {
-        let mut index = Index::default();
+        let mut index = PackageIndex::default();
         let text = entry("1", "Depends: b (= 2-1),\n c\nPre-Depends: d\n")
             + &entry("2", "").replace("amd64", "i386");
         index.read(&text, "root", false).unwrap();

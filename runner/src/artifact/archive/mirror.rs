@@ -13,12 +13,12 @@ use deb822_fast::borrowed::{BorrowedParagraph, iter_paragraphs_borrowed};
 use pgp::composed::CleartextSignedMessage;
 use sha2::{Digest, Sha256};
 
-use super::http::{Http, failed};
+use super::http::{HttpClient, download_error};
 use super::keys::Keyring;
-use super::{Index, Stanza, Suite, deb, sources};
+use super::{PackageIndex, Stanza, SuiteSpec, deb, sources};
+use crate::artifact::disk_cache::now;
 use crate::artifact::error::ArtifactError;
-use crate::artifact::hoard::now;
-use crate::artifact::progress::Step;
+use crate::artifact::progress::ProgressStep;
 
 /// The URL of a mirror of the main archive. Setting it bypasses the host's apt.
 const MIRROR: &str = "CHAOSRUN_DEBIAN_MIRROR";
@@ -33,8 +33,8 @@ const RELEASE_MAX: u64 = 16 << 20;
 /// The most bytes of a package or of a decompressed list.
 pub(super) const FILE_MAX: u64 = 2 << 30;
 
-pub(super) struct Mirror {
-    http: Http,
+pub(super) struct HttpMirror {
+    http: HttpClient,
     main: String,
     security: String,
     /// The present in seconds of Unix time, or `None` for an archive of the past, which has expired.
@@ -48,13 +48,16 @@ fn variable(name: &str) -> Option<String> {
     Some(value.trim_end_matches('/').to_owned())
 }
 
-impl Mirror {
+impl HttpMirror {
     pub fn is_configured() -> bool {
         variable(MIRROR).is_some()
     }
 
     /// Reads the index of a suite. If the archive has no such suite, it is empty and the text says so.
-    pub fn open(suite: Suite<'_>, lists: &Path) -> Result<(Self, Index, String), ArtifactError> {
+    pub fn open(
+        suite: SuiteSpec<'_>,
+        lists: &Path,
+    ) -> Result<(Self, PackageIndex, String), ArtifactError> {
         let seconds = now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let seconds = i64::try_from(seconds.as_secs()).unwrap_or_default();
         let today = DateTime::from_timestamp(seconds, 0).unwrap_or_default();
@@ -68,19 +71,19 @@ impl Mirror {
             None => (snapshot("debian"), snapshot("debian-security")),
         };
         let mirror = Self {
-            http: Http::new(),
+            http: HttpClient::new(),
             main,
             security,
             now: suite.day.is_none().then_some(seconds),
             lists: lists.join("direct"),
         };
-        let mut index = Index::default();
+        let mut index = PackageIndex::default();
         if let Some(keys) = mirror.keyring(suite)? {
             for name in suite.distributions() {
                 mirror.read(&name, COMPONENTS, Some(&keys), &mut index)?;
             }
         }
-        let why = failed(
+        let why = download_error(
             &mirror.release_url(suite.name),
             "the archive has no such suite",
         );
@@ -92,11 +95,11 @@ impl Mirror {
         &self,
         packages: &[Stanza],
         into: &Path,
-        step: &Step,
+        step: &ProgressStep,
     ) -> Result<Vec<PathBuf>, ArtifactError> {
         let (mut files, mut done) = (Vec::new(), 0);
         for stanza in packages {
-            let progress = |bytes| step.at(done + bytes);
+            let progress = |bytes| step.set_position(done + bytes);
             let bytes = self.package(stanza, &progress)?;
             let file = into.join(deb::file_name(&stanza.package));
             fs::write(&file, bytes).map_err(ArtifactError::io("write", &file))?;
@@ -110,7 +113,7 @@ impl Mirror {
     ///
     /// Debian's keys come from the archive's own keyring package. Nothing vouches for that package yet,
     /// so only keys with known fingerprints are kept.
-    fn keyring(&self, suite: Suite<'_>) -> Result<Option<Keyring>, ArtifactError> {
+    fn keyring(&self, suite: SuiteSpec<'_>) -> Result<Option<Keyring>, ArtifactError> {
         let mut keys = Keyring::default();
         if let Some(path) = variable(KEYRING).map(PathBuf::from) {
             keys.read(&fs::read(&path).map_err(ArtifactError::io("read", &path))?);
@@ -120,7 +123,7 @@ impl Mirror {
             }
             return Ok(Some(keys));
         }
-        let mut untrusted = Index::default();
+        let mut untrusted = PackageIndex::default();
         self.read(suite.release(), &["main"], None, &mut untrusted)?;
         if untrusted.is_empty() {
             return Ok(None);
@@ -128,7 +131,8 @@ impl Mirror {
         if let Some(stanza) = untrusted.versions(KEYRING_PACKAGE).first() {
             let bytes = self.package(stanza, &|_| {})?;
             let files = deb::files(&bytes, "usr/share/keyrings");
-            let files = files.map_err(|error| failed(&stanza.location, &error.to_string()))?;
+            let files =
+                files.map_err(|error| download_error(&stanza.location, &error.to_string()))?;
             files.iter().for_each(|file| keys.read(file));
         }
         keys.retain_debian();
@@ -152,22 +156,22 @@ impl Mirror {
         distribution: &str,
         components: &[&str],
         keys: Option<&Keyring>,
-        index: &mut Index,
+        index: &mut PackageIndex,
     ) -> Result<(), ArtifactError> {
         let url = self.release_url(distribution);
         let Some(bytes) = self.http.get(&url, RELEASE_MAX, &|_| {})? else {
             return Ok(());
         };
         let (message, _) = CleartextSignedMessage::from_string(&String::from_utf8_lossy(&bytes))
-            .map_err(|_| failed(&url, "it is not a signed Release file"))?;
+            .map_err(|_| download_error(&url, "it is not a signed Release file"))?;
         if keys.is_some_and(|keys| !keys.has_signed(&message)) {
             let why = format!("no trusted key has signed it; {KEYRING} names other keys to trust");
-            return Err(failed(&url, &why));
+            return Err(download_error(&url, &why));
         }
         let text = message.signed_text().replace("\r\n", "\n");
         let release = iter_paragraphs_borrowed(&text).next().and_then(Result::ok);
-        let release = release.ok_or_else(|| failed(&url, "it is not a Release file"))?;
-        (self.check(&release, distribution)).map_err(|why| failed(&url, &why))?;
+        let release = release.ok_or_else(|| download_error(&url, "it is not a Release file"))?;
+        (self.check(&release, distribution)).map_err(|why| download_error(&url, &why))?;
         for component in components {
             if let Some(list) = self.list(&release, distribution, component)? {
                 index.read(&list, self.root(distribution), false)?;
@@ -234,7 +238,7 @@ impl Mirror {
         let mut text = Vec::new();
         deb::decompress(&name, &bytes[..])
             .and_then(|reader| reader.take(FILE_MAX).read_to_end(&mut text))
-            .map_err(|error| failed(&url, &error.to_string()))?;
+            .map_err(|error| download_error(&url, &error.to_string()))?;
         Ok(Some(String::from_utf8_lossy(&text).into_owned()))
     }
 
@@ -254,7 +258,7 @@ impl Mirror {
         progress: &dyn Fn(u64),
     ) -> Result<Option<Vec<u8>>, ArtifactError> {
         match self.http.get(url, size.min(FILE_MAX), progress)? {
-            Some(bytes) if sha256(&bytes) != hash => Err(failed(
+            Some(bytes) if sha256(&bytes) != hash => Err(download_error(
                 url,
                 "its SHA-256 is not the signed one: the mirror is being updated, or the file was altered",
             )),
@@ -264,7 +268,7 @@ impl Mirror {
 }
 
 fn absent(url: &str) -> ArtifactError {
-    failed(url, "the archive lists it, but does not have it")
+    download_error(url, "the archive lists it, but does not have it")
 }
 
 fn sha256(bytes: &[u8]) -> String {

@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::error::{ArtifactError, tail};
-use super::progress::Progress;
+use super::progress::ArtifactProgress;
 use crate::scenario::suggest::nearest;
 use apt::Apt;
-use mirror::Mirror;
+use mirror::HttpMirror;
 
 mod apt;
 pub(super) mod deb;
@@ -25,7 +25,7 @@ mod pinned;
 mod resolve;
 mod sources;
 
-pub(super) use index::{Index, Relation, Stanza, is_newer, relations};
+pub(super) use index::{PackageIndex, PackageRelation, Stanza, is_newer, relations};
 pub(crate) use pinned::PinnedPackages;
 pub(super) use resolve::closure;
 
@@ -51,12 +51,12 @@ const DEBIAN_SUITES: &[&str] = &[
 
 /// A suite as scenarios name it: `bookworm`, or `bookworm@2026-12-23` for its state on that day.
 #[derive(Debug, Clone, Copy)]
-struct Suite<'a> {
+struct SuiteSpec<'a> {
     name: &'a str,
     day: Option<&'a str>,
 }
 
-impl<'a> Suite<'a> {
+impl<'a> SuiteSpec<'a> {
     fn parse(text: &'a str) -> Self {
         match text.split_once('@') {
             Some((name, day)) => Self {
@@ -88,29 +88,29 @@ impl<'a> Suite<'a> {
 }
 
 /// The packages of a suite, and the means to download them.
-pub(super) struct Catalog {
-    pub index: Index,
+pub(super) struct PackageCatalog {
+    pub index: PackageIndex,
     /// Whether these are Debian's own packages, which its snapshot archive keeps for ever.
     pub is_debian: bool,
-    transport: Transport,
+    transport: ArchiveTransport,
     /// The suite that was asked for by name, if one was.
     suite: Option<String>,
     /// Problems that did not stop the index from being read, but may explain a missing package.
     warnings: String,
 }
 
-enum Transport {
+enum ArchiveTransport {
     Apt(Apt),
-    Mirror(Mirror),
+    Mirror(HttpMirror),
 }
 
-impl Catalog {
+impl PackageCatalog {
     /// Downloads packages into a directory, verified against the index. Returns the files, sorted.
     pub fn download(
         &self,
         packages: &[Stanza],
         into: &Path,
-        progress: Progress,
+        progress: ArtifactProgress,
     ) -> Result<Vec<PathBuf>, ArtifactError> {
         fs::create_dir_all(into).map_err(ArtifactError::io("create", into))?;
         let what = match packages {
@@ -120,8 +120,8 @@ impl Catalog {
         };
         let step = progress.bytes(&what, packages.iter().map(|stanza| stanza.size).sum());
         let mut files = match &self.transport {
-            Transport::Apt(apt) => apt.download(packages, into, &step)?,
-            Transport::Mirror(mirror) => mirror.download(packages, into, &step)?,
+            ArchiveTransport::Apt(apt) => apt.download(packages, into, &step)?,
+            ArchiveTransport::Mirror(mirror) => mirror.download(packages, into, &step)?,
         };
         files.sort();
         Ok(files)
@@ -149,15 +149,15 @@ impl Catalog {
 }
 
 /// Opens catalogs, each once.
-pub(super) struct Archives {
+pub(super) struct CatalogSet {
     /// The directory for package lists.
     lists: PathBuf,
-    progress: Progress,
-    opened: Mutex<BTreeMap<Option<String>, Arc<Catalog>>>,
+    progress: ArtifactProgress,
+    opened: Mutex<BTreeMap<Option<String>, Arc<PackageCatalog>>>,
 }
 
-impl Archives {
-    pub fn new(lists: PathBuf, progress: Progress) -> Self {
+impl CatalogSet {
+    pub fn new(lists: PathBuf, progress: ArtifactProgress) -> Self {
         Self {
             lists,
             progress,
@@ -172,21 +172,21 @@ impl Archives {
     pub fn find<T>(
         &self,
         suite: Option<&str>,
-        choose: impl Fn(&Catalog) -> Result<T, ArtifactError>,
-    ) -> Result<(T, Arc<Catalog>), ArtifactError> {
+        choose: impl Fn(&PackageCatalog) -> Result<T, ArtifactError>,
+    ) -> Result<(T, Arc<PackageCatalog>), ArtifactError> {
         let catalog = self.catalog(suite)?;
         let error = match choose(&catalog) {
             Ok(chosen) => return Ok((chosen, catalog)),
             Err(error) => error,
         };
-        if suite.is_some() || Mirror::is_configured() || !Apt::is_installed() {
+        if suite.is_some() || HttpMirror::is_configured() || !Apt::is_installed() {
             return Err(error);
         }
         let (apt, warnings) = Apt::host_sources(&self.lists, self.progress)?;
-        let host = Catalog {
+        let host = PackageCatalog {
             index: apt.index(None)?,
             is_debian: false,
-            transport: Transport::Apt(apt),
+            transport: ArchiveTransport::Apt(apt),
             suite: None,
             warnings,
         };
@@ -204,7 +204,11 @@ impl Archives {
     }
 
     /// What `choose` finds in the package lists that this host has already. Nothing is fetched.
-    pub fn peek<T>(&self, suite: Option<&str>, choose: impl Fn(&Index) -> Option<T>) -> Option<T> {
+    pub fn peek<T>(
+        &self,
+        suite: Option<&str>,
+        choose: impl Fn(&PackageIndex) -> Option<T>,
+    ) -> Option<T> {
         if !Apt::is_installed() {
             return None;
         }
@@ -219,23 +223,23 @@ impl Archives {
             .find_map(|(apt, only)| choose(&apt.index(*only).ok()?))
     }
 
-    fn catalog(&self, suite: Option<&str>) -> Result<Arc<Catalog>, ArtifactError> {
+    fn catalog(&self, suite: Option<&str>) -> Result<Arc<PackageCatalog>, ArtifactError> {
         let mut opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
         let key = suite.map(str::to_owned);
         if let Some(catalog) = opened.get(&key) {
             return Ok(Arc::clone(catalog));
         }
         let name = suite.unwrap_or(DEFAULT_SUITE);
-        let origins = self.host_origins(Suite::parse(name))?;
+        let origins = self.host_origins(SuiteSpec::parse(name))?;
         let _step = (self.progress).spinner(&format!("fetching the package lists of {name}"));
         let (index, transport, warnings) = if origins.is_empty() {
-            let (mirror, index, warnings) = Mirror::open(Suite::parse(name), &self.lists)?;
-            (index, Transport::Mirror(mirror), warnings)
+            let (mirror, index, warnings) = HttpMirror::open(SuiteSpec::parse(name), &self.lists)?;
+            (index, ArchiveTransport::Mirror(mirror), warnings)
         } else {
             let (apt, warnings) = Apt::suite(name, &origins, &self.lists)?;
-            (apt.index(None)?, Transport::Apt(apt), warnings)
+            (apt.index(None)?, ArchiveTransport::Apt(apt), warnings)
         };
-        let catalog = Arc::new(Catalog {
+        let catalog = Arc::new(PackageCatalog {
             index,
             is_debian: origins.iter().all(|origin| origin.is_debian),
             transport,
@@ -247,8 +251,8 @@ impl Archives {
     }
 
     /// The host's apt sources that can serve a suite. Empty if the archive has to be read directly.
-    fn host_origins(&self, suite: Suite<'_>) -> Result<Vec<sources::Origin>, ArtifactError> {
-        if Mirror::is_configured() || !Apt::is_installed() {
+    fn host_origins(&self, suite: SuiteSpec<'_>) -> Result<Vec<sources::AptSource>, ArtifactError> {
+        if HttpMirror::is_configured() || !Apt::is_installed() {
             return Ok(Vec::new());
         }
         let origins = Apt::origins(&self.lists, self.progress)?;

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::http::{Http, failed};
+use super::http::{HttpClient, download_error};
 use super::mirror::FILE_MAX;
 use super::{Stanza, deb, sources};
 use crate::artifact::error::ArtifactError;
-use crate::artifact::{Product, Store, Workshop};
+use crate::artifact::{ArtifactStore, BuildContext, ProducedArtifact};
 use crate::plan::kernel::suite_problem;
 use crate::plan::name_problem;
 
@@ -61,7 +61,7 @@ impl PinnedPackages {
     ///
     /// Versions that the suite no longer has come from the snapshot archive without a signature, so the
     /// caller must check what it reads against a hash of its own.
-    pub fn unpack(&self, store: &Store) -> Result<PathBuf, ArtifactError> {
+    pub fn unpack(&self, store: &ArtifactStore) -> Result<PathBuf, ArtifactError> {
         let entries = self.versions.iter();
         let entries: Vec<String> = entries.map(|(a, b)| format!("{a}={b}")).collect();
         // The names come from a recording, and end up in URLs and file names.
@@ -81,17 +81,17 @@ impl PinnedPackages {
             }
             let file = workshop.scratch.join("listing");
             fs::write(&file, &listing).map_err(ArtifactError::io("write", &file))?;
-            Ok(Product {
+            Ok(ProducedArtifact {
                 file,
                 version: entries.join(" "),
                 tree: Some(root),
             })
         })?;
-        store.bound(CACHED.0, &name, CACHED.1);
-        Ok(store.tree_beside(&object))
+        store.evict(CACHED.0, &name, CACHED.1);
+        Ok(store.tree_of_object(&object))
     }
 
-    fn download(&self, workshop: &Workshop<'_>) -> Result<Vec<PathBuf>, ArtifactError> {
+    fn download(&self, workshop: &BuildContext<'_>) -> Result<Vec<PathBuf>, ArtifactError> {
         let into = workshop.scratch.join("packages");
         fs::create_dir_all(&into).map_err(ArtifactError::io("create", &into))?;
         // By then the whole suite may have left the mirrors.
@@ -110,7 +110,7 @@ impl PinnedPackages {
             Some(catalog) => catalog.download(&current, &into, workshop.progress)?,
             None => Vec::new(),
         };
-        let http = Http::new();
+        let http = HttpClient::new();
         for (name, version) in replaced {
             let what = format!("fetching {name} {version} from Debian's snapshot archive");
             let _step = workshop.progress.spinner(&what);
@@ -122,27 +122,27 @@ impl PinnedPackages {
 }
 
 fn from_snapshots(
-    http: &Http,
+    http: &HttpClient,
     name: &str,
     version: &str,
     into: &Path,
 ) -> Result<PathBuf, ArtifactError> {
     let root = sources::snapshot_service();
     let get = |url: &str| {
-        let absent = || failed(url, &format!("the archive does not have {name} {version}"));
+        let absent = || download_error(url, &format!("the archive does not have {name} {version}"));
         http.get(url, FILE_MAX, &|_| {})?.ok_or_else(absent)
     };
     let url = format!("{root}/mr/binary/{name}/{version}/binfiles");
     let answer = serde_json::from_slice::<BinaryFiles>(&get(&url)?);
     let files = answer
-        .map_err(|error| failed(&url, &error.to_string()))?
+        .map_err(|error| download_error(&url, &error.to_string()))?
         .result;
     let fits = |file: &&BinaryFile| {
         matches!(&*file.architecture, "amd64" | "all")
             && file.hash.bytes().all(|byte| byte.is_ascii_hexdigit())
     };
     let file = files.iter().find(fits);
-    let file = file.ok_or_else(|| failed(&url, "there is no package for amd64"))?;
+    let file = file.ok_or_else(|| download_error(&url, "there is no package for amd64"))?;
     let path = into.join(deb::file_name(name));
     let bytes = get(&format!("{root}/file/{}", file.hash))?;
     fs::write(&path, bytes).map_err(ArtifactError::io("write", &path))?;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Catalog, Index, Relation, Stanza, relations};
+use super::{PackageCatalog, PackageIndex, PackageRelation, Stanza, relations};
 use crate::artifact::error::ArtifactError;
 
 /// Package priorities, from the most to the least important.
@@ -12,7 +12,7 @@ const PRIORITIES: &[&str] = &["required", "important", "standard", "optional"];
 
 /// The named packages and all their dependencies, sorted by name. A name may be `NAME=VERSION`.
 pub(in crate::artifact) fn closure(
-    catalog: &Catalog,
+    catalog: &PackageCatalog,
     names: &[String],
 ) -> Result<Vec<Stanza>, ArtifactError> {
     let mut roots = Vec::new();
@@ -36,7 +36,10 @@ pub(in crate::artifact) fn closure(
     with_dependencies(&catalog.index, &roots)
 }
 
-fn with_dependencies(index: &Index, roots: &[&Stanza]) -> Result<Vec<Stanza>, ArtifactError> {
+fn with_dependencies(
+    index: &PackageIndex,
+    roots: &[&Stanza],
+) -> Result<Vec<Stanza>, ArtifactError> {
     // All roots come first, so that naming a package selects it among alternatives.
     let mut chosen: BTreeMap<&str, &Stanza> = BTreeMap::new();
     chosen.extend(roots.iter().map(|root| (root.package.as_str(), *root)));
@@ -50,7 +53,7 @@ fn with_dependencies(index: &Index, roots: &[&Stanza]) -> Result<Vec<Stanza>, Ar
             continue;
         }
         let Some(next) = all.find(|stanza| !chosen.contains_key(stanza.package.as_str())) else {
-            let describe = |relation: &Relation<'_>| match relation.constraint {
+            let describe = |relation: &PackageRelation<'_>| match relation.constraint {
                 Some((operator, version)) => format!("{} ({operator} {version})", relation.name),
                 None => relation.name.to_owned(),
             };
@@ -66,13 +69,13 @@ fn with_dependencies(index: &Index, roots: &[&Stanza]) -> Result<Vec<Stanza>, Ar
     Ok(chosen.into_values().cloned().collect())
 }
 
-fn dependencies(stanza: &Stanza) -> Vec<(&Stanza, Vec<Relation<'_>>)> {
+fn dependencies(stanza: &Stanza) -> Vec<(&Stanza, Vec<PackageRelation<'_>>)> {
     let all = relations(&stanza.depends).into_iter();
     all.map(|alternatives| (stanza, alternatives)).collect()
 }
 
 /// The packages that satisfy a relation: the real one, then providers by priority.
-fn candidates<'a>(index: &'a Index, relation: &Relation<'_>) -> Vec<&'a Stanza> {
+fn candidates<'a>(index: &'a PackageIndex, relation: &PackageRelation<'_>) -> Vec<&'a Stanza> {
     let rank = |stanza: &&Stanza| {
         let priority = PRIORITIES.iter().position(|name| *name == stanza.priority);
         (stanza.is_optional, priority.unwrap_or(PRIORITIES.len()))
@@ -88,7 +91,7 @@ mod tests {
     use super::*;
 
     fn resolve(roots: &[&str]) -> Result<String, ArtifactError> {
-        let mut index = Index::default();
+        let mut index = PackageIndex::default();
         for (package, version, depends, provides, priority) in [
             ("server", "1", "lib (= 1), awk, gone | left | right", "", ""),
             ("lib", "1", "server", "", ""),

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use super::Suite;
+use super::SuiteSpec;
 
 /// Replaces the snapshot archive. Below it are `debian/20261223T000000Z/` and so on.
 const SNAPSHOTS: &str = "CHAOSRUN_SNAPSHOTS";
@@ -14,7 +14,7 @@ const DEBIAN_SNAPSHOTS: &str = "http://snapshot.debian.org/archive";
 
 /// A source of the host that is an archive of Debian or of Ubuntu.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Origin {
+pub(super) struct AptSource {
     pub is_debian: bool,
     uri: String,
     component: String,
@@ -22,8 +22,8 @@ pub(super) struct Origin {
     file: PathBuf,
 }
 
-impl Origin {
-    /// What [`Origin::parse`] needs from `apt-get indextargets`.
+impl AptSource {
+    /// What [`AptSource::parse`] needs from `apt-get indextargets`.
     pub const FORMAT: &str = "$(ORIGIN)|$(REPO_URI)|$(COMPONENT)|$(SOURCESENTRY)";
 
     /// Reads `Debian|http://archive/debian/|main|/etc/apt/sources.list.d/debian.sources:1`.
@@ -62,12 +62,12 @@ pub(super) fn snapshot_service() -> String {
 }
 
 /// The sources of a suite, in the deb822 format.
-pub(super) fn of_suite(suite: Suite<'_>, origins: &[Origin]) -> String {
+pub(super) fn of_suite(suite: SuiteSpec<'_>, origins: &[AptSource]) -> String {
     let suites = suite.distributions().join(" ");
-    let source = |origin: &Origin| {
-        let Origin { uri, component, .. } = origin;
+    let source = |origin: &AptSource| {
+        let AptSource { uri, component, .. } = origin;
         let declared = fs::read_to_string(&origin.file).unwrap_or_default();
-        let trust = trust(&declared, uri);
+        let trust = key_options(&declared, uri);
         let archive = uri.rsplit('/').next().unwrap_or_default();
         let (uri, valid) = match suite.day {
             Some(day) => (snapshot(archive, day), "Check-Valid-Until: no\n"),
@@ -82,7 +82,7 @@ pub(super) fn of_suite(suite: Suite<'_>, origins: &[Origin]) -> String {
 
 /// The lines about keys of the source with this address, as a file of sources has them: in the format
 /// of deb822, or in one line.
-fn trust(text: &str, uri: &str) -> String {
+fn key_options(text: &str, uri: &str) -> String {
     let is_it = |word: &str| word.trim_end_matches('/') == uri;
     for stanza in text.split("\n\n") {
         let fields = fields(stanza);
@@ -137,35 +137,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn apts_rows_are_read_and_others_archives_left_out() {
+    fn index_targets_are_parsed_and_third_party_archives_skipped() {
         let row = "Debian|http://archive/debian/|main|/etc/apt/sources.list.d/debian.sources:1";
-        let expected = Origin {
+        let expected = AptSource {
             is_debian: true,
             uri: "http://archive/debian".into(),
             component: "main".into(),
             file: "/etc/apt/sources.list.d/debian.sources".into(),
         };
-        assert_eq!(Origin::parse(row), Some(expected));
+        assert_eq!(AptSource::parse(row), Some(expected));
         assert_eq!(
-            Origin::parse(&row.replacen("Debian", "Node Source", 1)),
+            AptSource::parse(&row.replacen("Debian", "Node Source", 1)),
             None
         );
-        assert_eq!(Origin::parse("$(ORIGIN)|http://a/|main|/x:1"), None);
-        assert_eq!(Origin::parse(""), None);
+        assert_eq!(AptSource::parse("$(ORIGIN)|http://a/|main|/x:1"), None);
+        assert_eq!(AptSource::parse(""), None);
     }
 
     #[test]
-    fn a_suite_comes_with_its_updates_unless_it_is_a_part_itself() {
+    fn only_a_release_suite_includes_its_updates() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("a.list");
         fs::write(&file, "deb [signed-by=/k.gpg] http://a/debian x main\n").unwrap();
-        let origins = [Origin {
+        let origins = [AptSource {
             is_debian: true,
             uri: "http://a/debian".into(),
             component: "main".into(),
             file,
         }];
-        let sources = |suite, origins| of_suite(Suite::parse(suite), origins);
+        let sources = |suite, origins| of_suite(SuiteSpec::parse(suite), origins);
         assert_eq!(
             sources("sid", &origins),
             "Types: deb\nURIs: http://a/debian/\nSuites: sid sid-updates sid-security\n\
@@ -184,18 +184,18 @@ mod tests {
         let text = "# comment\nTypes: deb\nURIs: http://a/x\nSigned-By: /other.gpg\n\n\
                     Types: deb\n# http://comment\nURIs: http://b/ http://a/debian/\nSigned-By:\n -----BEGIN\n .\n END\nTrusted: no\n";
         assert_eq!(
-            trust(text, "http://a/debian"),
+            key_options(text, "http://a/debian"),
             "Signed-By:\n -----BEGIN\n .\n END\nTrusted: no\n"
         );
-        assert_eq!(trust(text, "http://a/x"), "Signed-By: /other.gpg\n");
-        assert_eq!(trust(text, "http://none"), "");
+        assert_eq!(key_options(text, "http://a/x"), "Signed-By: /other.gpg\n");
+        assert_eq!(key_options(text, "http://none"), "");
         let lines = "deb-src http://z s main\n\
                      deb [arch=amd64 signed-by=/k.gpg trusted=yes] http://a/debian/ trixie main\n\
                      deb http://plain trixie main\n";
         assert_eq!(
-            trust(lines, "http://a/debian"),
+            key_options(lines, "http://a/debian"),
             "Signed-By: /k.gpg\nTrusted: yes\n"
         );
-        assert_eq!(trust(lines, "http://plain"), "");
+        assert_eq!(key_options(lines, "http://plain"), "");
     }
 }

@@ -9,9 +9,9 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::Cache;
+use super::ArtifactCache;
 use crate::artifact::error::ArtifactError;
-use crate::artifact::tree::{Detail, hash_tree};
+use crate::artifact::tree::{TreeHashDetail, hash_tree};
 
 /// The hashes of the trees that were found intact, by their paths.
 #[derive(Debug, Clone, Default)]
@@ -23,7 +23,7 @@ impl VerifiedTrees {
     }
 }
 
-impl Cache {
+impl ArtifactCache {
     /// The hash of a tree of the cache; none if it is missing or has changed since it was inserted.
     pub(in crate::artifact) fn intact_tree(&self, tree: &Path) -> Option<String> {
         if let Some(hash) = self.verified.lock().get(tree).filter(|_| tree.is_dir()) {
@@ -67,7 +67,7 @@ pub(super) fn remove(tree: &Path) {
 }
 
 fn hash(tree: &Path) -> io::Result<String> {
-    let hashed = hash_tree(tree, Detail::FileSystem, &|_| true);
+    let hashed = hash_tree(tree, TreeHashDetail::FileSystem, &|_| true);
     Ok(hashed.map_err(io::Error::other)?.0)
 }
 

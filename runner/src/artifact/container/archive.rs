@@ -7,24 +7,24 @@ use std::io::{BufReader, Read, Seek, SeekFrom, Take};
 use serde::de::DeserializeOwned;
 
 /// The most bytes of a text that is read as a whole.
-const TEXT_LIMIT: u64 = 16 << 20;
+const TEXT_BYTES_MAX: u64 = 16 << 20;
 
 /// How often a link may lead to another one.
-const LINKS: usize = 8;
+const LINK_DEPTH_MAX: usize = 8;
 
 /// Where a member is.
-enum Member {
+enum TarMember {
     Content { offset: u64, length: u64 },
     Link(String),
 }
 
 /// An archive whose members are read in any order.
-pub(super) struct Archive {
+pub(super) struct TarIndex {
     file: File,
-    members: BTreeMap<String, Member>,
+    members: BTreeMap<String, TarMember>,
 }
 
-impl Archive {
+impl TarIndex {
     /// Finds the members; their contents are not read.
     pub(super) fn new(file: File) -> Result<Self, String> {
         let mut members = BTreeMap::new();
@@ -39,33 +39,33 @@ impl Archive {
                 let target = String::from_utf8_lossy(&target).into_owned();
                 // Older versions of Docker link equal layers, relative to where the link is.
                 let folder = name.rsplit_once('/').map_or("", |(folder, _)| folder);
-                Member::Link(match kind.is_symlink() {
-                    true => cleaned(&format!("{folder}/{target}")),
-                    false => cleaned(&target),
+                TarMember::Link(match kind.is_symlink() {
+                    true => normalize(&format!("{folder}/{target}")),
+                    false => normalize(&target),
                 })
             } else {
-                Member::Content {
+                TarMember::Content {
                     offset: entry.raw_file_position(),
                     length: entry.size(),
                 }
             };
-            members.insert(cleaned(&name), member);
+            members.insert(normalize(&name), member);
         }
         Ok(Self { file, members })
     }
 
     /// Whether there is a member of this name.
     pub(super) fn has(&self, name: &str) -> bool {
-        self.members.contains_key(&cleaned(name))
+        self.members.contains_key(&normalize(name))
     }
 
     /// The content of a member.
     pub(super) fn member(&self, name: &str) -> Result<BufReader<Take<&File>>, String> {
-        let mut wanted = cleaned(name);
-        for _ in 0..LINKS {
+        let mut wanted = normalize(name);
+        for _ in 0..LINK_DEPTH_MAX {
             match self.members.get(&wanted) {
-                Some(Member::Link(target)) => wanted.clone_from(target),
-                Some(&Member::Content { offset, length }) => {
+                Some(TarMember::Link(target)) => wanted.clone_from(target),
+                Some(&TarMember::Content { offset, length }) => {
                     let mut file = &self.file;
                     (file.seek(SeekFrom::Start(offset))).map_err(|e| e.to_string())?;
                     return Ok(BufReader::new(file.take(length)));
@@ -80,7 +80,7 @@ impl Archive {
     pub(super) fn text(&self, name: &str) -> Result<Vec<u8>, String> {
         let mut text = Vec::new();
         let member = self.member(name)?;
-        let read = member.take(TEXT_LIMIT).read_to_end(&mut text);
+        let read = member.take(TEXT_BYTES_MAX).read_to_end(&mut text);
         read.map_err(|e| format!("`{name}` in it: {e}"))?;
         Ok(text)
     }
@@ -92,7 +92,7 @@ impl Archive {
 }
 
 /// A path without what makes no difference.
-fn cleaned(path: &str) -> String {
+fn normalize(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {
         match part {

@@ -19,8 +19,8 @@ use std::path::Path;
 
 use super::error::ArtifactError;
 use super::initrd::{Initrd, SIZE_LIMIT};
-use archive::Archive;
-pub(super) use settings::Settings;
+use archive::TarIndex;
+pub(super) use settings::ContainerSettings;
 
 /// Where a file system keeps the settings of the image that it was made of.
 pub(super) const SETTINGS: &str = ".chaosrun/image.json";
@@ -35,10 +35,11 @@ pub(super) fn read(path: &Path, scratch: &Path) -> Result<Initrd, ArtifactError>
         what: format!("`{}`", path.display()),
         why,
     };
-    let file = plain(path, scratch).map_err(ArtifactError::io("read", path))?;
-    let archive = Archive::new(file).map_err(wrong)?;
+    let file = open_uncompressed(path, scratch).map_err(ArtifactError::io("read", path))?;
+    let archive = TarIndex::new(file).map_err(wrong)?;
     let image = manifest::image(&archive).map_err(wrong)?;
-    let settings = Settings::parse(&archive.text(&image.config).map_err(wrong)?).map_err(wrong)?;
+    let settings =
+        ContainerSettings::parse(&archive.text(&image.config).map_err(wrong)?).map_err(wrong)?;
     let mut root = Initrd::for_disk();
     for layer in &image.layers {
         let layer = decompressed(archive.member(layer).map_err(wrong)?);
@@ -51,9 +52,9 @@ pub(super) fn read(path: &Path, scratch: &Path) -> Result<Initrd, ArtifactError>
 }
 
 /// The archive itself, if it is compressed in a file of its own.
-fn plain(path: &Path, scratch: &Path) -> io::Result<File> {
+fn open_uncompressed(path: &Path, scratch: &Path) -> io::Result<File> {
     let mut file = File::open(path)?;
-    if Compressed::of(&mut BufReader::new(&file))? == Compressed::Not {
+    if StreamCompression::detect(&mut BufReader::new(&file))? == StreamCompression::None {
         file.rewind()?;
         return Ok(file);
     }
@@ -66,18 +67,18 @@ fn plain(path: &Path, scratch: &Path) -> io::Result<File> {
 
 /// How something is compressed, by what it begins with.
 #[derive(PartialEq, Eq)]
-enum Compressed {
-    Not,
+enum StreamCompression {
+    None,
     Gzip,
     Zstd,
 }
 
-impl Compressed {
-    fn of(reader: &mut impl io::BufRead) -> io::Result<Self> {
+impl StreamCompression {
+    fn detect(reader: &mut impl io::BufRead) -> io::Result<Self> {
         Ok(match reader.fill_buf()? {
             [0x1f, 0x8b, ..] => Self::Gzip,
             [0x28, 0xb5, 0x2f, 0xfd, ..] => Self::Zstd,
-            _ => Self::Not,
+            _ => Self::None,
         })
     }
 }
@@ -85,10 +86,12 @@ impl Compressed {
 /// What is in a stream, of which no more is read than an image can have in all.
 fn decompressed<'a>(mut stream: impl io::BufRead + 'a) -> io::Result<Box<dyn Read + 'a>> {
     let most = 2 * SIZE_LIMIT;
-    Ok(match Compressed::of(&mut stream)? {
-        Compressed::Not => Box::new(stream.take(most)),
+    Ok(match StreamCompression::detect(&mut stream)? {
+        StreamCompression::None => Box::new(stream.take(most)),
         // A stream may consist of several, one behind the other.
-        Compressed::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(stream).take(most)),
-        Compressed::Zstd => Box::new(zstd::Decoder::with_buffer(stream)?.take(most)),
+        StreamCompression::Gzip => {
+            Box::new(flate2::bufread::MultiGzDecoder::new(stream).take(most))
+        }
+        StreamCompression::Zstd => Box::new(zstd::Decoder::with_buffer(stream)?.take(most)),
     })
 }

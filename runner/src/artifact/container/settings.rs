@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// How a container is started, unless somebody says otherwise.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::artifact) struct Settings {
+pub(in crate::artifact) struct ContainerSettings {
     /// The program, and its arguments that always are there.
     pub(in crate::artifact) entrypoint: Vec<String>,
     /// Further arguments; or the program, if there is no entry point.
@@ -21,16 +21,16 @@ pub(in crate::artifact) struct Settings {
 
 /// The configuration of an image, as far as it matters here (image specification, "Image Configuration").
 #[derive(Deserialize)]
-struct Configuration {
+struct OciConfig {
     architecture: String,
     os: String,
     #[serde(default)]
-    config: Option<Execution>,
+    config: Option<OciExecConfig>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-struct Execution {
+struct OciExecConfig {
     entrypoint: Option<Vec<String>>,
     cmd: Option<Vec<String>>,
     env: Option<Vec<String>>,
@@ -38,10 +38,10 @@ struct Execution {
     working_dir: Option<String>,
 }
 
-impl Settings {
+impl ContainerSettings {
     /// Reads the configuration of an image.
     pub(super) fn parse(text: &[u8]) -> Result<Self, String> {
-        let read: Configuration =
+        let read: OciConfig =
             serde_json::from_slice(text).map_err(|e| format!("its configuration: {e}"))?;
         if (read.os.as_str(), read.architecture.as_str()) != ("linux", "amd64") {
             return Err(format!(

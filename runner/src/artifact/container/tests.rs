@@ -5,16 +5,16 @@ use serde_json::json;
 use tar::{Builder, EntryType, Header};
 
 use super::*;
-use crate::artifact::initrd::Node;
+use crate::artifact::initrd::FsNode;
 
 /// What a layer does.
-enum Step<'a> {
+enum LayerEntry<'a> {
     File(&'a str, &'a str),
     Directory(&'a str),
     Symlink(&'a str, &'a str),
     Link(&'a str, &'a str),
 }
-use Step::{Directory, File as Put, Link, Symlink};
+use LayerEntry::{Directory, File as Put, Link, Symlink};
 
 fn header(kind: EntryType, length: usize) -> Header {
     let mut header = Header::new_gnu();
@@ -26,7 +26,7 @@ fn header(kind: EntryType, length: usize) -> Header {
     header
 }
 
-fn layer(steps: &[Step<'_>]) -> Vec<u8> {
+fn layer(steps: &[LayerEntry<'_>]) -> Vec<u8> {
     let mut archive = Builder::new(Vec::new());
     for step in steps {
         match step {
@@ -98,7 +98,7 @@ fn read_bytes(bytes: &[u8]) -> Result<Initrd, ArtifactError> {
     read(&path, folder.path())
 }
 
-fn why(bytes: &[u8]) -> String {
+fn error_message(bytes: &[u8]) -> String {
     read_bytes(bytes).unwrap_err().to_string()
 }
 
@@ -109,7 +109,7 @@ fn paths(tree: &Initrd) -> Vec<String> {
 }
 
 #[test]
-fn layers_add_replace_and_take_away() {
+fn layers_add_replace_and_remove() {
     let below = layer(&[
         Directory("./usr/"),
         Directory("usr/bin/"),
@@ -130,7 +130,7 @@ fn layers_add_replace_and_take_away() {
     ]);
     // A file doesn't become a directory by itself: that is written as one.
     let inside = Put("thing/inside", "now a directory");
-    let why = why(&docker(&[below.clone(), layer(&[inside])]));
+    let why = error_message(&docker(&[below.clone(), layer(&[inside])]));
     assert!(why.contains("`thing`"), "{why}");
     let last = layer(&[Directory("thing"), Put("thing/inside", "now a directory")]);
     let tree = read_bytes(&docker(&[below, above, last])).unwrap();
@@ -154,13 +154,14 @@ fn layers_add_replace_and_take_away() {
     assert_eq!(tree.content("usr/bin/again"), Some(&b"2"[..]));
     let tool = tree.get(b"usr/bin/tool").unwrap();
     assert_eq!((tool.mode, tool.owner), (0o750, (7, 8)));
-    assert!(matches!(&tree.get(b"bin").unwrap().node, Node::Symlink(to) if to == b"usr/bin"));
+    assert!(matches!(&tree.get(b"bin").unwrap().node, FsNode::Symlink(to) if to == b"usr/bin"));
 }
 
 #[test]
 fn settings_are_those_of_the_image() {
     let tree = read_bytes(&gzip(&docker(&[layer(&[Put("a", "a")])]))).unwrap();
-    let settings: Settings = serde_json::from_slice(tree.content(SETTINGS).unwrap()).unwrap();
+    let settings: ContainerSettings =
+        serde_json::from_slice(tree.content(SETTINGS).unwrap()).unwrap();
     assert_eq!(settings.entrypoint, ["/entry"]);
     assert_eq!(settings.command, ["serve"]);
     assert_eq!(settings.env["A"], "b=c");
@@ -190,21 +191,29 @@ fn the_layout_of_the_open_container_initiative_is_read() {
     ];
     assert_eq!(paths(&read_bytes(&archive(&members)).unwrap()), ["a"]);
     let without = archive(&members[..5]);
-    assert!(why(&without).contains("`blobs/sha256/layer`, which is not in it"));
+    assert!(error_message(&without).contains("`blobs/sha256/layer`, which is not in it"));
 }
 
 #[test]
-fn what_is_no_image_is_refused_with_the_reason() {
-    assert!(why(b"").contains("neither `manifest.json` nor `index.json`"));
-    assert!(why(&[7; 2000]).contains("no tar archive"));
-    assert!(why(&gzip(b"x")).contains("can't be used"));
+fn invalid_images_are_refused_with_the_reason() {
+    assert!(error_message(b"").contains("neither `manifest.json` nor `index.json`"));
+    assert!(error_message(&[7; 2000]).contains("no tar archive"));
+    assert!(error_message(&gzip(b"x")).contains("can't be used"));
     let two = json!([{"Config": "a", "Layers": []}, {"Config": "b", "Layers": []}]);
     let two = archive(&[("manifest.json", two.to_string().into_bytes())]);
-    assert!(why(&two).contains("2 images"), "{}", why(&two));
+    assert!(
+        error_message(&two).contains("2 images"),
+        "{}",
+        error_message(&two)
+    );
     let cut = docker(&[gzip(&layer(&[Put("a", "a")]))[..40].to_vec()]);
-    assert!(why(&cut).contains("damaged"), "{}", why(&cut));
+    assert!(
+        error_message(&cut).contains("damaged"),
+        "{}",
+        error_message(&cut)
+    );
     let loops = layer(&[Symlink("a", "b"), Symlink("b", "a"), Put("a/x", "x")]);
-    assert!(why(&docker(&[loops])).contains("too many symbolic links"));
+    assert!(error_message(&docker(&[loops])).contains("too many symbolic links"));
     let out = layer(&[Symlink("up", "../../.."), Put("up/x", "x")]);
     assert_eq!(paths(&read_bytes(&docker(&[out])).unwrap()), ["up", "x"]);
 }

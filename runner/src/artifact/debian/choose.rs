@@ -8,15 +8,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::artifact::archive::{self, Index, Relation, Stanza, is_newer};
+use crate::artifact::archive::{self, PackageIndex, PackageRelation, Stanza, is_newer};
 use crate::artifact::error::ArtifactError;
-use crate::plan::kernel::KernelChoice;
+use crate::plan::kernel::DebianKernel;
 
 /// The packages that depend on the current kernel: Debian's for virtual machines, then Ubuntu's.
-pub(super) const CURRENT: &[&str] = &["linux-image-cloud-amd64", "linux-image-virtual"];
+pub(super) const METAPACKAGES: &[&str] = &["linux-image-cloud-amd64", "linux-image-virtual"];
 
 /// How the names of a kernel's packages begin.
-const PARTS: &[&str] = &[
+const KERNEL_PACKAGE_PREFIXES: &[&str] = &[
     "linux-image-",
     "linux-binary-",
     "linux-modules-",
@@ -28,11 +28,11 @@ const PARTS: &[&str] = &[
 const UNSIGNED: (&str, &str) = ("unsigned-", "-unsigned");
 
 /// A kernel has fewer packages than this.
-const MOST: usize = 32;
+const PACKAGES_MAX: usize = 32;
 
 /// The kernel that is meant, as apt's lists have it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Chosen {
+pub(super) struct KernelPackages {
     /// The version of the kernel's own package.
     pub version: String,
     /// The packages that have its parts.
@@ -41,11 +41,11 @@ pub(super) struct Chosen {
 
 /// The packages of the kernel that is meant; none if the archive has nothing of the name.
 pub(super) fn choose(
-    archive: &Index,
-    choice: &KernelChoice,
-) -> Result<Option<Chosen>, ArtifactError> {
+    archive: &PackageIndex,
+    choice: &DebianKernel,
+) -> Result<Option<KernelPackages>, ArtifactError> {
     let named = choice.package.as_deref();
-    let packages = named.as_ref().map_or(CURRENT, std::slice::from_ref);
+    let packages = named.as_ref().map_or(METAPACKAGES, std::slice::from_ref);
     for package in packages {
         let all = match &choice.version {
             None => archive
@@ -61,11 +61,11 @@ pub(super) fn choose(
         }
         let wanted = choice.version.as_deref().unwrap_or("*");
         return match newest(&all, wanted) {
-            Some(start) => follow(archive, start).map(Some),
+            Some(start) => with_kernel_dependencies(archive, start).map(Some),
             None => Err(ArtifactError::NoVersion {
                 package: (*package).to_owned(),
                 wanted: wanted.to_owned(),
-                known: known(&all),
+                known: available_versions(&all),
             }),
         };
     }
@@ -74,15 +74,17 @@ pub(super) fn choose(
 
 /// All versions of a package and, if it depends on the current kernel of a kind, of all kernels of
 /// that kind, for archives keep some older ones.
-fn versions(archive: &Index, package: &str) -> Vec<Stanza> {
+fn versions(archive: &PackageIndex, package: &str) -> Vec<Stanza> {
     let mut names = vec![package];
     if let Some(kind) = package
-        .strip_prefix(PARTS[0])
+        .strip_prefix(KERNEL_PACKAGE_PREFIXES[0])
         .filter(|rest| kernel_version(rest).is_none())
     {
         let end = format!("-{kind}");
         let is_such = |name: &str| {
-            let version = name.strip_prefix(PARTS[0])?.strip_suffix(&end)?;
+            let version = name
+                .strip_prefix(KERNEL_PACKAGE_PREFIXES[0])?
+                .strip_suffix(&end)?;
             // `6.1.0-56-cloud` is the version of another kind.
             let parts = version.split('-');
             parts
@@ -113,7 +115,7 @@ fn newest<'a>(all: &'a [Stanza], wanted: &str) -> Option<&'a Stanza> {
 }
 
 /// The versions that there are, for a message.
-fn known(all: &[Stanza]) -> Vec<String> {
+fn available_versions(all: &[Stanza]) -> Vec<String> {
     let mut versions: Vec<String> = all.iter().map(|s| s.version.clone()).collect();
     versions.sort();
     versions.dedup();
@@ -144,15 +146,18 @@ fn matches(pattern: &str, text: &str) -> bool {
 }
 
 /// A package with the parts of the kernel that it depends on.
-fn follow(archive: &Index, start: &Stanza) -> Result<Chosen, ArtifactError> {
+fn with_kernel_dependencies(
+    archive: &PackageIndex,
+    start: &Stanza,
+) -> Result<KernelPackages, ArtifactError> {
     let mut found: BTreeMap<String, Stanza> = BTreeMap::new();
     let mut pending = vec![start.clone()];
     while let Some(stanza) = pending.pop() {
-        if found.len() >= MOST {
-            return Err(lacks(&stanza, "end of its dependencies on kernels"));
+        if found.len() >= PACKAGES_MAX {
+            return Err(missing_part(&stanza, "end of its dependencies on kernels"));
         }
         for alternatives in relations(&stanza.depends) {
-            let part = part(archive, &alternatives);
+            let part = first_available(archive, &alternatives);
             if part.is_none() {
                 let names: Vec<&str> = alternatives.iter().map(|r| r.name).collect();
                 return Err(ArtifactError::MissingPart {
@@ -166,24 +171,33 @@ fn follow(archive: &Index, start: &Stanza) -> Result<Chosen, ArtifactError> {
     }
     // What only depends on a kernel has nothing of it.
     let of_version = |s: &Stanza| {
-        let rest = PARTS.iter().find_map(|p| s.package.strip_prefix(p));
+        let rest = KERNEL_PACKAGE_PREFIXES
+            .iter()
+            .find_map(|p| s.package.strip_prefix(p));
         rest.is_some_and(|rest| kernel_version(rest).is_some())
     };
     let packages: Vec<Stanza> = found.into_values().filter(of_version).collect();
-    let own = packages.iter().find(|s| s.package.starts_with(PARTS[0]));
+    let own = packages
+        .iter()
+        .find(|s| s.package.starts_with(KERNEL_PACKAGE_PREFIXES[0]));
     let Some(own) = own else {
-        return Err(lacks(start, "dependency on a kernel (linux-image-VERSION)"));
+        return Err(missing_part(
+            start,
+            "dependency on a kernel (linux-image-VERSION)",
+        ));
     };
-    Ok(Chosen {
+    Ok(KernelPackages {
         version: own.version.clone(),
         packages,
     })
 }
 
 /// The dependencies that may be met by parts of a kernel, each with these alternatives.
-fn relations(depends: &str) -> Vec<Vec<Relation<'_>>> {
-    let is_part = |relation: &Relation<'_>| {
-        let part = PARTS.iter().any(|prefix| relation.name.starts_with(prefix));
+fn relations(depends: &str) -> Vec<Vec<PackageRelation<'_>>> {
+    let is_part = |relation: &PackageRelation<'_>| {
+        let part = KERNEL_PACKAGE_PREFIXES
+            .iter()
+            .any(|prefix| relation.name.starts_with(prefix));
         part && !relation.name.ends_with("-dbg")
     };
     let mut all = archive::relations(depends);
@@ -193,14 +207,14 @@ fn relations(depends: &str) -> Vec<Vec<Relation<'_>>> {
 }
 
 /// The first of some packages that the archive has, in the version that is wanted.
-fn part(archive: &Index, alternatives: &[Relation<'_>]) -> Option<Stanza> {
+fn first_available(archive: &PackageIndex, alternatives: &[PackageRelation<'_>]) -> Option<Stanza> {
     alternatives.iter().find_map(|relation| {
         let mut versions = archive.versions(relation.name).iter();
         versions.find(|s| relation.allows(&s.version)).cloned()
     })
 }
 
-fn lacks(stanza: &Stanza, wanted: &str) -> ArtifactError {
+fn missing_part(stanza: &Stanza, wanted: &str) -> ArtifactError {
     ArtifactError::BadPackage {
         package: stanza.package.clone(),
         wanted: wanted.to_owned(),

@@ -10,7 +10,7 @@ const MODULES: &[&str] = &["usr/lib/modules", "lib/modules"];
 
 /// A kernel in a tree of unpacked packages.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::artifact) struct Found {
+pub(in crate::artifact) struct UnpackedKernel {
     /// The kernel's image.
     pub kernel: PathBuf,
     /// What the kernel calls itself (`uname -r`), after which the directory of its modules is named.
@@ -22,11 +22,14 @@ pub(in crate::artifact) struct Found {
 ///
 /// # Errors
 /// There is none, or several.
-pub(in crate::artifact) fn kernel(root: &Path, names: &str) -> Result<Found, ArtifactError> {
+pub(in crate::artifact) fn kernel(
+    root: &Path,
+    names: &str,
+) -> Result<UnpackedKernel, ArtifactError> {
     let mut found = Vec::new();
     for (name, path) in children(&root.join("boot")) {
         if let Some(release) = name.strip_prefix("vmlinuz-") {
-            found.push(Found {
+            found.push(UnpackedKernel {
                 kernel: path,
                 release: release.to_owned(),
             });
@@ -35,12 +38,12 @@ pub(in crate::artifact) fn kernel(root: &Path, names: &str) -> Result<Found, Art
     for modules in MODULES {
         for (release, path) in children(&root.join(modules)) {
             let kernel = path.join("vmlinuz");
-            found.push(Found { kernel, release });
+            found.push(UnpackedKernel { kernel, release });
         }
     }
     found.retain(|found| fs::symlink_metadata(&found.kernel).is_ok_and(|data| data.is_file()));
     match found.len() {
-        0 => Err(lacks(
+        0 => Err(missing_content(
             names,
             "kernel: neither boot/vmlinuz-VERSION nor usr/lib/modules/VERSION/vmlinuz",
         )),
@@ -48,7 +51,7 @@ pub(in crate::artifact) fn kernel(root: &Path, names: &str) -> Result<Found, Art
         _ => {
             let releases: Vec<String> = found.into_iter().map(|found| found.release).collect();
             let several = format!("single kernel, but {}", releases.join(" and "));
-            Err(lacks(names, &several))
+            Err(missing_content(names, &several))
         }
     }
 }
@@ -81,7 +84,7 @@ pub(super) fn modules(
         return Ok(tree);
     }
     let wanted = format!("modules of {release} below usr/lib/modules or lib/modules");
-    Err(lacks(names, &wanted))
+    Err(missing_content(names, &wanted))
 }
 
 /// The names and paths in a directory, sorted; none if there is no such directory.
@@ -100,7 +103,7 @@ fn children(directory: &Path) -> Vec<(String, PathBuf)> {
     children
 }
 
-fn lacks(names: &str, wanted: &str) -> ArtifactError {
+fn missing_content(names: &str, wanted: &str) -> ArtifactError {
     ArtifactError::BadPackage {
         package: names.to_owned(),
         wanted: wanted.to_owned(),

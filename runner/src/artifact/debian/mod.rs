@@ -10,8 +10,8 @@ mod tests;
 
 use super::archive::deb;
 use super::error::ArtifactError;
-use super::{Product, Source, Store, Workshop};
-use crate::plan::kernel::KernelChoice;
+use super::{ArtifactSource, ArtifactStore, BuildContext, ProducedArtifact};
+use crate::plan::kernel::DebianKernel;
 use choose::choose;
 
 /// The file beside a kernel's modules that lists its packages, one `NAME VERSION` a line, if they can be
@@ -20,14 +20,14 @@ pub(super) const PACKAGES: &str = "packages";
 
 /// A kernel of the distribution's: the current one for virtual machines, or another.
 #[derive(Debug)]
-pub(super) struct Distributed {
-    choice: KernelChoice,
+pub(super) struct DebianKernelSource {
+    choice: DebianKernel,
     name: String,
 }
 
-impl Distributed {
+impl DebianKernelSource {
     /// The kernel that is chosen.
-    pub(super) fn new(choice: KernelChoice) -> Self {
+    pub(super) fn new(choice: DebianKernel) -> Self {
         Self {
             name: choice.name(),
             choice,
@@ -39,12 +39,12 @@ impl Distributed {
         let choice = &self.choice;
         match &choice.package {
             Some(package) => package.clone(),
-            None => choose::CURRENT.join(" or "),
+            None => choose::METAPACKAGES.join(" or "),
         }
     }
 }
 
-impl Source for Distributed {
+impl ArtifactSource for DebianKernelSource {
     fn name(&self) -> &str {
         &self.name
     }
@@ -66,7 +66,7 @@ impl Source for Distributed {
         blake3::hash(recipe.as_bytes()).to_hex().to_string()
     }
 
-    fn produce(&self, workshop: &Workshop<'_>) -> Result<Product, ArtifactError> {
+    fn produce(&self, workshop: &BuildContext<'_>) -> Result<ProducedArtifact, ArtifactError> {
         let suite = self.choice.suite.as_deref();
         let (chosen, catalog) = workshop.store.archives.find(suite, |catalog| {
             choose(&catalog.index, &self.choice)?.ok_or_else(|| catalog.missing(&self.wanted()))
@@ -82,13 +82,13 @@ impl Source for Distributed {
             let file = tree.join(PACKAGES);
             fs::write(&file, text).map_err(ArtifactError::io("write", &file))?;
         }
-        Ok(Product {
+        Ok(ProducedArtifact {
             version: chosen.version,
             ..product
         })
     }
 
-    fn available(&self, store: &Store) -> Option<String> {
+    fn available(&self, store: &ArtifactStore) -> Option<String> {
         let suite = self.choice.suite.as_deref();
         let chosen = (store.archives).peek(suite, |index| choose(index, &self.choice).ok()?)?;
         Some(chosen.version)
@@ -96,7 +96,10 @@ impl Source for Distributed {
 }
 
 /// Makes the artifact of the kernel in some packages. Its version is the caller's to tell.
-fn product(packages: &[PathBuf], workshop: &Workshop<'_>) -> Result<Product, ArtifactError> {
+fn product(
+    packages: &[PathBuf],
+    workshop: &BuildContext<'_>,
+) -> Result<ProducedArtifact, ArtifactError> {
     let root = workshop.scratch.join("root");
     let step = workshop.progress.spinner("unpacking");
     for package in packages {
@@ -113,7 +116,7 @@ fn product(packages: &[PathBuf], workshop: &Workshop<'_>) -> Result<Product, Art
     let file = workshop.scratch.join("vmlinuz");
     fs::rename(&found.kernel, &file).map_err(ArtifactError::io("move", &found.kernel))?;
     let tree = layout::modules(&root, &found.release, &names, workshop.scratch)?;
-    Ok(Product {
+    Ok(ProducedArtifact {
         file,
         version: String::new(),
         tree: Some(tree),

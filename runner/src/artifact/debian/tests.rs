@@ -95,7 +95,7 @@ fn a_link_to_a_kernel_is_none() {
 }
 
 #[test]
-fn what_is_missing_or_too_much_is_said() {
+fn missing_or_duplicate_kernels_are_reported() {
     for (files, said) in [
         (&["usr/share/doc/x"][..], "neither boot/vmlinuz-VERSION nor"),
         (&["boot/vmlinuz-1"], "modules of 1"),
@@ -128,7 +128,8 @@ fn two_archives_of_sources_in_one_package_are_ambiguous() {
 
 #[test]
 fn each_choice_has_a_recipe_of_its_own_and_the_current_kernel_the_one_it_had() {
-    let of = |name: &str| Distributed::new(KernelChoice::parse(name).unwrap().unwrap()).recipe();
+    let of =
+        |name: &str| DebianKernelSource::new(DebianKernel::parse(name).unwrap().unwrap()).recipe();
     assert_eq!(of("debian"), blake3::hash(b"debian 1").to_hex().as_str());
     assert_ne!(of("debian:suite=sid"), of("debian"));
     assert_ne!(of("debian:suite=sid"), of("debian:suite=forky"));

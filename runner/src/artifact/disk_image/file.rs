@@ -6,10 +6,10 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-use chaosrun_vmm::disk::Content;
+use chaosrun_vmm::disk::DiskBacking;
 
 use super::hash::{hash_content, zeros_until};
-use super::{Stamp, known};
+use super::{FileStamp, hash_cache};
 use crate::artifact::error::ArtifactError;
 
 /// A file that disks lie over. It is the same as another if its content is.
@@ -19,7 +19,7 @@ pub struct DiskFile {
     file: File,
     hash: String,
     /// The file as it was when its hash was found out.
-    stamp: Mutex<Stamp>,
+    stamp: Mutex<FileStamp>,
     size: u64,
     /// The first read that failed.
     failed: OnceLock<String>,
@@ -31,8 +31,12 @@ impl DiskFile {
     ///
     /// # Errors
     /// The file can't be read, or its content is another.
-    pub(crate) fn open(path: &Path, wanted: &str, known: &Path) -> Result<Self, ArtifactError> {
-        let found = Self::found(path, known)?;
+    pub(crate) fn open(
+        path: &Path,
+        wanted: &str,
+        hash_cache: &Path,
+    ) -> Result<Self, ArtifactError> {
+        let found = Self::open_unchecked(path, hash_cache)?;
         if found.hash != wanted {
             return Err(ArtifactError::Changed {
                 path: path.to_owned(),
@@ -45,8 +49,8 @@ impl DiskFile {
     ///
     /// # Errors
     /// The file can't be read.
-    pub(crate) fn found(path: &Path, known: &Path) -> Result<Self, ArtifactError> {
-        let opened = known::open(path, Some(known), known::By::Blocks);
+    pub(crate) fn open_unchecked(path: &Path, hash_cache: &Path) -> Result<Self, ArtifactError> {
+        let opened = hash_cache::open(path, Some(hash_cache), hash_cache::HashMethod::Blocks);
         let (file, stamp, hash) = opened.map_err(ArtifactError::io("read", path))?;
         Ok(Self {
             path: path.to_owned(),
@@ -82,7 +86,7 @@ impl DiskFile {
         let changed = || ArtifactError::Changed {
             path: self.path.clone(),
         };
-        let look = || self.file.metadata().map(|meta| Stamp::of(&meta));
+        let look = || self.file.metadata().map(|meta| FileStamp::of(&meta));
         let now = look().map_err(ArtifactError::io("read", &self.path))?;
         let mut stamp = self.stamp.lock().unwrap_or_else(PoisonError::into_inner);
         if now == *stamp {
@@ -110,18 +114,18 @@ impl PartialEq for DiskFile {
 
 impl Eq for DiskFile {}
 
-impl Content for DiskFile {
+impl DiskBacking for DiskFile {
     fn len(&self) -> u64 {
         self.size
     }
 
     fn read(&self, offset: u64, into: &mut [u8]) {
-        let known = self.size.saturating_sub(offset).min(into.len() as u64);
-        let (known, beyond) = into.split_at_mut(known as usize);
+        let hash_cache = self.size.saturating_sub(offset).min(into.len() as u64);
+        let (hash_cache, beyond) = into.split_at_mut(hash_cache as usize);
         beyond.fill(0);
-        if let Err(error) = self.file.read_exact_at(known, offset) {
-            known.fill(0);
-            let why = format!("{} bytes at {offset}: {error}", known.len());
+        if let Err(error) = self.file.read_exact_at(hash_cache, offset) {
+            hash_cache.fill(0);
+            let why = format!("{} bytes at {offset}: {error}", hash_cache.len());
             let _ = self.failed.set(why);
         }
     }

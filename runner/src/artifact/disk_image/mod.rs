@@ -14,15 +14,15 @@
 
 mod file;
 mod hash;
-mod known;
+mod hash_cache;
 
 #[cfg(test)]
 mod tests;
 
 pub use file::DiskFile;
 pub(super) use hash::zeros_until;
-pub(in crate::artifact) use known::know_object;
-pub(crate) use known::{By, hash_known};
+pub(in crate::artifact) use hash_cache::remember_object;
+pub(crate) use hash_cache::{HashMethod, hash_cached};
 
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
@@ -32,7 +32,7 @@ use serde::{Deserialize, Serialize};
 /// What tells whether a file is the one that was hashed, and still as it was.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Stamp {
+struct FileStamp {
     device: u64,
     inode: u64,
     size: u64,
@@ -42,7 +42,7 @@ struct Stamp {
     changed: (i64, i64),
 }
 
-impl Stamp {
+impl FileStamp {
     fn of(meta: &Metadata) -> Self {
         Self {
             device: meta.dev(),

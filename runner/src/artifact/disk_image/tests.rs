@@ -5,9 +5,9 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use chaosrun_vmm::disk::Content;
+use chaosrun_vmm::disk::DiskBacking;
 
-use super::known;
+use super::hash_cache;
 use super::*;
 use crate::artifact::ArtifactError;
 
@@ -27,9 +27,13 @@ fn image() -> (tempfile::TempDir, PathBuf) {
 }
 
 fn hash(folder: &Path, path: &Path) -> String {
-    known::open(path, Some(&folder.join("known")), known::By::Blocks)
-        .unwrap()
-        .2
+    hash_cache::open(
+        path,
+        Some(&folder.join("known")),
+        hash_cache::HashMethod::Blocks,
+    )
+    .unwrap()
+    .2
 }
 
 fn entries(folder: &Path) -> usize {
@@ -38,7 +42,7 @@ fn entries(folder: &Path) -> usize {
 
 /// Has a file look as if it had not been touched for a minute. Its status has been, just now; so this
 /// waits until that is long enough ago as well.
-fn settle(path: &Path) {
+fn wait_until_old(path: &Path) {
     let past = SystemTime::UNIX_EPOCH + Duration::from_secs(1_700_000_000);
     let file = File::options().write(true).open(path).unwrap();
     file.set_times(FileTimes::new().set_modified(past)).unwrap();
@@ -107,9 +111,9 @@ fn a_sparse_terabyte_is_hashed_at_once_and_has_its_content() {
 }
 
 #[test]
-fn a_settled_file_is_hashed_once() {
+fn an_old_file_is_hashed_once() {
     let (folder, path) = image();
-    settle(&path);
+    wait_until_old(&path);
     let first = hash(folder.path(), &path);
     assert_eq!(entries(folder.path()), 1);
     // Whoever asks again gets what is remembered, which this test alone makes visible.
@@ -139,7 +143,7 @@ fn a_settled_file_is_hashed_once() {
 #[test]
 fn whatever_changes_a_file_makes_it_be_hashed_again() {
     let (folder, path) = image();
-    settle(&path);
+    wait_until_old(&path);
     let before = hash(folder.path(), &path);
     let times = fs::metadata(&path).unwrap();
     // In place, with the time put back as copying programs do: only the status tells.
@@ -173,8 +177,8 @@ fn objects_of_the_cache_are_remembered_at_once() {
     assert_eq!(entries(folder.path()), 1, "by blocks");
     let known = folder.path().join("known");
     let told = blake3::hash(b"told").to_hex().to_string();
-    known::know_object(&object, &known, &told);
-    let (hash, _) = hash_known(&object, Some(&known), By::Bytes).unwrap();
+    hash_cache::remember_object(&object, &known, &told);
+    let (hash, _) = hash_cached(&object, Some(&known), HashMethod::Bytes).unwrap();
     assert_eq!(hash, told, "nobody reads it again");
 }
 

@@ -7,11 +7,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
-use super::Crate;
+use super::GuestCrate;
 use super::recipe::{Recipe, clean_environment};
-use super::sources::{self, Sources};
+use super::sources::{self, CrateSources};
 use crate::artifact::error::ArtifactError;
-use crate::artifact::{Product, Store, Workshop, tools};
+use crate::artifact::{ArtifactStore, BuildContext, ProducedArtifact, process};
 
 /// How many lines of cargo's messages are shown.
 const SHOWN_LINES: usize = 60;
@@ -20,27 +20,30 @@ const SHOWN_LINES: usize = 60;
 const SANCOV: &str = include_str!("../../../../sdk/sancov.s");
 
 /// A program with its sources.
-pub(super) struct Build<'a> {
-    wanted: &'a Crate,
-    sources: Sources,
+pub(super) struct CargoBuild<'a> {
+    wanted: &'a GuestCrate,
+    sources: CrateSources,
     /// The package's folder without links.
-    folder: PathBuf,
+    dir: PathBuf,
     /// Whether cargo and rustc may be started in the package's folder. Its configuration can name any
     /// program as their wrapper or toolchain, so that is as good as running its build script.
     is_trusted: bool,
 }
 
-fn not_run(wanted: &Crate) -> ArtifactError {
+fn not_run(wanted: &GuestCrate) -> ArtifactError {
     let command = format!("cargo build --bin {}", wanted.bin);
     ArtifactError::NotRun { command }
 }
 
-impl<'a> Build<'a> {
+impl<'a> CargoBuild<'a> {
     /// Looks at the sources.
     ///
     /// # Errors
     /// They cannot be read, or are not those that the plan was made with.
-    pub(super) fn new(store: &Store, wanted: &'a Crate) -> Result<Self, ArtifactError> {
+    pub(super) fn new(
+        store: &ArtifactStore,
+        wanted: &'a GuestCrate,
+    ) -> Result<Self, ArtifactError> {
         let bad = |why: String| ArtifactError::BadCrate {
             folder: wanted.folder.clone(),
             why,
@@ -62,7 +65,7 @@ impl<'a> Build<'a> {
         Ok(Self {
             wanted,
             sources,
-            folder,
+            dir: folder,
             is_trusted,
         })
     }
@@ -70,7 +73,7 @@ impl<'a> Build<'a> {
     /// The end of its names in the cache: one for each program of each project, of which the last build is
     /// kept.
     pub(super) fn name(&self) -> String {
-        let mut place = self.folder.as_os_str().as_encoded_bytes().to_vec();
+        let mut place = self.dir.as_os_str().as_encoded_bytes().to_vec();
         for part in std::iter::once(&self.wanted.bin).chain(&self.wanted.features) {
             place.push(0);
             place.extend(part.bytes());
@@ -111,16 +114,16 @@ impl<'a> Build<'a> {
         let mut said = String::new();
         // Asked for more, cargo starts a dozen programs to tell of the host.
         for (program, option) in [("cargo", "-V"), ("rustc", "-vV")] {
-            if !tools::is_installed(program) {
+            if !process::is_installed(program) {
                 return Err(self.no_cargo(program));
             }
-            let mut command = tools::command(program);
+            let mut command = process::command(program);
             command.arg(option).current_dir(match self.is_trusted {
-                true => &self.folder,
+                true => &self.dir,
                 false => Path::new("/"),
             });
             clean_environment(&mut command);
-            let output = tools::output(&mut command)
+            let output = process::output(&mut command)
                 .map_err(ArtifactError::io("run", Path::new(program)))?;
             if !output.status.success() {
                 return Err(self.failed(&output, PathBuf::new()));
@@ -141,18 +144,21 @@ impl<'a> Build<'a> {
     ///
     /// # Errors
     /// cargo fails.
-    pub(super) fn run(&self, workshop: &Workshop<'_>) -> Result<Product, ArtifactError> {
+    pub(super) fn run(
+        &self,
+        workshop: &BuildContext<'_>,
+    ) -> Result<ProducedArtifact, ArtifactError> {
         if !self.is_trusted {
             return Err(not_run(self.wanted));
         }
         let target = self.target_directory(workshop);
         fs::create_dir_all(&target).map_err(ArtifactError::io("create", &target))?;
         let more = match self.wanted.sancov {
-            true => instrumenting(&target)?,
+            true => sancov_flags(&target)?,
             false => Vec::new(),
         };
-        let how = self.how(&target, &more);
-        let mut command = tools::command("cargo");
+        let how = self.build_recipe(&target, &more);
+        let mut command = process::command("cargo");
         how.tell(&mut command);
         if !self.wanted.features.is_empty() {
             command
@@ -162,7 +168,7 @@ impl<'a> Build<'a> {
         let what = format!("building {} (cargo)", self.wanted.bin);
         let step = workshop.progress.spinner(&what);
         let output =
-            tools::output(&mut command).map_err(ArtifactError::io("run", Path::new("cargo")))?;
+            process::output(&mut command).map_err(ArtifactError::io("run", Path::new("cargo")))?;
         drop(step);
         fs::write(workshop.log, &output.stderr)
             .map_err(ArtifactError::io("write", workshop.log))?;
@@ -172,7 +178,7 @@ impl<'a> Build<'a> {
         let made = how.made();
         let file = workshop.scratch.join("program");
         fs::copy(&made, &file).map_err(ArtifactError::io("copy", &made))?;
-        Ok(Product {
+        Ok(ProducedArtifact {
             file,
             version: self.sources.blake3.chars().take(16).collect(),
             tree: None,
@@ -180,7 +186,7 @@ impl<'a> Build<'a> {
     }
 
     /// One for each project, so that its programs share what they depend on.
-    fn target_directory(&self, workshop: &Workshop<'_>) -> PathBuf {
+    fn target_directory(&self, workshop: &BuildContext<'_>) -> PathBuf {
         let root = self.sources.root.as_os_str().as_encoded_bytes();
         let name = format!("{:.16}", blake3::hash(root).to_hex());
         workshop
@@ -189,9 +195,9 @@ impl<'a> Build<'a> {
     }
 
     /// How the program is built, with cargo's results in `target`.
-    fn how<'b>(&'b self, target: &'b Path, more: &'b [String]) -> Recipe<'b> {
+    fn build_recipe<'b>(&'b self, target: &'b Path, more: &'b [String]) -> Recipe<'b> {
         Recipe {
-            folder: &self.folder,
+            folder: &self.dir,
             root: &self.sources.root,
             bin: &self.wanted.bin,
             target,
@@ -203,14 +209,14 @@ impl<'a> Build<'a> {
     fn failed(&self, output: &Output, log: PathBuf) -> ArtifactError {
         ArtifactError::Cargo {
             bin: self.wanted.bin.clone(),
-            output: essence(&String::from_utf8_lossy(&output.stderr)),
+            output: error_excerpt(&String::from_utf8_lossy(&output.stderr)),
             log,
         }
     }
 }
 
 /// The flags by which a stable compiler builds with SanitizerCoverage. What they link is put into `target`.
-fn instrumenting(target: &Path) -> Result<Vec<String>, ArtifactError> {
+fn sancov_flags(target: &Path) -> Result<Vec<String>, ArtifactError> {
     // cargo goes by the flags, and not by what is in the file.
     let file = target.join(format!(
         "{:.16}.s",
@@ -228,7 +234,7 @@ fn instrumenting(target: &Path) -> Result<Vec<String>, ArtifactError> {
 }
 
 /// cargo's messages from the first error on; what it compiled before is of no interest.
-fn essence(said: &str) -> String {
+fn error_excerpt(said: &str) -> String {
     let lines: Vec<&str> = said.lines().collect();
     let first = lines
         .iter()
@@ -255,7 +261,7 @@ mod tests {
         let said = "   Compiling a v1.0.0\nwarning: w\nerror[E0425]: cannot find value `x`\n \
             --> src/main.rs:1:1\n";
         assert_eq!(
-            essence(said),
+            error_excerpt(said),
             "error[E0425]: cannot find value `x`\n --> src/main.rs:1:1\n"
         );
     }
@@ -263,7 +269,7 @@ mod tests {
     #[test]
     fn endless_errors_are_cut() {
         let said = "error: e\n".repeat(1000);
-        let shown = essence(&said);
+        let shown = error_excerpt(&said);
         assert_eq!(shown.lines().count(), SHOWN_LINES + 1);
         assert!(shown.ends_with("... and 940 more lines\n"), "{shown}");
     }
@@ -271,7 +277,7 @@ mod tests {
     #[test]
     fn the_callers_flags_do_not_get_through() {
         // The test itself runs under cargo, which sets some of them.
-        let mut command = tools::command("cargo");
+        let mut command = process::command("cargo");
         clean_environment(&mut command);
         let removed = |name: &str| command.get_envs().any(|(n, v)| n == name && v.is_none());
         assert!(removed("CARGO_MANIFEST_DIR"));

@@ -14,7 +14,7 @@ use chaosrun_vmm::model::MachineModel;
 use super::INIT;
 use super::recipe::Recipe;
 use crate::artifact::error::ArtifactError;
-use crate::artifact::{Product, Store, Workshop, tools};
+use crate::artifact::{ArtifactStore, BuildContext, ProducedArtifact, process};
 
 /// The sources of [`INIT`], by their paths in the workspace.
 const SOURCES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/init.rs"));
@@ -36,7 +36,7 @@ fn archive(model: u32) -> Option<&'static [u8]> {
 /// # Errors
 /// It has to be built, and cargo is missing or fails.
 pub(in crate::artifact) fn for_model(
-    store: &Store,
+    store: &ArtifactStore,
     model: u32,
 ) -> Result<Cow<'static, [u8]>, ArtifactError> {
     let Some(archive) = archive(model) else {
@@ -90,10 +90,10 @@ fn same_sources(archived: &BTreeMap<String, String>, current: &[(&str, &str)]) -
 fn build(
     files: &BTreeMap<String, String>,
     model: u32,
-    workshop: &Workshop<'_>,
-) -> Result<Product, ArtifactError> {
+    workshop: &BuildContext<'_>,
+) -> Result<ProducedArtifact, ArtifactError> {
     let what = format!("building the init of machine model {model}");
-    if !tools::is_installed("cargo") {
+    if !process::is_installed("cargo") {
         return Err(ArtifactError::MissingTools {
             what,
             missing: vec!["`cargo`".to_owned()],
@@ -115,11 +115,11 @@ fn build(
         symbols: false,
         more: &[],
     };
-    let mut command = tools::command("cargo");
+    let mut command = process::command("cargo");
     recipe.tell(&mut command);
     let _step = workshop.progress.spinner(&what);
-    tools::run_logged(&what, command.arg("--locked"), workshop)?;
-    Ok(Product {
+    process::run_logged(&what, command.arg("--locked"), workshop)?;
+    Ok(ProducedArtifact {
         file: recipe.made(),
         version: format!("model {model}"),
         tree: None,

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::error::ArtifactError;
-use super::{Product, Store, Workshop, tools};
+use super::{ArtifactStore, BuildContext, ProducedArtifact, process};
 
 mod cargo;
 pub(super) mod init;
@@ -20,7 +20,7 @@ pub const INIT: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/chaosrun-init"
 
 /// A program that cargo builds.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Crate {
+pub struct GuestCrate {
     /// The package's folder.
     pub folder: PathBuf,
     /// The hash of its sources that the plan has; none takes them as they are.
@@ -38,10 +38,10 @@ pub struct Crate {
 ///
 /// # Errors
 /// The sources are not those of the plan, cargo is missing, or it fails; its messages are in the error.
-pub fn build(store: &Store, wanted: &Crate) -> Result<Vec<u8>, ArtifactError> {
-    let built = cargo::Build::new(store, wanted)?;
+pub fn build(store: &ArtifactStore, wanted: &GuestCrate) -> Result<Vec<u8>, ArtifactError> {
+    let built = cargo::CargoBuild::new(store, wanted)?;
     let recipe = built.recipe()?;
-    let whole = whole(store, &built, &recipe)?;
+    let whole = unstripped(store, &built, &recipe)?;
     // Symbols would be copied by each node at each boot.
     let path = store.obtain(&format!("guest-{}", built.name()), &recipe, &|workshop| {
         stripped(&whole, workshop)
@@ -53,32 +53,36 @@ pub fn build(store: &Store, wanted: &Crate) -> Result<Vec<u8>, ArtifactError> {
 ///
 /// # Errors
 /// As [`build`].
-pub fn with_symbols(store: &Store, wanted: &Crate) -> Result<PathBuf, ArtifactError> {
-    let built = cargo::Build::new(store, wanted)?;
-    whole(store, &built, &built.recipe()?)
+pub fn with_symbols(store: &ArtifactStore, wanted: &GuestCrate) -> Result<PathBuf, ArtifactError> {
+    let built = cargo::CargoBuild::new(store, wanted)?;
+    unstripped(store, &built, &built.recipe()?)
 }
 
 /// The paths of a crate's executable without and with symbols, if the cache has them. Nothing is built.
-pub(super) fn cached(store: &Store, wanted: &Crate) -> Option<(PathBuf, PathBuf)> {
-    let built = cargo::Build::new(store, wanted).ok()?;
+pub(super) fn cached(store: &ArtifactStore, wanted: &GuestCrate) -> Option<(PathBuf, PathBuf)> {
+    let built = cargo::CargoBuild::new(store, wanted).ok()?;
     let recipe = built.recipe().ok()?;
-    let find = |kind| store.obtained(&format!("{kind}-{}", built.name()), &recipe);
+    let find = |kind| store.lookup(&format!("{kind}-{}", built.name()), &recipe);
     Some((find("guest").ok()??, find("symbols").ok()??))
 }
 
 /// A program as cargo makes it.
-fn whole(store: &Store, built: &cargo::Build<'_>, recipe: &str) -> Result<PathBuf, ArtifactError> {
+fn unstripped(
+    store: &ArtifactStore,
+    built: &cargo::CargoBuild<'_>,
+    recipe: &str,
+) -> Result<PathBuf, ArtifactError> {
     store.obtain(&format!("symbols-{}", built.name()), recipe, &|workshop| {
         built.run(workshop)
     })
 }
 
 /// A program without its symbols.
-fn stripped(whole: &Path, workshop: &Workshop<'_>) -> Result<Product, ArtifactError> {
+fn stripped(whole: &Path, workshop: &BuildContext<'_>) -> Result<ProducedArtifact, ArtifactError> {
     let file = workshop.scratch.join("program");
-    let mut command = tools::command("strip");
+    let mut command = process::command("strip");
     command.args(["--strip-all", "-o"]).arg(&file).arg(whole);
-    let output = tools::output(&mut command);
+    let output = process::output(&mut command);
     let output = output.map_err(ArtifactError::io("run", Path::new("strip")))?;
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -86,7 +90,7 @@ fn stripped(whole: &Path, workshop: &Workshop<'_>) -> Result<Product, ArtifactEr
             said,
         )));
     }
-    Ok(Product {
+    Ok(ProducedArtifact {
         file,
         version: "without symbols".to_owned(),
         tree: None,
@@ -177,7 +181,7 @@ fn interpreter(program: &[u8]) -> Result<Option<String>, &'static str> {
 }
 
 /// Where a program is looked for that is named without a path.
-const SEARCH: &[&str] = &[
+const SEARCH_PATH: &[&str] = &[
     "usr/local/sbin",
     "usr/local/bin",
     "usr/sbin",
@@ -208,7 +212,9 @@ pub(super) fn tree_command(
         // Links on the way are the guest's to follow, so a path is not looked for here.
         format!("/{}", program.trim_start_matches('/'))
     } else {
-        let places = SEARCH.iter().map(|place| format!("/{place}/{program}"));
+        let places = SEARCH_PATH
+            .iter()
+            .map(|place| format!("/{place}/{program}"));
         match places.into_iter().find(|path| has(path)) {
             Some(path) => path,
             None => return bad(format!("the tree has no program `{program}`")),

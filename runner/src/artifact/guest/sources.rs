@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 
 use toml::{Table, Value};
 
-use chaosrun_language::plan::artifacts::Problem;
+use chaosrun_language::plan::artifacts::ArtifactLookupError;
 
 use super::recipe::clean_environment;
 use crate::artifact::host_files::reason;
-use crate::artifact::tree::{Detail, hash_tree};
-use crate::artifact::{is_written_by_tools, tools};
+use crate::artifact::tree::{TreeHashDetail, hash_tree};
+use crate::artifact::{is_generated_dir, process};
 
 /// How many local crates a crate may depend on.
 const MAX_PACKAGES: usize = 1000;
@@ -28,7 +28,7 @@ const WORKSPACE_TABLES: &[&str] = &["package", "dependencies", "resolver", "lint
 
 /// The sources of a crate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Sources {
+pub struct CrateSources {
     /// The package's name.
     pub name: String,
     /// The binary that is meant if none is named.
@@ -44,14 +44,15 @@ pub struct Sources {
 ///
 /// # Errors
 /// The folder has no manifest of a package, or a source or a dependency cannot be read.
-pub fn sources(folder: &Path, hashed: bool) -> Result<Sources, Problem> {
+pub fn sources(folder: &Path, hashed: bool) -> Result<CrateSources, ArtifactLookupError> {
     let manifest = manifest(folder)?;
     let package = table(&manifest, "package");
     let name = package
         .and_then(|p| p.get("name")?.as_str())
-        .ok_or_else(|| Problem::Wrong("its Cargo.toml has no package name".into()))?
+        .ok_or_else(|| ArtifactLookupError::Wrong("its Cargo.toml has no package name".into()))?
         .to_owned();
-    let folder = std::fs::canonicalize(folder).map_err(|e| Problem::Missing(reason(&e)))?;
+    let folder =
+        std::fs::canonicalize(folder).map_err(|e| ArtifactLookupError::Missing(reason(&e)))?;
     let root = workspace_root(&folder, &manifest);
     let bin = default_bin(&manifest, &name);
     let blake3 = if hashed {
@@ -59,7 +60,7 @@ pub fn sources(folder: &Path, hashed: bool) -> Result<Sources, Problem> {
     } else {
         String::new()
     };
-    Ok(Sources {
+    Ok(CrateSources {
         name,
         bin,
         root,
@@ -67,7 +68,7 @@ pub fn sources(folder: &Path, hashed: bool) -> Result<Sources, Problem> {
     })
 }
 
-fn hash(folder: &Path, root: &Path, name: &str) -> Result<String, Problem> {
+fn hash(folder: &Path, root: &Path, name: &str) -> Result<String, ArtifactLookupError> {
     let workspace = if root.join("Cargo.toml").is_file() {
         self::manifest(root)?
     } else {
@@ -105,13 +106,13 @@ fn local_packages(
     folder: &Path,
     root: &Path,
     workspace: &Table,
-) -> Result<BTreeMap<String, String>, Problem> {
+) -> Result<BTreeMap<String, String>, ArtifactLookupError> {
     let mut found = BTreeMap::new();
     let mut pending = vec![folder.to_owned()];
     let mut seen = BTreeSet::new();
     while let Some(folder) = pending.pop() {
         let folder = std::fs::canonicalize(&folder).map_err(|e| {
-            Problem::Missing(format!(
+            ArtifactLookupError::Missing(format!(
                 "its dependency `{}`: {}",
                 folder.display(),
                 reason(&e)
@@ -121,7 +122,7 @@ fn local_packages(
             continue;
         }
         if seen.len() > MAX_PACKAGES {
-            return Err(Problem::Wrong(format!(
+            return Err(ArtifactLookupError::Wrong(format!(
                 "it depends on more than {MAX_PACKAGES} crates by path"
             )));
         }
@@ -131,9 +132,9 @@ fn local_packages(
         let wanted = |path: &Path| {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             let written = name.starts_with('.') || name == "target";
-            !written && !path.join("Cargo.toml").is_file() && !is_written_by_tools(path)
+            !written && !path.join("Cargo.toml").is_file() && !is_generated_dir(path)
         };
-        let (hash, _) = hash_tree(&folder, Detail::Sources, &wanted)?;
+        let (hash, _) = hash_tree(&folder, TreeHashDetail::Sources, &wanted)?;
         // Where the project is must not count; a crate outside of it is known by its name only.
         let place = match folder.strip_prefix(root) {
             Ok(inside) => inside.display().to_string(),
@@ -183,25 +184,30 @@ fn path_dependencies(
 /// Has cargo write the `Cargo.lock` of a project that has none. Else the first build would, and the sources
 /// would be others than those that the plan was made with.
 fn lock(root: &Path) {
-    let mut command = tools::command("cargo");
+    let mut command = process::command("cargo");
     clean_environment(&mut command);
     command
         .current_dir(root)
         .args(["generate-lockfile", "--quiet"]);
     // If it can't, the build says why, or need not write it either.
-    let _ = tools::output(&mut command);
+    let _ = process::output(&mut command);
 }
 
 /// Name, version, source and checksum of everything in `Cargo.lock` that the package needs, sorted.
 /// Without a lock file there is nothing to say.
-fn locked(root: &Path, name: &str) -> Result<BTreeSet<String>, Problem> {
+fn locked(root: &Path, name: &str) -> Result<BTreeSet<String>, ArtifactLookupError> {
     let text = match std::fs::read_to_string(root.join("Cargo.lock")) {
         Ok(text) => text,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(BTreeSet::new()),
-        Err(e) => return Err(Problem::Missing(format!("its Cargo.lock: {}", reason(&e)))),
+        Err(e) => {
+            return Err(ArtifactLookupError::Missing(format!(
+                "its Cargo.lock: {}",
+                reason(&e)
+            )));
+        }
     };
     let lock: Table = toml::from_str(&text).map_err(|_| {
-        Problem::Wrong("its Cargo.lock is damaged; `cargo update -w` repairs it".into())
+        ArtifactLookupError::Wrong("its Cargo.lock is damaged; `cargo update -w` repairs it".into())
     })?;
     let packages: Vec<&Table> = lock
         .get("package")
@@ -291,25 +297,26 @@ fn default_bin(manifest: &Table, name: &str) -> String {
     }
 }
 
-fn manifest(folder: &Path) -> Result<Table, Problem> {
+fn manifest(folder: &Path) -> Result<Table, ArtifactLookupError> {
     let text = match std::fs::read_to_string(folder.join("Cargo.toml")) {
         Ok(text) => text,
         Err(e) if folder.is_dir() => {
-            return Err(Problem::Wrong(format!(
+            return Err(ArtifactLookupError::Wrong(format!(
                 "its Cargo.toml can't be read: {}",
                 reason(&e)
             )));
         }
         Err(_) => {
-            return Err(Problem::Missing(
+            return Err(ArtifactLookupError::Missing(
                 std::fs::metadata(folder)
                     .err()
                     .map_or_else(|| "it is not a directory".into(), |e| reason(&e)),
             ));
         }
     };
-    toml::from_str(&text)
-        .map_err(|e| Problem::Wrong(format!("its Cargo.toml is not right: {}", e.message())))
+    toml::from_str(&text).map_err(|e| {
+        ArtifactLookupError::Wrong(format!("its Cargo.toml is not right: {}", e.message()))
+    })
 }
 
 fn table<'a>(table: &'a Table, key: &str) -> Option<&'a Table> {
@@ -379,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn all_that_decides_the_program_counts() {
+    fn every_build_input_changes_the_hash() {
         let before = hash_of(project().path());
         for (path, from, to) in [
             ("app/src/main.rs", "{}", "{ }"),
@@ -397,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn what_other_crates_need_does_not_count() {
+    fn dependencies_of_other_crates_do_not_change_the_hash() {
         let before = hash_of(project().path());
         for (path, from, to) in [
             ("other/Cargo.toml", "other", "another"),

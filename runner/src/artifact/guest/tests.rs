@@ -39,8 +39,8 @@ fn project(main: &str) -> tempfile::TempDir {
     root
 }
 
-fn app(root: &Path) -> Crate {
-    Crate {
+fn app(root: &Path) -> GuestCrate {
+    GuestCrate {
         folder: root.join("app"),
         source: None,
         bin: "app".to_owned(),
@@ -49,8 +49,8 @@ fn app(root: &Path) -> Crate {
     }
 }
 
-fn store(root: &Path) -> Store {
-    Store::at(root, Vec::new())
+fn store(root: &Path) -> ArtifactStore {
+    ArtifactStore::at(root, Vec::new())
 }
 
 fn has(program: &[u8], text: &str) -> bool {
@@ -84,12 +84,12 @@ fn a_program_is_built_again_only_if_something_changed() {
     let cache = tempfile::tempdir().unwrap();
     let project = project(GOOD);
     let (store, app) = (store(cache.path()), app(project.path()));
-    let name = cargo::Build::new(&store, &app).unwrap().name();
+    let name = cargo::CargoBuild::new(&store, &app).unwrap().name();
     let log = cache
         .path()
         .join("logs")
         .join(format!("symbols-{name}.log"));
-    let built = |store: &Store| {
+    let built = |store: &ArtifactStore| {
         let _ = fs::remove_file(&log);
         let program = build(store, &app).unwrap();
         (program, log.exists())
@@ -117,14 +117,14 @@ fn a_checkout_that_cannot_be_written_is_no_obstacle() {
     set(0o555);
     let before = crate::artifact::tree::hash_tree(
         project.path(),
-        crate::artifact::tree::Detail::Sources,
+        crate::artifact::tree::TreeHashDetail::Sources,
         &|_| true,
     )
     .unwrap();
     let built = build(&store(cache.path()), &app(project.path()));
     let after = crate::artifact::tree::hash_tree(
         project.path(),
-        crate::artifact::tree::Detail::Sources,
+        crate::artifact::tree::TreeHashDetail::Sources,
         &|_| true,
     )
     .unwrap();
@@ -154,11 +154,11 @@ fn a_binary_or_feature_that_does_not_exist_is_cargos_error() {
     let project = project(GOOD);
     let (store, app) = (store(cache.path()), app(project.path()));
     for wanted in [
-        Crate {
+        GuestCrate {
             bin: "missing".to_owned(),
             ..app.clone()
         },
-        Crate {
+        GuestCrate {
             features: vec!["missing".to_owned()],
             ..app.clone()
         },
@@ -176,7 +176,7 @@ fn a_binary_or_feature_that_does_not_exist_is_cargos_error() {
 fn sources_that_are_not_those_of_the_plan_are_refused() {
     let cache = tempfile::tempdir().unwrap();
     let project = project(GOOD);
-    let wanted = Crate {
+    let wanted = GuestCrate {
         source: Some("0".repeat(64)),
         ..app(project.path())
     };
@@ -219,7 +219,7 @@ fn dynamic_programs_need_their_loader() {
 }
 
 #[test]
-fn what_is_no_program_is_refused_and_damage_is_survived() {
+fn non_executables_and_damaged_files_are_refused() {
     let good = elf(3, "/lib64/ld.so");
     for length in 0..good.len() - 1 {
         assert!(interpreter(&good[..length]).is_err(), "{length}");

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{CHANGED, Inode, Node, Number};
+use super::{FsNode, Inode, MTIME, Number};
 
 /// The name of the last record.
 pub(super) const TRAILER: &[u8] = b"TRAILER!!!";
@@ -24,7 +24,7 @@ const S_IFREG: u32 = 0o100_000;
 const S_IFLNK: u32 = 0o120_000;
 
 /// The fields of a header that are not always zero.
-struct Record<'a> {
+struct CpioRecord<'a> {
     inode: u32,
     mode: u32,
     owner: (u32, u32),
@@ -35,7 +35,7 @@ struct Record<'a> {
 }
 
 /// The names of an inode that have not been written yet.
-struct Names {
+struct PendingLinks {
     /// The inode's number in the archive.
     inode: u32,
     left: u32,
@@ -46,11 +46,11 @@ pub(super) fn write<'a>(entries: impl Iterator<Item = (&'a [u8], Number, &'a Ino
     let mut archive = Vec::new();
     // Inode 0 is the trailer's. Their number is bounded by the limit of the archive's size.
     let mut next = 1;
-    let mut several: BTreeMap<Number, Names> = BTreeMap::new();
+    let mut several: BTreeMap<Number, PendingLinks> = BTreeMap::new();
     for (name, number, inode) in entries {
         let names = several.entry(number).or_insert_with(|| {
             next += 1;
-            Names {
+            PendingLinks {
                 inode: next - 1,
                 left: inode.names,
             }
@@ -64,7 +64,7 @@ pub(super) fn write<'a>(entries: impl Iterator<Item = (&'a [u8], Number, &'a Ino
             several.remove(&number);
         }
     }
-    let trailer = Record {
+    let trailer = CpioRecord {
         inode: 0,
         mode: 0,
         owner: (0, 0),
@@ -78,16 +78,16 @@ pub(super) fn write<'a>(entries: impl Iterator<Item = (&'a [u8], Number, &'a Ino
 }
 
 /// The record of one of an inode's names; the last of them has the content.
-fn record<'a>(number: u32, name: &'a [u8], inode: &'a Inode, is_last: bool) -> Record<'a> {
+fn record<'a>(number: u32, name: &'a [u8], inode: &'a Inode, is_last: bool) -> CpioRecord<'a> {
     let (kind, device, content): (_, _, &[u8]) = match &inode.node {
-        Node::Directory => (S_IFDIR, (0, 0), &[]),
-        Node::File(content) => (S_IFREG, (0, 0), content),
-        Node::Symlink(target) => (S_IFLNK, (0, 0), target),
-        Node::CharDevice { major, minor } => (S_IFCHR, (*major, *minor), &[]),
-        Node::BlockDevice { major, minor } => (S_IFBLK, (*major, *minor), &[]),
-        Node::Fifo => (S_IFIFO, (0, 0), &[]),
+        FsNode::Directory => (S_IFDIR, (0, 0), &[]),
+        FsNode::File(content) => (S_IFREG, (0, 0), content),
+        FsNode::Symlink(target) => (S_IFLNK, (0, 0), target),
+        FsNode::CharDevice { major, minor } => (S_IFCHR, (*major, *minor), &[]),
+        FsNode::BlockDevice { major, minor } => (S_IFBLK, (*major, *minor), &[]),
+        FsNode::Fifo => (S_IFIFO, (0, 0), &[]),
     };
-    Record {
+    CpioRecord {
         inode: number,
         mode: kind | inode.mode,
         owner: inode.owner,
@@ -98,7 +98,7 @@ fn record<'a>(number: u32, name: &'a [u8], inode: &'a Inode, is_last: bool) -> R
     }
 }
 
-fn push(archive: &mut Vec<u8>, record: &Record<'_>) {
+fn push(archive: &mut Vec<u8>, record: &CpioRecord<'_>) {
     // The limits on paths and on the archive keep both lengths far below 32 bits.
     let name_length = record.name.len() as u32 + 1;
     let content_length = record.content.len() as u32;
@@ -108,7 +108,7 @@ fn push(archive: &mut Vec<u8>, record: &Record<'_>) {
         record.owner.0,
         record.owner.1,
         record.links,
-        CHANGED,
+        MTIME,
         content_length,
         0, // The device that the file was on: major,
         0, // and minor.

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use super::path::CleanPath;
-use super::{Initrd, InitrdError, Inode, Node, Number, cpio};
+use super::{FsNode, Initrd, InitrdError, Inode, Number, cpio};
 
 impl Initrd {
     /// Says that all that is there so far is in another file system, over which this one will lie. It counts
     /// for [`contains`](Self::contains) and the like, and [`graft`](Self::graft) leaves it out.
-    pub(crate) fn lie_over(&mut self) {
-        self.below = self.next;
+    pub(crate) fn start_overlay(&mut self) {
+        self.lower_layer_end = self.next;
     }
 
     /// Adds, below the directory `at`, what `other` has over the file system below it, with the directories
@@ -20,7 +20,7 @@ impl Initrd {
     /// Those of [`add`](Self::add).
     pub(crate) fn graft(&mut self, at: &str, other: &Self) -> Result<(), InitrdError> {
         for (path, number) in &other.entries {
-            if *number < other.below {
+            if *number < other.lower_layer_end {
                 continue;
             }
             for path in path.parents().iter().chain([path]) {
@@ -28,10 +28,10 @@ impl Initrd {
                 let Some(inode) = other.at(path) else {
                     continue;
                 };
-                let is_directory = inode.node == Node::Directory;
+                let is_directory = inode.node == FsNode::Directory;
                 if !(is_directory && self.contains(&target)) {
                     self.add(&target, inode.mode, inode.node.clone())?;
-                    self.give(&target, inode.owner);
+                    self.set_owner(&target, inode.owner);
                 }
             }
         }
@@ -39,7 +39,7 @@ impl Initrd {
     }
 
     /// Says to which user and group what is at a path belongs, if anything is there.
-    pub(crate) fn give(&mut self, path: impl AsRef<[u8]>, owner: (u32, u32)) {
+    pub(crate) fn set_owner(&mut self, path: impl AsRef<[u8]>, owner: (u32, u32)) {
         let number = CleanPath::new(path.as_ref())
             .ok()
             .and_then(|path| self.entries.get(&path).copied());
@@ -90,7 +90,7 @@ impl Initrd {
                 };
                 self.size -= path.as_ref().len() as u64 + cpio::OVERHEAD + length;
                 self.entries.remove(&path);
-                self.forget(number);
+                self.unlink(number);
             }
         }
     }
@@ -106,12 +106,12 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_new_is_grafted_and_its_directories_are_as_they_were() {
+    fn only_new_entries_are_grafted_with_their_directories() {
         let mut tree = Initrd::new();
-        tree.add("srv", 0o700, Node::Directory).unwrap();
-        tree.give("srv", (7, 8));
+        tree.add("srv", 0o700, FsNode::Directory).unwrap();
+        tree.set_owner("srv", (7, 8));
         tree.file("srv/old", 0o644, "old").unwrap();
-        tree.lie_over();
+        tree.start_overlay();
         assert!(tree.contains("/srv/old"));
         tree.file("srv/new", 0o600, "new").unwrap();
         tree.file("etc/own", 0o644, "own").unwrap();
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_removed_is_gone_with_all_that_is_in_it() {
+    fn removing_a_directory_removes_its_contents() {
         let mut tree = Initrd::new();
         for path in ["a/b/c", "a-b", "a/d", "a0"] {
             tree.file(path, 0o644, "content").unwrap();

@@ -28,7 +28,7 @@ pub(crate) use tree::is_linked;
 
 /// When all files were changed last: 2023-01-01T00:00:00Z, in Unix seconds. Nodes begin a year later. Files
 /// from before 1980 can't be put into ZIP archives.
-pub(crate) const CHANGED: u32 = 1_672_531_200;
+pub(crate) const MTIME: u32 = 1_672_531_200;
 
 /// The largest archive that is built, in bytes before compression.
 pub(crate) const SIZE_LIMIT: u64 = 2 << 30;
@@ -38,7 +38,7 @@ pub(crate) const DISK_LIMIT: u64 = 8 << 30;
 
 /// What is at a path.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Node {
+pub enum FsNode {
     /// A directory.
     Directory,
     /// A regular file with its content.
@@ -69,7 +69,7 @@ pub(crate) struct Inode {
     pub(crate) mode: u32,
     /// The numbers of the user and the group that it belongs to.
     pub(crate) owner: (u32, u32),
-    pub(crate) node: Node,
+    pub(crate) node: FsNode,
     names: u32,
 }
 
@@ -86,8 +86,8 @@ pub struct Initrd {
     next: Number,
     /// The sum of the lengths of all contents and paths.
     size: u64,
-    /// What has a lower number is in a file system below this one, see [`Initrd::lie_over`].
-    below: Number,
+    /// What has a lower number is in a file system below this one, see [`Initrd::start_overlay`].
+    lower_layer_end: Number,
     /// The most that `size` may be.
     limit: u64,
 }
@@ -99,7 +99,7 @@ impl Default for Initrd {
             inodes: BTreeMap::new(),
             next: 0,
             size: 0,
-            below: 0,
+            lower_layer_end: 0,
             limit: SIZE_LIMIT,
         }
     }
@@ -130,10 +130,10 @@ impl Initrd {
         &mut self,
         path: impl AsRef<[u8]>,
         mode: u32,
-        node: Node,
+        node: FsNode,
     ) -> Result<(), InitrdError> {
         let path = CleanPath::new(path.as_ref())?;
-        if let Node::Symlink(target) = &node {
+        if let FsNode::Symlink(target) = &node {
             path::check_target(&path, target)?;
         }
         for parent in path.parents() {
@@ -156,7 +156,8 @@ impl Initrd {
         let path = CleanPath::new(path.as_ref())?;
         let target = CleanPath::new(target.as_ref())?;
         let number = self.entries.get(&target).copied();
-        let linkable = |inode: &Inode| !matches!(inode.node, Node::Directory | Node::Symlink(_));
+        let linkable =
+            |inode: &Inode| !matches!(inode.node, FsNode::Directory | FsNode::Symlink(_));
         let Some(number) = number.filter(|number| self.inodes.get(number).is_some_and(linkable))
         else {
             return Err(InitrdError::BadLink {
@@ -180,7 +181,7 @@ impl Initrd {
 
     /// Where a path leads if the links of directories on the way are followed, as in `/bin/sh` where `/bin`
     /// is a link to `usr/bin`. What is at its end is not followed.
-    pub(crate) fn place(&self, path: &str) -> String {
+    pub(crate) fn resolve(&self, path: &str) -> String {
         let mut place = path.trim_matches('/').to_owned();
         // As many links as Linux follows.
         for _ in 0..40 {
@@ -188,7 +189,7 @@ impl Initrd {
             let link = ends.find_map(|end| {
                 let inode = self.at(&CleanPath::new(&place.as_bytes()[..end]).ok()?)?;
                 match &inode.node {
-                    Node::Symlink(target) => Some((end, String::from_utf8(target.clone()).ok()?)),
+                    FsNode::Symlink(target) => Some((end, String::from_utf8(target.clone()).ok()?)),
                     _ => None,
                 }
             });
@@ -216,7 +217,7 @@ impl Initrd {
     pub fn content(&self, path: impl AsRef<[u8]>) -> Option<&[u8]> {
         let inode = self.at(&CleanPath::new(path.as_ref()).ok()?)?;
         match &inode.node {
-            Node::File(content) => Some(content),
+            FsNode::File(content) => Some(content),
             _ => None,
         }
     }
@@ -231,7 +232,7 @@ impl Initrd {
         mode: u32,
         content: impl Into<Vec<u8>>,
     ) -> Result<(), InitrdError> {
-        self.add(path, mode, Node::File(content.into()))
+        self.add(path, mode, FsNode::File(content.into()))
     }
 
     /// Adds a symbolic link. See [`add`](Self::add).
@@ -243,7 +244,7 @@ impl Initrd {
         path: impl AsRef<[u8]>,
         target: impl Into<Vec<u8>>,
     ) -> Result<(), InitrdError> {
-        self.add(path, 0o777, Node::Symlink(target.into()))
+        self.add(path, 0o777, FsNode::Symlink(target.into()))
     }
 
     /// Adds `/dev/console`, which Linux opens for the first process; without it the process has no
@@ -255,13 +256,13 @@ impl Initrd {
         self.add(
             "dev/console",
             0o600,
-            Node::CharDevice { major: 5, minor: 1 },
+            FsNode::CharDevice { major: 5, minor: 1 },
         )
     }
 
     /// How many bytes of memory the file system takes once it is unpacked: whole pages for each content, and
     /// what the kernel remembers of each file.
-    pub fn unpacked(&self) -> u64 {
+    pub fn unpacked_size(&self) -> u64 {
         const PAGE: u64 = 4096;
         const INODE: u64 = 1024;
         let lengths = self.inodes.values().map(Inode::length);
@@ -290,8 +291,8 @@ impl Initrd {
     /// Makes sure that there is a directory at `path`.
     fn require_directory(&mut self, path: CleanPath) -> Result<(), InitrdError> {
         match self.at(&path) {
-            None => self.put_new(path, 0o755, Node::Directory),
-            Some(inode) if inode.node == Node::Directory => Ok(()),
+            None => self.put_new(path, 0o755, FsNode::Directory),
+            Some(inode) if inode.node == FsNode::Directory => Ok(()),
             Some(_) => Err(InitrdError::Conflict {
                 path: path.to_string(),
             }),
@@ -299,7 +300,7 @@ impl Initrd {
     }
 
     /// Puts an inode that nothing else has at `path`.
-    fn put_new(&mut self, path: CleanPath, mode: u32, node: Node) -> Result<(), InitrdError> {
+    fn put_new(&mut self, path: CleanPath, mode: u32, node: FsNode) -> Result<(), InitrdError> {
         let number = self.next;
         self.next += 1;
         let inode = Inode {
@@ -317,7 +318,7 @@ impl Initrd {
     /// Gives an inode the name `path`, in place of what is there; `length` is that of content which
     /// the archive does not have yet.
     fn put(&mut self, path: CleanPath, number: Number, length: u64) -> Result<(), InitrdError> {
-        let is_directory = |inode: &Inode| inode.node == Node::Directory;
+        let is_directory = |inode: &Inode| inode.node == FsNode::Directory;
         let new = self.inodes.get(&number).is_some_and(is_directory);
         let own = path.as_ref().len() as u64 + cpio::OVERHEAD;
         let before = match self.at(&path) {
@@ -340,7 +341,7 @@ impl Initrd {
         }
         self.size = size;
         if let Some(old) = self.entries.insert(path, number) {
-            self.forget(old);
+            self.unlink(old);
         }
         if let Some(inode) = self.inodes.get_mut(&number) {
             inode.names += 1;
@@ -349,7 +350,7 @@ impl Initrd {
     }
 
     /// Takes one of its names from an inode, and drops it if that was the last.
-    fn forget(&mut self, number: Number) {
+    fn unlink(&mut self, number: Number) {
         if let Some(inode) = self.inodes.get_mut(&number) {
             inode.names -= 1;
             if inode.names == 0 {
@@ -363,7 +364,7 @@ impl Inode {
     /// The bytes of the content in the archive.
     fn length(&self) -> u64 {
         match &self.node {
-            Node::File(content) | Node::Symlink(content) => content.len() as u64,
+            FsNode::File(content) | FsNode::Symlink(content) => content.len() as u64,
             _ => 0,
         }
     }

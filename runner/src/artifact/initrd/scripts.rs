@@ -1,6 +1,6 @@
 //! Makes scripts that were saved on Windows runnable.
 
-use super::{Initrd, Node};
+use super::{FsNode, Initrd};
 
 const BOM: &str = "\u{feff}";
 
@@ -26,7 +26,7 @@ impl Initrd {
     /// Applies [`normalize_script`] to every file.
     pub(crate) fn normalize_scripts(&mut self) {
         for (path, number) in &self.entries {
-            if let Some(Node::File(content)) =
+            if let Some(FsNode::File(content)) =
                 self.inodes.get_mut(number).map(|inode| &mut inode.node)
                 && let Some(normal) = normalize_script(path.as_ref(), content)
             {

@@ -11,7 +11,7 @@ use super::*;
 
 /// A record as it was read back: name, mode, device numbers, content, and the other fields.
 #[derive(Debug, PartialEq, Eq)]
-struct Read1 {
+struct ParsedRecord {
     name: Vec<u8>,
     mode: u32,
     device: (u32, u32),
@@ -22,7 +22,7 @@ struct Read1 {
 }
 
 /// Reads an archive the way the kernel does: header, name, padding, content, padding.
-fn parse(archive: &[u8]) -> Vec<Read1> {
+fn parse(archive: &[u8]) -> Vec<ParsedRecord> {
     let mut records = Vec::new();
     let mut at = 0;
     loop {
@@ -42,7 +42,7 @@ fn parse(archive: &[u8]) -> Vec<Read1> {
             assert_eq!(content_start, archive.len());
             return records;
         }
-        records.push(Read1 {
+        records.push(ParsedRecord {
             name,
             mode: field(1),
             device: (field(9), field(10)),
@@ -75,14 +75,14 @@ fn sample() -> Initrd {
 fn an_archive_reads_back_as_what_went_in() {
     let records = parse(&sample().build(Compression::None).unwrap());
 
-    let record = |inode, name: &[u8], mode, device, content: &[u8]| Read1 {
+    let record = |inode, name: &[u8], mode, device, content: &[u8]| ParsedRecord {
         name: name.to_vec(),
         mode,
         device,
         content: content.to_vec(),
         inode,
         links: if mode >> 12 == 4 { 2 } else { 1 },
-        owner_and_time: (0, 0, CHANGED),
+        owner_and_time: (0, 0, MTIME),
     };
     let expected = [
         record(1, b"bin", 0o040_755, (0, 0), b""),
@@ -186,7 +186,7 @@ fn malformed_paths_are_refused() {
 /// Name, inode, number of links and content of all records.
 fn links(initrd: &Initrd) -> Vec<(String, u32, u32, Vec<u8>)> {
     let records = parse(&initrd.build(Compression::None).unwrap());
-    let told = |r: Read1| {
+    let told = |r: ParsedRecord| {
         let name = String::from_utf8_lossy(&r.name).into_owned();
         (name, r.inode, r.links, r.content)
     };
@@ -391,6 +391,6 @@ fn links_of_directories_lead_to_the_place_of_a_file() {
         ("/etc/passwd", "etc/passwd"),
         ("/loop/a", "loop/a"),
     ] {
-        assert_eq!(tree.place(path), place);
+        assert_eq!(tree.resolve(path), place);
     }
 }

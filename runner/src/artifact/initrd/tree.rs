@@ -8,7 +8,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use super::{Initrd, InitrdError, Node};
+use super::{FsNode, Initrd, InitrdError};
 
 impl Initrd {
     /// Adds everything below the host's directory `root`. Links are taken as links and never
@@ -72,25 +72,25 @@ fn sorted_names(directory: &Path) -> Result<Vec<OsString>, InitrdError> {
     Ok(names)
 }
 
-fn node(path: &Path, metadata: &Metadata, limit: u64) -> Result<Node, InitrdError> {
+fn node(path: &Path, metadata: &Metadata, limit: u64) -> Result<FsNode, InitrdError> {
     let kind: FileType = metadata.file_type();
     // Linux's encoding of device numbers in `st_rdev`.
     let number = metadata.rdev();
     let major = (((number >> 8) & 0xfff) | ((number >> 32) & !0xfff)) as u32;
     let minor = ((number & 0xff) | ((number >> 12) & !0xff)) as u32;
     if kind.is_dir() {
-        Ok(Node::Directory)
+        Ok(FsNode::Directory)
     } else if kind.is_file() {
-        read(path, limit).map(Node::File)
+        read(path, limit).map(FsNode::File)
     } else if kind.is_symlink() {
         let target = fs::read_link(path).map_err(io_error(path))?;
-        Ok(Node::Symlink(target.into_os_string().into_vec()))
+        Ok(FsNode::Symlink(target.into_os_string().into_vec()))
     } else if kind.is_char_device() {
-        Ok(Node::CharDevice { major, minor })
+        Ok(FsNode::CharDevice { major, minor })
     } else if kind.is_block_device() {
-        Ok(Node::BlockDevice { major, minor })
+        Ok(FsNode::BlockDevice { major, minor })
     } else if kind.is_fifo() {
-        Ok(Node::Fifo)
+        Ok(FsNode::Fifo)
     } else {
         Err(InitrdError::BadKind {
             path: path.to_owned(),

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::artifact::error::ArtifactError;
 use crate::artifact::initrd::Initrd;
-use crate::plan::account::Account;
+use crate::plan::user::GuestUser;
 
 const USERS: &str = "etc/passwd";
 const GROUPS: &str = "etc/group";
 
 /// The users that every Debian system has and programs ask for: names and numbers.
-const ALWAYS: [(&str, u32); 7] = [
+const STANDARD_USERS: [(&str, u32); 7] = [
     ("root", 0),
     ("daemon", 1),
     ("bin", 2),
@@ -21,10 +21,10 @@ const ALWAYS: [(&str, u32); 7] = [
 ];
 
 /// The first of the numbers that Debian gives to users of services.
-const OWN: u32 = 100;
+const FIRST_SYSTEM_UID: u32 = 100;
 
 /// A user's number and that of the group.
-pub(super) type Ids = (u32, u32);
+pub(super) type UserIds = (u32, u32);
 
 /// Finds the users that guests are run by, and adds those to the file system that it does not have.
 ///
@@ -33,22 +33,24 @@ pub(super) type Ids = (u32, u32);
 pub(super) fn accounts(
     root: &mut Initrd,
     users: &BTreeSet<&str>,
-) -> Result<BTreeMap<String, Ids>, ArtifactError> {
+) -> Result<BTreeMap<String, UserIds>, ArtifactError> {
     let mut known = read(root);
     let (has, before) = (root.contains(USERS), known.clone());
     if !has {
-        known.extend(ALWAYS.map(|(name, number)| (name.to_owned(), (number, number))));
+        known.extend(STANDARD_USERS.map(|(name, number)| (name.to_owned(), (number, number))));
     }
     let mut found = BTreeMap::new();
     for user in users {
-        let ids = match Account::parse(user) {
-            Some(Account::Numbers(user, group)) => (user, group),
+        let ids = match GuestUser::parse(user) {
+            Some(GuestUser::Numbers(user, group)) => (user, group),
             // Whoever made the plan has seen to it that it is a name.
             _ => match known.get(*user) {
                 Some(ids) => *ids,
                 None => {
                     let taken = |number: &u32| known.values().any(|ids| ids.0 == *number);
-                    let number = (OWN..).find(|number| !taken(number)).unwrap_or(OWN);
+                    let number = (FIRST_SYSTEM_UID..)
+                        .find(|number| !taken(number))
+                        .unwrap_or(FIRST_SYSTEM_UID);
                     known.insert((*user).to_owned(), (number, number));
                     (number, number)
                 }
@@ -64,7 +66,7 @@ pub(super) fn accounts(
 
 /// Who runs the image of a container that says `user`, and the home of that user: a name or a number, perhaps
 /// with a group behind a colon, which is a name or a number, too. None if there is no such name.
-pub(super) fn of_image(root: &Initrd, user: &str) -> Option<(Ids, String)> {
+pub(super) fn image_user(root: &Initrd, user: &str) -> Option<(UserIds, String)> {
     let (user, group) = match user.split_once(':') {
         Some((user, group)) => (user, Some(group)),
         None => (user, None),
@@ -99,7 +101,7 @@ pub(super) fn of_image(root: &Initrd, user: &str) -> Option<(Ids, String)> {
 }
 
 /// The users that the file system has.
-fn read(root: &Initrd) -> BTreeMap<String, Ids> {
+fn read(root: &Initrd) -> BTreeMap<String, UserIds> {
     let text = String::from_utf8_lossy(root.content(USERS).unwrap_or_default()).into_owned();
     let account = |line: &str| {
         let mut fields = line.split(':');
@@ -113,10 +115,10 @@ fn read(root: &Initrd) -> BTreeMap<String, Ids> {
 /// Adds those that are new to both files, in the order of their numbers.
 fn add(
     root: &mut Initrd,
-    known: &BTreeMap<String, Ids>,
-    before: &BTreeMap<String, Ids>,
+    known: &BTreeMap<String, UserIds>,
+    before: &BTreeMap<String, UserIds>,
 ) -> Result<(), ArtifactError> {
-    let is_new = |(name, _): &(&String, &Ids)| !before.contains_key(*name);
+    let is_new = |(name, _): &(&String, &UserIds)| !before.contains_key(*name);
     let mut new: Vec<_> = known.iter().filter(is_new).collect();
     new.sort_by_key(|(_, account)| **account);
     let mut users = whole_lines(root, USERS);

@@ -3,43 +3,45 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::modules::Modules;
-use super::{Images, Loaded, Whole};
-use crate::artifact::container::{self, Settings};
+use super::modules::ModuleIndex;
+use super::{ImageBuilder, NodeKernel, RootSource};
+use crate::artifact::container::{self, ContainerSettings};
 use crate::artifact::disk_image::DiskFile;
 use crate::artifact::error::ArtifactError;
 use crate::artifact::initrd::Initrd;
-use crate::artifact::{Product, Workshop, made, packages, squash};
+use crate::artifact::{BuildContext, ProducedArtifact, build_step, packages, squashfs};
 use crate::plan::kernel::KernelName;
-use crate::plan::model::{AddedFile, Artifact, Disk, FileContent, Made, Node, Root};
+use crate::plan::model::{
+    AddedFile, Artifact, BuildStep, DiskSpec, FileContent, NodeSpec, RootStorage,
+};
 
 /// The drivers of a root file system on a disk, beside the disk's own.
 pub(super) const DRIVERS: [&str; 2] = ["squashfs", "overlay"];
 
 /// A tree of more bytes is on a disk unless the scenario says otherwise.
-const LARGE: u64 = 64 << 20;
+const LARGE_TREE: u64 = 64 << 20;
 
 /// A single file of more bytes is where the tree is. One that changes often is better off in memory, as the
 /// disk is made anew with it.
 const LARGE_FILE: u64 = 32 << 20;
 
 /// What the names of root file systems begin with in the cache, and how many bytes it has for all of them.
-const NAMES: &str = "root-";
-const MOST: u64 = 16 << 30;
+const CACHE_PREFIX: &str = "root-";
+const CACHE_BYTES_MAX: u64 = 16 << 30;
 
 /// What a guest brings.
 #[derive(Default)]
-pub(super) struct Base {
+pub(super) struct BaseFilesystem {
     /// The tree. Of one on a disk only some contents are known, and what is added to it lies over it.
     pub tree: Initrd,
     /// The disk that it is on.
     pub disk: Option<Arc<DiskFile>>,
     /// How it is started, if it is the image of a container.
-    pub settings: Option<Settings>,
+    pub settings: Option<ContainerSettings>,
 }
 
 /// A directory, or a large file, that is added to what a guest brings.
-pub(super) struct Added<'a> {
+pub(super) struct AddedTree<'a> {
     /// Where.
     at: &'a str,
     /// Of what is in it.
@@ -53,12 +55,12 @@ pub(super) fn is_large(file: &Artifact) -> bool {
     matches!(file, Artifact::Content { size_bytes, .. } if *size_bytes > LARGE_FILE)
 }
 
-impl Images<'_> {
+impl ImageBuilder<'_> {
     /// The directories and large files among added files.
-    pub(super) fn large<'a>(
+    pub(super) fn large_additions<'a>(
         &self,
         files: impl Iterator<Item = &'a AddedFile>,
-    ) -> Result<Vec<Added<'a>>, ArtifactError> {
+    ) -> Result<Vec<AddedTree<'a>>, ArtifactError> {
         let mut found = Vec::new();
         for file in files {
             let (hash, bytes) = match &file.content {
@@ -67,7 +69,7 @@ impl Images<'_> {
                 }
                 FileContent::Tree(Artifact::Recipe { blake3, .. }) => (blake3.clone(), 0),
                 FileContent::Made(made) => {
-                    let outcome = self.made(made)?;
+                    let outcome = self.build_step_output(made)?;
                     if !outcome.path.is_dir() {
                         continue;
                     }
@@ -80,7 +82,7 @@ impl Images<'_> {
                 }
                 FileContent::Artifact(_) | FileContent::Text(_) => continue,
             };
-            found.push(Added {
+            found.push(AddedTree {
                 at: &file.path,
                 hash,
                 bytes,
@@ -91,47 +93,53 @@ impl Images<'_> {
     }
 
     /// What a command makes.
-    pub(super) fn made(&self, made: &Made) -> Result<made::Outcome, ArtifactError> {
+    pub(super) fn build_step_output(
+        &self,
+        made: &BuildStep,
+    ) -> Result<build_step::BuildStepOutput, ArtifactError> {
         let find = |from: &Artifact| self.contents.path(from, "what a command is given");
-        made::obtain(self.store, made, &find)
+        build_step::obtain(self.store, made, &find)
     }
 
     /// What the node's guest brings, read as far as needed. Where it is on a disk, so are the directories
     /// and large files that are added to it.
     pub(super) fn base(
         &self,
-        node: &Node,
-        whole: &Whole<'_>,
-        added: &[Added<'_>],
-        root: Root,
-        kernel: &Loaded,
-    ) -> Result<Base, ArtifactError> {
+        node: &NodeSpec,
+        whole: &RootSource<'_>,
+        added: &[AddedTree<'_>],
+        root: RootStorage,
+        kernel: &NodeKernel,
+    ) -> Result<BaseFilesystem, ArtifactError> {
         let on_disk = self.is_on_disk(node, whole, added, root, kernel)?;
         let hash = match whole {
-            Whole::Initrd(_) => return Ok(Base::default()),
-            Whole::Nothing if !on_disk => return Ok(Base::default()),
-            Whole::Nothing => String::new(),
-            Whole::Tree(artifact) | Whole::Image(artifact) => artifact.hash().to_owned(),
-            Whole::Packages(names, artifact) => packages::wanted(self.store, names, artifact)?.hash,
+            RootSource::Initrd(_) => return Ok(BaseFilesystem::default()),
+            RootSource::Nothing if !on_disk => return Ok(BaseFilesystem::default()),
+            RootSource::Nothing => String::new(),
+            RootSource::Tree(artifact) | RootSource::Image(artifact) => artifact.hash().to_owned(),
+            RootSource::Packages(names, artifact) => {
+                packages::wanted(self.store, names, artifact)?.hash
+            }
         };
         // To read an image takes so long that it is done once, wherever nodes have it.
-        if !on_disk && !matches!(whole, Whole::Image(_)) {
-            return Ok(Base {
+        if !on_disk && !matches!(whole, RootSource::Image(_)) {
+            return Ok(BaseFilesystem {
                 tree: self.content(whole, self.store.root(), Initrd::new())?,
-                ..Base::default()
+                ..BaseFilesystem::default()
             });
         }
         let added = if on_disk { added } else { &[] };
-        let mut hash = with_added(hash, added);
-        if self.normalizes_scripts() && (matches!(whole, Whole::Tree(_)) || !added.is_empty()) {
+        let mut hash = hash_with_additions(hash, added);
+        if self.normalizes_scripts() && (matches!(whole, RootSource::Tree(_)) || !added.is_empty())
+        {
             hash = blake3::hash(format!("{hash} with LF").as_bytes())
                 .to_hex()
                 .to_string();
         }
-        let file = self.squashed(&hash, &|workshop| {
+        let file = self.squashfs(&hash, &|workshop| {
             let mut tree = self.content(whole, workshop.scratch, Initrd::for_disk())?;
-            for Added { at, file, .. } in added {
-                let place = tree.place(at);
+            for AddedTree { at, file, .. } in added {
+                let place = tree.resolve(at);
                 if let FileContent::Artifact(artifact) = &file.content {
                     tree.file(&place, file.mode, self.contents.read(artifact, "a file")?)?;
                 } else {
@@ -144,19 +152,19 @@ impl Images<'_> {
             let some = ["etc/passwd", "etc/group", container::SETTINGS];
             !on_disk || some.iter().any(|some| some.as_bytes() == path)
         };
-        let mut tree = squash::read(&file, needed)?;
+        let mut tree = squashfs::read(&file, needed)?;
         let disk = match on_disk {
             true => {
-                tree.lie_over();
+                tree.start_overlay();
                 let known = self.store.root().join("known");
-                Some(Arc::new(DiskFile::found(&file, &known)?))
+                Some(Arc::new(DiskFile::open_unchecked(&file, &known)?))
             }
             false => None,
         };
         let settings = tree.content(container::SETTINGS);
         let settings = settings.and_then(|text| serde_json::from_slice(text).ok());
-        Ok(Base {
-            settings: settings.filter(|_| matches!(whole, Whole::Image(_))),
+        Ok(BaseFilesystem {
+            settings: settings.filter(|_| matches!(whole, RootSource::Image(_))),
             tree,
             disk,
         })
@@ -170,7 +178,7 @@ impl Images<'_> {
     ) -> Result<Initrd, ArtifactError> {
         match content {
             FileContent::Tree(artifact) => tree.tree(&self.contents.tree(artifact)?)?,
-            FileContent::Made(made) => tree.tree(&self.made(made)?.path)?,
+            FileContent::Made(made) => tree.tree(&self.build_step_output(made)?.path)?,
             FileContent::Artifact(_) | FileContent::Text(_) => {}
         }
         if self.normalizes_scripts() {
@@ -183,21 +191,25 @@ impl Images<'_> {
     /// directory `scratch`.
     fn content(
         &self,
-        whole: &Whole<'_>,
+        whole: &RootSource<'_>,
         scratch: &Path,
         mut tree: Initrd,
     ) -> Result<Initrd, ArtifactError> {
         let path = match whole {
-            Whole::Nothing | Whole::Initrd(_) => return Ok(tree),
-            Whole::Image(artifact) => {
-                let path = self.contents.same(artifact, "the image of a container")?;
+            RootSource::Nothing | RootSource::Initrd(_) => return Ok(tree),
+            RootSource::Image(artifact) => {
+                let path = self
+                    .contents
+                    .verified_path(artifact, "the image of a container")?;
                 return container::read(&path, scratch);
             }
-            Whole::Tree(artifact) => self.contents.tree(artifact)?,
-            Whole::Packages(names, artifact) => packages::verified(self.store, names, artifact)?,
+            RootSource::Tree(artifact) => self.contents.tree(artifact)?,
+            RootSource::Packages(names, artifact) => {
+                packages::verified(self.store, names, artifact)?
+            }
         };
         tree.tree(&path)?;
-        if matches!(whole, Whole::Tree(_)) && self.normalizes_scripts() {
+        if matches!(whole, RootSource::Tree(_)) && self.normalizes_scripts() {
             tree.normalize_scripts();
         }
         Ok(tree)
@@ -206,35 +218,35 @@ impl Images<'_> {
     /// Whether the tree is on a disk, which the kernel has to have drivers for.
     fn is_on_disk(
         &self,
-        node: &Node,
-        whole: &Whole<'_>,
-        added: &[Added<'_>],
-        root: Root,
-        kernel: &Loaded,
+        node: &NodeSpec,
+        whole: &RootSource<'_>,
+        added: &[AddedTree<'_>],
+        root: RootStorage,
+        kernel: &NodeKernel,
     ) -> Result<bool, ArtifactError> {
         let own = match whole {
-            Whole::Initrd(_) => return Ok(false),
-            Whole::Nothing => 0,
-            Whole::Image(_) => u64::MAX,
-            Whole::Tree(Artifact::Content { size_bytes, .. }) => *size_bytes,
-            Whole::Tree(Artifact::Recipe { .. }) => 0,
-            Whole::Packages(names, artifact) => {
+            RootSource::Initrd(_) => return Ok(false),
+            RootSource::Nothing => 0,
+            RootSource::Image(_) => u64::MAX,
+            RootSource::Tree(Artifact::Content { size_bytes, .. }) => *size_bytes,
+            RootSource::Tree(Artifact::Recipe { .. }) => 0,
+            RootSource::Packages(names, artifact) => {
                 packages::wanted(self.store, names, artifact)?.bytes
             }
         };
         let added = added.iter().map(|added| added.bytes);
         let bytes = added.fold(own, u64::saturating_add);
         let able = match &kernel.kernel.modules {
-            Some(tree) => Modules::open(tree)?.has(&DRIVERS),
+            Some(tree) => ModuleIndex::open(tree)?.has(&DRIVERS),
             None => false,
         };
-        let is_kept = node.disks.iter().any(Disk::keeps_root);
-        match if is_kept { Root::Disk } else { root } {
-            Root::Memory => Ok(false),
-            Root::Auto => Ok(able && bytes > LARGE),
+        let is_kept = node.disks.iter().any(DiskSpec::is_root_overlay);
+        match if is_kept { RootStorage::Disk } else { root } {
+            RootStorage::Memory => Ok(false),
+            RootStorage::Auto => Ok(able && bytes > LARGE_TREE),
             // What a kernel of the user's own can do, its node will tell.
-            Root::Disk if able || node.kernel.name == KernelName::File => Ok(true),
-            Root::Disk => Err(ArtifactError::NoRootOnDisk {
+            RootStorage::Disk if able || node.kernel.name == KernelName::File => Ok(true),
+            RootStorage::Disk => Err(ArtifactError::NoRootOnDisk {
                 node: node.name.clone(),
                 kernel: node.kernel.artifact(),
             }),
@@ -242,33 +254,33 @@ impl Images<'_> {
     }
 
     /// The file system of a tree with this hash, as the cache has it, made if need be.
-    fn squashed(
+    fn squashfs(
         &self,
         hash: &str,
-        tree: &dyn Fn(&Workshop<'_>) -> Result<Initrd, ArtifactError>,
+        tree: &dyn Fn(&BuildContext<'_>) -> Result<Initrd, ArtifactError>,
     ) -> Result<PathBuf, ArtifactError> {
         let recipe = blake3::hash(format!("squashfs 2 {hash}").as_bytes());
-        let make = |workshop: &Workshop<'_>| {
+        let make = |workshop: &BuildContext<'_>| {
             let step = (workshop.progress).spinner("putting a root file system on a disk");
             let file = workshop.scratch.join("image");
-            squash::write(&tree(workshop)?, &file)?;
+            squashfs::write(&tree(workshop)?, &file)?;
             drop(step);
-            Ok(Product {
+            Ok(ProducedArtifact {
                 file,
                 version: format!("of {hash:.16}"),
                 tree: None,
             })
         };
         // Whoever changes his program leaves one of them each time.
-        let name = format!("{NAMES}{hash:.16}");
+        let name = format!("{CACHE_PREFIX}{hash:.16}");
         let path = self.store.obtain(&name, recipe.to_hex().as_str(), &make)?;
-        self.store.bound(NAMES, &name, MOST);
+        self.store.evict(CACHE_PREFIX, &name, CACHE_BYTES_MAX);
         Ok(path)
     }
 }
 
 /// The hash of a tree to which directories and files are added.
-fn with_added(hash: String, added: &[Added<'_>]) -> String {
+fn hash_with_additions(hash: String, added: &[AddedTree<'_>]) -> String {
     if added.is_empty() {
         return hash;
     }

@@ -5,33 +5,33 @@ use std::net::Ipv4Addr;
 
 use chaosrun_protocol::node as guest;
 
-use super::Start;
+use super::LaunchSpec;
 use crate::plan::kernel::KernelName;
 use crate::plan::model::{
-    Disk, FileContent, Guest, GuestReady, Node, Plan, RestartPolicy, Workload,
+    DiskSpec, FileContent, GuestSpec, NodeSpec, Plan, ProcessSpec, ReadinessProbe, RestartPolicy,
 };
-use crate::plan::placeholder::{self, Cast};
+use crate::plan::placeholder::{self, PlaceholderExpander};
 
 /// Has virtio_net look for frames that were sent when it sends the next one. Else the device interrupts
 /// for each, and it takes all at once, so that there is nothing that anybody could wait for.
-const NO_INTERRUPT_FOR_SENT: &str = "virtio_net.napi_tx=0";
+const NO_TX_INTERRUPTS: &str = "virtio_net.napi_tx=0";
 
 /// What Debian's kernel would do beyond what a machine here has any use for: to keep a processor that
 /// does not speculate from giving secrets away, to wipe memory that it hands to itself, and to count
 /// how long tasks wait for resources, at each switch between them. `tiny` is built without.
-const FOR_DEBIAN: [&str; 3] = ["mitigations=off", "init_on_alloc=0", "psi=0"];
+const DEBIAN_PARAMETERS: [&str; 3] = ["mitigations=off", "init_on_alloc=0", "psi=0"];
 
 /// The kernel's command line: the console, a reset after a panic (so that the machine stops), no interrupts
 /// that tell nothing, what of the kernel's messages is shown, and the words of the scenario, which win.
-pub(super) fn cmdline(node: &Node) -> String {
+pub(super) fn cmdline(node: &NodeSpec) -> String {
     let mut words = vec![
         "console=ttyS0".to_owned(),
         "panic=-1".to_owned(),
-        NO_INTERRUPT_FOR_SENT.to_owned(),
+        NO_TX_INTERRUPTS.to_owned(),
         format!("loglevel={}", node.console.loglevel),
     ];
     if node.kernel.name == KernelName::Debian {
-        words.extend(FOR_DEBIAN.map(str::to_owned));
+        words.extend(DEBIAN_PARAMETERS.map(str::to_owned));
     }
     words.extend(node.cmdline.iter().cloned());
     words.join(" ")
@@ -41,8 +41,8 @@ pub(super) fn cmdline(node: &Node) -> String {
 /// system is on a disk.
 pub(super) fn node_config(
     plan: &Plan,
-    node: &Node,
-    programs: &BTreeMap<String, Start>,
+    node: &NodeSpec,
+    programs: &BTreeMap<String, LaunchSpec>,
     on_disk: bool,
 ) -> guest::NodeConfig {
     let nics = node.nics.iter().filter_map(|nic| {
@@ -54,7 +54,7 @@ pub(super) fn node_config(
             mtu: network.map(|n| n.mtu_bytes),
         })
     });
-    let words = Words::of(plan, node);
+    let words = Placeholders::of(plan, node);
     let workloads = node.workloads.iter().flat_map(|workload| {
         let found = programs
             .get(&workload.guest)
@@ -75,19 +75,19 @@ pub(super) fn node_config(
 
 /// The processes of a guest: its program, and who runs its test commands, in the same surroundings.
 fn processes(
-    workload: &Workload,
-    guest: &Guest,
-    start: &Start,
-    words: &Words<'_>,
+    workload: &ProcessSpec,
+    guest: &GuestSpec,
+    start: &LaunchSpec,
+    words: &Placeholders<'_>,
 ) -> [Option<guest::Workload>; 2] {
     let name = &workload.guest;
     let fill = |text: &String| words.fill(text, Some(name));
-    let mut command: Vec<String> = match start.is_written {
+    let mut command: Vec<String> = match start.from_scenario {
         true => start.command.iter().map(fill).collect(),
         false => start.command.clone(),
     };
     match workload.args.is_empty() {
-        true => command.extend(start.otherwise.iter().cloned()),
+        true => command.extend(start.default_args.iter().cloned()),
         false => command.extend(workload.args.iter().map(fill)),
     }
     let own = workload
@@ -111,10 +111,10 @@ fn processes(
         ready: guest.ready.as_ref().map(|ready| {
             let filled = |command: &[String]| command.iter().map(fill).collect();
             match ready {
-                GuestReady::Port(port) => guest::Ready::Port(*port),
-                GuestReady::Command(command) => guest::Ready::Command(filled(command)),
-                GuestReady::Notify => guest::Ready::Notify,
-                GuestReady::PortThenCommand(port, command) => {
+                ReadinessProbe::Port(port) => guest::Ready::Port(*port),
+                ReadinessProbe::Command(command) => guest::Ready::Command(filled(command)),
+                ReadinessProbe::Notify => guest::Ready::Notify,
+                ReadinessProbe::PortThenCommand(port, command) => {
                     guest::Ready::PortThenCommand(*port, filled(command))
                 }
             }
@@ -122,7 +122,7 @@ fn processes(
         ..process(name.clone(), command)
     });
     let tests = guest.tests.as_ref().map(|directory| {
-        let mut words = vec![format!("/{}", super::FOR_SCRIPTS), "compose".to_owned()];
+        let mut words = vec![format!("/{}", super::GUEST_TOOL_PATH), "compose".to_owned()];
         words.push(fill(directory));
         let name = match has_program {
             true => format!("{name}-tests"),
@@ -139,29 +139,29 @@ fn processes(
 }
 
 /// What placeholders stand for on a node.
-struct Words<'a> {
-    cast: Cast<'a>,
+struct Placeholders<'a> {
+    cast: PlaceholderExpander<'a>,
     node: usize,
 }
 
-impl<'a> Words<'a> {
-    fn of(plan: &'a Plan, node: &Node) -> Self {
-        let same = |other: &Node| other.name == node.name;
+impl<'a> Placeholders<'a> {
+    fn of(plan: &'a Plan, node: &NodeSpec) -> Self {
+        let same = |other: &NodeSpec| other.name == node.name;
         Self {
-            cast: Cast::new(&plan.nodes),
+            cast: PlaceholderExpander::new(&plan.nodes),
             node: plan.nodes.iter().position(same).unwrap_or(0),
         }
     }
 
     fn fill(&self, text: &str, guest: Option<&str>) -> String {
         // A plan is made only if all of them stand for something.
-        let filled = self.cast.fill(text, self.node, guest);
+        let filled = self.cast.expand(text, self.node, guest);
         filled.unwrap_or_else(|_| text.to_owned())
     }
 }
 
 /// The files whose texts are the node's own: those of its guests, and then those of the node itself.
-fn files(plan: &Plan, node: &Node, words: &Words<'_>) -> Vec<guest::File> {
+fn files(plan: &Plan, node: &NodeSpec, words: &Placeholders<'_>) -> Vec<guest::File> {
     let of_guests = node.workloads.iter().flat_map(|workload| {
         let name = workload.guest.as_str();
         let files = plan.guests.get(name).map(|guest| &guest.files);
@@ -174,7 +174,7 @@ fn files(plan: &Plan, node: &Node, words: &Words<'_>) -> Vec<guest::File> {
     let own = of_guests
         .chain(of_node)
         .filter_map(|(name, file)| match &file.content {
-            FileContent::Text(text) if placeholder::has(text) => Some(guest::File {
+            FileContent::Text(text) if placeholder::has_placeholder(text) => Some(guest::File {
                 path: file.path.clone(),
                 mode: file.mode,
                 content: words.fill(text, name),
@@ -184,12 +184,12 @@ fn files(plan: &Plan, node: &Node, words: &Words<'_>) -> Vec<guest::File> {
     own.collect()
 }
 
-fn mounts(node: &Node) -> Vec<guest::Mount> {
-    let mount = |disk: &Disk| {
+fn mounts(node: &NodeSpec) -> Vec<guest::Mount> {
+    let mount = |disk: &DiskSpec| {
         Some(guest::Mount {
             disk: disk.name.clone(),
             path: disk.mount.clone()?,
-            filesystem: disk.filesystem().word().to_owned(),
+            filesystem: disk.filesystem().name().to_owned(),
             make: disk.filesystem().package().is_some(),
             read_only: disk.read_only,
         })

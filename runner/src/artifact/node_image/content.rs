@@ -9,30 +9,30 @@ use std::sync::Arc;
 use crate::artifact::disk_image::DiskFile;
 use crate::artifact::error::ArtifactError;
 use crate::artifact::host_files::hash_file;
-use crate::artifact::tree::{Detail, hash_tree};
-use crate::plan::Origins;
+use crate::artifact::tree::{TreeHashDetail, hash_tree};
+use crate::plan::PlanOrigins;
 use crate::plan::model::Artifact;
 
 /// The largest file that is read into memory, in bytes.
 const SIZE_LIMIT: u64 = 4 << 30;
 
 /// Files by their hash.
-pub(super) struct Contents<'a> {
-    origins: &'a Origins,
+pub(super) struct VerifiedContents<'a> {
+    origins: &'a PlanOrigins,
     read: BTreeMap<String, Arc<[u8]>>,
     disks: BTreeMap<String, Arc<DiskFile>>,
     /// Where hashes of disks are remembered.
-    known: PathBuf,
+    hash_cache: PathBuf,
 }
 
-impl<'a> Contents<'a> {
+impl<'a> VerifiedContents<'a> {
     /// Nothing is read yet. The hashes of disks are remembered in the directory `known`.
-    pub(super) fn new(origins: &'a Origins, known: PathBuf) -> Self {
+    pub(super) fn new(origins: &'a PlanOrigins, hash_cache: PathBuf) -> Self {
         Self {
             origins,
             read: BTreeMap::new(),
             disks: BTreeMap::new(),
-            known,
+            hash_cache,
         }
     }
 
@@ -88,7 +88,11 @@ impl<'a> Contents<'a> {
     }
 
     /// Where a file is that is read piece by piece, which has to be what the plan says.
-    pub(super) fn same(&self, artifact: &Artifact, what: &str) -> Result<PathBuf, ArtifactError> {
+    pub(super) fn verified_path(
+        &self,
+        artifact: &Artifact,
+        what: &str,
+    ) -> Result<PathBuf, ArtifactError> {
         let path = self.path(artifact, what)?;
         let (hash, _) = hash_file(&path).map_err(ArtifactError::io("read", &path))?;
         if hash.to_hex().as_str() != artifact.hash() {
@@ -103,7 +107,7 @@ impl<'a> Contents<'a> {
             return Ok(Arc::clone(disk));
         }
         let path = self.path(artifact, "a disk image")?;
-        let disk = Arc::new(DiskFile::open(&path, artifact.hash(), &self.known)?);
+        let disk = Arc::new(DiskFile::open(&path, artifact.hash(), &self.hash_cache)?);
         self.disks
             .insert(artifact.hash().to_owned(), Arc::clone(&disk));
         Ok(disk)
@@ -112,7 +116,7 @@ impl<'a> Contents<'a> {
     /// Where a directory tree is, which has to be what the plan says.
     pub(super) fn tree(&self, artifact: &Artifact) -> Result<PathBuf, ArtifactError> {
         let path = self.path(artifact, "a directory tree")?;
-        match hash_tree(&path, Detail::FileSystem, &|_| true) {
+        match hash_tree(&path, TreeHashDetail::FileSystem, &|_| true) {
             Ok((hash, _)) if hash == artifact.hash() => Ok(path),
             Ok(_) => Err(ArtifactError::Changed { path }),
             Err(problem) => Err(ArtifactError::io("read", &path)(std::io::Error::other(

@@ -19,20 +19,20 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 
-use chaosrun_vmm::disk::Content;
+use chaosrun_vmm::disk::DiskBacking;
 use chaosrun_vmm::model::MachineModel;
 
 use super::disk_image::DiskFile;
 use super::error::ArtifactError;
 use super::guest;
 use super::initrd::{Compression, Initrd, normalize_script};
-use super::sparse::Sparse;
-use super::{Kernel, Store};
-use crate::plan::Origins;
+use super::sparse::SparseContent;
+use super::{ArtifactStore, KernelArtifact};
+use crate::plan::PlanOrigins;
 use crate::plan::kernel::KernelName;
 use crate::plan::model::{
-    AddedFile, Artifact, Disk, DiskSource, FileContent, Filesystem, Guest, Node, Plan, Program,
-    Root,
+    AddedFile, Artifact, DiskSource, DiskSpec, FileContent, Filesystem, GuestSource, GuestSpec,
+    NodeSpec, Plan, RootStorage,
 };
 use crate::plan::placeholder;
 
@@ -48,15 +48,15 @@ mod symbols;
 mod tests;
 
 use accounts::accounts;
-use base::Base;
-use content::Contents;
-use modules::{Module, Modules};
-use start::Start;
+use base::BaseFilesystem;
+use content::VerifiedContents;
+use modules::{KernelModule, ModuleIndex};
+use start::LaunchSpec;
 
-pub use symbols::Symbols;
+pub use symbols::GuestSymbols;
 
 /// Where scripts find the command by which they tell what programs tell by the SDK.
-const FOR_SCRIPTS: &str = "usr/bin/chaosrun-guest";
+const GUEST_TOOL_PATH: &str = "usr/bin/chaosrun-guest";
 
 /// The serial number of the disk with the root file system, if that is on one.
 const ROOT_DISK: &str = "chaosrun-root";
@@ -106,7 +106,7 @@ pub enum DiskContent {
     /// These bytes.
     Bytes(Arc<[u8]>),
     /// These pages.
-    Sparse(Sparse),
+    Sparse(SparseContent),
     /// What is in a file, which stays there.
     File(Arc<DiskFile>),
 }
@@ -130,37 +130,37 @@ impl NodeImage {
 /// # Errors
 /// An artifact is not available, has changed since the plan was made, or does not fit.
 pub fn node_images(
-    store: &Store,
+    store: &ArtifactStore,
     plan: &Plan,
-    origins: &Origins,
+    origins: &PlanOrigins,
 ) -> Result<Vec<NodeImage>, ArtifactError> {
-    let mut images = Images::new(store, plan, origins);
+    let mut images = ImageBuilder::new(store, plan, origins);
     plan.nodes.iter().map(|node| images.node(node)).collect()
 }
 
 /// Makes images of nodes and keeps what they share.
-pub struct Images<'a> {
-    store: &'a Store,
+pub struct ImageBuilder<'a> {
+    store: &'a ArtifactStore,
     plan: &'a Plan,
-    contents: Contents<'a>,
+    contents: VerifiedContents<'a>,
     /// Kernels by the hash that the plan has for them.
-    kernels: BTreeMap<String, Arc<Loaded>>,
+    kernels: BTreeMap<String, Arc<NodeKernel>>,
     /// Programs of crates and binaries, which several guests may have.
-    programs: Vec<(Program, Arc<[u8]>)>,
+    programs: Vec<(GuestSource, Arc<[u8]>)>,
     /// Empty file systems by size.
-    formatted: BTreeMap<u64, Sparse>,
+    formatted: BTreeMap<u64, SparseContent>,
     /// All of an initial RAM disk but the node's own part, by what it was made of.
-    shared: BTreeMap<String, Arc<Shared>>,
+    shared: BTreeMap<String, Arc<SharedInitrd>>,
 }
 
 /// A kernel in memory.
-struct Loaded {
-    kernel: Kernel,
+struct NodeKernel {
+    kernel: KernelArtifact,
     bytes: Arc<[u8]>,
 }
 
 /// What like nodes share.
-struct Shared {
+struct SharedInitrd {
     /// The archive, to which a node's own is appended if it can't ask.
     archive: Arc<[u8]>,
     /// Its hash.
@@ -170,13 +170,13 @@ struct Shared {
     /// The disk with the root file system, if that is on one.
     root: Option<Arc<DiskFile>>,
     /// Whether its init asks who it is.
-    asks: bool,
+    requests_identity: bool,
     /// What init starts for each guest.
-    programs: BTreeMap<String, Start>,
+    programs: BTreeMap<String, LaunchSpec>,
 }
 
 /// The file systems of which a node can have only one.
-enum Whole<'a> {
+enum RootSource<'a> {
     /// An initial RAM disk with an init of its own.
     Initrd(&'a Artifact),
     /// A directory tree.
@@ -189,14 +189,14 @@ enum Whole<'a> {
     Nothing,
 }
 
-impl<'a> Images<'a> {
+impl<'a> ImageBuilder<'a> {
     /// Without any image yet.
     #[must_use]
-    pub fn new(store: &'a Store, plan: &'a Plan, origins: &'a Origins) -> Self {
+    pub fn new(store: &'a ArtifactStore, plan: &'a Plan, origins: &'a PlanOrigins) -> Self {
         Self {
             store,
             plan,
-            contents: Contents::new(origins, store.root().join("known")),
+            contents: VerifiedContents::new(origins, store.root().join("known")),
             kernels: BTreeMap::new(),
             programs: Vec::new(),
             formatted: BTreeMap::new(),
@@ -208,11 +208,11 @@ impl<'a> Images<'a> {
     ///
     /// # Errors
     /// Those of [`node_images`].
-    pub fn node(&mut self, node: &Node) -> Result<NodeImage, ArtifactError> {
+    pub fn node(&mut self, node: &NodeSpec) -> Result<NodeImage, ArtifactError> {
         let kernel = self.kernel(node)?;
         let shared = self.shared(node, &kernel)?;
         let config = config::node_config(self.plan, node, &shared.programs, shared.root.is_some());
-        let (archive, hash, identity) = if shared.asks {
+        let (archive, hash, identity) = if shared.requests_identity {
             let archive = Arc::clone(&shared.archive);
             let config = config.to_json().into_bytes();
             (archive, shared.hash, Some(config.into()))
@@ -254,7 +254,7 @@ impl<'a> Images<'a> {
     }
 
     /// The node's kernel, which has to be the one that the plan means.
-    fn kernel(&mut self, node: &Node) -> Result<Arc<Loaded>, ArtifactError> {
+    fn kernel(&mut self, node: &NodeSpec) -> Result<Arc<NodeKernel>, ArtifactError> {
         let wanted = &node.kernel.image;
         if let Some(loaded) = self.kernels.get(wanted.hash()) {
             return Ok(Arc::clone(loaded));
@@ -262,7 +262,7 @@ impl<'a> Images<'a> {
         let name = &node.kernel.artifact();
         let loaded = if node.kernel.name == KernelName::File {
             let bytes = self.contents.file(wanted, "a kernel")?;
-            let kernel = Kernel {
+            let kernel = KernelArtifact {
                 name: name.clone(),
                 path: self.contents.path(wanted, "a kernel")?,
                 hash: wanted.hash().to_owned(),
@@ -270,7 +270,7 @@ impl<'a> Images<'a> {
                 version: None,
                 modules: None,
             };
-            Loaded { kernel, bytes }
+            NodeKernel { kernel, bytes }
         } else {
             let mut kernel = self.store.kernel(name)?;
             if kernel.hash != wanted.hash() {
@@ -287,7 +287,7 @@ impl<'a> Images<'a> {
                 return Err(ArtifactError::OtherKernel { name: name.clone() });
             }
             let bytes = kernel.read()?.into();
-            Loaded { kernel, bytes }
+            NodeKernel { kernel, bytes }
         };
         let loaded = Arc::new(loaded);
         self.kernels
@@ -295,15 +295,19 @@ impl<'a> Images<'a> {
         Ok(loaded)
     }
 
-    fn shared(&mut self, node: &Node, kernel: &Loaded) -> Result<Arc<Shared>, ArtifactError> {
+    fn shared(
+        &mut self,
+        node: &NodeSpec,
+        kernel: &NodeKernel,
+    ) -> Result<Arc<SharedInitrd>, ArtifactError> {
         let guests: Vec<&str> = node.workloads.iter().map(|w| w.guest.as_str()).collect();
         let initrd = node.kernel.initrd.as_ref().map(Artifact::hash);
         let filesystems: Vec<&str> = node
             .disks
             .iter()
-            .map(|disk| disk.filesystem().word())
+            .map(|disk| disk.filesystem().name())
             .collect();
-        let keeps_root = node.disks.iter().any(Disk::keeps_root);
+        let keeps_root = node.disks.iter().any(DiskSpec::is_root_overlay);
         let devices = (filesystems, keeps_root, !node.nics.is_empty());
         let key = serde_json::to_string(&(
             &kernel.kernel.hash,
@@ -322,39 +326,45 @@ impl<'a> Images<'a> {
         Ok(shared)
     }
 
-    fn make_shared(&mut self, node: &Node, kernel: &Loaded) -> Result<Shared, ArtifactError> {
+    fn make_shared(
+        &mut self,
+        node: &NodeSpec,
+        kernel: &NodeKernel,
+    ) -> Result<SharedInitrd, ArtifactError> {
         let plan = self.plan;
-        let guests: Vec<(&str, &Guest)> = node
+        let guests: Vec<(&str, &GuestSpec)> = node
             .workloads
             .iter()
             .filter_map(|w| Some((w.guest.as_str(), plan.guests.get(&w.guest)?)))
             .collect();
-        let whole = whole(&guests);
+        let whole = root_source(&guests);
         let mut archives: Vec<Arc<[u8]>> = Vec::new();
         if let Some(initrd) = &node.kernel.initrd {
             archives.push(self.contents.file(initrd, "an initial RAM disk")?);
         }
-        if let Whole::Initrd(file) = whole {
+        if let RootSource::Initrd(file) = whole {
             archives.push(self.contents.file(file, "an initial RAM disk")?);
         }
-        let choice = guests.iter().find(|(_, guest)| guest.program.is_whole());
-        let choice = choice.map_or(Root::Auto, |(_, guest)| guest.root);
+        let choice = guests
+            .iter()
+            .find(|(_, guest)| guest.program.is_root_filesystem());
+        let choice = choice.map_or(RootStorage::Auto, |(_, guest)| guest.root);
         let files = guests.iter().flat_map(|(_, guest)| &guest.files);
         let programs: Vec<AddedFile> = guests.iter().filter_map(binary).collect();
-        let added = self.large(files.chain(&node.files).chain(&programs))?;
+        let added = self.large_additions(files.chain(&node.files).chain(&programs))?;
         let mut base = self.base(node, &whole, &added, choice, kernel)?;
         let has_shell = matches!(
             whole,
-            Whole::Tree(_) | Whole::Packages(..) | Whole::Image(_)
+            RootSource::Tree(_) | RootSource::Packages(..) | RootSource::Image(_)
         );
         if has_shell {
-            base.tree.symlink(FOR_SCRIPTS, "/init")?;
+            base.tree.symlink(GUEST_TOOL_PATH, "/init")?;
         }
         let users: BTreeSet<&str> = guests
             .iter()
             .filter_map(|(_, g)| g.user.as_deref())
             .collect();
-        let users = match users.is_empty() && !matches!(whole, Whole::Packages(..)) {
+        let users = match users.is_empty() && !matches!(whole, RootSource::Packages(..)) {
             true => BTreeMap::new(),
             false => accounts(&mut base.tree, &users)?,
         };
@@ -369,10 +379,10 @@ impl<'a> Images<'a> {
         for file in &node.files {
             self.add_file(&mut base, file)?;
         }
-        let asks = !matches!(whole, Whole::Initrd(_));
+        let asks = !matches!(whole, RootSource::Initrd(_));
         let disk = base.disk.clone();
         let first = match asks {
-            true => first(
+            true => boot_archive(
                 base,
                 node,
                 kernel,
@@ -383,12 +393,12 @@ impl<'a> Images<'a> {
         let others: usize = archives.iter().map(|archive| archive.len()).sum();
         archives.push(first.build(Compression::None)?.into());
         let archive: Arc<[u8]> = concatenated(&archives).into();
-        Ok(Shared {
+        Ok(SharedInitrd {
             hash: blake3::hash(&archive),
             archive,
-            unpacked: first.unpacked() + others as u64,
+            unpacked: first.unpacked_size() + others as u64,
             root: disk,
-            asks,
+            requests_identity: asks,
             programs,
         })
     }
@@ -396,17 +406,17 @@ impl<'a> Images<'a> {
     /// Adds a guest's program and files, and tells what init has to start, if anything.
     fn add_guest(
         &mut self,
-        base: &mut Base,
+        base: &mut BaseFilesystem,
         name: &str,
-        guest: &Guest,
-    ) -> Result<Option<Start>, ArtifactError> {
+        guest: &GuestSpec,
+    ) -> Result<Option<LaunchSpec>, ArtifactError> {
         // The command may be one of them.
         for file in &guest.files {
             self.add_file(base, file)?;
         }
         let root = &mut base.tree;
         let start = match &guest.program {
-            Program::Crate { .. } | Program::Binary { .. } => {
+            GuestSource::Crate { .. } | GuestSource::Binary { .. } => {
                 let program = self.program(guest)?;
                 let script = self.normalized("", &program);
                 guest::check_program(name, script.as_deref().unwrap_or(&program), |path| {
@@ -417,30 +427,36 @@ impl<'a> Images<'a> {
                     Some(file) => self.add_file(base, &file)?,
                     None => root.file(&path, 0o755, program.to_vec())?,
                 }
-                Some(Start::written(vec![path]))
+                Some(LaunchSpec::of_scenario(vec![path]))
             }
-            Program::Directory { .. } | Program::Packages { .. } => {
+            GuestSource::Directory { .. } | GuestSource::Packages { .. } => {
                 let has = |path: &str| root.contains(path);
                 Some(match guest.tests.is_some() && guest.command.is_empty() {
-                    true => Start::default(),
-                    false => Start::written(guest::tree_command(name, &guest.command, has)?),
+                    true => LaunchSpec::default(),
+                    false => {
+                        LaunchSpec::of_scenario(guest::tree_command(name, &guest.command, has)?)
+                    }
                 })
             }
-            Program::Image { .. } => {
+            GuestSource::Image { .. } => {
                 let settings = base.settings.clone().unwrap_or_default();
-                Some(Start::of_image(name, guest, &settings, root)?)
+                Some(LaunchSpec::of_image(name, guest, &settings, root)?)
             }
-            Program::Initrd { .. } => None,
+            GuestSource::Initrd { .. } => None,
         };
         Ok(start)
     }
 
-    fn add_file(&mut self, base: &mut Base, file: &AddedFile) -> Result<(), ArtifactError> {
+    fn add_file(
+        &mut self,
+        base: &mut BaseFilesystem,
+        file: &AddedFile,
+    ) -> Result<(), ArtifactError> {
         let root = &mut base.tree;
-        let path = root.place(&file.path);
+        let path = root.resolve(&file.path);
         match &file.content {
             // It is not the same on all nodes, so that it comes with what they are told.
-            FileContent::Text(text) if placeholder::has(text) => {}
+            FileContent::Text(text) if placeholder::has_placeholder(text) => {}
             FileContent::Text(text) => root.file(&path, file.mode, text.as_bytes())?,
             // It is on the disk already.
             FileContent::Artifact(artifact) if base.disk.is_some() && base::is_large(artifact) => {}
@@ -449,8 +465,8 @@ impl<'a> Images<'a> {
                 let script = self.normalized(&path, &content);
                 root.file(&path, file.mode, script.unwrap_or_else(|| content.to_vec()))?;
             }
-            FileContent::Made(made) if !self.made(made)?.path.is_dir() => {
-                let made = self.made(made)?.path;
+            FileContent::Made(made) if !self.build_step_output(made)?.path.is_dir() => {
+                let made = self.build_step_output(made)?.path;
                 let failed = || ArtifactError::io("read", &made);
                 let executable = fs::metadata(&made).map_err(failed())?.mode() & 0o111;
                 let content = fs::read(&made).map_err(failed())?;
@@ -480,8 +496,8 @@ impl<'a> Images<'a> {
         bin: &str,
         features: &[String],
         sancov: bool,
-    ) -> Result<guest::Crate, ArtifactError> {
-        Ok(guest::Crate {
+    ) -> Result<guest::GuestCrate, ArtifactError> {
+        Ok(guest::GuestCrate {
             folder: self.contents.path(source, "the crate")?,
             source: Some(source.hash().to_owned()),
             bin: bin.to_owned(),
@@ -491,7 +507,7 @@ impl<'a> Images<'a> {
     }
 
     /// The executable of a guest that is a crate or a binary.
-    fn program(&mut self, guest: &Guest) -> Result<Arc<[u8]>, ArtifactError> {
+    fn program(&mut self, guest: &GuestSpec) -> Result<Arc<[u8]>, ArtifactError> {
         if let Some((_, program)) = self
             .programs
             .iter()
@@ -500,7 +516,7 @@ impl<'a> Images<'a> {
             return Ok(Arc::clone(program));
         }
         let program = match &guest.program {
-            Program::Crate {
+            GuestSource::Crate {
                 source,
                 bin,
                 features,
@@ -509,10 +525,10 @@ impl<'a> Images<'a> {
                 let wanted = self.wanted(source, bin, features, *sancov)?;
                 guest::build(self.store, &wanted)?.into()
             }
-            Program::Binary { file } | Program::Initrd { file } | Program::Image { file } => {
-                self.contents.file(file, "a program")?
-            }
-            Program::Directory { tree } | Program::Packages { tree, .. } => {
+            GuestSource::Binary { file }
+            | GuestSource::Initrd { file }
+            | GuestSource::Image { file } => self.contents.file(file, "a program")?,
+            GuestSource::Directory { tree } | GuestSource::Packages { tree, .. } => {
                 self.contents.file(tree, "a program")?
             }
         };
@@ -522,7 +538,7 @@ impl<'a> Images<'a> {
     }
 
     /// An empty file system of the disk's size.
-    fn formatted(&mut self, disk: &Disk) -> Result<Sparse, ArtifactError> {
+    fn formatted(&mut self, disk: &DiskSpec) -> Result<SparseContent, ArtifactError> {
         if let Some(image) = self.formatted.get(&disk.size_bytes) {
             return Ok(image.clone());
         }
@@ -531,7 +547,7 @@ impl<'a> Images<'a> {
         Ok(image)
     }
 
-    fn disk(&mut self, disk: &Disk) -> Result<DiskImage, ArtifactError> {
+    fn disk(&mut self, disk: &DiskSpec) -> Result<DiskImage, ArtifactError> {
         let content = match &disk.source {
             DiskSource::Formatted {
                 filesystem: Filesystem::Ext4,
@@ -552,18 +568,18 @@ impl<'a> Images<'a> {
 }
 
 /// The file system of a node, of which the plan has made sure that there is only one.
-fn whole<'a>(guests: &[(&str, &'a Guest)]) -> Whole<'a> {
-    let of = |guest: &'a Guest| match &guest.program {
-        Program::Initrd { file } => Some(Whole::Initrd(file)),
-        Program::Directory { tree } => Some(Whole::Tree(tree)),
-        Program::Packages { packages, tree } => Some(Whole::Packages(packages, tree)),
-        Program::Image { file } => Some(Whole::Image(file)),
-        Program::Crate { .. } | Program::Binary { .. } => None,
+fn root_source<'a>(guests: &[(&str, &'a GuestSpec)]) -> RootSource<'a> {
+    let of = |guest: &'a GuestSpec| match &guest.program {
+        GuestSource::Initrd { file } => Some(RootSource::Initrd(file)),
+        GuestSource::Directory { tree } => Some(RootSource::Tree(tree)),
+        GuestSource::Packages { packages, tree } => Some(RootSource::Packages(packages, tree)),
+        GuestSource::Image { file } => Some(RootSource::Image(file)),
+        GuestSource::Crate { .. } | GuestSource::Binary { .. } => None,
     };
     guests
         .iter()
         .find_map(|(_, guest)| of(guest))
-        .unwrap_or(Whole::Nothing)
+        .unwrap_or(RootSource::Nothing)
 }
 
 /// Where the program of a guest is that is a crate or a binary.
@@ -572,8 +588,8 @@ fn program_path(guest: &str) -> String {
 }
 
 /// The program of a guest that is a binary, as a file that is added.
-fn binary((name, guest): &(&str, &Guest)) -> Option<AddedFile> {
-    let Program::Binary { file } = &guest.program else {
+fn binary((name, guest): &(&str, &GuestSpec)) -> Option<AddedFile> {
+    let GuestSource::Binary { file } = &guest.program else {
         return None;
     };
     Some(AddedFile {
@@ -585,7 +601,12 @@ fn binary((name, guest): &(&str, &Guest)) -> Option<AddedFile> {
 
 /// What the kernel begins with: our init with its drivers, and the node's file system; or, if that is on a
 /// disk, what lies over it.
-fn first(base: Base, node: &Node, kernel: &Loaded, init: &[u8]) -> Result<Initrd, ArtifactError> {
+fn boot_archive(
+    base: BaseFilesystem,
+    node: &NodeSpec,
+    kernel: &NodeKernel,
+    init: &[u8],
+) -> Result<Initrd, ArtifactError> {
     let on_disk = base.disk.is_some();
     let (mut first, over) = match on_disk {
         true => (Initrd::new(), Some(base.tree)),
@@ -606,8 +627,8 @@ fn first(base: Base, node: &Node, kernel: &Loaded, init: &[u8]) -> Result<Initrd
 /// Adds the drivers of the devices that the node has, and the list of them.
 fn add_modules(
     root: &mut Initrd,
-    node: &Node,
-    kernel: &Loaded,
+    node: &NodeSpec,
+    kernel: &NodeKernel,
     on_disk: bool,
 ) -> Result<(), ArtifactError> {
     let Some(tree) = &kernel.kernel.modules else {
@@ -623,12 +644,12 @@ fn add_modules(
     if !node.nics.is_empty() {
         wanted.push("virtio_net");
     }
-    let filesystems = node.disks.iter().map(Disk::filesystem);
+    let filesystems = node.disks.iter().map(DiskSpec::filesystem);
     let of_modules = filesystems.filter(|filesystem| filesystem.package().is_some());
-    wanted.extend(of_modules.map(|filesystem| filesystem.word()));
+    wanted.extend(of_modules.map(|filesystem| filesystem.name()));
     wanted.extend(node.kernel.modules.iter().map(String::as_str));
     let mut order = String::new();
-    for Module { name, content } in Modules::open(tree)?.in_order(&wanted)? {
+    for KernelModule { name, content } in ModuleIndex::open(tree)?.in_order(&wanted)? {
         let path = format!("/.chaosrun/modules/{name}.ko");
         root.file(&path, 0o644, content)?;
         order += &path;
@@ -653,7 +674,7 @@ const KERNEL_BYTES: u64 = 24 << 20;
 
 /// Linux unpacks the archive into a file system that may take half of the memory that is neither the kernel's
 /// nor the archive's own.
-fn check_memory(node: &Node, initrd_bytes: u64, unpacked: u64) -> Result<(), ArtifactError> {
+fn check_memory(node: &NodeSpec, initrd_bytes: u64, unpacked: u64) -> Result<(), ArtifactError> {
     let taken = KERNEL_BYTES.saturating_add(initrd_bytes);
     let room = node.memory_bytes.saturating_sub(taken) / 2;
     // A kernel that is made for little memory takes less of it.

@@ -14,11 +14,11 @@ use crate::artifact::error::ArtifactError;
 const SIZE_LIMIT: u64 = 64 << 20;
 
 /// The endings of modules' names; Debian compresses them since 2025.
-const ENDINGS: &[&str] = &[".ko", ".ko.xz", ".ko.zst", ".ko.gz"];
+const EXTENSIONS: &[&str] = &[".ko", ".ko.xz", ".ko.zst", ".ko.gz"];
 
 /// A module as it goes into the guest.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Module {
+pub(super) struct KernelModule {
     /// Its name, with `_` for `-`.
     pub name: String,
     /// The ELF file, uncompressed.
@@ -27,7 +27,7 @@ pub(super) struct Module {
 
 /// All modules of a kernel.
 #[derive(Debug)]
-pub(super) struct Modules {
+pub(super) struct ModuleIndex {
     /// Where each module is.
     files: BTreeMap<String, PathBuf>,
     /// The modules that are part of the kernel itself.
@@ -36,7 +36,7 @@ pub(super) struct Modules {
     directory: PathBuf,
 }
 
-impl Modules {
+impl ModuleIndex {
     /// Lists the modules below `lib/modules/<version>` of a tree with exactly one version.
     ///
     /// # Errors
@@ -82,35 +82,35 @@ impl Modules {
     ///
     /// # Errors
     /// A module is missing, cannot be read, or is damaged.
-    pub(super) fn in_order(&self, wanted: &[&str]) -> Result<Vec<Module>, ArtifactError> {
+    pub(super) fn in_order(&self, wanted: &[&str]) -> Result<Vec<KernelModule>, ArtifactError> {
         let mut order = Vec::new();
         let mut seen = BTreeSet::new();
         // Each module is visited twice: first its dependencies are put before it, then it is taken.
-        let mut pending: Vec<Visit> = wanted
+        let mut pending: Vec<ModuleVisit> = wanted
             .iter()
             .rev()
-            .map(|n| Visit::First(normal(n)))
+            .map(|n| ModuleVisit::First(normalize_name(n)))
             .collect();
         while let Some(visit) = pending.pop() {
             let name = match visit {
-                Visit::Last(module) => {
+                ModuleVisit::Last(module) => {
                     order.push(module);
                     continue;
                 }
-                Visit::First(name) => name,
+                ModuleVisit::First(name) => name,
             };
             if self.built_in.contains(&name) || !seen.insert(name.clone()) {
                 continue;
             }
             let module = self.load(&name)?;
             let depends = depends(&module.content).ok_or_else(|| self.damaged(&name))?;
-            pending.push(Visit::Last(module));
-            pending.extend(depends.into_iter().rev().map(Visit::First));
+            pending.push(ModuleVisit::Last(module));
+            pending.extend(depends.into_iter().rev().map(ModuleVisit::First));
         }
         Ok(order)
     }
 
-    fn load(&self, name: &str) -> Result<Module, ArtifactError> {
+    fn load(&self, name: &str) -> Result<KernelModule, ArtifactError> {
         let path = self
             .files
             .get(name)
@@ -119,7 +119,7 @@ impl Modules {
                 directory: self.directory.clone(),
             })?;
         let content = read(path).map_err(ArtifactError::io("read", path))?;
-        Ok(Module {
+        Ok(KernelModule {
             name: name.to_owned(),
             content,
         })
@@ -134,22 +134,22 @@ impl Modules {
 }
 
 /// A step of the search.
-enum Visit {
+enum ModuleVisit {
     /// The module has not been looked at.
     First(String),
     /// All that the module depends on is in order.
-    Last(Module),
+    Last(KernelModule),
 }
 
-fn normal(name: &str) -> String {
+fn normalize_name(name: &str) -> String {
     name.replace('-', "_")
 }
 
 /// The module that a file name or path stands for.
 fn module_name(path: &str) -> Option<String> {
     let file = path.rsplit('/').next()?;
-    let stem = ENDINGS.iter().find_map(|end| file.strip_suffix(end))?;
-    Some(normal(stem))
+    let stem = EXTENSIONS.iter().find_map(|end| file.strip_suffix(end))?;
+    Some(normalize_name(stem))
 }
 
 fn read(path: &Path) -> std::io::Result<Vec<u8>> {
@@ -179,7 +179,12 @@ fn depends(elf: &[u8]) -> Option<Vec<String>> {
         .split(|&byte| byte == 0)
         .find_map(|entry| entry.strip_prefix(b"depends="))?;
     let names = std::str::from_utf8(value).ok()?.split(',');
-    Some(names.filter(|n| !n.is_empty()).map(normal).collect())
+    Some(
+        names
+            .filter(|n| !n.is_empty())
+            .map(normalize_name)
+            .collect(),
+    )
 }
 
 fn modinfo(elf: &[u8]) -> Option<&[u8]> {
@@ -254,7 +259,7 @@ mod tests {
         tree
     }
 
-    fn names(modules: &[Module]) -> Vec<&str> {
+    fn names(modules: &[KernelModule]) -> Vec<&str> {
         modules.iter().map(|m| m.name.as_str()).collect()
     }
 
@@ -270,7 +275,7 @@ mod tests {
             ],
             "",
         );
-        let modules = Modules::open(tree.path()).unwrap();
+        let modules = ModuleIndex::open(tree.path()).unwrap();
         let order = modules.in_order(&["virtio_net", "virtio"]).unwrap();
         assert_eq!(
             names(&order),
@@ -287,21 +292,21 @@ mod tests {
     #[test]
     fn modules_that_are_part_of_the_kernel_are_not_loaded() {
         let tree = tree(&[("a.ko", "ext4")], "kernel/fs/ext4/ext4.ko\n");
-        let modules = Modules::open(tree.path()).unwrap();
+        let modules = ModuleIndex::open(tree.path()).unwrap();
         assert_eq!(names(&modules.in_order(&["ext4", "a"]).unwrap()), ["a"]);
     }
 
     #[test]
     fn modules_that_depend_on_each_other_do_not_hang() {
         let tree = tree(&[("a.ko", "b"), ("b.ko", "a")], "");
-        let modules = Modules::open(tree.path()).unwrap();
+        let modules = ModuleIndex::open(tree.path()).unwrap();
         assert_eq!(modules.in_order(&["a"]).unwrap().len(), 2);
     }
 
     #[test]
     fn a_missing_module_is_named() {
         let tree = tree(&[("a.ko", "gone")], "");
-        let error = Modules::open(tree.path()).unwrap().in_order(&["a"]);
+        let error = ModuleIndex::open(tree.path()).unwrap().in_order(&["a"]);
         assert!(
             matches!(&error, Err(ArtifactError::NoModule { module, .. }) if module == "gone"),
             "{error:?}"
@@ -342,7 +347,7 @@ mod tests {
         let mut packed = Vec::new();
         gz.read_to_end(&mut packed).unwrap();
         fs::write(root.join("c.ko.gz"), packed).unwrap();
-        let order = Modules::open(tree.path())
+        let order = ModuleIndex::open(tree.path())
             .unwrap()
             .in_order(&["c"])
             .unwrap();

@@ -2,35 +2,35 @@
 
 use std::collections::BTreeMap;
 
-use super::accounts::{Ids, of_image};
-use crate::artifact::container::Settings;
+use super::accounts::{UserIds, image_user};
+use crate::artifact::container::ContainerSettings;
 use crate::artifact::error::ArtifactError;
 use crate::artifact::initrd::Initrd;
-use crate::plan::model::Guest;
+use crate::plan::model::GuestSpec;
 
 /// What init starts. What the scenario says for a node wins over all of it.
 #[derive(Default)]
-pub(super) struct Start {
+pub(super) struct LaunchSpec {
     /// The program and its first arguments.
     pub command: Vec<String>,
     /// Whether names and addresses are filled into that; an image has none of ours.
-    pub is_written: bool,
+    pub from_scenario: bool,
     /// The arguments behind those, if the scenario has none.
-    pub otherwise: Vec<String>,
+    pub default_args: Vec<String>,
     /// The environment.
     pub env: BTreeMap<String, String>,
     /// The directory that it starts in.
     pub directory: Option<String>,
     /// Who runs it; none is root.
-    pub user: Option<Ids>,
+    pub user: Option<UserIds>,
 }
 
-impl Start {
+impl LaunchSpec {
     /// What the scenario has written.
-    pub(super) fn written(command: Vec<String>) -> Self {
+    pub(super) fn of_scenario(command: Vec<String>) -> Self {
         Self {
             command,
-            is_written: true,
+            from_scenario: true,
             ..Self::default()
         }
     }
@@ -42,19 +42,19 @@ impl Start {
     /// Nothing says what is started, or the image wants a user whom it does not have.
     pub(super) fn of_image(
         name: &str,
-        guest: &Guest,
-        settings: &Settings,
+        guest: &GuestSpec,
+        settings: &ContainerSettings,
         root: &Initrd,
     ) -> Result<Self, ArtifactError> {
         let mut start = match guest.command.is_empty() {
             true => Self {
                 command: settings.entrypoint.clone(),
-                otherwise: settings.command.clone(),
+                default_args: settings.command.clone(),
                 ..Self::default()
             },
-            false => Self::written(guest.command.clone()),
+            false => Self::of_scenario(guest.command.clone()),
         };
-        let nothing = start.command.is_empty() && start.otherwise.is_empty();
+        let nothing = start.command.is_empty() && start.default_args.is_empty();
         if nothing && guest.args.is_empty() && guest.tests.is_none() {
             return Err(ArtifactError::NoCommand {
                 guest: name.to_owned(),
@@ -71,7 +71,7 @@ impl Start {
                     settings.user
                 ),
             };
-            let (ids, home) = of_image(root, &settings.user).ok_or_else(wrong)?;
+            let (ids, home) = image_user(root, &settings.user).ok_or_else(wrong)?;
             start.user = Some(ids).filter(|ids| *ids != (0, 0));
             start.env.entry("HOME".to_owned()).or_insert(home);
         }
@@ -82,19 +82,23 @@ impl Start {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::model::{Artifact, Program, RestartPolicy, Root};
+    use crate::plan::model::{Artifact, GuestSource, RestartPolicy, RootStorage};
 
     fn words(text: &str) -> Vec<String> {
         text.split_whitespace().map(ToOwned::to_owned).collect()
     }
 
-    fn start(command: &str, args: &str, settings: &Settings) -> Result<Start, ArtifactError> {
+    fn start(
+        command: &str,
+        args: &str,
+        settings: &ContainerSettings,
+    ) -> Result<LaunchSpec, ArtifactError> {
         let file = Artifact::Content {
             blake3: String::new(),
             size_bytes: 0,
         };
-        let guest = Guest {
-            program: Program::Image { file },
+        let guest = GuestSpec {
+            program: GuestSource::Image { file },
             command: words(command),
             args: words(args),
             env: BTreeMap::new(),
@@ -105,7 +109,7 @@ mod tests {
             ready: None,
             needs: Vec::new(),
             covered: false,
-            root: Root::Auto,
+            root: RootStorage::Auto,
             tests: None,
             collect: Vec::new(),
         };
@@ -113,37 +117,37 @@ mod tests {
         root.file("etc/passwd", 0o644, "db:x:70:71::/srv/db:/bin/sh\n")
             .unwrap();
         root.file("etc/group", 0o644, "tape:x:26:\n").unwrap();
-        Start::of_image("app", &guest, settings, &root)
+        LaunchSpec::of_image("app", &guest, settings, &root)
     }
 
     #[test]
     fn a_command_replaces_all_and_arguments_only_arguments() {
-        let settings = Settings {
+        let settings = ContainerSettings {
             entrypoint: words("/entry serve"),
             command: words("--port 1"),
-            ..Settings::default()
+            ..ContainerSettings::default()
         };
         let own = start("", "", &settings).unwrap();
         assert_eq!(own.command, settings.entrypoint);
-        assert_eq!(own.otherwise, settings.command);
-        assert!(!own.is_written);
+        assert_eq!(own.default_args, settings.command);
+        assert!(!own.from_scenario);
         let other = start("sh -c", "", &settings).unwrap();
         assert_eq!(
-            (other.command, other.otherwise),
+            (other.command, other.default_args),
             (words("sh -c"), Vec::new())
         );
-        assert!(other.is_written);
-        assert!(start("", "", &Settings::default()).is_err());
-        assert!(start("", "sh", &Settings::default()).is_ok());
+        assert!(other.from_scenario);
+        assert!(start("", "", &ContainerSettings::default()).is_err());
+        assert!(start("", "sh", &ContainerSettings::default()).is_ok());
     }
 
     #[test]
     fn users_are_what_docker_takes_them_for() {
         let user = |text: &str| {
-            let settings = Settings {
+            let settings = ContainerSettings {
                 user: text.to_owned(),
                 command: words("x"),
-                ..Settings::default()
+                ..ContainerSettings::default()
             };
             let start = start("", "", &settings).ok()?;
             Some((start.user, start.env["HOME"].clone()))

@@ -4,14 +4,14 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::{Images, NodeImage, program_path};
+use super::{ImageBuilder, NodeImage, program_path};
 use crate::artifact::error::ArtifactError;
 use crate::artifact::guest;
-use crate::plan::model::Program;
+use crate::plan::model::GuestSource;
 
 /// What a debugger needs of a program.
 #[derive(Debug, Clone)]
-pub struct Symbols {
+pub struct GuestSymbols {
     /// The program as nodes have it.
     pub program: Arc<[u8]>,
     /// The same program with symbols.
@@ -20,19 +20,19 @@ pub struct Symbols {
     pub sources: Option<PathBuf>,
 }
 
-impl Images<'_> {
+impl ImageBuilder<'_> {
     /// A guest's program as a node has it, and the path of one with symbols for debuggers, which is built if
     /// need be. None if the guest is something else than a crate or a binary.
     ///
     /// # Errors
     /// Those of [`node_images`].
-    pub fn symbols(&mut self, name: &str) -> Result<Option<Symbols>, ArtifactError> {
+    pub fn symbols(&mut self, name: &str) -> Result<Option<GuestSymbols>, ArtifactError> {
         let plan = self.plan;
         let Some(guest) = plan.guests.get(name) else {
             return Ok(None);
         };
         let (path, sources) = match &guest.program {
-            Program::Crate {
+            GuestSource::Crate {
                 source,
                 bin,
                 features,
@@ -42,19 +42,19 @@ impl Images<'_> {
                 let path = guest::with_symbols(self.store, &wanted)?;
                 (path, guest::project(&wanted.folder))
             }
-            Program::Binary { file } => (self.contents.path(file, "a program")?, None),
+            GuestSource::Binary { file } => (self.contents.path(file, "a program")?, None),
             _ => return Ok(None),
         };
-        Ok(Some(Symbols {
+        Ok(Some(GuestSymbols {
             program: self.program(guest)?,
             path,
             sources,
         }))
     }
 
-    /// As [`Images::symbols`], but `None` if anything has changed or would have to be built.
-    pub(crate) fn cached_symbols(&mut self, name: &str) -> Option<Symbols> {
-        let Program::Crate {
+    /// As [`ImageBuilder::symbols`], but `None` if anything has changed or would have to be built.
+    pub(crate) fn cached_symbols(&mut self, name: &str) -> Option<GuestSymbols> {
+        let GuestSource::Crate {
             source,
             bin,
             features,
@@ -65,7 +65,7 @@ impl Images<'_> {
         };
         let wanted = self.wanted(source, bin, features, *sancov).ok()?;
         let (program, path) = guest::cached(self.store, &wanted)?;
-        Some(Symbols {
+        Some(GuestSymbols {
             program: fs::read(program).ok()?.into(),
             path,
             sources: guest::project(&wanted.folder),

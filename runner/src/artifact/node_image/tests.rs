@@ -6,7 +6,7 @@ use std::path::Path;
 use super::*;
 use crate::artifact::HostFiles;
 use crate::plan::kernel::KernelName;
-use crate::plan::{Compiled, compile_all};
+use crate::plan::{CompiledPlan, compile_all};
 
 /// A folder with files that scenarios name.
 fn folder() -> tempfile::TempDir {
@@ -35,7 +35,7 @@ fn static_program() -> Vec<u8> {
     file
 }
 
-fn plan(folder: &Path, body: &str) -> Compiled {
+fn plan(folder: &Path, body: &str) -> CompiledPlan {
     let path = folder.join("scenario.kdl");
     let text = format!(
         "scenario \"s\" schema=1 {{\nkernel path=\"kernel\"\n{body}\nrun duration=\"1s\"\n}}\n"
@@ -48,13 +48,13 @@ fn plan(folder: &Path, body: &str) -> Compiled {
     plans.into_iter().next().unwrap()
 }
 
-fn images<'a>(store: &'a Store, compiled: &'a Compiled) -> Images<'a> {
-    Images::new(store, &compiled.plan, &compiled.origins)
+fn images<'a>(store: &'a ArtifactStore, compiled: &'a CompiledPlan) -> ImageBuilder<'a> {
+    ImageBuilder::new(store, &compiled.plan, &compiled.origins)
 }
 
-fn store() -> (tempfile::TempDir, Store) {
+fn store() -> (tempfile::TempDir, ArtifactStore) {
     let root = tempfile::tempdir().unwrap();
-    let store = Store::at(root.path(), Vec::new());
+    let store = ArtifactStore::at(root.path(), Vec::new());
     (root, store)
 }
 
@@ -172,7 +172,7 @@ fn disks_are_blank_or_share_their_image() {
         panic!("{first:?} {second:?}");
     };
     let mut content = [0; 1025];
-    chaosrun_vmm::disk::Content::read(&**a, 0, &mut content);
+    chaosrun_vmm::disk::DiskBacking::read(&**a, 0, &mut content);
     assert_eq!(content[..1024], [7; 1024]);
     assert_eq!(content[1024], 0);
     assert!(Arc::ptr_eq(a, b));
@@ -270,7 +270,7 @@ fn the_initrd_of_a_kernel_comes_first() {
 }
 
 #[test]
-fn what_changed_since_the_plan_is_refused() {
+fn files_changed_since_planning_are_refused() {
     let (folder, (_root, store)) = (folder(), store());
     let compiled = plan(folder.path(), CLUSTER);
     for file in ["kernel", "app", "app.toml", "image"] {
@@ -322,7 +322,7 @@ fn files_that_do_not_fit_into_memory_are_refused() {
 fn a_plan_from_elsewhere_lacks_its_files() {
     let (folder, (_root, store)) = (folder(), store());
     let mut compiled = plan(folder.path(), CLUSTER);
-    compiled.origins = Origins::default();
+    compiled.origins = PlanOrigins::default();
     let error = images(&store, &compiled).node(&compiled.plan.nodes[0]);
     assert!(
         matches!(error, Err(ArtifactError::NoOrigin { .. })),

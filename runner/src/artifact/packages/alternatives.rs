@@ -10,7 +10,7 @@ use std::path::{Component, Path, PathBuf};
 
 /// What a package offers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Offer {
+pub(super) struct Alternative {
     /// Links and what they lead to, both absolute. The first one names what is chosen.
     links: Vec<(PathBuf, PathBuf)>,
     /// The highest wins.
@@ -18,14 +18,14 @@ pub(super) struct Offer {
 }
 
 /// What the text of a script offers. What it only finds out when it is executed is left out.
-pub(super) fn offers(script: &str) -> Vec<Offer> {
+pub(super) fn parse_alternatives(script: &str) -> Vec<Alternative> {
     let joined = script.replace("\\\n", " ");
     let commands = joined.lines().filter(|l| l.contains("update-alternatives"));
-    commands.filter_map(offer).collect()
+    commands.filter_map(parse_install).collect()
 }
 
 /// `update-alternatives --install LINK NAME PATH PRIORITY --slave LINK NAME PATH ...`
-fn offer(command: &str) -> Option<Offer> {
+fn parse_install(command: &str) -> Option<Alternative> {
     let mut words = command
         .split_whitespace()
         .skip_while(|word| *word != "--install")
@@ -35,16 +35,16 @@ fn offer(command: &str) -> Option<Offer> {
     while words.next() == Some("--slave") {
         links.push(link(&mut words)?);
     }
-    Some(Offer { links, priority })
+    Some(Alternative { links, priority })
 }
 
 fn link<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<(PathBuf, PathBuf)> {
     let (from, _name, to) = (words.next()?, words.next()?, words.next()?);
-    Some((plain(from)?, plain(to)?))
+    Some((literal_path(from)?, literal_path(to)?))
 }
 
 /// An absolute path that says where it leads.
-fn plain(word: &str) -> Option<PathBuf> {
+fn literal_path(word: &str) -> Option<PathBuf> {
     let path = Path::new(word);
     let mut parts = path.components();
     let known = parts.next() == Some(Component::RootDir)
@@ -54,15 +54,15 @@ fn plain(word: &str) -> Option<PathBuf> {
 }
 
 /// Makes the links of the best offers in the tree at `root`, where nothing has their names.
-pub(super) fn link_best(root: &Path, offers: &[Offer]) -> io::Result<()> {
-    let mut best: BTreeMap<&Path, &Offer> = BTreeMap::new();
-    for offer in offers {
-        let own = best.entry(&offer.links[0].0).or_insert(offer);
-        if offer.priority > own.priority {
-            *own = offer;
+pub(super) fn link_best(root: &Path, alternatives: &[Alternative]) -> io::Result<()> {
+    let mut best: BTreeMap<&Path, &Alternative> = BTreeMap::new();
+    for alternative in alternatives {
+        let own = best.entry(&alternative.links[0].0).or_insert(alternative);
+        if alternative.priority > own.priority {
+            *own = alternative;
         }
     }
-    for (link, target) in best.values().flat_map(|offer| &offer.links) {
+    for (link, target) in best.values().flat_map(|alternative| &alternative.links) {
         // Manuals are left out of trees.
         if fs::symlink_metadata(below(root, target)).is_ok() {
             link_to(root, &below(root, link), target)?;
@@ -107,7 +107,7 @@ fi
 ";
 
     #[test]
-    fn the_highest_priority_has_the_name() {
+    fn the_highest_priority_wins() {
         let root = tempfile::tempdir().unwrap();
         for path in [
             "usr/bin/mawk",
@@ -130,9 +130,12 @@ fi
             "update-alternatives --install /../up up /usr/bin/gawk 1",
             "update-alternatives --remove awk /usr/bin/mawk",
         ];
-        let offers: Vec<Offer> = scripts.iter().flat_map(|script| offers(script)).collect();
-        assert_eq!(offers.len(), 4);
-        link_best(root.path(), &offers).unwrap();
+        let alternatives: Vec<Alternative> = scripts
+            .iter()
+            .flat_map(|script| parse_alternatives(script))
+            .collect();
+        assert_eq!(alternatives.len(), 4);
+        link_best(root.path(), &alternatives).unwrap();
         let read = |path: &str| fs::read_to_string(root.path().join(path)).ok();
         let found =
             ["awk", "nawk", "nc", "netcat", "vi"].map(|name| read(&format!("usr/bin/{name}")));

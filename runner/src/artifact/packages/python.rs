@@ -5,15 +5,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::artifact::error::{ArtifactError, tail};
-use crate::artifact::{Workshop, host_tools, tools};
+use crate::artifact::{BuildContext, host_tools, process};
 
 /// Where modules are, below `usr/lib`, besides those of each version.
-const OF_ALL_VERSIONS: &str = "python3";
+const SHARED_MODULES_DIR: &str = "python3";
 
 /// Has the tree's own interpreter compile the modules that the tree has. What is no module of its version, as
 /// templates are, stays as it is. A compiled module knows the hash of its source, so that a module that
 /// somebody replaces is compiled anew.
-pub(super) fn compile_all(root: &Path, workshop: &Workshop<'_>) -> Result<(), ArtifactError> {
+pub(super) fn compile_all(root: &Path, workshop: &BuildContext<'_>) -> Result<(), ArtifactError> {
     let Some(version) = version(root) else {
         return Ok(());
     };
@@ -29,10 +29,10 @@ pub(super) fn compile_all(root: &Path, workshop: &Workshop<'_>) -> Result<(), Ar
     command.args(["-S", "-m", "compileall", "-qq", "-f"]);
     command.args(["--invalidation-mode", "checked-hash", "-p", "/", "-s"]);
     command.arg(root);
-    for part in [&version, OF_ALL_VERSIONS] {
+    for part in [&version, SHARED_MODULES_DIR] {
         command.arg(root.join("usr/lib").join(part));
     }
-    let ran = tools::output(&mut command).map_err(ArtifactError::io("run", &loader))?;
+    let ran = process::output(&mut command).map_err(ArtifactError::io("run", &loader))?;
     drop(step);
     // It is 1 if there was something that is no module of its version; but it has got to its own ones.
     let compiled = root.join("usr/lib").join(&version).join("__pycache__");

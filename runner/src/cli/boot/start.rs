@@ -11,33 +11,41 @@ use miette::Diagnostic;
 use thiserror::Error;
 
 use super::super::artifact::open_store;
-use super::super::guest::{Guest, GuestArgs, refused};
+use super::super::guest::{LoadedGuest, MachineArgs, boot_refused};
 use super::super::progress::say;
-use super::super::session::{self, Limits};
+use super::super::session::{self, MachineLimits};
 use super::super::{Exit, Failure, OrExit};
-use crate::artifact::Hoard;
+use crate::artifact::DiskCache;
 use crate::outcome::time::human_duration;
-use crate::recording::{Course, FileError, Hardware, KeptError, KeptMachine};
+use crate::recording::{
+    MachineEventLog, MachineSnapshot, MachineSnapshotError, MachineSpec, RecordingFileError,
+};
 
 /// How many instructions have to be executed for a machine to be kept in the cache. They take two seconds or
 /// so, and to write it half a second.
-const MANY: u64 = 1_000_000_000;
+const CACHE_THRESHOLD: u64 = 1_000_000_000;
 
 /// A file does not have a machine that can go on, or none can be kept.
 #[derive(Debug, Error, Diagnostic)]
-enum KeepError {
+enum SavedMachineError {
     #[error("the machine in `{path}` can't be used")]
     #[diagnostic(
         code(chaosrun::boot::unusable),
         help("`chaosrun boot KERNEL --for 5s --keep FILE` makes such a file")
     )]
-    Unusable { path: String, source: FileError },
+    Unusable {
+        path: String,
+        source: RecordingFileError,
+    },
     #[error("the machine in `{path}` does not go on")]
     #[diagnostic(
         code(chaosrun::boot::unusable),
         help("`chaosrun boot KERNEL --for 5s --keep FILE` makes such a file")
     )]
-    Stands { path: String, source: KeptError },
+    ResumeFailed {
+        path: String,
+        source: MachineSnapshotError,
+    },
     #[error("`{path}` was saved by another development build of chaosrun")]
     #[diagnostic(
         code(chaosrun::boot::other_build),
@@ -51,31 +59,38 @@ enum KeepError {
     Past { path: String, now_ns: u64 },
     #[error("the machine can't be kept")]
     #[diagnostic(code(chaosrun::boot::not_kept))]
-    NotKept { source: KeptError },
+    SaveFailed { source: MachineSnapshotError },
     #[error("can't write `{path}`")]
     #[diagnostic(code(chaosrun::boot::unwritable))]
-    Unwritable { path: String, source: FileError },
+    Unwritable {
+        path: String,
+        source: RecordingFileError,
+    },
 }
 
 /// A machine that is to go on.
-pub(super) struct Start {
+pub(super) struct BootSession {
     pub machine: Machine,
-    pub course: Course,
-    pub hardware: Hardware,
+    pub course: MachineEventLog,
+    pub hardware: MachineSpec,
     /// Where it is kept for the next time, if it may be.
-    cache: Option<Cached>,
+    cache: Option<MachineCacheSlot>,
 }
 
 /// A place in the cache.
-struct Cached {
-    files: Hoard,
+struct MachineCacheSlot {
+    files: DiskCache,
     name: String,
 }
 
-impl Cached {
+impl MachineCacheSlot {
     /// The place of a machine whose state is hashed so often.
-    fn of(hardware: &Hardware, model: MachineModel, limits: &Limits) -> Result<Self, Failure> {
-        let files = Hoard::of_machines(&open_store()?).or_exit(Exit::HostCannot)?;
+    fn of(
+        hardware: &MachineSpec,
+        model: MachineModel,
+        limits: &MachineLimits,
+    ) -> Result<Self, Failure> {
+        let files = DiskCache::for_machine_snapshots(&open_store()?).or_exit(Exit::HostCannot)?;
         let parts = (SOURCES, model, hardware, limits.hash_every);
         let text = serde_json::to_vec(&parts).unwrap_or_default();
         let name = format!("{:.32}", blake3::hash(&text).to_hex());
@@ -83,14 +98,20 @@ impl Cached {
     }
 
     /// The machine that is there, if a run with these limits comes by. What is damaged is removed and told.
-    fn find(&self, limits: &Limits, options: EngineOptions) -> Option<(Machine, Course)> {
+    fn find(
+        &self,
+        limits: &MachineLimits,
+        options: EngineOptions,
+    ) -> Option<(Machine, MachineEventLog)> {
         let file = self.files.load(&self.name)?;
-        let found = KeptMachine::from_bytes(&file).map_err(|error| error.to_string());
-        let found = found.and_then(|kept| kept.ok_or_else(|| "it is of another kind".to_owned()));
-        let found = found.and_then(|kept| kept.resume(options).map_err(|error| error.to_string()));
+        let found = MachineSnapshot::from_bytes(&file).map_err(|error| error.to_string());
+        let found =
+            found.and_then(|snapshot| snapshot.ok_or_else(|| "it is of another kind".to_owned()));
+        let found =
+            found.and_then(|snapshot| snapshot.resume(options).map_err(|error| error.to_string()));
         match found {
             Ok((machine, course)) => {
-                session::passes(&course, machine.now(), limits).then_some((machine, course))
+                session::reaches(&course, machine.now(), limits).then_some((machine, course))
             }
             Err(why) => {
                 let path = self.files.path(&self.name);
@@ -105,22 +126,22 @@ impl Cached {
     }
 }
 
-impl Start {
+impl BootSession {
     /// The machine that a command line asks for. `cached` tells whether it may come from the cache.
-    pub fn new(args: GuestArgs, limits: &Limits, cached: bool) -> Result<Self, Failure> {
-        if let Some(kept) = open(&args.kernel)? {
-            return Self::from_file(kept, args, limits);
+    pub fn new(args: MachineArgs, limits: &MachineLimits, cached: bool) -> Result<Self, Failure> {
+        if let Some(snapshot) = open(&args.kernel)? {
+            return Self::from_file(snapshot, args, limits);
         }
         let (options, model) = (args.engine_options(), args.model);
-        let guest = Guest::load(args)?;
+        let guest = LoadedGuest::load(args)?;
         let hardware = guest.hardware();
         let exact = hardware.engine == EngineKind::Exact;
-        let cache = (cached && exact).then(|| Cached::of(&hardware, model, limits));
+        let cache = (cached && exact).then(|| MachineCacheSlot::of(&hardware, model, limits));
         let cache = cache.transpose()?;
-        let known = cache.as_ref().and_then(|cache| cache.find(limits, options));
-        let (machine, course) = match known {
-            Some(known) => known,
-            None => (guest.machine(&hardware)?, Course::new(true)),
+        let cached_machine = cache.as_ref().and_then(|cache| cache.find(limits, options));
+        let (machine, course) = match cached_machine {
+            Some(cached_machine) => cached_machine,
+            None => (guest.machine(&hardware)?, MachineEventLog::new(true)),
         };
         Ok(Self {
             machine,
@@ -130,54 +151,63 @@ impl Start {
         })
     }
 
-    fn from_file(kept: KeptMachine, args: GuestArgs, limits: &Limits) -> Result<Self, Failure> {
+    fn from_file(
+        snapshot: MachineSnapshot,
+        args: MachineArgs,
+        limits: &MachineLimits,
+    ) -> Result<Self, Failure> {
         let options = args.engine_options();
         let path = args.kernel;
-        let (machine, course) = match kept.resume(options) {
+        let (machine, course) = match snapshot.resume(options) {
             Ok(resumed) => resumed,
-            Err(KeptError::Machine(source @ MachineError::Engine(_))) => {
-                return Err(refused(&path, source));
+            Err(MachineSnapshotError::Machine(source @ MachineError::Engine(_))) => {
+                return Err(boot_refused(&path, source));
             }
-            Err(source) => return Err(KeepError::Stands { path, source }).or_exit(Exit::Usage),
+            Err(source) => {
+                return Err(SavedMachineError::ResumeFailed { path, source }).or_exit(Exit::Usage);
+            }
         };
-        if limits.end.is_some_and(|end| end < kept.at_ns) {
-            let now_ns = kept.at_ns;
-            return Err(KeepError::Past { path, now_ns }).or_exit(Exit::Usage);
+        if limits.end.is_some_and(|end| end < snapshot.at_ns) {
+            let now_ns = snapshot.at_ns;
+            return Err(SavedMachineError::Past { path, now_ns }).or_exit(Exit::Usage);
         }
         Ok(Self {
             machine,
             course,
-            hardware: kept.hardware,
+            hardware: snapshot.hardware,
             cache: None,
         })
     }
 
     /// Keeps the machine as it is now: in `file` if there is one, and in the cache if many
     /// instructions were `executed` for it.
-    pub fn keep(&mut self, file: Option<&Path>, executed: u64) -> Result<(), Failure> {
-        let cache = self.cache.take().filter(|_| executed >= MANY);
+    pub fn save(&mut self, file: Option<&Path>, executed: u64) -> Result<(), Failure> {
+        let cache = self.cache.take().filter(|_| executed >= CACHE_THRESHOLD);
         if file.is_none() && cache.is_none() {
             return Ok(());
         }
-        let kept = KeptMachine::new(self.hardware.clone(), &mut self.machine, &self.course);
-        let kept = match kept {
-            Ok(kept) => kept,
+        let snapshot = MachineSnapshot::new(self.hardware.clone(), &mut self.machine, &self.course);
+        let snapshot = match snapshot {
+            Ok(snapshot) => snapshot,
             // What can't be kept is executed again.
             Err(_) if file.is_none() => return Ok(()),
-            Err(source) => return Err(KeepError::NotKept { source }).or_exit(Exit::HostCannot),
+            Err(source) => {
+                return Err(SavedMachineError::SaveFailed { source }).or_exit(Exit::HostCannot);
+            }
         };
         if let Some(file) = file {
-            let unwritable = |source| KeepError::Unwritable {
+            let unwritable = |source| SavedMachineError::Unwritable {
                 path: file.display().to_string(),
                 source,
             };
-            kept.write(file)
+            snapshot
+                .write(file)
                 .map_err(unwritable)
                 .or_exit(Exit::HostCannot)?;
         }
-        if let Some(Cached { files, name }) = cache {
+        if let Some(MachineCacheSlot { files, name }) = cache {
             // What the cache's disk refuses is executed again.
-            let bytes = kept.to_bytes().map_err(|error| error.to_string());
+            let bytes = snapshot.to_bytes().map_err(|error| error.to_string());
             let store = |bytes: Vec<u8>| {
                 files
                     .store(&name, &bytes)
@@ -199,18 +229,18 @@ impl Start {
 ///
 /// # Errors
 /// It can't go on here.
-pub(in super::super) fn open(path: &str) -> Result<Option<KeptMachine>, Failure> {
+pub(in super::super) fn open(path: &str) -> Result<Option<MachineSnapshot>, Failure> {
     if !Path::new(path).is_file() {
         return Ok(None);
     }
     let path = path.to_owned();
-    match KeptMachine::read(Path::new(&path)) {
-        Ok(Some(kept)) if !kept.can_resume() => {
-            Err(KeepError::OtherBuild { path }).or_exit(Exit::Usage)
+    match MachineSnapshot::read(Path::new(&path)) {
+        Ok(Some(snapshot)) if !snapshot.can_resume() => {
+            Err(SavedMachineError::OtherBuild { path }).or_exit(Exit::Usage)
         }
-        Ok(kept) => Ok(kept),
+        Ok(snapshot) => Ok(snapshot),
         // Whoever loads kernels says it better.
-        Err(FileError::Io(_)) => Ok(None),
-        Err(source) => Err(KeepError::Unusable { path, source }).or_exit(Exit::Usage),
+        Err(RecordingFileError::Io(_)) => Ok(None),
+        Err(source) => Err(SavedMachineError::Unusable { path, source }).or_exit(Exit::Usage),
     }
 }

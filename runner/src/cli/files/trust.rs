@@ -2,23 +2,23 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::Found;
+use super::ScenarioFile;
 use crate::scenario::access::host_access;
-use crate::scenario::{self, Loaded};
+use crate::scenario::{self, LoadedFile};
 
 /// One setting for the whole process, so that no subcommand can forget to pass it on.
 static NO_BUILD: AtomicBool = AtomicBool::new(false);
 
 /// The options that limit what scenarios may do on the host.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Trust {
+pub(in crate::cli) struct TrustArgs {
     /// Refuse scenarios that run code on the host (`build` commands, crates) or read files from outside
     /// their folder.
     #[arg(long, global = true, display_order = 900)]
     no_build: bool,
 }
 
-impl Trust {
+impl TrustArgs {
     /// Applies the options to every scenario that is loaded from now on.
     pub fn apply(&self) {
         NO_BUILD.store(self.no_build, Ordering::Relaxed);
@@ -31,8 +31,8 @@ pub(in crate::cli) fn no_build() -> bool {
 }
 
 /// Reads a scenario, as far as `--no-build` allows.
-pub(in crate::cli) fn load(file: &Found) -> Loaded {
-    match (no_build(), file.in_folder) {
+pub(in crate::cli) fn load(file: &ScenarioFile) -> LoadedFile {
+    match (no_build(), file.in_directory) {
         (true, in_folder) => scenario::load_confined(&file.path, in_folder),
         (false, true) => scenario::load_found(&file.path),
         (false, false) => scenario::load(&file.path),
@@ -41,7 +41,7 @@ pub(in crate::cli) fn load(file: &Found) -> Loaded {
 
 /// What a scenario does on the host, one line each, without a final line break. Empty if it does nothing
 /// there, and with `--no-build`, which reports each as an error.
-pub(in crate::cli) fn host_access_list(loaded: &Loaded) -> String {
+pub(in crate::cli) fn host_access_list(loaded: &LoadedFile) -> String {
     let found = if no_build() {
         Vec::new()
     } else {

@@ -15,40 +15,40 @@ use super::adopt;
 /// The manifest's file: one JSON string per line, each a path relative to the folder.
 const NAME: &str = ".chaosrun-manifest";
 
-pub(in crate::cli) struct Manifest {
-    folder: PathBuf,
+pub(in crate::cli) struct OutputManifest {
+    dir: PathBuf,
     file: File,
     entries: Mutex<BTreeSet<String>>,
 }
 
-impl Manifest {
+impl OutputManifest {
     /// Opens the manifest of a folder, and creates both if necessary.
-    pub fn open(folder: &Path) -> io::Result<Self> {
-        Self::read(folder, open_file(folder)?)
+    pub fn open(dir: &Path) -> io::Result<Self> {
+        Self::read(dir, open_file(dir)?)
     }
 
-    /// As [`Manifest::open`], and keeps other processes out until it is dropped. `None` if one is in.
-    pub fn open_locked(folder: &Path) -> io::Result<Option<Self>> {
-        let file = open_file(folder)?;
+    /// As [`OutputManifest::open`], and keeps other processes out until it is dropped. `None` if one is in.
+    pub fn open_locked(dir: &Path) -> io::Result<Option<Self>> {
+        let file = open_file(dir)?;
         match file.try_lock() {
             Err(TryLockError::WouldBlock) => Ok(None),
             // A file system without locks is still usable.
-            Ok(()) | Err(TryLockError::Error(_)) => Self::read(folder, file).map(Some),
+            Ok(()) | Err(TryLockError::Error(_)) => Self::read(dir, file).map(Some),
         }
     }
 
-    fn read(folder: &Path, mut file: File) -> io::Result<Self> {
+    fn read(dir: &Path, mut file: File) -> io::Result<Self> {
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
         let lines = bytes.split(|byte| *byte == b'\n');
         let mut entries: BTreeSet<String> = match bytes.is_empty() {
-            true => adopt::files_without_manifest(folder),
+            true => adopt::files_without_manifest(dir),
             false => lines.flat_map(serde_json::from_slice).collect(),
         };
         // The user may put a file of their own where one was deleted.
-        entries.retain(|name| matches!(inspect(folder, name), Ok(Some(_))));
+        entries.retain(|name| matches!(inspect(dir, name), Ok(Some(_))));
         let manifest = Self {
-            folder: folder.to_owned(),
+            dir: dir.to_owned(),
             file,
             entries: Mutex::new(entries),
         };
@@ -76,7 +76,7 @@ impl Manifest {
 
     /// Whether this is a file with content that chaosrun did not write.
     pub fn is_foreign(&self, name: &str) -> bool {
-        !self.owns(name) && matches!(inspect(&self.folder, name), Ok(Some(1..)))
+        !self.owns(name) && matches!(inspect(&self.dir, name), Ok(Some(1..)))
     }
 
     /// Records a file that is about to be written, creates its parents, and returns its path.
@@ -84,7 +84,7 @@ impl Manifest {
     /// # Errors
     /// Something that chaosrun did not write is in the way, or the name leads out of the folder.
     pub fn claim(&self, name: &str) -> io::Result<PathBuf> {
-        let size = inspect(&self.folder, name)?;
+        let size = inspect(&self.dir, name)?;
         let mut entries = self.entries();
         if !entries.contains(name) {
             if matches!(size, Some(1..)) {
@@ -94,8 +94,8 @@ impl Manifest {
             self.file.write_all_at(line(name).as_bytes(), end)?;
             entries.insert(name.to_owned());
         }
-        let path = self.folder.join(name);
-        fs::create_dir_all(path.parent().unwrap_or(&self.folder))?;
+        let path = self.dir.join(name);
+        fs::create_dir_all(path.parent().unwrap_or(&self.dir))?;
         Ok(path)
     }
 
@@ -108,11 +108,11 @@ impl Manifest {
             return Ok(());
         }
         for name in names {
-            if let Ok(Some(_)) = inspect(&self.folder, &name) {
-                fs::remove_file(self.folder.join(&name))?;
+            if let Ok(Some(_)) = inspect(&self.dir, &name) {
+                fs::remove_file(self.dir.join(&name))?;
                 let parents = Path::new(&name).ancestors().skip(1);
                 for parent in parents.filter(|parent| *parent != Path::new("")) {
-                    let _ = fs::remove_dir(self.folder.join(parent));
+                    let _ = fs::remove_dir(self.dir.join(parent));
                 }
             }
             entries.remove(&name);
@@ -123,15 +123,15 @@ impl Manifest {
     /// Deletes all of its files and itself, and the folder unless something else is in it.
     pub fn remove_all(self) -> io::Result<()> {
         self.remove(|_| true)?;
-        fs::remove_file(self.folder.join(NAME))?;
-        let _ = fs::remove_dir(&self.folder);
+        fs::remove_file(self.dir.join(NAME))?;
+        let _ = fs::remove_dir(&self.dir);
         Ok(())
     }
 }
 
 /// Whether a folder has a manifest.
-pub(super) fn is_in(folder: &Path) -> bool {
-    folder.join(NAME).is_file()
+pub(super) fn exists_in(dir: &Path) -> bool {
+    dir.join(NAME).is_file()
 }
 
 /// The error for a path at which something of the user's is.
@@ -144,12 +144,12 @@ fn line(name: &str) -> String {
     format!("{}\n", serde_json::Value::from(name))
 }
 
-fn open_file(folder: &Path) -> io::Result<File> {
-    fs::create_dir_all(folder)?;
+fn open_file(dir: &Path) -> io::Result<File> {
+    fs::create_dir_all(dir)?;
     let no_follow = rustix::fs::OFlags::NOFOLLOW.bits().cast_signed();
     let mut options = File::options();
     options.read(true).write(true).create(true);
-    let file = options.custom_flags(no_follow).open(folder.join(NAME))?;
+    let file = options.custom_flags(no_follow).open(dir.join(NAME))?;
     match file.metadata()?.is_file() {
         true => Ok(file),
         false => Err(foreign()),
@@ -160,14 +160,14 @@ fn open_file(folder: &Path) -> io::Result<File> {
 ///
 /// # Errors
 /// The name leads out of the folder, or there is a link or the wrong type of file on the way.
-fn inspect(folder: &Path, name: &str) -> io::Result<Option<u64>> {
+fn inspect(dir: &Path, name: &str) -> io::Result<Option<u64>> {
     let mut parts = Path::new(name).components().peekable();
     let is_plain = |part| matches!(part, Component::Normal(_));
     if name.is_empty() || name == NAME || !parts.clone().all(is_plain) {
         let why = "the name leads out of the output folder";
         return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
     }
-    let mut path = folder.to_owned();
+    let mut path = dir.to_owned();
     while let Some(part) = parts.next() {
         path.push(part);
         match (fs::symlink_metadata(&path), parts.peek()) {
@@ -187,36 +187,36 @@ mod tests {
 
     use super::*;
 
-    fn write(manifest: &Manifest, name: &str) {
+    fn write(manifest: &OutputManifest, name: &str) {
         fs::write(manifest.claim(name).unwrap(), "ours").unwrap();
     }
 
     #[test]
     fn only_listed_files_are_overwritten_or_deleted() {
-        let folder = tempfile::tempdir().unwrap();
-        let manifest = Manifest::open(folder.path()).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let manifest = OutputManifest::open(dir.path()).unwrap();
         for name in ["files/a/b", "files/odd\n\"name", "logs/x"] {
             write(&manifest, name);
         }
-        fs::write(folder.path().join("files/mine"), "mine").unwrap();
-        let manifest = Manifest::open(folder.path()).unwrap();
+        fs::write(dir.path().join("files/mine"), "mine").unwrap();
+        let manifest = OutputManifest::open(dir.path()).unwrap();
         assert!(manifest.claim("files/mine").is_err());
         write(&manifest, "files/a/b");
         manifest.remove_all().unwrap();
-        let count = |name| fs::read_dir(folder.path().join(name)).unwrap().count();
+        let count = |name| fs::read_dir(dir.path().join(name)).unwrap().count();
         assert_eq!((count(""), count("files")), (1, 1));
-        assert_eq!(fs::read(folder.path().join("files/mine")).unwrap(), b"mine");
+        assert_eq!(fs::read(dir.path().join("files/mine")).unwrap(), b"mine");
     }
 
     #[test]
     fn a_deleted_file_is_no_longer_ours() {
-        let folder = tempfile::tempdir().unwrap();
-        let manifest = Manifest::open(folder.path()).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let manifest = OutputManifest::open(dir.path()).unwrap();
         write(&manifest, "recording.crr");
         manifest.remove(|_| true).unwrap();
-        fs::write(folder.path().join("recording.crr"), "a colleague's").unwrap();
+        fs::write(dir.path().join("recording.crr"), "a colleague's").unwrap();
         assert!(
-            Manifest::open(folder.path())
+            OutputManifest::open(dir.path())
                 .unwrap()
                 .is_foreign("recording.crr")
         );
@@ -225,11 +225,11 @@ mod tests {
     #[test]
     fn a_forged_manifest_cannot_reach_outside() {
         let outer = tempfile::tempdir().unwrap();
-        let (folder, secret) = (outer.path().join("out"), outer.path().join("secret"));
-        fs::create_dir(&folder).unwrap();
+        let (dir, secret) = (outer.path().join("out"), outer.path().join("secret"));
+        fs::create_dir(&dir).unwrap();
         fs::write(&secret, "secret").unwrap();
-        symlink(outer.path(), folder.join("up")).unwrap();
-        symlink(&secret, folder.join("link")).unwrap();
+        symlink(outer.path(), dir.join("up")).unwrap();
+        symlink(&secret, dir.join("link")).unwrap();
         let names = [
             "../secret",
             secret.to_str().unwrap(),
@@ -237,22 +237,22 @@ mod tests {
             "link",
             "",
         ];
-        fs::write(folder.join(NAME), names.map(line).concat()).unwrap();
-        let manifest = Manifest::open(&folder).unwrap();
+        fs::write(dir.join(NAME), names.map(line).concat()).unwrap();
+        let manifest = OutputManifest::open(&dir).unwrap();
         for name in names {
             assert!(manifest.claim(name).is_err(), "{name}");
         }
         manifest.remove_all().unwrap();
-        symlink(&secret, folder.join(NAME)).unwrap();
-        assert!(Manifest::open(&folder).is_err());
+        symlink(&secret, dir.join(NAME)).unwrap();
+        assert!(OutputManifest::open(&dir).is_err());
         assert_eq!(fs::read(&secret).unwrap(), b"secret");
     }
 
     #[test]
-    fn a_locked_folder_cannot_be_locked_again() {
-        let folder = tempfile::tempdir().unwrap();
-        let first = Manifest::open_locked(folder.path()).unwrap();
+    fn a_locked_directory_cannot_be_locked_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let first = OutputManifest::open_locked(dir.path()).unwrap();
         assert!(first.is_some());
-        assert!(Manifest::open_locked(folder.path()).unwrap().is_none());
+        assert!(OutputManifest::open_locked(dir.path()).unwrap().is_none());
     }
 }

@@ -2,88 +2,88 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{Options, Refused, images};
-use crate::cli::findings::{Finding, failed};
-use crate::cli::inputs::Bundler;
-use crate::cli::out::Places;
+use super::{CommonRunArgs, RunUsageError, images};
+use crate::cli::findings::{FindingCandidate, failed_properties};
+use crate::cli::inputs::ImageBundler;
+use crate::cli::out::OutputDir;
 use crate::cli::out::finding_dirs::FindingDirs;
 use crate::cli::progress::say;
-use crate::cli::sweep::{Selected, Sweep};
+use crate::cli::sweep::{SelectedScenario, Sweep};
 use crate::cli::{Exit, Failure, OrExit, recompile};
-use crate::outcome::model::{Document, Report};
-use crate::recording::{Recording, named_in};
+use crate::outcome::model::{ReportDocument, RunReport};
+use crate::recording::{Recording, resolve_path};
 
-impl Options {
+impl CommonRunArgs {
     /// Makes the violations of `properties` in a recorded run smaller, with their reports in `folder` unless
     /// `--out` names one that this is not in.
     pub(in crate::cli) fn minimize(
         &mut self,
-        mut one: Selected,
+        mut one: SelectedScenario,
         recording: &Recording,
         properties: &[&str],
-        folder: PathBuf,
+        dir: PathBuf,
         keep: Option<&Path>,
     ) -> Result<Exit, Failure> {
         if self.seed.is_some() || self.seeds.is_some() {
-            return Err(Refused::Recorded).or_exit(Exit::Usage);
+            return Err(RunUsageError::Recorded).or_exit(Exit::Usage);
         }
         let seed = recording.tape.seed();
         self.seed = Some(seed);
-        let places = self.minimized_places(folder)?;
-        let original = named_in(&recording.folder, &recording.file);
+        let places = self.minimized_places(dir)?;
+        let original = resolve_path(&recording.folder, &recording.file);
         recompile::locate(&mut one, &recording.folder, places.path())?;
         let selected = [one];
         let plan = &selected[0].compiled.plan;
-        let (images, boots) = (images(&selected)?, self.boot.boots()?);
-        let bundler = Bundler::new(&selected[0], &images[0]);
-        let ready = self.boot.ready()?;
+        let (images, boots) = (images(&selected)?, self.boot.boot_cache()?);
+        let bundler = ImageBundler::new(&selected[0], &images[0]);
+        let ready = self.boot.ready_cache()?;
         let sweep = Sweep {
             ready: ready.as_ref().map(|ready| ready as _),
             ..self.sweep(&bundler, &places, &boots)?
         };
         let findings =
             FindingDirs::open(&places, self.discard_findings).or_exit(Exit::HostCannot)?;
-        let mut reports: Vec<Report> = Vec::new();
+        let mut reports: Vec<RunReport> = Vec::new();
         for property in properties {
             // What fails together with another one has been told with it.
             if reports
                 .iter()
-                .flat_map(failed)
+                .flat_map(failed_properties)
                 .any(|name| name == *property)
             {
                 continue;
             }
-            let finding = Finding {
+            let finding = FindingCandidate {
                 sweep: &sweep,
                 number: reports.len() + 1,
                 property: (*property).to_owned(),
                 forks: plan.run.forks.clone(),
                 redraws: plan.run.redraws.clone(),
-                by: format!("It was first seen in `{}` with seed {seed}.", plan.name),
+                provenance: format!("It was first seen in `{}` with seed {seed}.", plan.name),
                 timelines: 1,
                 is_searched: false,
                 keep: keep
                     .filter(|_| reports.is_empty())
                     .map(|file| (file, &*original)),
             };
-            let smallest = finding.reduce(&findings)?;
-            reports.push(finding.report(&findings, smallest.as_ref())?);
+            let minimized = finding.minimize(&findings)?;
+            reports.push(finding.report(&findings, minimized.as_ref())?);
         }
         findings.truncate(reports.len()).or_exit(Exit::HostCannot)?;
         let unwritten = places.write_documents(&reports).err();
-        let document = Document::new(env!("CARGO_PKG_VERSION"), reports);
+        let document = ReportDocument::new(env!("CARGO_PKG_VERSION"), reports);
         self.publish(&document, &selected, unwritten)
     }
 
     /// The output folder of `minimize`: `--out`, or else `folder` beside the recording.
-    fn minimized_places(&mut self, folder: PathBuf) -> Result<Places, Failure> {
+    fn minimized_places(&mut self, dir: PathBuf) -> Result<OutputDir, Failure> {
         // The results must not displace the finding that is being reduced.
         let whole = |path: &Path| {
             path.canonicalize()
                 .or_else(|_| std::path::absolute(path))
                 .ok()
         };
-        let inner = folder.parent().and_then(whole).or_else(|| whole(&folder));
+        let inner = dir.parent().and_then(whole).or_else(|| whole(&dir));
         let refused = self.out.take_if(|out| {
             inner
                 .zip(whole(out))
@@ -93,9 +93,9 @@ impl Options {
             say(&format!(
                 "chaosrun: {} has the recording, so reports go to {}",
                 out.display(),
-                folder.display()
+                dir.display()
             ));
         }
-        Places::new(self.out.get_or_insert(folder)).or_exit(Exit::HostCannot)
+        OutputDir::create(self.out.get_or_insert(dir)).or_exit(Exit::HostCannot)
     }
 }

@@ -5,15 +5,15 @@ use clap::{Parser, Subcommand};
 /// A line of the prompt.
 #[derive(Debug, Parser)]
 #[command(multicall = true, help_template = "{subcommands}")]
-pub struct Line {
+pub struct PromptLine {
     /// What it says.
     #[command(subcommand)]
-    pub command: Command,
+    pub command: DebugCommand,
 }
 
 /// See the module.
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub enum DebugCommand {
     /// Go to a moment: `4.2s` since power-on, `+10ms`, `-1s`, `start`, `ready`, `failure`, `end`.
     #[command(visible_alias = "g")]
     Goto {
@@ -176,14 +176,16 @@ mod tests {
 
     #[test]
     fn the_prompt_is_consistent() {
-        Line::command().debug_assert();
+        PromptLine::command().debug_assert();
     }
 
     #[test]
-    fn steps_back_and_options_of_programs_are_no_options() {
-        let line = Line::try_parse_from(["goto", "-1s"]).unwrap();
-        assert!(matches!(line.command, Command::Goto { moment } if moment == "-1s"));
-        let line = Line::try_parse_from(["run", "n1", "ps", "-ef"]).unwrap();
-        assert!(matches!(line.command, Command::Run { command, .. } if command == ["ps", "-ef"]));
+    fn negative_times_and_program_options_are_not_parsed_as_flags() {
+        let line = PromptLine::try_parse_from(["goto", "-1s"]).unwrap();
+        assert!(matches!(line.command, DebugCommand::Goto { moment: time } if time == "-1s"));
+        let line = PromptLine::try_parse_from(["run", "n1", "ps", "-ef"]).unwrap();
+        assert!(
+            matches!(line.command, DebugCommand::Run { command, .. } if command == ["ps", "-ef"])
+        );
     }
 }

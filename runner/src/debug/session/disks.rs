@@ -9,19 +9,19 @@ use std::error::Error;
 use std::fmt::Write;
 
 use chaosrun_chance::Chance;
-use chaosrun_vmm::disk::Disk;
+use chaosrun_vmm::disk::VirtualDisk;
 use chaosrun_vmm::tape::Tape;
 use ext4_view::{Ext4, Ext4Error, Ext4Read, PathBuf};
 use serde::Serialize;
 
-use super::threads::WITHIN_NS;
-use super::{Answer, Refusal, Session};
+use super::threads::QUERY_TIMEOUT_NS;
+use super::{DebugError, DebugOutput, DebugSession};
 use crate::outcome::text;
 use crate::outcome::time::counted;
-use crate::run::errand::{order, run};
+use crate::run::guest_exec::{encode_request, run};
 
 /// How many places are listed of each disk.
-const PLACES: usize = 16;
+const RANGES_MAX: usize = 16;
 /// How many files and folders are looked at of each disk.
 const FILES_MAX: usize = 20_000;
 /// How many bytes of all files are compared.
@@ -29,13 +29,13 @@ const BYTES_MAX: u64 = 256 << 20;
 
 /// What a disk would lose.
 #[derive(Debug, Serialize)]
-struct Loss {
+struct DiskLoss {
     disk: String,
     bytes: u64,
     /// Offsets and lengths in bytes, of what is in the disk's cache.
     places: Vec<(u64, u64)>,
     /// What there would be instead of each file that would change, if the disk has an ext4.
-    files: Option<BTreeMap<String, Change>>,
+    files: Option<BTreeMap<String, FileChange>>,
     /// Whether these are all: the node could be asked to write what its kernel has in memory.
     memory: bool,
 }
@@ -43,7 +43,7 @@ struct Loss {
 /// What a power loss does to a file.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-enum Change {
+enum FileChange {
     /// It is not there any more.
     Gone,
     /// It is there again.
@@ -52,8 +52,8 @@ enum Change {
     Older { bytes: u64, length: u64 },
 }
 
-impl Change {
-    fn told(&self) -> String {
+impl FileChange {
+    fn describe(&self) -> String {
         match self {
             Self::Gone => "would not be there".to_owned(),
             Self::Back => "would be there again".to_owned(),
@@ -66,48 +66,48 @@ impl Change {
     }
 }
 
-impl Session<'_> {
+impl DebugSession<'_> {
     /// The disks of a node as they are when it has written everything to them, if it can be asked.
-    fn synced(&mut self, node: &str) -> Result<Option<Vec<Disk>>, Refusal> {
+    fn synced_disks(&mut self, node: &str) -> Result<Option<Vec<VirtualDisk>>, DebugError> {
         let index = self.node(node)?;
-        let command = order(&["sync".to_owned()]);
-        Ok(self.traveller.aside(|world| {
-            let said = run(world, index, command, WITHIN_NS, &|_| false)?;
-            let done = said.end.is_some_and(|end| end.ends_with("exit code 0"));
-            let disks = world.look(index, |machine| machine.disks().to_vec())?;
+        let command = encode_request(&["sync".to_owned()]);
+        Ok(self.timeline.with_scratch_world(|world| {
+            let output = run(world, index, command, QUERY_TIMEOUT_NS, &|_| false)?;
+            let done = output.end.is_some_and(|end| end.ends_with("exit code 0"));
+            let disks = world.inspect(index, |machine| machine.disks().to_vec())?;
             Ok(disks.filter(|_| done))
         })?)
     }
 
     /// What a power loss would take from the disks of a node.
-    pub(super) fn disks(&mut self, node: &str) -> Result<Answer, Refusal> {
-        let disks = self.look(node, |machine| machine.disks().to_vec())?;
+    pub(super) fn disks(&mut self, node: &str) -> Result<DebugOutput, DebugError> {
+        let disks = self.inspect(node, |machine| machine.disks().to_vec())?;
         if disks.is_empty() {
-            return Err(Refusal::nothing(format!("{node} has no disk")));
+            return Err(DebugError::unavailable(format!("{node} has no disk")));
         }
-        let written = self.synced(node)?;
+        let written = self.synced_disks(node)?;
         let written = |index: usize| written.as_ref().and_then(|disks| disks.get(index));
         let losses = disks.iter().enumerate();
-        let losses: Vec<Loss> = losses.map(|(n, disk)| loss(disk, written(n))).collect();
+        let losses: Vec<DiskLoss> = losses.map(|(n, disk)| loss(disk, written(n))).collect();
         let mut out = String::new();
         for loss in &losses {
-            let _ = writeln!(out, "{}: {}", loss.disk, loss.told());
+            let _ = writeln!(out, "{}: {}", loss.disk, loss.describe());
             for (path, change) in loss.files.iter().flatten() {
-                let _ = writeln!(out, "  {}  {}", text::line(path, 100), change.told());
+                let _ = writeln!(out, "  {}  {}", text::line(path, 100), change.describe());
             }
-            for (from, length) in loss.places.iter().take(PLACES) {
+            for (from, length) in loss.places.iter().take(RANGES_MAX) {
                 let _ = writeln!(out, "  {length:>8} bytes at {from}");
             }
-            if let Some(more @ 1..) = loss.places.len().checked_sub(PLACES) {
+            if let Some(more @ 1..) = loss.places.len().checked_sub(RANGES_MAX) {
                 let _ = writeln!(out, "  and in {more} more places");
             }
         }
-        Ok(Answer::new(out, losses))
+        Ok(DebugOutput::new(out, losses))
     }
 }
 
-impl Loss {
-    fn told(&self) -> String {
+impl DiskLoss {
+    fn describe(&self) -> String {
         let cached = counted(self.bytes, "byte", "bytes");
         let count = self.files.as_ref().map_or(0, BTreeMap::len);
         let files = counted(count as u64, "file", "files");
@@ -122,24 +122,24 @@ impl Loss {
 }
 
 /// `written` is the same disk when the node has written everything.
-fn loss(disk: &Disk, written: Option<&Disk>) -> Loss {
-    let places = disk.unflushed();
-    Loss {
+fn loss(disk: &VirtualDisk, written: Option<&VirtualDisk>) -> DiskLoss {
+    let ranges = disk.unflushed();
+    DiskLoss {
         disk: disk.serial().to_owned(),
-        bytes: places.iter().map(|(_, length)| length).sum(),
+        bytes: ranges.iter().map(|(_, length)| length).sum(),
         files: match written {
-            None if places.is_empty() => None,
+            None if ranges.is_empty() => None,
             _ => changes(disk, written.unwrap_or(disk)).ok(),
         },
         memory: written.is_some(),
-        places,
+        places: ranges,
     }
 }
 
 /// A copy of a disk, to be read.
-struct Copy(Disk);
+struct DiskReader(VirtualDisk);
 
-impl Ext4Read for Copy {
+impl Ext4Read for DiskReader {
     fn read(&mut self, from: u64, into: &mut [u8]) -> Result<(), Box<dyn Error + Send + Sync>> {
         match from.checked_add(into.len() as u64) {
             Some(end) if end <= self.0.size() => {
@@ -156,21 +156,24 @@ impl Ext4Read for Copy {
 ///
 /// # Errors
 /// The disk has no ext4, or a damaged one.
-fn changes(disk: &Disk, now: &Disk) -> Result<BTreeMap<String, Change>, Ext4Error> {
+fn changes(
+    disk: &VirtualDisk,
+    now: &VirtualDisk,
+) -> Result<BTreeMap<String, FileChange>, Ext4Error> {
     let mut durable = disk.clone();
     durable.power_loss(Chance::NEVER, &mut Tape::new(0).stream("power"));
-    let now = Ext4::load(Box::new(Copy(now.clone())))?;
-    let then = Ext4::load(Box::new(Copy(durable)))?;
+    let now = Ext4::load(Box::new(DiskReader(now.clone())))?;
+    let then = Ext4::load(Box::new(DiskReader(durable)))?;
     let (files_now, files_then) = (files(&now), files(&then));
-    let (mut changes, mut room) = (BTreeMap::new(), BYTES_MAX);
+    let (mut changes, mut budget) = (BTreeMap::new(), BYTES_MAX);
     for (path, length) in &files_now {
         let change = match files_then.get(path) {
-            None => Some(Change::Gone),
-            Some(before) if *length.max(before) > room => None,
+            None => Some(FileChange::Gone),
+            Some(before) if *length.max(before) > budget => None,
             Some(before) => {
-                room -= length.max(before);
-                let bytes = differing(&now.read(path.as_str())?, &then.read(path.as_str())?);
-                (bytes > 0 || length != before).then_some(Change::Older {
+                budget -= length.max(before);
+                let bytes = count_differing(&now.read(path.as_str())?, &then.read(path.as_str())?);
+                (bytes > 0 || length != before).then_some(FileChange::Older {
                     bytes,
                     length: *before,
                 })
@@ -181,26 +184,26 @@ fn changes(disk: &Disk, now: &Disk) -> Result<BTreeMap<String, Change>, Ext4Erro
     let back = files_then
         .into_keys()
         .filter(|path| !files_now.contains_key(path));
-    changes.extend(back.map(|path| (path, Change::Back)));
+    changes.extend(back.map(|path| (path, FileChange::Back)));
     Ok(changes)
 }
 
 /// How many bytes differ, as far as both go.
-fn differing(a: &[u8], b: &[u8]) -> u64 {
+fn count_differing(a: &[u8], b: &[u8]) -> u64 {
     a.iter().zip(b).filter(|(a, b)| a != b).count() as u64
 }
 
 /// The regular files of a file system with their lengths. What is damaged is left out.
 fn files(system: &Ext4) -> BTreeMap<String, u64> {
     let mut files = BTreeMap::new();
-    let mut folders = vec![PathBuf::new("/")];
+    let mut dirs = vec![PathBuf::new("/")];
     // A damaged folder may have itself in it.
     let mut left = FILES_MAX;
-    while let Some(folder) = folders.pop()
+    while let Some(dir) = dirs.pop()
         && left > 0
     {
         left -= 1;
-        let Ok(entries) = system.read_dir(&folder) else {
+        let Ok(entries) = system.read_dir(&dir) else {
             continue;
         };
         for entry in entries.flatten() {
@@ -209,9 +212,9 @@ fn files(system: &Ext4) -> BTreeMap<String, u64> {
                 continue;
             }
             match entry.metadata() {
-                Ok(about) if about.is_dir() => folders.push(entry.path()),
-                Ok(about) if about.file_type().is_regular_file() => {
-                    files.insert(entry.path().display().to_string(), about.len());
+                Ok(metadata) if metadata.is_dir() => dirs.push(entry.path()),
+                Ok(metadata) if metadata.file_type().is_regular_file() => {
+                    files.insert(entry.path().display().to_string(), metadata.len());
                 }
                 _ => {}
             }

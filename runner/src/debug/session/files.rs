@@ -9,31 +9,31 @@ use std::rc::Rc;
 use addr2line::{Loader, demangle_auto};
 use object::{Object, ObjectSection, ObjectSegment, ObjectSymbol, SegmentFlags};
 
-use super::stack::Frame;
-use super::threads::{Mapped, Running, WITHIN_NS};
-use super::{Refusal, Session};
+use super::stack::StackFrame;
+use super::threads::{CodeMapping, ProcessTable, QUERY_TIMEOUT_NS};
+use super::{DebugError, DebugSession};
 use chaosrun_vmm::world::World;
 
-use crate::run::errand::fetch;
+use crate::run::guest_exec::fetch;
 
 /// The most places of a name that are listed.
-const PLACES_MAX: usize = 8;
+const MATCHES_MAX: usize = 8;
 /// Where the kernel tells its own names.
-const KERNEL_NAMES: &str = "/proc/kallsyms";
+const KALLSYMS: &str = "/proc/kallsyms";
 
 /// Finds the program of a guest that was built for the run, with its symbols.
-pub type Programs<'a> = &'a dyn Fn(&str) -> Option<PathBuf>;
+pub type ProgramLookup<'a> = &'a dyn Fn(&str) -> Option<PathBuf>;
 
 /// What was read up to now.
-pub(super) struct Files<'a> {
-    programs: Programs<'a>,
+pub(super) struct GuestFileCache<'a> {
+    programs: ProgramLookup<'a>,
     /// By node and path; none for one that could not be read.
     read: BTreeMap<(usize, String), Option<Rc<Vec<u8>>>>,
-    binaries: BTreeMap<(usize, String), Option<Rc<Binary>>>,
+    binaries: BTreeMap<(usize, String), Option<Rc<SymbolizedElf>>>,
 }
 
-impl<'a> Files<'a> {
-    pub fn new(programs: Programs<'a>) -> Self {
+impl<'a> GuestFileCache<'a> {
+    pub fn new(programs: ProgramLookup<'a>) -> Self {
         Self {
             programs,
             read: BTreeMap::new(),
@@ -43,14 +43,14 @@ impl<'a> Files<'a> {
 }
 
 /// A program or a library.
-pub(super) struct Binary {
+pub(super) struct SymbolizedElf {
     pub bytes: Rc<Vec<u8>>,
-    names: Loader,
+    loader: Loader,
 }
 
 /// A program or a library in the memory of a process.
-pub(super) struct Module {
-    pub binary: Rc<Binary>,
+pub(super) struct LoadedModule {
+    pub binary: Rc<SymbolizedElf>,
     /// Where its code begins and ends.
     pub from: u64,
     pub to: u64,
@@ -58,14 +58,17 @@ pub(super) struct Module {
     pub bias: u64,
 }
 
-impl Binary {
+impl SymbolizedElf {
     fn new(bytes: Rc<Vec<u8>>, path: &Path) -> Option<Self> {
         let names = Loader::new(path).ok()?;
-        Some(Self { bytes, names })
+        Some(Self {
+            bytes,
+            loader: names,
+        })
     }
 
     /// What is added to the addresses in its file when the part at `offset` lies at `at`.
-    fn bias(&self, mapped: &Mapped) -> Option<u64> {
+    fn bias(&self, mapped: &CodeMapping) -> Option<u64> {
         let file = object::File::parse(&self.bytes[..]).ok()?;
         let mut segments = file.segments();
         let segment = segments.find(|segment| {
@@ -86,7 +89,7 @@ impl Binary {
     /// others.
     pub fn functions(&self, address: u64) -> Vec<(Option<String>, Option<String>)> {
         let mut found = Vec::new();
-        if let Ok(mut frames) = self.names.find_frames(address) {
+        if let Ok(mut frames) = self.loader.find_frames(address) {
             while let Ok(Some(frame)) = frames.next() {
                 let function = frame.function.as_ref();
                 let function = function.and_then(|name| Some(name.demangle().ok()?.into_owned()));
@@ -99,29 +102,29 @@ impl Binary {
             }
         }
         if found.iter().all(|(function, _)| function.is_none()) {
-            let name = self.names.find_symbol(address);
+            let name = self.loader.find_symbol(address);
             found = vec![(name.map(|name| demangled(name).into_owned()), None)];
         }
         found
     }
 
     /// The addresses in the file of what has a name, which may be the last part of a path.
-    fn places(&self, wanted: &str) -> Vec<(String, u64)> {
+    fn find_symbols(&self, wanted: &str) -> Vec<(String, u64)> {
         let Ok(file) = object::File::parse(&self.bytes[..]) else {
             return Vec::new();
         };
         let symbols = file.symbols().chain(file.dynamic_symbols());
         let named = symbols.filter_map(|symbol| {
             let name = demangled(symbol.name().ok()?);
-            let meant = symbol.is_definition() && is_named(&name, wanted);
-            meant.then(|| (name.into_owned(), symbol.address()))
+            let matches = symbol.is_definition() && symbol_matches(&name, wanted);
+            matches.then(|| (name.into_owned(), symbol.address()))
         });
         named.collect()
     }
 }
 
 /// Whether a name ends with the parts of another one: `a::<impl b::Node>::vote` with those of `Node::vote`.
-fn is_named(name: &str, wanted: &str) -> bool {
+fn symbol_matches(name: &str, wanted: &str) -> bool {
     fn parts(name: &str) -> impl DoubleEndedIterator<Item = &str> {
         let between = |character: char| !character.is_alphanumeric() && !"_$.".contains(character);
         name.split(between).filter(|part| !part.is_empty())
@@ -139,7 +142,7 @@ fn demangled(name: &str) -> Cow<'_, str> {
     demangle_auto(Cow::from(name), None)
 }
 
-impl Session<'_> {
+impl DebugSession<'_> {
     /// What is in a file of a node, or the names in a folder, as the first who asked has seen them.
     pub(super) fn file(&mut self, index: usize, path: &str) -> Option<Rc<Vec<u8>>> {
         let key = (index, path.to_owned());
@@ -147,7 +150,7 @@ impl Session<'_> {
             return known.clone();
         }
         // Debuggers look for much that is not there, and each folder is asked once only.
-        let read = match self.may_be_there(index, Path::new(path)) {
+        let read = match self.may_exist(index, Path::new(path)) {
             true => self.read_file(index, path).ok().flatten().map(Rc::new),
             false => None,
         };
@@ -155,11 +158,11 @@ impl Session<'_> {
         read
     }
 
-    fn may_be_there(&mut self, index: usize, path: &Path) -> bool {
-        let (Some(folder), Some(name)) = (path.parent(), path.file_name()) else {
+    fn may_exist(&mut self, index: usize, path: &Path) -> bool {
+        let (Some(dir), Some(name)) = (path.parent(), path.file_name()) else {
             return true;
         };
-        let names = self.file(index, &folder.display().to_string());
+        let names = self.file(index, &dir.display().to_string());
         names.is_some_and(|names| {
             let mut names = names.split(|byte| *byte == b'\n');
             names.any(|own| own == name.as_encoded_bytes())
@@ -167,14 +170,14 @@ impl Session<'_> {
     }
 
     /// Has init read a file in a copy of the cluster, and takes it out of its memory.
-    fn read_file(&mut self, index: usize, path: &str) -> Result<Option<Vec<u8>>, Refusal> {
+    fn read_file(&mut self, index: usize, path: &str) -> Result<Option<Vec<u8>>, DebugError> {
         let words = ["/proc/self/exe", "file", path].map(str::to_owned);
-        let held = |world: &mut World| fetch(world, index, &words, WITHIN_NS);
-        Ok(self.traveller.aside(held)?)
+        let held = |world: &mut World| fetch(world, index, &words, QUERY_TIMEOUT_NS);
+        Ok(self.timeline.with_scratch_world(held)?)
     }
 
     /// A program or a library of a node, with symbols where there are any.
-    fn binary(&mut self, index: usize, path: &str) -> Option<Rc<Binary>> {
+    fn binary(&mut self, index: usize, path: &str) -> Option<Rc<SymbolizedElf>> {
         let key = (index, path.to_owned());
         if let Some(known) = self.files.binaries.get(&key) {
             return known.clone();
@@ -185,13 +188,13 @@ impl Session<'_> {
         let binary = match built {
             Some(path) => {
                 let bytes = std::fs::read(&path).ok();
-                bytes.and_then(|bytes| Binary::new(Rc::new(bytes), &path))
+                bytes.and_then(|bytes| SymbolizedElf::new(Rc::new(bytes), &path))
             }
             None => self.file(index, path).and_then(|bytes| {
                 // The file is mapped, and needs no name any more.
                 let mut file = tempfile::NamedTempFile::new().ok()?;
                 file.write_all(&bytes).ok()?;
-                Binary::new(bytes, file.path())
+                SymbolizedElf::new(bytes, file.path())
             }),
         };
         let binary = binary.map(Rc::new);
@@ -200,14 +203,19 @@ impl Session<'_> {
     }
 
     /// The programs and libraries of a process.
-    pub(super) fn modules(&mut self, index: usize, process: u32, running: &Running) -> Vec<Module> {
-        let own = running
+    pub(super) fn modules(
+        &mut self,
+        index: usize,
+        process: u32,
+        table: &ProcessTable,
+    ) -> Vec<LoadedModule> {
+        let own = table
             .mapped
             .iter()
             .filter(|mapped| mapped.process == process);
-        let module = |mapped: &Mapped| {
+        let module = |mapped: &CodeMapping| {
             let binary = self.binary(index, &mapped.file)?;
-            Some(Module {
+            Some(LoadedModule {
                 bias: binary.bias(mapped)?,
                 from: mapped.at,
                 to: mapped.at.saturating_add(mapped.length),
@@ -219,44 +227,45 @@ impl Session<'_> {
 
     /// The address that a word at the prompt means on a node: hexadecimal digits, or a name in one of its
     /// programs or its kernel.
-    pub(super) fn place(&mut self, node: &str, word: &str) -> Result<u64, Refusal> {
+    pub(super) fn resolve_address(&mut self, node: &str, word: &str) -> Result<u64, DebugError> {
         let digits = word.strip_prefix("0x").unwrap_or(word).replace('_', "");
         if let Ok(address) = u64::from_str_radix(&digits, 16) {
             return Ok(address);
         }
         let index = self.node(node)?;
-        let running = self.running(index)?;
-        let mut places = Vec::new();
-        for process in &running.processes {
-            for module in self.modules(index, process.process, &running) {
-                let own = module.binary.places(word).into_iter();
-                places.extend(own.map(|(name, at)| (name, at.wrapping_add(module.bias))));
+        let table = self.process_table(index)?;
+        let mut candidates = Vec::new();
+        for process in &table.processes {
+            for module in self.modules(index, process.process, &table) {
+                let own = module.binary.find_symbols(word).into_iter();
+                candidates.extend(own.map(|(name, at)| (name, at.wrapping_add(module.bias))));
             }
         }
-        if places.is_empty() {
-            places = self.kernel_places(index, word);
+        if candidates.is_empty() {
+            candidates = self.kernel_symbols(index, word);
         }
-        places.sort_by_key(|(name, at)| (*at, name.len()));
-        places.dedup_by_key(|(_, at)| *at);
-        match places.as_slice() {
-            [] => Err(Refusal::nothing(format!(
+        candidates.sort_by_key(|(name, at)| (*at, name.len()));
+        candidates.dedup_by_key(|(_, at)| *at);
+        match candidates.as_slice() {
+            [] => Err(DebugError::unavailable(format!(
                 "{node} has nothing of the name `{word}` at an address of its own"
             ))),
             [(_, at)] => Ok(*at),
             several => {
-                let told = several.iter().take(PLACES_MAX);
-                let told: Vec<String> = told.map(|(name, at)| format!("{at:#x} {name}")).collect();
+                let listed = several.iter().take(MATCHES_MAX);
+                let listed: Vec<String> =
+                    listed.map(|(name, at)| format!("{at:#x} {name}")).collect();
                 let count = several.len();
-                Err(Refusal::nothing(format!(
+                Err(DebugError::unavailable(format!(
                     "`{word}` is at {count} addresses: {}",
-                    told.join(", ")
+                    listed.join(", ")
                 )))
             }
         }
     }
 
-    fn kernel_places(&mut self, index: usize, word: &str) -> Vec<(String, u64)> {
-        let Some(names) = self.file(index, KERNEL_NAMES) else {
+    fn kernel_symbols(&mut self, index: usize, word: &str) -> Vec<(String, u64)> {
+        let Some(names) = self.file(index, KALLSYMS) else {
             return Vec::new();
         };
         // `ffffffff81000000 T _text`, and behind it the module where it is in one.
@@ -271,13 +280,13 @@ impl Session<'_> {
 }
 
 /// The functions at an address of a process, the innermost first.
-pub(super) fn named(modules: &[Module], address: u64) -> Vec<Frame> {
+pub(super) fn symbolize(modules: &[LoadedModule], address: u64) -> Vec<StackFrame> {
     let module = modules
         .iter()
         .find(|module| (module.from..module.to).contains(&address));
     let functions = module.map(|module| module.binary.functions(address.wrapping_sub(module.bias)));
     let functions = functions.unwrap_or_else(|| vec![(None, None)]);
-    let frame = |(function, place)| Frame {
+    let frame = |(function, place)| StackFrame {
         address: format!("{address:016x}"),
         function,
         place,
@@ -303,8 +312,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_function_is_known_by_the_end_of_its_name() {
-        for (name, wanted, meant) in [
+    fn a_symbol_matches_by_its_last_path_segments() {
+        for (name, wanted, matches) in [
             ("main", "main", true),
             ("raft::main", "main", true),
             ("raft::domain", "main", false),
@@ -319,7 +328,7 @@ mod tests {
             ("main.(*Bank).Move", ".Move", true),
             ("main", "::", false),
         ] {
-            assert_eq!(is_named(name, wanted), meant, "{name}, {wanted}");
+            assert_eq!(symbol_matches(name, wanted), matches, "{name}, {wanted}");
         }
     }
 }

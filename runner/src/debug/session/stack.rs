@@ -8,9 +8,9 @@ use framehop::x86_64::{CacheX86_64, UnwindRegsX86_64, UnwinderX86_64};
 use framehop::{ExplicitModuleSectionInfo, Unwinder};
 use serde::Serialize;
 
-use super::files::{Module, named, section};
-use super::guest::in_program;
-use super::{Answer, Refusal, Session};
+use super::files::{LoadedModule, section, symbolize};
+use super::guest::in_user_mode;
+use super::{DebugError, DebugOutput, DebugSession};
 use crate::outcome::text;
 
 /// The most calls that are followed.
@@ -18,7 +18,7 @@ const DEPTH_MAX: usize = 200;
 
 /// A function that a thread is in.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Frame {
+pub struct StackFrame {
     /// Where it is in it, in hexadecimal digits.
     pub address: String,
     /// Its name, if that is known.
@@ -27,17 +27,21 @@ pub struct Frame {
     pub place: Option<String>,
 }
 
-impl Session<'_> {
+impl DebugSession<'_> {
     /// The functions that a thread of a node is in, the innermost first. Without a number it is the thread
     /// that the first processor is at that executes a program.
     ///
     /// # Errors
     /// There is no such node or thread, or the world failed.
-    pub fn stack(&mut self, node: &str, thread: Option<u32>) -> Result<Vec<Frame>, Refusal> {
+    pub fn stack(
+        &mut self,
+        node: &str,
+        thread: Option<u32>,
+    ) -> Result<Vec<StackFrame>, DebugError> {
         let index = self.node(node)?;
-        let (cpus, running) = (self.processors(index)?, self.running(index)?);
-        let on = |number: Option<usize>| cpus.get(number?).filter(|cpu| in_program(cpu));
-        let mut threads = running.threads.iter();
+        let (cpus, table) = (self.vcpu_states(index)?, self.process_table(index)?);
+        let on = |number: Option<usize>| cpus.get(number?).filter(|cpu| in_user_mode(cpu));
+        let mut threads = table.threads.iter();
         let found = match thread {
             Some(wanted) => threads.find(|thread| thread.thread == wanted),
             None => threads
@@ -45,7 +49,7 @@ impl Session<'_> {
                 .min_by_key(|thread| thread.runs_on),
         };
         let found = found.ok_or_else(|| {
-            Refusal::nothing(match thread {
+            DebugError::unavailable(match thread {
                 Some(wanted) => format!("{node} has no thread {wanted}"),
                 None => format!(
                     "no processor of {node} is in a program; `threads {node}` lists those that wait"
@@ -55,32 +59,36 @@ impl Session<'_> {
         let cpu = found
             .cpu
             .as_ref()
-            .ok_or_else(|| Refusal::nothing("where this thread is can't be told"))?;
-        let modules = self.modules(index, found.process, &running);
+            .ok_or_else(|| DebugError::unavailable("where this thread is can't be told"))?;
+        let modules = self.modules(index, found.process, &table);
         let addresses = self
-            .traveller
-            .look(index, |machine| unwind(machine, cpu, &modules))?;
+            .timeline
+            .inspect(index, |machine| unwind(machine, cpu, &modules))?;
         let addresses = addresses.unwrap_or_default().into_iter();
         Ok(addresses
-            .flat_map(|address| named(&modules, address))
+            .flat_map(|address| symbolize(&modules, address))
             .collect())
     }
 
-    pub(super) fn backtrace(&mut self, node: &str, thread: Option<u32>) -> Result<Answer, Refusal> {
+    pub(super) fn backtrace(
+        &mut self,
+        node: &str,
+        thread: Option<u32>,
+    ) -> Result<DebugOutput, DebugError> {
         let frames = self.stack(node, thread)?;
-        Ok(Answer::new(stack_told(&frames), frames))
+        Ok(DebugOutput::new(format_stack(&frames), frames))
     }
 }
 
 /// A stack for people, a line for each function. What calls the main function of a Rust program is left out.
 #[must_use]
-pub fn stack_told(frames: &[Frame]) -> String {
-    const BEGINS: &str = "__rust_begin_short_backtrace";
-    let begins = |frame: &Frame| {
+pub fn format_stack(frames: &[StackFrame]) -> String {
+    const SHORT_BACKTRACE_MARKER: &str = "__rust_begin_short_backtrace";
+    let begins = |frame: &StackFrame| {
         frame
             .function
             .as_ref()
-            .is_some_and(|name| name.contains(BEGINS))
+            .is_some_and(|name| name.contains(SHORT_BACKTRACE_MARKER))
     };
     // In front of it is how it calls what it is given.
     let count = frames
@@ -98,13 +106,13 @@ pub fn stack_told(frames: &[Frame]) -> String {
 }
 
 /// The addresses at which a thread is in its functions, the innermost first.
-fn unwind(machine: &Machine, cpu: &CpuState, modules: &[Module]) -> Vec<u64> {
+fn unwind(machine: &Machine, cpu: &CpuState, modules: &[LoadedModule]) -> Vec<u64> {
     let mut unwinder = UnwinderX86_64::<Vec<u8>>::new();
     for module in modules {
         if let Some(sections) = sections(module) {
-            let about =
+            let unwind_info =
                 framehop::Module::new(String::new(), module.from..module.to, module.bias, sections);
-            unwinder.add_module(about);
+            unwinder.add_module(unwind_info);
         }
     }
     let mut read = |address: u64| {
@@ -130,7 +138,7 @@ fn unwind(machine: &Machine, cpu: &CpuState, modules: &[Module]) -> Vec<u64> {
 }
 
 /// What a file says of how its functions return.
-fn sections(module: &Module) -> Option<ExplicitModuleSectionInfo<Vec<u8>>> {
+fn sections(module: &LoadedModule) -> Option<ExplicitModuleSectionInfo<Vec<u8>>> {
     let file = object::File::parse(&module.binary.bytes[..]).ok()?;
     let part = |name: &str| section(&file, name).unzip();
     let (text, text_svma) = part(".text");

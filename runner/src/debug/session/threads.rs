@@ -10,15 +10,15 @@ use serde::Deserialize;
 use serde_json::json;
 use syscalls::Sysno;
 
-use super::guest::in_program;
-use super::{Answer, Refusal, Session};
+use super::guest::in_user_mode;
+use super::{DebugError, DebugOutput, DebugSession};
 use crate::outcome::text;
-use crate::run::errand::{Mark, order, run, spaces};
+use crate::run::guest_exec::{AddressSpaceMarker, encode_request, find_address_spaces, run};
 
 /// How long the list may take, in nanoseconds of virtual time.
-pub(super) const WITHIN_NS: u64 = 5_000_000_000;
+pub(super) const QUERY_TIMEOUT_NS: u64 = 5_000_000_000;
 /// The processor's numbers of the general registers, with their places in Linux's `user_regs_struct`.
-const ORDER: [(usize, usize); 16] = [
+const PTRACE_REGISTER_ORDER: [(usize, usize); 16] = [
     (15, 0),
     (14, 1),
     (13, 2),
@@ -45,15 +45,15 @@ const FS_BASE: usize = 21;
 /// A line of init's.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
-enum Line {
-    Process(Process),
-    Mapped(Mapped),
-    Thread(Told),
+enum ThreadListLine {
+    Process(GuestProcess),
+    Mapped(CodeMapping),
+    Thread(ThreadRecord),
 }
 
 /// A process.
 #[derive(Debug, Clone, Deserialize)]
-pub(super) struct Process {
+pub(super) struct GuestProcess {
     /// Its number.
     pub process: u32,
     /// The path of its program.
@@ -64,7 +64,7 @@ pub(super) struct Process {
 
 /// A part of a file that a program executes.
 #[derive(Debug, Clone, Deserialize)]
-pub(super) struct Mapped {
+pub(super) struct CodeMapping {
     /// The number of the process.
     pub process: u32,
     /// The path of the file.
@@ -79,19 +79,19 @@ pub(super) struct Mapped {
 
 /// A thread, as init tells of it.
 #[derive(Debug, Deserialize)]
-struct Told {
+struct ThreadRecord {
     process: u32,
     thread: u32,
     name: String,
     /// The number of the system call in which it waits; none if it runs.
     call: Option<i64>,
     registers: Option<Vec<u64>>,
-    mark: Option<Mark>,
+    mark: Option<AddressSpaceMarker>,
 }
 
 /// A thread of a program.
 #[derive(Debug, Clone)]
-pub(super) struct Thread {
+pub(super) struct GuestThread {
     /// The process that it belongs to.
     pub process: u32,
     /// Its number.
@@ -99,7 +99,7 @@ pub(super) struct Thread {
     /// Its name, or its program's.
     pub name: String,
     /// What it does, in words.
-    pub does: String,
+    pub activity: String,
     /// The number of the processor that is at it.
     pub runs_on: Option<usize>,
     /// What a processor would be that went on with it; none if it could not be stopped, or its memory was not
@@ -109,61 +109,67 @@ pub(super) struct Thread {
 
 /// All programs of a node but its init.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Running {
-    pub processes: Vec<Process>,
-    pub mapped: Vec<Mapped>,
-    pub threads: Vec<Thread>,
+pub(super) struct ProcessTable {
+    pub processes: Vec<GuestProcess>,
+    pub mapped: Vec<CodeMapping>,
+    pub threads: Vec<GuestThread>,
 }
 
-impl Session<'_> {
+impl DebugSession<'_> {
     /// The programs of a node; none where that has no init of chaosrun's.
-    pub(super) fn running(&mut self, index: usize) -> Result<Running, Refusal> {
-        let cpus = self.processors(index)?;
+    pub(super) fn process_table(&mut self, index: usize) -> Result<ProcessTable, DebugError> {
+        let cpus = self.vcpu_states(index)?;
         // In a process that init starts, this is init's own file.
         let words = ["/proc/self/exe", "threads"].map(str::to_owned);
-        let (lines, spaces) = self.traveller.aside(|world| {
-            let said = run(world, index, order(&words), WITHIN_NS, &|_| false)?;
-            let lines = said
+        let (lines, spaces) = self.timeline.with_scratch_world(|world| {
+            let output = run(
+                world,
+                index,
+                encode_request(&words),
+                QUERY_TIMEOUT_NS,
+                &|_| false,
+            )?;
+            let lines = output
                 .lines()
                 .filter_map(|line| serde_json::from_str(&line).ok());
-            let lines: Vec<Line> = lines.collect();
-            let marks: Vec<Option<Mark>> = lines
+            let lines: Vec<ThreadListLine> = lines.collect();
+            let marks: Vec<Option<AddressSpaceMarker>> = lines
                 .iter()
                 .map(|line| match line {
-                    Line::Thread(told) => told.mark,
+                    ThreadListLine::Thread(record) => record.mark,
                     _ => None,
                 })
                 .collect();
-            let spaces = world.look(index, |machine| spaces(machine, &marks))?;
+            let spaces = world.inspect(index, |machine| find_address_spaces(machine, &marks))?;
             Ok((lines, spaces.unwrap_or_default()))
         })?;
-        let mut running = Running::default();
+        let mut table = ProcessTable::default();
         for (line, space) in lines.into_iter().zip(spaces) {
             match line {
-                Line::Process(process) => running.processes.push(process),
-                Line::Mapped(mapped) => running.mapped.push(mapped),
-                Line::Thread(told) => running.threads.push(thread(told, space, &cpus)),
+                ThreadListLine::Process(process) => table.processes.push(process),
+                ThreadListLine::Mapped(mapped) => table.mapped.push(mapped),
+                ThreadListLine::Thread(record) => table.threads.push(thread(record, space, &cpus)),
             }
         }
-        Ok(running)
+        Ok(table)
     }
 
     /// The threads of a node for people.
-    pub(super) fn threads(&mut self, node: &str) -> Result<Answer, Refusal> {
+    pub(super) fn threads(&mut self, node: &str) -> Result<DebugOutput, DebugError> {
         let index = self.node(node)?;
-        let threads = self.running(index)?.threads;
+        let threads = self.process_table(index)?.threads;
         if threads.is_empty() {
-            return Err(Refusal::nothing(format!(
+            return Err(DebugError::unavailable(format!(
                 "{node} does not tell: it has to be up, to have chaosrun's init, and to run something"
             )));
         }
         let mut out = format!("{:>7} {:>7}  {:<16} does\n", "process", "thread", "name");
         let mut data = Vec::new();
-        for Thread {
+        for GuestThread {
             process,
             thread,
             name,
-            does,
+            activity: does,
             runs_on,
             cpu,
         } in &threads
@@ -180,19 +186,21 @@ impl Session<'_> {
                 "address": at,
             }));
         }
-        Ok(Answer::new(out, data))
+        Ok(DebugOutput::new(out, data))
     }
 }
 
-fn thread(told: Told, space: Option<u64>, cpus: &[CpuState]) -> Thread {
-    let registers = told.registers.filter(|registers| registers.len() > FS_BASE);
+fn thread(record: ThreadRecord, space: Option<u64>, cpus: &[CpuState]) -> GuestThread {
+    let registers = record
+        .registers
+        .filter(|registers| registers.len() > FS_BASE);
     let base = registers.as_ref().map_or(0, |registers| registers[FS_BASE]);
     // A processor that idles still has what it needed for the last program.
     let own = |cpu: &CpuState| {
-        base != 0 && cpu.segments[4].base == base && (in_program(cpu) || told.call.is_none())
+        base != 0 && cpu.segments[4].base == base && (in_user_mode(cpu) || record.call.is_none())
     };
     let runs_on = cpus.iter().position(own);
-    let does = match (runs_on, told.call) {
+    let does = match (runs_on, record.call) {
         (Some(vcpu), _) => format!("is on processor {vcpu}"),
         (_, None) => "wants to run".to_owned(),
         (_, Some(call)) => {
@@ -204,10 +212,10 @@ fn thread(told: Told, space: Option<u64>, cpus: &[CpuState]) -> Thread {
     };
     let exact = runs_on
         .map(|vcpu| &cpus[vcpu])
-        .filter(|cpu| in_program(cpu));
+        .filter(|cpu| in_user_mode(cpu));
     let later = registers.zip(space).map(|(registers, space)| {
         let mut cpu = cpus[0].clone();
-        for (register, place) in ORDER {
+        for (register, place) in PTRACE_REGISTER_ORDER {
             cpu.gpr[register] = registers[place];
         }
         (cpu.rip, cpu.rflags, cpu.cr3) = (registers[RIP], registers[RFLAGS], space);
@@ -218,11 +226,11 @@ fn thread(told: Told, space: Option<u64>, cpus: &[CpuState]) -> Thread {
         cpu.xmm = Default::default();
         cpu
     });
-    Thread {
-        process: told.process,
-        thread: told.thread,
-        name: told.name,
-        does,
+    GuestThread {
+        process: record.process,
+        thread: record.thread,
+        name: record.name,
+        activity: does,
         runs_on,
         cpu: exact.cloned().or(later),
     }

@@ -1,9 +1,9 @@
 //! The search on a maze instead of machines: walls make random walks hopeless.
 
-use chaosrun_vmm::tape::Topic;
+use chaosrun_vmm::tape::StreamTopic;
 
 use super::*;
-use crate::run::sights::Value;
+use crate::run::observed::ObservedValue;
 
 /// Only to the right, down, and back; the way winds through all rows.
 const SIZE: i64 = 12;
@@ -13,19 +13,19 @@ const STREAM: &str = "n1/sdk/moves";
 const LAST: i64 = 5;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Walker {
+struct MazePlayer {
     x: i64,
     y: i64,
     step: u64,
     /// How long it has been in the last row.
-    there: u64,
+    ticks_in_last_row: u64,
 }
 
-impl Walker {
+impl MazePlayer {
     /// A wrong move leads back to the beginning of the row. In the last one it stays.
-    fn go(&mut self, tape: &Tape) {
+    fn advance(&mut self, tape: &Tape) {
         if self.y >= LAST {
-            self.there += 1;
+            self.ticks_in_last_row += 1;
             return;
         }
         let mut moves = tape.resume(&StreamState {
@@ -44,46 +44,46 @@ impl Walker {
     }
 
     /// The property is violated after so long in the last row, of which nothing is seen.
-    fn shown(&self, at_ns: u64, patience: u64) -> Shown {
-        let mut sights = Sights::default();
+    fn summary(&self, at_ns: u64, delay: u64) -> BranchSummary {
+        let mut observed = ObservedState::default();
         for (name, value) in [("x", self.x), ("y", self.y)] {
-            let by_node = [(0, Value::Number(value))].into();
-            sights.values.insert(name.to_owned(), by_node);
+            let by_node = [(0, ObservedValue::Number(value))].into();
+            observed.values.insert(name.to_owned(), by_node);
         }
-        let found = self.y >= LAST && self.there >= patience;
-        Shown {
+        let found = self.y >= LAST && self.ticks_in_last_row >= delay;
+        BranchSummary {
             at_ns,
             over: at_ns >= 1_000,
-            sights,
+            sights: observed,
             instructions: 100,
             failures: found
                 .then(|| ("goal".to_owned(), at_ns))
                 .into_iter()
                 .collect(),
-            ..Shown::default()
+            ..BranchSummary::default()
         }
     }
 }
 
 struct Maze {
-    patience: u64,
+    delay: u64,
     search: Search,
-    moments: BTreeMap<MomentId, Walker>,
+    snapshots: BTreeMap<TreeNodeId, MazePlayer>,
 }
 
 impl Maze {
-    fn new(seed: u64, arms: Vec<Arm>) -> Self {
-        Self::with_patience(0, seed, arms)
+    fn new(seed: u64, strategies: Vec<Strategy>) -> Self {
+        Self::with_delay(0, seed, strategies)
     }
 
-    fn with_patience(patience: u64, seed: u64, arms: Vec<Arm>) -> Self {
-        let start = Walker {
+    fn with_delay(delay: u64, seed: u64, strategies: Vec<Strategy>) -> Self {
+        let start = MazePlayer {
             x: 0,
             y: 0,
             step: 0,
-            there: 0,
+            ticks_in_last_row: 0,
         };
-        let settings = Settings {
+        let settings = SearchSettings {
             branches: 10,
             depth: 64,
             stretch_ns: STRETCH,
@@ -91,31 +91,31 @@ impl Maze {
             end_ns: 1_000,
             quiet_ns: 1_000,
             seed,
-            arms,
+            arms: strategies,
             goals: Vec::new(),
         };
-        let search = Search::new(settings, Tape::new(1), 0, &start.shown(0, patience).sights);
+        let search = Search::new(settings, Tape::new(1), 0, &start.summary(0, delay).sights);
         Self {
-            patience,
+            delay,
             search,
-            moments: [(ROOT, start)].into(),
+            snapshots: [(ROOT, start)].into(),
         }
     }
 
     fn round(&mut self) {
         for _ in 0..self.search.settings.branches {
             let branch = &self.search.planned()[0];
-            let mut walker = self.moments[&branch.from];
-            let (first, from_ns) = (walker.step, self.search.tree.get(branch.from).at_ns);
+            let mut player = self.snapshots[&branch.from];
+            let (first, from_ns) = (player.step, self.search.tree.get(branch.from).at_ns);
             for _ in 0..(branch.until_ns - from_ns) / STRETCH {
-                walker.go(&branch.tape);
+                player.advance(&branch.tape);
             }
-            let mut shown = walker.shown(branch.until_ns, self.patience);
-            if first < walker.step {
-                shown.drawn.insert(STREAM.to_owned(), first..walker.step);
+            let mut summary = player.summary(branch.until_ns, self.delay);
+            if first < player.step {
+                summary.drawn.insert(STREAM.to_owned(), first..player.step);
             }
-            self.moments
-                .extend(self.search.admit(&shown).zip(Some(walker)));
+            self.snapshots
+                .extend(self.search.admit(&summary).zip(Some(player)));
         }
     }
 
@@ -130,32 +130,35 @@ impl Maze {
 #[test]
 fn inputs_solve_a_maze_that_fresh_seeds_do_not() {
     for seed in 0..5 {
-        assert!(Maze::new(seed, vec![Arm::Inputs]).solve(400), "seed {seed}");
+        assert!(
+            Maze::new(seed, vec![Strategy::Inputs]).solve(400),
+            "seed {seed}"
+        );
         assert!(!Maze::new(seed, Vec::new()).solve(400), "seed {seed}");
     }
 }
 
 /// No short branch is kept there, for nothing new is seen.
 #[test]
-fn what_takes_long_in_one_state_is_found() {
+fn a_failure_that_needs_a_long_time_in_one_state_is_found() {
     for seed in 0..5 {
-        let mut maze = Maze::with_patience(12, seed, vec![Arm::Inputs]);
+        let mut maze = Maze::with_delay(12, seed, vec![Strategy::Inputs]);
         assert!(maze.solve(5_000), "seed {seed}");
     }
 }
 
 #[test]
-fn what_was_found_is_found_again_on_the_way_that_is_kept() {
-    let mut maze = Maze::new(3, vec![Arm::Inputs, Arm::Decisions]);
+fn the_witness_reproduces_the_failure() {
+    let mut maze = Maze::new(3, vec![Strategy::Inputs, Strategy::Decisions]);
     assert!(maze.solve(400));
     let found = &maze.search.found["goal"].first;
-    let mut walker = maze.moments[&ROOT];
+    let mut player = maze.snapshots[&ROOT];
     let mut tape = maze.search.tree.get(ROOT).tape.clone();
     assert!(
         !found.redraws.is_empty(),
         "single decisions were changed on the way"
     );
-    for Redraw {
+    for RedrawSpec {
         stream,
         number,
         count,
@@ -163,7 +166,7 @@ fn what_was_found_is_found_again_on_the_way_that_is_kept() {
     } in found.redraws.clone()
     {
         let numbers = number..number + count;
-        tape.redraw(chaosrun_vmm::tape::Redraw {
+        tape.redraw(chaosrun_vmm::tape::TapeRedraw {
             stream,
             numbers,
             seed,
@@ -172,79 +175,86 @@ fn what_was_found_is_found_again_on_the_way_that_is_kept() {
     let mut forks = found.forks.iter().peekable();
     for at_ns in (0..found.at_ns).step_by(STRETCH as usize) {
         if let Some(fork) = forks.next_if(|fork| fork.at_ns == at_ns) {
-            tape.sow(Topic::Inputs, fork.inputs.expect("inputs are changed"));
+            tape.sow(
+                StreamTopic::Inputs,
+                fork.inputs.expect("inputs are changed"),
+            );
         }
-        walker.go(&tape);
+        player.advance(&tape);
     }
     assert_eq!(forks.next(), None);
-    assert!(walker.y >= 5, "{walker:?}");
+    assert!(player.y >= 5, "{player:?}");
 }
 
 #[test]
-fn a_search_that_was_written_down_goes_on_as_if_it_had_not_been() {
-    let arms = || vec![Arm::Faults, Arm::Inputs, Arm::Decisions];
-    let mut whole = Maze::new(2, arms());
-    let mut parted = Maze::new(2, arms());
+fn a_deserialized_search_continues_identically() {
+    let strategies = || vec![Strategy::Faults, Strategy::Inputs, Strategy::Decisions];
+    let mut whole = Maze::new(2, strategies());
+    let mut resumed = Maze::new(2, strategies());
     for round in 0..60 {
         whole.round();
-        parted.round();
+        resumed.round();
         if round % 20 == 7 {
-            let text = serde_json::to_string(&parted.search).unwrap();
-            parted.search = serde_json::from_str(&text).unwrap();
+            let text = serde_json::to_string(&resumed.search).unwrap();
+            resumed.search = serde_json::from_str(&text).unwrap();
         }
     }
-    assert!(whole.search == parted.search);
-    assert!(Maze::new(4, arms()).search != parted.search);
+    assert!(whole.search == resumed.search);
+    assert!(Maze::new(4, strategies()).search != resumed.search);
 }
 
 #[test]
-fn what_may_be_gone_on_from_is_in_use_and_the_rest_is_not() {
-    let mut maze = Maze::new(5, vec![Arm::Inputs]);
+fn only_possible_branch_points_are_in_use() {
+    let mut maze = Maze::new(5, vec![Strategy::Inputs]);
     for _ in 0..50 {
         maze.round();
         let used = maze.search.in_use();
         assert!(used.contains(&ROOT));
-        assert!(used.iter().all(|id| maze.moments.contains_key(id)));
+        assert!(used.iter().all(|id| maze.snapshots.contains_key(id)));
     }
     assert!(maze.search.in_use().len() < maze.search.tree.count());
 }
 
 #[test]
-fn a_way_is_news_again_only_when_it_is_gone_about_twice_as_often_as_ever() {
+fn an_edge_is_novel_again_only_in_a_higher_hit_count_bucket() {
     let mut corpus = Corpus::default();
-    let news = [2, 3, 1, 4, 7, 200, 9_000].map(|times| {
-        let coverage = vec![Gone { way: 5, times }];
+    let novelty = [2, 3, 1, 4, 7, 200, 9_000].map(|times| {
+        let coverage = vec![EdgeHit { way: 5, times }];
         corpus
-            .notice(&Shown {
+            .record_coverage(&BranchSummary {
                 coverage,
-                ..Shown::default()
+                ..BranchSummary::default()
             })
             .count()
     });
-    assert_eq!((news, corpus.ways()), ([1, 0, 0, 1, 0, 1, 0], 1));
+    assert_eq!((novelty, corpus.edge_count()), ([1, 0, 0, 1, 0, 1, 0], 1));
 }
 
 #[test]
 fn most_long_storms_begin_in_runs_of_fresh_seeds_and_none_too_deep() {
-    let mut maze = Maze::new(1, vec![Arm::Storms]);
+    let mut maze = Maze::new(1, vec![Strategy::Storms]);
     maze.search.settings.depth = 3;
-    let (mut storms, mut sound) = (0, 0);
+    let (mut storms, mut healthy) = (0, 0);
     for _ in 0..300 {
         maze.round();
         let search = &mut maze.search;
         let mut draws = Tape::new(storms).stream("draws");
-        let from = search.fork(Some(u64::MAX), &mut draws).from;
+        let from = search.mutated_branch(Some(u64::MAX), &mut draws).from;
         assert!(search.tree.get(from).depth < 3);
-        let is_fresh = |branch: &Branch| branch.arm == Arm::Fresh && branch.from == from;
+        let is_fresh =
+            |branch: &PlannedBranch| branch.arm == Strategy::Fresh && branch.from == from;
         storms += 1;
-        sound += u64::from(from == ROOT || search.planned().iter().any(is_fresh));
+        healthy += u64::from(from == ROOT || search.planned().iter().any(is_fresh));
     }
-    assert!((storms / 2..storms).contains(&sound), "{sound} of {storms}");
+    assert!(
+        (storms / 2..storms).contains(&healthy),
+        "{healthy} of {storms}"
+    );
 }
 
 #[test]
-fn storms_from_the_root_meet_guests_that_draw_other_numbers() {
-    let settings = Settings {
+fn storms_from_the_root_also_reseed_inputs() {
+    let settings = SearchSettings {
         branches: 40,
         depth: 64,
         stretch_ns: STRETCH,
@@ -252,11 +262,13 @@ fn storms_from_the_root_meet_guests_that_draw_other_numbers() {
         end_ns: 1_000,
         quiet_ns: 1_000,
         seed: 1,
-        arms: vec![Arm::Storms],
+        arms: vec![Strategy::Storms],
         goals: Vec::new(),
     };
-    let search = Search::new(settings, Tape::new(1), 0, &Sights::default());
+    let search = Search::new(settings, Tape::new(1), 0, &ObservedState::default());
     let storms = search.planned().iter().filter(|one| one.tape.has_storms());
-    let inputs: BTreeSet<u64> = storms.map(|one| one.tape.seed_of(Topic::Inputs)).collect();
+    let inputs: BTreeSet<u64> = storms
+        .map(|one| one.tape.seed_of(StreamTopic::Inputs))
+        .collect();
     assert!(inputs.len() > 20, "{inputs:?}");
 }

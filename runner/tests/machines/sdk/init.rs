@@ -1,7 +1,7 @@
 //! What init does: supervision, commands, disks, names.
 
 use super::*;
-use chaosrun_vmm::disk::Disk;
+use chaosrun_vmm::disk::VirtualDisk;
 
 /// A node whose workload `net` waits for clients, under this policy.
 fn waiting_node(restart: Restart) -> Node {
@@ -282,7 +282,7 @@ fn bad_commands_are_answered_and_change_nothing() {
     assert!(missing.contains("no workload \"postgres\""), "{missing}");
     let garbage = [&[b'x'; 9000][..], b"\n{\"id\":1}\n\xff\xff\n"].concat();
     for bytes in garbage.chunks(1000) {
-        node.machine.input(Input::Control(bytes.to_vec()));
+        node.machine.input(MachineInput::Control(bytes.to_vec()));
         node.run(100 * MILLI);
     }
     let failed = |report: &&InitReport| matches!(report, InitReport::CommandFailed { id: 0, .. });
@@ -382,7 +382,7 @@ fn clock_is_stepped_for_the_time_of_day_only() {
         (numbers.next().unwrap(), numbers.next().unwrap())
     };
     let before = clocks(&mut node);
-    node.machine.move_wall(-3600 * SECOND as i64);
+    node.machine.set_realtime_offset(-3600 * SECOND as i64);
     node.command(Action::ClockFollow {}).unwrap();
     // Nothing is left to follow.
     node.command(Action::ClockFollow {}).unwrap();
@@ -420,7 +420,7 @@ fn disks_hosts_and_interfaces_are_set_up() {
     };
     let busybox = std::fs::read(super::super::packages::busybox()).unwrap();
     let mut node = Node::with(&archive(&[("busybox", &busybox)], &config), |machine| {
-        let disk = |name| Disk::blank(name, 1 << 20).unwrap();
+        let disk = |name| VirtualDisk::blank(name, 1 << 20).unwrap();
         machine.disks = vec![disk("scratch"), disk("data")];
         machine.nics = vec![[0x52, 0x54, 0, 0xab, 0, 1]];
     });

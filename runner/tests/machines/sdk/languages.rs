@@ -155,7 +155,7 @@ fn garbage_in_messages_is_told_apart() {
         .take_outputs()
         .into_iter()
         .filter_map(|output| match output.kind {
-            OutputKind::Event(MachineEvent::Sdk(bytes)) => Some(bytes),
+            MachineOutputKind::Event(MachineEvent::Sdk(bytes)) => Some(bytes),
             _ => None,
         })
         .collect();

@@ -7,13 +7,15 @@ mod languages;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use chaosrun::artifact::guest::{self, Crate};
+use chaosrun::artifact::guest::{self, GuestCrate};
 use chaosrun::artifact::initrd::Initrd;
-use chaosrun::artifact::{Progress, Store};
+use chaosrun::artifact::{ArtifactProgress, ArtifactStore};
 use chaosrun_protocol::control::{Action, Command};
 use chaosrun_protocol::node::{NodeConfig, PATH, Restart, Workload};
 use chaosrun_protocol::{Envelope, InitReport, Message};
-use chaosrun_vmm::machine::{Input, Machine, MachineConfig, MachineEvent, OutputKind, Stop};
+use chaosrun_vmm::machine::{
+    Machine, MachineConfig, MachineEvent, MachineInput, MachineOutputKind, MachineStop,
+};
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::time::VirtTime;
 
@@ -22,13 +24,13 @@ use super::guest::{MILLI, QUIET, SECOND, pack, tiny};
 /// The folder of the project.
 pub const PROJECT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
-fn store() -> Store {
-    Store::open(Progress::Silent).expect("there is a cache")
+fn store() -> ArtifactStore {
+    ArtifactStore::open(ArtifactProgress::Silent).expect("there is a cache")
 }
 
 /// The program of a crate in `guests/`, built as for any scenario.
 fn program(name: &str) -> Vec<u8> {
-    let wanted = Crate {
+    let wanted = GuestCrate {
         folder: Path::new(PROJECT).join("guests").join(name),
         source: None,
         bin: format!("chaosrun-{name}"),
@@ -133,18 +135,18 @@ impl Node {
             .expect("the engine works");
         for output in self.machine.take_outputs() {
             match output.kind {
-                OutputKind::Event(MachineEvent::Sdk(bytes)) => {
+                MachineOutputKind::Event(MachineEvent::Sdk(bytes)) => {
                     let envelope = Envelope::decode(&bytes).expect("the SDK sends good messages");
                     self.told.push((output.time.0, envelope));
                 }
-                OutputKind::Event(MachineEvent::BadSdkCall(why)) => self.refused.push(why),
-                OutputKind::Event(MachineEvent::Console(bytes)) => {
+                MachineOutputKind::Event(MachineEvent::BadSdkCall(why)) => self.refused.push(why),
+                MachineOutputKind::Event(MachineEvent::Console(bytes)) => {
                     self.console += &String::from_utf8_lossy(&bytes)
                 }
                 _ => {}
             }
         }
-        assert_eq!(stop, Stop::Reached, "console:\n{}", self.console);
+        assert_eq!(stop, MachineStop::Reached, "console:\n{}", self.console);
     }
 
     /// Runs until something told is what is wanted, and gives it.
@@ -175,7 +177,7 @@ impl Node {
         self.commands += 1;
         let id = self.commands;
         let line = Command { id, action }.to_line();
-        self.machine.input(Input::Control(line.into_bytes()));
+        self.machine.input(MachineInput::Control(line.into_bytes()));
         self.await_told("an answer", move |told| match &told.message {
             Message::Init(InitReport::CommandDone { id: done }) if *done == id => Some(Ok(())),
             Message::Init(InitReport::CommandFailed { id: failed, reason }) if *failed == id => {

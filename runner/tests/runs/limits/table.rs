@@ -290,16 +290,16 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
         "../vmm/src/machine/boot/unpack.rs",
         "UNPACKED_MAX",
     ),
-    ("threads of a sweep", "src/run/campaign.rs", "MAX_THREADS"),
-    ("faults in a run", "src/run/drive.rs", "MAX_FAULTS"),
+    ("threads of a sweep", "src/run/batch.rs", "MAX_THREADS"),
+    ("faults in a run", "src/run/simulation.rs", "MAX_FAULTS"),
     (
         "SDK messages of a node, in one burst",
-        "src/run/allowance.rs",
+        "src/run/rate_limit.rs",
         "BURST",
     ),
     (
         "SDK messages of a node, per virtual second",
-        "src/run/allowance.rs",
+        "src/run/rate_limit.rs",
         "PER_SECOND",
     ),
     (
@@ -334,13 +334,13 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
     ),
     (
         "guest events in a run's reports",
-        "src/run/record.rs",
+        "src/run/recorder.rs",
         "MAX_EVENTS",
     ),
-    ("size of those events", "src/run/record.rs", "MAX_BYTES"),
+    ("size of those events", "src/run/recorder.rs", "MAX_BYTES"),
     (
         "a console line in the events",
-        "src/run/lines.rs",
+        "src/run/console.rs",
         "MAX_RECORDED",
     ),
     (
@@ -360,7 +360,7 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
     ),
     (
         "guest output up to a snapshot",
-        "src/run/kept.rs",
+        "src/run/stored.rs",
         "SHOWN_MAX",
     ),
     (

@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Destination, Effect, Ipi};
+use super::{DeviceEffect, Ipi, IpiDestination};
 use crate::invariant::invariant;
 
 #[cfg(test)]
@@ -94,7 +94,7 @@ impl IoapicState {
     }
 
     /// Writes the 32-bit register at `offset` of the register page.
-    pub fn write(&mut self, offset: u32, value: u32, effects: &mut Vec<Effect>) {
+    pub fn write(&mut self, offset: u32, value: u32, effects: &mut Vec<DeviceEffect>) {
         match offset {
             SELECT => self.select = value as u8,
             WINDOW => self.write_window(value, effects),
@@ -103,7 +103,7 @@ impl IoapicState {
         }
     }
 
-    fn write_window(&mut self, value: u32, effects: &mut Vec<Effect>) {
+    fn write_window(&mut self, value: u32, effects: &mut Vec<DeviceEffect>) {
         match self.select {
             INDEX_ID => self.id = (value >> 24 & 15) as u8,
             INDEX_REDIRECTION..=INDEX_LAST => {
@@ -130,7 +130,7 @@ impl IoapicState {
 
     /// Sets the level of `pin` (not line: see [`pin_of_line`]). A rising edge at a masked
     /// edge-triggered pin is lost, as the data sheet demands.
-    pub fn set_line(&mut self, pin: u32, asserted: bool, effects: &mut Vec<Effect>) {
+    pub fn set_line(&mut self, pin: u32, asserted: bool, effects: &mut Vec<DeviceEffect>) {
         if pin >= PINS {
             return;
         }
@@ -157,7 +157,7 @@ impl IoapicState {
 
     /// A local APIC finished the level-triggered interrupt `vector`. A line that is still asserted
     /// asks again.
-    pub fn eoi(&mut self, vector: u8, effects: &mut Vec<Effect>) {
+    pub fn eoi(&mut self, vector: u8, effects: &mut Vec<DeviceEffect>) {
         for pin in 0..PINS as usize {
             let entry = self.redirection[pin];
             if entry as u8 == vector && entry & REMOTE_IRR != 0 {
@@ -169,7 +169,7 @@ impl IoapicState {
 
     /// Sends the interrupt of a level-triggered pin that is asserted, unmasked and not waiting for
     /// an EOI. Other pins are left alone.
-    fn service_level(&mut self, pin: usize, effects: &mut Vec<Effect>) {
+    fn service_level(&mut self, pin: usize, effects: &mut Vec<DeviceEffect>) {
         let entry = self.redirection[pin];
         let waiting = entry & (LEVEL | MASKED | REMOTE_IRR) == LEVEL;
         if !waiting || self.levels & 1 << pin == 0 {
@@ -187,16 +187,16 @@ fn entry_of(index: u8) -> (usize, u32) {
 }
 
 /// The message that an entry sends.
-fn message(entry: u64) -> Effect {
+fn message(entry: u64) -> DeviceEffect {
     let mode = (entry >> 8 & 7) as u8;
     let logical = entry & LOGICAL != 0;
     let id = (entry >> 56) as u32;
     let destination = if id == 0xff && !logical {
-        Destination::All
+        IpiDestination::All
     } else {
-        Destination::Field { logical, id }
+        IpiDestination::Field { logical, id }
     };
-    Effect::Ipi(Ipi {
+    DeviceEffect::Ipi(Ipi {
         mode,
         vector: entry as u8,
         level: entry & LEVEL != 0 && matches!(mode, MODE_FIXED | MODE_LOWEST_PRIORITY),

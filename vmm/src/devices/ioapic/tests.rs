@@ -1,6 +1,6 @@
 use super::*;
 
-fn write(ioapic: &mut IoapicState, index: u8, value: u32) -> Vec<Effect> {
+fn write(ioapic: &mut IoapicState, index: u8, value: u32) -> Vec<DeviceEffect> {
     let mut effects = Vec::new();
     ioapic.write(SELECT, index.into(), &mut effects);
     ioapic.write(WINDOW, value, &mut effects);
@@ -13,30 +13,30 @@ fn read(ioapic: &mut IoapicState, index: u8) -> u32 {
 }
 
 /// Programs `pin` for physical destination 1.
-fn program(ioapic: &mut IoapicState, pin: u8, low: u32) -> Vec<Effect> {
+fn program(ioapic: &mut IoapicState, pin: u8, low: u32) -> Vec<DeviceEffect> {
     let mut effects = write(ioapic, 0x11 + 2 * pin, 0x0100_0000);
     effects.extend(write(ioapic, 0x10 + 2 * pin, low));
     effects
 }
 
-fn set(ioapic: &mut IoapicState, pin: u32, asserted: bool) -> Vec<Effect> {
+fn set(ioapic: &mut IoapicState, pin: u32, asserted: bool) -> Vec<DeviceEffect> {
     let mut effects = Vec::new();
     ioapic.set_line(pin, asserted, &mut effects);
     effects
 }
 
-fn eoi(ioapic: &mut IoapicState, vector: u8) -> Vec<Effect> {
+fn eoi(ioapic: &mut IoapicState, vector: u8) -> Vec<DeviceEffect> {
     let mut effects = Vec::new();
     ioapic.eoi(vector, &mut effects);
     effects
 }
 
-fn sent(vector: u8, level: bool) -> Effect {
-    let destination = Destination::Field {
+fn sent(vector: u8, level: bool) -> DeviceEffect {
+    let destination = IpiDestination::Field {
         logical: false,
         id: 1,
     };
-    Effect::Ipi(Ipi {
+    DeviceEffect::Ipi(Ipi {
         mode: 0,
         vector,
         level,
@@ -161,8 +161,8 @@ fn polarity_does_not_change_what_asserted_means() {
 #[test]
 fn destination_and_mode_travel_with_the_message() {
     let mut ioapic = IoapicState::new(0);
-    let message = |effects: Vec<Effect>| match effects[..] {
-        [Effect::Ipi(ipi)] => ipi,
+    let message = |effects: Vec<DeviceEffect>| match effects[..] {
+        [DeviceEffect::Ipi(ipi)] => ipi,
         _ => panic!("not one message: {effects:?}"),
     };
     write(&mut ioapic, 0x13, 0x0300_0000);
@@ -170,7 +170,7 @@ fn destination_and_mode_travel_with_the_message() {
     let ipi = message(set(&mut ioapic, 1, true));
     assert_eq!(
         ipi.destination,
-        Destination::Field {
+        IpiDestination::Field {
             logical: true,
             id: 3
         }
@@ -180,7 +180,7 @@ fn destination_and_mode_travel_with_the_message() {
     write(&mut ioapic, 0x15, 0xff00_0000);
     write(&mut ioapic, 0x14, 0x8400);
     let ipi = message(set(&mut ioapic, 2, true));
-    assert_eq!(ipi.destination, Destination::All);
+    assert_eq!(ipi.destination, IpiDestination::All);
     assert_eq!((ipi.mode, ipi.level), (4, false));
 }
 

@@ -4,14 +4,14 @@ use super::*;
 
 impl LapicState {
     /// Sends the message that `command` describes, in the ICR's layout of the present mode.
-    pub(super) fn send(&mut self, command: u64, effects: &mut Vec<Effect>) {
+    pub(super) fn send(&mut self, command: u64, effects: &mut Vec<DeviceEffect>) {
         let vector = command as u8;
         let mode = (command >> 8 & 7) as u8;
         let level_triggered = command & 1 << 15 != 0;
         let asserted = command & 1 << 14 != 0;
         match mode {
             MODE_FIXED | MODE_LOWEST_PRIORITY if vector < FIRST_LEGAL_VECTOR => {
-                self.fail(ESR_SEND_ILLEGAL_VECTOR);
+                self.record_error(ESR_SEND_ILLEGAL_VECTOR);
                 return;
             }
             MODE_FIXED | MODE_LOWEST_PRIORITY | MODE_SMI | MODE_NMI | MODE_INIT | MODE_STARTUP => {}
@@ -19,11 +19,11 @@ impl LapicState {
         }
         let destination = match command >> 18 & 3 {
             0 => self.destination(command),
-            1 => Destination::Oneself(self.index),
-            2 => Destination::All,
-            _ => Destination::Others(self.index),
+            1 => IpiDestination::Oneself(self.index),
+            2 => IpiDestination::All,
+            _ => IpiDestination::Others(self.index),
         };
-        effects.push(Effect::Ipi(Ipi {
+        effects.push(DeviceEffect::Ipi(Ipi {
             mode,
             vector,
             // The trigger mode of an IPI other than INIT is ignored: it is edge.
@@ -33,7 +33,7 @@ impl LapicState {
         }));
     }
 
-    fn destination(&self, command: u64) -> Destination {
+    fn destination(&self, command: u64) -> IpiDestination {
         let logical = command & 1 << 11 != 0;
         let (id, broadcast) = if self.is_x2apic() {
             let id = (command >> 32) as u32;
@@ -43,9 +43,9 @@ impl LapicState {
             (id, id == 0xff && !logical)
         };
         if broadcast {
-            Destination::All
+            IpiDestination::All
         } else {
-            Destination::Field { logical, id }
+            IpiDestination::Field { logical, id }
         }
     }
 }

@@ -1,12 +1,12 @@
 //! The local APIC of one CPU (Intel SDM vol. 3, chapter 11).
 //!
 //! There is one [`LapicState`] per CPU. Messages between them and from the IOAPIC are
-//! [`Effect::Ipi`]; [`deliver`] takes such a message to all of them. What a CPU has to look at is
+//! [`DeviceEffect::Ipi`]; [`deliver`] takes such a message to all of them. What a CPU has to look at is
 //! [`LapicState::extint_pending`] first and [`LapicState::pending`] then.
 
 use serde::{Deserialize, Serialize};
 
-use super::{Deadline, Destination, Effect, Ipi};
+use super::{DeviceDeadline, DeviceEffect, Ipi, IpiDestination};
 use crate::invariant::invariant;
 use crate::time::{TscClock, VirtTime};
 
@@ -19,7 +19,7 @@ mod timer;
 mod vectors;
 
 pub use msr::owns_msr;
-use timer::{Mode, Timer};
+use timer::{LapicTimer, LapicTimerMode};
 use vectors::VectorSet;
 
 /// The physical address of the register page after reset.
@@ -68,7 +68,7 @@ const MODE_EXTINT: u8 = 7;
 
 /// What became of an interrupt message at one local APIC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Accepted {
+pub enum IpiOutcome {
     /// It was not for this APIC, or this APIC does not take it.
     Ignored,
     /// A maskable interrupt is now requested: see [`LapicState::pending`].
@@ -106,7 +106,7 @@ pub struct LapicState {
     errors_shown: u32,
     command: u64,
     local_vectors: [u32; 7],
-    timer: Timer,
+    timer: LapicTimer,
     /// The levels of LINT0 and LINT1.
     lint: [bool; 2],
     /// An ExtINT message came in over the bus.
@@ -117,7 +117,7 @@ pub struct LapicState {
 ///
 /// Returns the indices of the CPUs and what they have to do, in CPU order, without those that
 /// ignore it. A lowest-priority message goes to the matching CPU with the lowest index.
-pub fn deliver(lapics: &mut [LapicState], ipi: &Ipi) -> Vec<(usize, Accepted)> {
+pub fn deliver(lapics: &mut [LapicState], ipi: &Ipi) -> Vec<(usize, IpiOutcome)> {
     let limit = if ipi.mode == MODE_LOWEST_PRIORITY {
         1
     } else {
@@ -126,10 +126,10 @@ pub fn deliver(lapics: &mut [LapicState], ipi: &Ipi) -> Vec<(usize, Accepted)> {
     lapics
         .iter_mut()
         .enumerate()
-        .filter(|(_, lapic)| lapic.takes(ipi))
+        .filter(|(_, lapic)| lapic.accepts(ipi))
         .take(limit)
         .map(|(index, lapic)| (index, lapic.accept(ipi)))
-        .filter(|(_, accepted)| *accepted != Accepted::Ignored)
+        .filter(|(_, accepted)| *accepted != IpiOutcome::Ignored)
         .collect()
 }
 
@@ -154,7 +154,7 @@ impl LapicState {
             errors_shown: 0,
             command: 0,
             local_vectors: [LVT_MASKED; 7],
-            timer: Timer::new(crystal_hz, tsc),
+            timer: LapicTimer::new(crystal_hz, tsc),
             lint: [false; 2],
             extint: false,
         }
@@ -162,7 +162,7 @@ impl LapicState {
 
     /// Puts LINT0 into ExtINT and LINT1 into NMI mode and enables the APIC, as firmware leaves the
     /// bootstrap processor (virtual wire mode).
-    pub fn wire_virtual(&mut self) {
+    pub fn enable_virtual_wire(&mut self) {
         self.spurious |= SVR_ENABLE;
         self.local_vectors[LVT_LINT0] = u32::from(MODE_EXTINT) << 8;
         self.local_vectors[LVT_LINT1] = u32::from(MODE_NMI) << 8;
@@ -203,18 +203,18 @@ impl LapicState {
 
     /// The moment at which [`Self::expire`] wants to be called. There is none while the timer's
     /// interrupt is masked, because then it makes no difference whether it has expired.
-    pub fn deadline(&self) -> Deadline {
+    pub fn deadline(&self) -> DeviceDeadline {
         let entry = self.local_vectors[LVT_TIMER];
         if entry & LVT_MASKED != 0 {
             return None;
         }
-        self.timer.deadline(Mode::of_lvt(entry))
+        self.timer.deadline(LapicTimerMode::of_lvt(entry))
     }
 
     /// Lets the timer expire if it has to at `now`; calling it early or late is harmless.
     pub fn expire(&mut self, now: VirtTime) {
         let entry = self.local_vectors[LVT_TIMER];
-        if self.timer.advance(Mode::of_lvt(entry), now) && entry & LVT_MASKED == 0 {
+        if self.timer.advance(LapicTimerMode::of_lvt(entry), now) && entry & LVT_MASKED == 0 {
             self.request(entry as u8, false);
         }
         // Else the machine would step it again and again and never come to execute anything.
@@ -235,11 +235,11 @@ impl LapicState {
     /// Whether `ipi` is for this APIC (SDM vol. 3, 11.6.2 and 11.12.10).
     pub fn matches(&self, ipi: &Ipi) -> bool {
         match ipi.destination {
-            Destination::All => true,
-            Destination::Oneself(sender) => sender == self.index,
-            Destination::Others(sender) => sender != self.index,
-            Destination::Field { logical: false, id } => id == self.index,
-            Destination::Field { logical: true, id } => self.matches_logical(id),
+            IpiDestination::All => true,
+            IpiDestination::Oneself(sender) => sender == self.index,
+            IpiDestination::Others(sender) => sender != self.index,
+            IpiDestination::Field { logical: false, id } => id == self.index,
+            IpiDestination::Field { logical: true, id } => self.matches_logical(id),
         }
     }
 
@@ -262,37 +262,37 @@ impl LapicState {
 
     /// Whether `ipi` is for this APIC and the APIC is enabled as far as the message needs it. A
     /// software-disabled APIC still takes NMI, SMI, INIT and start-up (SDM vol. 3, 11.4.7.2).
-    fn takes(&self, ipi: &Ipi) -> bool {
+    fn accepts(&self, ipi: &Ipi) -> bool {
         let maskable = matches!(ipi.mode, MODE_FIXED | MODE_LOWEST_PRIORITY | MODE_EXTINT);
         self.is_enabled() && (self.spurious & SVR_ENABLE != 0 || !maskable) && self.matches(ipi)
     }
 
     /// Takes `ipi` if it is for this APIC. Use [`deliver`], which arbitrates lowest-priority
     /// messages.
-    pub fn accept(&mut self, ipi: &Ipi) -> Accepted {
-        if !self.takes(ipi) {
-            return Accepted::Ignored;
+    pub fn accept(&mut self, ipi: &Ipi) -> IpiOutcome {
+        if !self.accepts(ipi) {
+            return IpiOutcome::Ignored;
         }
         match ipi.mode {
             MODE_FIXED | MODE_LOWEST_PRIORITY => self.request(ipi.vector, ipi.level),
-            MODE_SMI => Accepted::Smi,
-            MODE_NMI => Accepted::Nmi,
-            MODE_INIT if ipi.deassert => Accepted::Ignored,
+            MODE_SMI => IpiOutcome::Smi,
+            MODE_NMI => IpiOutcome::Nmi,
+            MODE_INIT if ipi.deassert => IpiOutcome::Ignored,
             MODE_INIT => {
                 self.init();
-                Accepted::Init
+                IpiOutcome::Init
             }
-            MODE_STARTUP => Accepted::Startup(ipi.vector),
+            MODE_STARTUP => IpiOutcome::Startup(ipi.vector),
             MODE_EXTINT => {
                 self.extint = true;
-                Accepted::ExtInt
+                IpiOutcome::ExtInt
             }
-            _ => Accepted::Ignored,
+            _ => IpiOutcome::Ignored,
         }
     }
 
     /// Sets the level of the local interrupt pin LINT0 or LINT1 (`pin` 0 or 1).
-    pub fn set_lint(&mut self, pin: u8, asserted: bool) -> Accepted {
+    pub fn set_lint(&mut self, pin: u8, asserted: bool) -> IpiOutcome {
         let pin = usize::from(pin & 1);
         let rising = asserted && !self.lint[pin];
         self.lint[pin] = asserted;
@@ -303,29 +303,29 @@ impl LapicState {
             u32::from([MODE_EXTINT, MODE_NMI][pin]) << 8
         };
         if !rising || entry & LVT_MASKED != 0 {
-            return Accepted::Ignored;
+            return IpiOutcome::Ignored;
         }
         match lvt_mode(entry) {
             MODE_FIXED if entry & LVT_LEVEL != 0 => self.request_level_lint(pin),
             MODE_FIXED => self.request(entry as u8, false),
-            MODE_SMI => Accepted::Smi,
-            MODE_NMI => Accepted::Nmi,
+            MODE_SMI => IpiOutcome::Smi,
+            MODE_NMI => IpiOutcome::Nmi,
             MODE_INIT => {
                 self.init();
-                Accepted::Init
+                IpiOutcome::Init
             }
-            MODE_EXTINT => Accepted::ExtInt,
-            _ => Accepted::Ignored,
+            MODE_EXTINT => IpiOutcome::ExtInt,
+            _ => IpiOutcome::Ignored,
         }
     }
 
     /// Requests the interrupt of a level-triggered pin in fixed mode while the pin is asserted,
     /// once per EOI. The other pins and modes are left alone.
-    fn request_level_lint(&mut self, pin: usize) -> Accepted {
+    fn request_level_lint(&mut self, pin: usize) -> IpiOutcome {
         let entry = self.local_vectors[LVT_LINT0 + pin];
         let waiting = entry & (LVT_MASKED | LVT_REMOTE_IRR | LVT_LEVEL) == LVT_LEVEL;
         if !waiting || !self.lint[pin] || lvt_mode(entry) != MODE_FIXED {
-            return Accepted::Ignored;
+            return IpiOutcome::Ignored;
         }
         self.local_vectors[LVT_LINT0 + pin] |= LVT_REMOTE_IRR;
         self.request(entry as u8, true)
@@ -390,9 +390,9 @@ impl LapicState {
     }
 
     /// Requests a maskable interrupt.
-    fn request(&mut self, vector: u8, level: bool) -> Accepted {
+    fn request(&mut self, vector: u8, level: bool) -> IpiOutcome {
         if vector < FIRST_LEGAL_VECTOR {
-            return self.fail(ESR_RECEIVE_ILLEGAL_VECTOR);
+            return self.record_error(ESR_RECEIVE_ILLEGAL_VECTOR);
         }
         self.requested.insert(vector);
         if level {
@@ -400,26 +400,26 @@ impl LapicState {
         } else {
             self.trigger_mode.remove(vector);
         }
-        Accepted::Interrupt
+        IpiOutcome::Interrupt
     }
 
     /// Notes an error and requests the error interrupt (SDM vol. 3, 11.5.3).
-    fn fail(&mut self, error: u32) -> Accepted {
+    fn record_error(&mut self, error: u32) -> IpiOutcome {
         self.errors |= error;
         let entry = self.local_vectors[LVT_ERROR];
         if entry & LVT_MASKED != 0 {
-            return Accepted::Ignored;
+            return IpiOutcome::Ignored;
         }
         // An illegal vector of the error interrupt itself must not report itself for ever.
         if (entry as u8) < FIRST_LEGAL_VECTOR {
             self.errors |= ESR_RECEIVE_ILLEGAL_VECTOR;
-            return Accepted::Ignored;
+            return IpiOutcome::Ignored;
         }
         self.request(entry as u8, false)
     }
 
     /// The end of the highest interrupt in service (SDM vol. 3, 11.8.5).
-    fn end_of_interrupt(&mut self, effects: &mut Vec<Effect>) {
+    fn end_of_interrupt(&mut self, effects: &mut Vec<DeviceEffect>) {
         let Some(vector) = self.in_service.highest() else {
             return;
         };
@@ -435,7 +435,7 @@ impl LapicState {
             }
         }
         if self.spurious & SVR_SUPPRESS_EOI_BROADCAST == 0 {
-            effects.push(Effect::Eoi { vector });
+            effects.push(DeviceEffect::Eoi { vector });
         }
     }
 }

@@ -61,13 +61,15 @@ impl LapicState {
         index: u32,
         value: u64,
         now: VirtTime,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<DeviceEffect>,
     ) -> bool {
         self.expire(now);
         match index {
             IA32_APIC_BASE => self.write_base(value),
             IA32_TSC_DEADLINE => {
-                if Mode::of_lvt(self.local_vectors[LVT_TIMER]) == Mode::TscDeadline {
+                if LapicTimerMode::of_lvt(self.local_vectors[LVT_TIMER])
+                    == LapicTimerMode::TscDeadline
+                {
                     self.timer.arm_tsc(value, now);
                     // A deadline of the past expires at once.
                     self.expire(now);
@@ -107,7 +109,7 @@ impl LapicState {
         offset: u32,
         value: u64,
         now: VirtTime,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<DeviceEffect>,
     ) -> bool {
         let reserved = match offset {
             TPR | SELF_IPI => !0xff,

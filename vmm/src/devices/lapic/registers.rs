@@ -53,7 +53,7 @@ impl LapicState {
             _ => self.read_common(offset, now).unwrap_or_else(|| {
                 // Only the first four bytes of each sixteen belong to a register.
                 if offset & 0xf == 0 {
-                    self.fail(ESR_ILLEGAL_REGISTER);
+                    self.record_error(ESR_ILLEGAL_REGISTER);
                 }
                 0
             }),
@@ -61,7 +61,13 @@ impl LapicState {
     }
 
     /// Writes the 32-bit register at `offset` of the register page.
-    pub fn write(&mut self, offset: u32, value: u32, now: VirtTime, effects: &mut Vec<Effect>) {
+    pub fn write(
+        &mut self,
+        offset: u32,
+        value: u32,
+        now: VirtTime,
+        effects: &mut Vec<DeviceEffect>,
+    ) {
         self.expire(now);
         match offset {
             // The ID is the one that the MADT tells; like on recent processors it can't be changed.
@@ -79,7 +85,7 @@ impl LapicState {
             VERSION | APR | PPR | RRD | CURRENT_COUNT | ISR..ESR => {}
             _ => {
                 if !self.write_common(offset, value, now, effects) && offset & 0xf == 0 {
-                    self.fail(ESR_ILLEGAL_REGISTER);
+                    self.record_error(ESR_ILLEGAL_REGISTER);
                 }
             }
         }
@@ -103,7 +109,7 @@ impl LapicState {
             INITIAL_COUNT => self.timer.initial(),
             CURRENT_COUNT => self
                 .timer
-                .current(Mode::of_lvt(self.local_vectors[LVT_TIMER]), now),
+                .current(LapicTimerMode::of_lvt(self.local_vectors[LVT_TIMER]), now),
             DIVIDE => self.timer.divide(),
             _ => self.local_vectors[lvt_index(offset)?],
         })
@@ -116,9 +122,9 @@ impl LapicState {
         offset: u32,
         value: u32,
         now: VirtTime,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<DeviceEffect>,
     ) -> bool {
-        let mode = Mode::of_lvt(self.local_vectors[LVT_TIMER]);
+        let mode = LapicTimerMode::of_lvt(self.local_vectors[LVT_TIMER]);
         match offset {
             TPR => self.task_priority = value as u8,
             EOI => self.end_of_interrupt(effects),
@@ -152,7 +158,7 @@ impl LapicState {
         }
         if index == LVT_TIMER {
             self.timer
-                .change_mode(Mode::of_lvt(old), Mode::of_lvt(entry));
+                .change_mode(LapicTimerMode::of_lvt(old), LapicTimerMode::of_lvt(entry));
         }
         // Making a pin edge-triggered ends the wait for an EOI.
         if entry & LVT_LEVEL != 0 {

@@ -27,11 +27,11 @@ fn x2apic(index: u32) -> LapicState {
     lapic
 }
 
-fn write(lapic: &mut LapicState, offset: u32, value: u32) -> Vec<Effect> {
+fn write(lapic: &mut LapicState, offset: u32, value: u32) -> Vec<DeviceEffect> {
     write_at(lapic, offset, value, START)
 }
 
-fn write_at(lapic: &mut LapicState, offset: u32, value: u32, now: VirtTime) -> Vec<Effect> {
+fn write_at(lapic: &mut LapicState, offset: u32, value: u32, now: VirtTime) -> Vec<DeviceEffect> {
     let mut effects = Vec::new();
     lapic.write(offset, value, now, &mut effects);
     effects
@@ -41,7 +41,7 @@ fn write_msr(lapic: &mut LapicState, index: u32, value: u64) -> bool {
     lapic.write_msr(index, value, START, &mut Vec::new())
 }
 
-fn fixed(vector: u8, destination: Destination) -> Ipi {
+fn fixed(vector: u8, destination: IpiDestination) -> Ipi {
     Ipi {
         mode: MODE_FIXED,
         vector,
@@ -54,14 +54,14 @@ fn fixed(vector: u8, destination: Destination) -> Ipi {
 fn to_all(mode: u8, vector: u8) -> Ipi {
     Ipi {
         mode,
-        ..fixed(vector, Destination::All)
+        ..fixed(vector, IpiDestination::All)
     }
 }
 
 fn request(lapic: &mut LapicState, vector: u8) {
     assert_eq!(
-        lapic.accept(&fixed(vector, Destination::All)),
-        Accepted::Interrupt
+        lapic.accept(&fixed(vector, IpiDestination::All)),
+        IpiOutcome::Interrupt
     );
 }
 
@@ -173,12 +173,15 @@ fn eoi_of_a_level_interrupt_is_broadcast_unless_suppressed() {
     let mut lapic = enabled(0);
     let ipi = Ipi {
         level: true,
-        ..fixed(0x61, Destination::All)
+        ..fixed(0x61, IpiDestination::All)
     };
     lapic.accept(&ipi);
     assert_eq!(lapic.read(TMR + 0x30, START), 2);
     take(&mut lapic);
-    assert_eq!(write(&mut lapic, EOI, 0), [Effect::Eoi { vector: 0x61 }]);
+    assert_eq!(
+        write(&mut lapic, EOI, 0),
+        [DeviceEffect::Eoi { vector: 0x61 }]
+    );
 
     write(&mut lapic, SVR, 0x11ff);
     lapic.accept(&ipi);
@@ -195,14 +198,14 @@ fn eoi_of_a_level_interrupt_is_broadcast_unless_suppressed() {
 #[test]
 fn software_disabled_apic_takes_no_vectors_but_nmi_init_and_startup() {
     let mut lapic = powered_up(1);
-    assert_eq!(lapic.accept(&to_all(MODE_FIXED, 0x40)), Accepted::Ignored);
-    assert_eq!(lapic.accept(&to_all(MODE_EXTINT, 0)), Accepted::Ignored);
-    assert_eq!(lapic.accept(&to_all(MODE_NMI, 0)), Accepted::Nmi);
-    assert_eq!(lapic.accept(&to_all(MODE_SMI, 0)), Accepted::Smi);
-    assert_eq!(lapic.accept(&to_all(MODE_INIT, 0)), Accepted::Init);
+    assert_eq!(lapic.accept(&to_all(MODE_FIXED, 0x40)), IpiOutcome::Ignored);
+    assert_eq!(lapic.accept(&to_all(MODE_EXTINT, 0)), IpiOutcome::Ignored);
+    assert_eq!(lapic.accept(&to_all(MODE_NMI, 0)), IpiOutcome::Nmi);
+    assert_eq!(lapic.accept(&to_all(MODE_SMI, 0)), IpiOutcome::Smi);
+    assert_eq!(lapic.accept(&to_all(MODE_INIT, 0)), IpiOutcome::Init);
     assert_eq!(
         lapic.accept(&to_all(MODE_STARTUP, 0x9a)),
-        Accepted::Startup(0x9a)
+        IpiOutcome::Startup(0x9a)
     );
     assert_eq!(lapic.pending(), None);
 }
@@ -227,8 +230,8 @@ fn destinations_match_as_the_modes_say() {
     write(&mut cluster, DFR, 0x0fff_ffff);
     write(&mut cluster, LDR, 0x3400_0000);
     let wide = x2apic(17);
-    let logical = |id| fixed(0x40, Destination::Field { logical: true, id });
-    let physical = |id| fixed(0x40, Destination::Field { logical: false, id });
+    let logical = |id| fixed(0x40, IpiDestination::Field { logical: true, id });
+    let physical = |id| fixed(0x40, IpiDestination::Field { logical: false, id });
 
     assert!(flat.matches(&logical(0x06)) && !flat.matches(&logical(0x05)));
     assert!(cluster.matches(&logical(0x34)) && cluster.matches(&logical(0xff)));
@@ -236,32 +239,35 @@ fn destinations_match_as_the_modes_say() {
     assert!(wide.matches(&logical(0x0001_0002)) && wide.matches(&logical(0x0001_ffff)));
     assert!(!wide.matches(&logical(0x0001_0001)) && !wide.matches(&logical(0x0000_0002)));
     assert!(wide.matches(&physical(17)) && !wide.matches(&physical(1)));
-    assert!(flat.matches(&fixed(0x40, Destination::Oneself(1))));
-    assert!(!flat.matches(&fixed(0x40, Destination::Others(1))));
-    assert!(flat.matches(&fixed(0x40, Destination::Others(0))));
+    assert!(flat.matches(&fixed(0x40, IpiDestination::Oneself(1))));
+    assert!(!flat.matches(&fixed(0x40, IpiDestination::Others(1))));
+    assert!(flat.matches(&fixed(0x40, IpiDestination::Others(0))));
 }
 
 #[test]
 fn lowest_priority_goes_to_the_first_enabled_match() {
     let mut lapics = [powered_up(0), enabled(1), enabled(2)];
     let taken = deliver(&mut lapics, &to_all(MODE_LOWEST_PRIORITY, 0x44));
-    assert_eq!(taken, [(1, Accepted::Interrupt)]);
+    assert_eq!(taken, [(1, IpiOutcome::Interrupt)]);
     assert_eq!(lapics[2].pending(), None);
     let taken = deliver(&mut lapics, &to_all(MODE_FIXED, 0x44));
-    assert_eq!(taken, [(1, Accepted::Interrupt), (2, Accepted::Interrupt)]);
+    assert_eq!(
+        taken,
+        [(1, IpiOutcome::Interrupt), (2, IpiOutcome::Interrupt)]
+    );
 }
 
 #[test]
 fn icr_sends_what_is_written_in_its_two_halves() {
     let mut lapic = enabled(0);
     assert_eq!(write(&mut lapic, ICR_HIGH, 0x0500_0000), []);
-    let field = Destination::Field {
+    let field = IpiDestination::Field {
         logical: true,
         id: 5,
     };
     assert_eq!(
         write(&mut lapic, ICR_LOW, 0x4840),
-        [Effect::Ipi(fixed(0x40, field))]
+        [DeviceEffect::Ipi(fixed(0x40, field))]
     );
     assert_eq!(lapic.read(ICR_LOW, START), 0x4840);
     assert_eq!(lapic.read(ICR_HIGH, START), 0x0500_0000);
@@ -269,29 +275,41 @@ fn icr_sends_what_is_written_in_its_two_halves() {
     let init = Ipi {
         mode: MODE_INIT,
         level: true,
-        ..fixed(0, Destination::Others(0))
+        ..fixed(0, IpiDestination::Others(0))
     };
-    assert_eq!(write(&mut lapic, ICR_LOW, 0xc_c500), [Effect::Ipi(init)]);
+    assert_eq!(
+        write(&mut lapic, ICR_LOW, 0xc_c500),
+        [DeviceEffect::Ipi(init)]
+    );
     let deassert = Ipi {
         deassert: true,
         ..init
     };
     assert_eq!(
         write(&mut lapic, ICR_LOW, 0xc_8500),
-        [Effect::Ipi(deassert)]
+        [DeviceEffect::Ipi(deassert)]
     );
     let startup = Ipi {
         mode: MODE_STARTUP,
-        ..fixed(0x9a, Destination::Others(0))
+        ..fixed(0x9a, IpiDestination::Others(0))
     };
-    assert_eq!(write(&mut lapic, ICR_LOW, 0xc_469a), [Effect::Ipi(startup)]);
-    let oneself = fixed(0x51, Destination::Oneself(0));
-    assert_eq!(write(&mut lapic, ICR_LOW, 0x4_4051), [Effect::Ipi(oneself)]);
-    let all = fixed(0x51, Destination::All);
-    assert_eq!(write(&mut lapic, ICR_LOW, 0x8_4051), [Effect::Ipi(all)]);
+    assert_eq!(
+        write(&mut lapic, ICR_LOW, 0xc_469a),
+        [DeviceEffect::Ipi(startup)]
+    );
+    let oneself = fixed(0x51, IpiDestination::Oneself(0));
+    assert_eq!(
+        write(&mut lapic, ICR_LOW, 0x4_4051),
+        [DeviceEffect::Ipi(oneself)]
+    );
+    let all = fixed(0x51, IpiDestination::All);
+    assert_eq!(
+        write(&mut lapic, ICR_LOW, 0x8_4051),
+        [DeviceEffect::Ipi(all)]
+    );
 
     write(&mut lapic, ICR_HIGH, 0xff00_0000);
-    assert_eq!(write(&mut lapic, ICR_LOW, 0x4051), [Effect::Ipi(all)]);
+    assert_eq!(write(&mut lapic, ICR_LOW, 0x4051), [DeviceEffect::Ipi(all)]);
 }
 
 #[test]
@@ -303,7 +321,7 @@ fn init_deassert_is_ignored() {
         level: true,
         ..to_all(MODE_INIT, 0)
     };
-    assert_eq!(lapic.accept(&ipi), Accepted::Ignored);
+    assert_eq!(lapic.accept(&ipi), IpiOutcome::Ignored);
     assert_eq!(lapic.pending(), Some(0x33));
 }
 
@@ -312,7 +330,7 @@ fn init_resets_all_but_identity_and_mode() {
     let mut lapic = x2apic(5);
     request(&mut lapic, 0x33);
     assert!(write_msr(&mut lapic, 0x838, 1000));
-    assert_eq!(lapic.accept(&to_all(MODE_INIT, 0)), Accepted::Init);
+    assert_eq!(lapic.accept(&to_all(MODE_INIT, 0)), IpiOutcome::Init);
     assert_eq!(lapic.pending(), None);
     assert_eq!(lapic.read_msr(0x838, START), Some(0));
     assert_eq!(lapic.read_msr(0x80f, START), Some(0xff));
@@ -332,7 +350,7 @@ fn illegal_vectors_and_registers_end_in_esr_and_the_error_interrupt() {
     assert_eq!(write(&mut lapic, ICR_LOW, 0x4_400f), []);
     assert_eq!(lapic.read(ESR, START), 0);
     assert_eq!(take(&mut lapic), 0xfe);
-    lapic.accept(&fixed(0x0f, Destination::All));
+    lapic.accept(&fixed(0x0f, IpiDestination::All));
     lapic.read(0x3f0, START);
     write(&mut lapic, ESR, 0);
     assert_eq!(lapic.read(ESR, START), 0xe0);
@@ -343,15 +361,15 @@ fn illegal_vectors_and_registers_end_in_esr_and_the_error_interrupt() {
 #[test]
 fn virtual_wire_passes_the_pic_through_while_its_line_is_up() {
     let mut lapic = powered_up(0);
-    lapic.wire_virtual();
-    assert_eq!(lapic.set_lint(0, true), Accepted::ExtInt);
+    lapic.enable_virtual_wire();
+    assert_eq!(lapic.set_lint(0, true), IpiOutcome::ExtInt);
     assert!(lapic.extint_pending());
     lapic.acknowledge_extint();
     assert!(lapic.extint_pending());
     lapic.set_lint(0, false);
     assert!(!lapic.extint_pending());
-    assert_eq!(lapic.set_lint(1, true), Accepted::Nmi);
-    assert_eq!(lapic.set_lint(1, true), Accepted::Ignored);
+    assert_eq!(lapic.set_lint(1, true), IpiOutcome::Nmi);
+    assert_eq!(lapic.set_lint(1, true), IpiOutcome::Ignored);
     lapic.set_lint(0, true);
     write(&mut lapic, LVT + 0x30, 0x1_0700);
     assert!(!lapic.extint_pending());
@@ -360,7 +378,7 @@ fn virtual_wire_passes_the_pic_through_while_its_line_is_up() {
 #[test]
 fn extint_message_is_latched_until_acknowledged() {
     let mut lapic = enabled(0);
-    assert_eq!(lapic.accept(&to_all(MODE_EXTINT, 0)), Accepted::ExtInt);
+    assert_eq!(lapic.accept(&to_all(MODE_EXTINT, 0)), IpiOutcome::ExtInt);
     assert!(lapic.extint_pending());
     lapic.acknowledge_extint();
     assert!(!lapic.extint_pending());
@@ -370,10 +388,10 @@ fn extint_message_is_latched_until_acknowledged() {
 fn edge_pin_in_fixed_mode_requests_once_per_edge() {
     let mut lapic = enabled(0);
     write(&mut lapic, LVT + 0x30, 0x31);
-    assert_eq!(lapic.set_lint(0, true), Accepted::Interrupt);
+    assert_eq!(lapic.set_lint(0, true), IpiOutcome::Interrupt);
     assert_eq!(take(&mut lapic), 0x31);
     write(&mut lapic, EOI, 0);
-    assert_eq!(lapic.set_lint(0, true), Accepted::Ignored);
+    assert_eq!(lapic.set_lint(0, true), IpiOutcome::Ignored);
     assert_eq!(lapic.pending(), None);
 }
 

@@ -2,14 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::devices::Deadline;
+use crate::devices::DeviceDeadline;
 use crate::time::{TscClock, VirtTime};
 
 const NANOS_PER_SECOND: u128 = 1_000_000_000;
 
 /// What the timer does when it expires, bits 17 and 18 of its LVT entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mode {
+pub(super) enum LapicTimerMode {
     OneShot,
     Periodic,
     TscDeadline,
@@ -17,7 +17,7 @@ pub(super) enum Mode {
     Reserved,
 }
 
-impl Mode {
+impl LapicTimerMode {
     pub(super) fn of_lvt(entry: u32) -> Self {
         match entry >> 17 & 3 {
             0 => Self::OneShot,
@@ -35,24 +35,24 @@ impl Mode {
 /// A count in progress. It is kept as its start and not as a remainder, so that periods don't
 /// drift when a tick is not a whole number of nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-struct Count {
+struct Countdown {
     origin: VirtTime,
     /// Ticks from the origin to the next expiry.
     target: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Timer {
+pub(super) struct LapicTimer {
     crystal_hz: u32,
     tsc: TscClock,
     divide: u32,
     initial: u32,
-    count: Option<Count>,
+    count: Option<Countdown>,
     tsc_deadline: u64,
-    tsc_expiry: Deadline,
+    tsc_expiry: DeviceDeadline,
 }
 
-impl Timer {
+impl LapicTimer {
     pub(super) fn new(crystal_hz: u32, tsc: TscClock) -> Self {
         Self {
             crystal_hz: crystal_hz.max(1),
@@ -83,7 +83,7 @@ impl Timer {
     }
 
     /// The current count, right after [`Self::advance`] to the same moment.
-    pub(super) fn current(&self, mode: Mode, now: VirtTime) -> u32 {
+    pub(super) fn current(&self, mode: LapicTimerMode, now: VirtTime) -> u32 {
         match self.count {
             Some(count) if mode.counts() => {
                 let left = u128::from(count.target).saturating_sub(self.elapsed(count, now));
@@ -94,23 +94,23 @@ impl Timer {
     }
 
     /// Writes the initial count, which starts the timer, or stops it if it is zero.
-    pub(super) fn start(&mut self, mode: Mode, initial: u32, now: VirtTime) {
+    pub(super) fn start(&mut self, mode: LapicTimerMode, initial: u32, now: VirtTime) {
         if !mode.counts() {
             return;
         }
         self.initial = initial;
-        self.count = (initial != 0).then_some(Count {
+        self.count = (initial != 0).then_some(Countdown {
             origin: now,
             target: initial.into(),
         });
     }
 
     /// Writes the divide configuration. The rest of a running count goes on at the new rate.
-    pub(super) fn set_divide(&mut self, mode: Mode, divide: u32, now: VirtTime) {
+    pub(super) fn set_divide(&mut self, mode: LapicTimerMode, divide: u32, now: VirtTime) {
         let left = self.current(mode, now);
         self.divide = divide & 0b1011;
         if self.count.is_some() {
-            self.count = Some(Count {
+            self.count = Some(Countdown {
                 origin: now,
                 target: left.into(),
             });
@@ -133,7 +133,7 @@ impl Timer {
     }
 
     /// Changes between TSC-deadline mode and another one disarm the timer.
-    pub(super) fn change_mode(&mut self, from: Mode, to: Mode) {
+    pub(super) fn change_mode(&mut self, from: LapicTimerMode, to: LapicTimerMode) {
         if from.counts() != to.counts() {
             self.count = None;
             self.arm_tsc(0, VirtTime(0));
@@ -141,8 +141,8 @@ impl Timer {
     }
 
     /// When the timer expires next.
-    pub(super) fn deadline(&self, mode: Mode) -> Deadline {
-        if mode == Mode::TscDeadline {
+    pub(super) fn deadline(&self, mode: LapicTimerMode) -> DeviceDeadline {
+        if mode == LapicTimerMode::TscDeadline {
             return self.tsc_expiry;
         }
         let count = self.count.filter(|_| mode.counts())?;
@@ -155,21 +155,21 @@ impl Timer {
     }
 
     /// Takes the timer to `now` and returns whether it expired on the way, once or more often.
-    pub(super) fn advance(&mut self, mode: Mode, now: VirtTime) -> bool {
+    pub(super) fn advance(&mut self, mode: LapicTimerMode, now: VirtTime) -> bool {
         match mode {
-            Mode::TscDeadline => {
+            LapicTimerMode::TscDeadline => {
                 let expired = self.tsc_expiry.is_some_and(|expiry| expiry <= now);
                 if expired {
                     self.arm_tsc(0, now);
                 }
                 expired
             }
-            Mode::OneShot | Mode::Periodic => self.advance_count(mode, now),
-            Mode::Reserved => false,
+            LapicTimerMode::OneShot | LapicTimerMode::Periodic => self.advance_count(mode, now),
+            LapicTimerMode::Reserved => false,
         }
     }
 
-    fn advance_count(&mut self, mode: Mode, now: VirtTime) -> bool {
+    fn advance_count(&mut self, mode: LapicTimerMode, now: VirtTime) -> bool {
         let Some(count) = self.count else {
             return false;
         };
@@ -178,18 +178,18 @@ impl Timer {
             return false;
         };
         self.count = None;
-        if mode == Mode::Periodic && self.initial != 0 {
+        if mode == LapicTimerMode::Periodic && self.initial != 0 {
             let period = u128::from(self.initial);
             let target = u128::from(count.target) + (late / period + 1) * period;
             self.count = u64::try_from(target)
                 .ok()
-                .map(|target| Count { target, ..count });
+                .map(|target| Countdown { target, ..count });
         }
         true
     }
 
     /// Whole ticks from the count's origin to `now`.
-    fn elapsed(&self, count: Count, now: VirtTime) -> u128 {
+    fn elapsed(&self, count: Countdown, now: VirtTime) -> u128 {
         let nanos = u128::from(now.0.saturating_sub(count.origin.0));
         nanos * u128::from(self.crystal_hz) / self.nanos_per_hz()
     }

@@ -7,7 +7,7 @@ use crate::invariant::invariant;
 
 /// The initialisation command word that the controller waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-enum Waiting {
+enum InitStep {
     Nothing,
     Icw2,
     Icw3,
@@ -15,7 +15,7 @@ enum Waiting {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Chip {
+pub(super) struct PicChip {
     levels: u8,
     requests: u8,
     mask: u8,
@@ -23,7 +23,7 @@ pub(super) struct Chip {
     level_triggered: u8,
     /// The vector of input 0.
     base: u8,
-    waiting: Waiting,
+    waiting: InitStep,
     /// The initialisation in progress has no ICW3, and has an ICW4.
     single: bool,
     wants_icw4: bool,
@@ -37,7 +37,7 @@ pub(super) struct Chip {
     poll: bool,
 }
 
-impl Chip {
+impl PicChip {
     pub(super) fn new() -> Self {
         Self {
             levels: 0,
@@ -46,7 +46,7 @@ impl Chip {
             in_service: 0,
             level_triggered: 0,
             base: 0,
-            waiting: Waiting::Nothing,
+            waiting: InitStep::Nothing,
             single: false,
             wants_icw4: false,
             auto_eoi: false,
@@ -107,8 +107,8 @@ impl Chip {
         if self.special_fully_nested && has_cascade {
             serving &= !(1 << CASCADE);
         }
-        let input = self.first(self.requests & !self.mask)?;
-        let above = match self.first(serving) {
+        let input = self.highest_priority(self.requests & !self.mask)?;
+        let above = match self.highest_priority(serving) {
             Some(serving) => self.rank(input) < self.rank(serving),
             None => true,
         };
@@ -116,7 +116,7 @@ impl Chip {
     }
 
     /// The input of `inputs` with the highest priority.
-    fn first(&self, inputs: u8) -> Option<u8> {
+    fn highest_priority(&self, inputs: u8) -> Option<u8> {
         invariant!(self.top < 8, "no input has priority {}", self.top);
         let rank = inputs.rotate_right(self.top.into()).trailing_zeros() as u8;
         (rank < 8).then_some((rank + self.top) & 7)
@@ -157,38 +157,38 @@ impl Chip {
     /// Writes the port with address line A0 low or high.
     pub(super) fn write(&mut self, high: bool, value: u8) {
         match (high, self.waiting) {
-            (false, _) if value & 0x10 != 0 => self.start_initialisation(value),
-            (false, _) if value & 0x08 != 0 => self.operate(value),
-            (false, _) => self.end_or_rotate(value),
-            (true, Waiting::Nothing) => self.mask = value,
-            (true, Waiting::Icw2) => {
+            (false, _) if value & 0x10 != 0 => self.write_icw1(value),
+            (false, _) if value & 0x08 != 0 => self.write_ocw3(value),
+            (false, _) => self.write_ocw2(value),
+            (true, InitStep::Nothing) => self.mask = value,
+            (true, InitStep::Icw2) => {
                 self.base = value & 0xf8;
                 self.waiting = if self.single {
                     self.after_icw3()
                 } else {
-                    Waiting::Icw3
+                    InitStep::Icw3
                 };
             }
             // The wiring of the cascade is fixed.
-            (true, Waiting::Icw3) => self.waiting = self.after_icw3(),
-            (true, Waiting::Icw4) => {
+            (true, InitStep::Icw3) => self.waiting = self.after_icw3(),
+            (true, InitStep::Icw4) => {
                 self.auto_eoi = value & 2 != 0;
                 self.special_fully_nested = value & 0x10 != 0;
-                self.waiting = Waiting::Nothing;
+                self.waiting = InitStep::Nothing;
             }
         }
     }
 
-    fn after_icw3(&self) -> Waiting {
+    fn after_icw3(&self) -> InitStep {
         if self.wants_icw4 {
-            Waiting::Icw4
+            InitStep::Icw4
         } else {
-            Waiting::Nothing
+            InitStep::Nothing
         }
     }
 
     /// ICW1. The edge/level choice in it is replaced by the edge/level control registers.
-    fn start_initialisation(&mut self, value: u8) {
+    fn write_icw1(&mut self, value: u8) {
         *self = Self {
             levels: self.levels,
             level_triggered: self.level_triggered,
@@ -196,7 +196,7 @@ impl Chip {
             requests: self.levels & self.level_triggered,
             mask: 0,
             base: self.base,
-            waiting: Waiting::Icw2,
+            waiting: InitStep::Icw2,
             single: value & 2 != 0,
             wants_icw4: value & 1 != 0,
             ..Self::new()
@@ -204,7 +204,7 @@ impl Chip {
     }
 
     /// OCW3.
-    fn operate(&mut self, value: u8) {
+    fn write_ocw3(&mut self, value: u8) {
         self.poll = value & 4 != 0;
         if value & 2 != 0 {
             self.read_in_service = value & 1 != 0;
@@ -215,14 +215,14 @@ impl Chip {
     }
 
     /// OCW2.
-    fn end_or_rotate(&mut self, value: u8) {
+    fn write_ocw2(&mut self, value: u8) {
         let input = value & 7;
         match value >> 5 {
             0 => self.rotate_on_auto_eoi = false,
             4 => self.rotate_on_auto_eoi = true,
             command @ (1 | 5) => {
                 let visible = if self.special_mask { !self.mask } else { 0xff };
-                if let Some(served) = self.first(self.in_service & visible) {
+                if let Some(served) = self.highest_priority(self.in_service & visible) {
                     self.end(served, command == 5);
                 }
             }

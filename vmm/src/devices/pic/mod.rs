@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Effect;
-use chip::Chip;
+use super::DeviceEffect;
+use chip::PicChip;
 
 mod chip;
 #[cfg(test)]
@@ -19,7 +19,7 @@ const LEVEL_CAPABLE: [u8; 2] = [0xf8, 0xde];
 /// The state of the pair.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PicState {
-    chips: [Chip; 2],
+    chips: [PicChip; 2],
     output: bool,
 }
 
@@ -33,7 +33,7 @@ impl PicState {
     /// Both controllers after power-on, with every input masked until they are programmed.
     pub fn new() -> Self {
         Self {
-            chips: [Chip::new(), Chip::new()],
+            chips: [PicChip::new(), PicChip::new()],
             output: false,
         }
     }
@@ -44,7 +44,7 @@ impl PicState {
     }
 
     /// Reads a port.
-    pub fn read(&mut self, port: u16, effects: &mut Vec<Effect>) -> u8 {
+    pub fn read(&mut self, port: u16, effects: &mut Vec<DeviceEffect>) -> u8 {
         let value = match port {
             0x20 | 0x21 => self.chips[0].read(port & 1 != 0),
             0xa0 | 0xa1 => self.chips[1].read(port & 1 != 0),
@@ -58,7 +58,7 @@ impl PicState {
     }
 
     /// Writes a port.
-    pub fn write(&mut self, port: u16, value: u8, effects: &mut Vec<Effect>) {
+    pub fn write(&mut self, port: u16, value: u8, effects: &mut Vec<DeviceEffect>) {
         match port {
             0x20 | 0x21 => self.chips[0].write(port & 1 != 0, value),
             0xa0 | 0xa1 => self.chips[1].write(port & 1 != 0, value),
@@ -70,7 +70,7 @@ impl PicState {
     }
 
     /// Sets the level of the ISA interrupt `line` (0 to 15; 2 is the cascade and ignored).
-    pub fn set_line(&mut self, line: u32, asserted: bool, effects: &mut Vec<Effect>) {
+    pub fn set_line(&mut self, line: u32, asserted: bool, effects: &mut Vec<DeviceEffect>) {
         if line > 15 || line == u32::from(CASCADE) {
             return;
         }
@@ -78,14 +78,14 @@ impl PicState {
         self.update(effects);
     }
 
-    /// Whether the pair requests an interrupt. Each change is also an [`Effect::Intr`].
+    /// Whether the pair requests an interrupt. Each change is also an [`DeviceEffect::Intr`].
     pub fn output(&self) -> bool {
         self.output
     }
 
     /// The CPU acknowledges an interrupt and gets its vector; the spurious one (input 7) if none is
     /// requested any more.
-    pub fn acknowledge(&mut self, effects: &mut Vec<Effect>) -> u8 {
+    pub fn acknowledge(&mut self, effects: &mut Vec<DeviceEffect>) -> u8 {
         let first = self.chips[0].acknowledge();
         let vector = if first == Some(CASCADE) {
             let second = self.chips[1].acknowledge();
@@ -98,13 +98,13 @@ impl PicState {
     }
 
     /// Lets the second controller's output reach the first one, and that one's the CPU.
-    fn update(&mut self, effects: &mut Vec<Effect>) {
+    fn update(&mut self, effects: &mut Vec<DeviceEffect>) {
         let second = self.chips[1].requested(false).is_some();
         self.chips[0].set_cascade(CASCADE, second);
         let output = self.chips[0].requested(true).is_some();
         if output != self.output {
             self.output = output;
-            effects.push(Effect::Intr { asserted: output });
+            effects.push(DeviceEffect::Intr { asserted: output });
         }
     }
 }

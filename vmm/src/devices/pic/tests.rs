@@ -22,7 +22,7 @@ fn initialise(pic: &mut PicState, icw4: u8) {
     }
 }
 
-fn write(pic: &mut PicState, port: u16, value: u8) -> Vec<Effect> {
+fn write(pic: &mut PicState, port: u16, value: u8) -> Vec<DeviceEffect> {
     let mut effects = Vec::new();
     pic.write(port, value, &mut effects);
     effects
@@ -32,7 +32,7 @@ fn read(pic: &mut PicState, port: u16) -> u8 {
     pic.read(port, &mut Vec::new())
 }
 
-fn set(pic: &mut PicState, line: u32, asserted: bool) -> Vec<Effect> {
+fn set(pic: &mut PicState, line: u32, asserted: bool) -> Vec<DeviceEffect> {
     let mut effects = Vec::new();
     pic.set_line(line, asserted, &mut effects);
     effects
@@ -50,8 +50,8 @@ fn in_service(pic: &mut PicState, port: u16) -> u8 {
     value
 }
 
-const UP: [Effect; 1] = [Effect::Intr { asserted: true }];
-const DOWN: [Effect; 1] = [Effect::Intr { asserted: false }];
+const UP: [DeviceEffect; 1] = [DeviceEffect::Intr { asserted: true }];
+const DOWN: [DeviceEffect; 1] = [DeviceEffect::Intr { asserted: false }];
 
 #[test]
 fn mask_reads_back_as_the_probe_of_linux_expects() {

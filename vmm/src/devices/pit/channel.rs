@@ -6,7 +6,7 @@ use crate::invariant::invariant;
 
 /// Whether a counter counts. A count that is written is loaded by the following tick.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-enum Phase {
+enum CounterPhase {
     /// No count was written yet, or only half of it, or a trigger is missing.
     Idle,
     /// The gate stopped the count this many ticks after it was loaded.
@@ -16,14 +16,14 @@ enum Phase {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Channel {
+pub(super) struct PitChannel {
     /// The low six bits of the last control word: access, mode, BCD.
     control: u8,
     /// The count that was loaded, 1 to 65536.
     reload: u32,
     /// A count that takes the place of `reload` at the end of the period.
     pending: Option<u32>,
-    phase: Phase,
+    phase: CounterPhase,
     gate: bool,
     /// Whether the output rose at the end of a count that happens only once.
     done: bool,
@@ -35,14 +35,14 @@ pub(super) struct Channel {
     latched_status: Option<u8>,
 }
 
-impl Channel {
+impl PitChannel {
     pub(super) fn new(gate: bool) -> Self {
         Self {
             // Both bytes, mode 3, binary: how firmware uses a channel.
             control: 0x36,
             reload: 0x1_0000,
             pending: None,
-            phase: Phase::Idle,
+            phase: CounterPhase::Idle,
             gate,
             done: false,
             low_byte: None,
@@ -102,7 +102,7 @@ impl Channel {
             (_, None) => {
                 self.low_byte = Some(value);
                 if self.mode() == 0 {
-                    self.phase = Phase::Idle;
+                    self.phase = CounterPhase::Idle;
                 }
                 return;
             }
@@ -113,16 +113,18 @@ impl Channel {
     /// A new count is complete.
     fn load(&mut self, count: u32, tick: u64) {
         self.advance(tick);
-        if matches!(self.phase, Phase::Counting(_)) && (self.is_periodic() || self.is_triggered()) {
+        if matches!(self.phase, CounterPhase::Counting(_))
+            && (self.is_periodic() || self.is_triggered())
+        {
             self.pending = Some(count);
             return;
         }
         self.reload = count;
         self.done = false;
         self.phase = match (self.is_triggered(), self.gate) {
-            (true, _) => Phase::Idle,
-            (false, true) => Phase::Counting(tick.saturating_add(1)),
-            (false, false) => Phase::Stopped(0),
+            (true, _) => CounterPhase::Idle,
+            (false, true) => CounterPhase::Counting(tick.saturating_add(1)),
+            (false, false) => CounterPhase::Stopped(0),
         };
     }
 
@@ -137,15 +139,19 @@ impl Channel {
             (1 | 5, _, true) => {
                 self.reload = self.pending.take().unwrap_or(self.reload);
                 self.done = false;
-                Phase::Counting(next)
+                CounterPhase::Counting(next)
             }
-            (0 | 4, Phase::Counting(origin), false) => Phase::Stopped(tick.saturating_sub(origin)),
-            (0 | 4, Phase::Stopped(elapsed), true) => Phase::Counting(tick.saturating_sub(elapsed)),
-            (2 | 3, Phase::Counting(_), false) => {
+            (0 | 4, CounterPhase::Counting(origin), false) => {
+                CounterPhase::Stopped(tick.saturating_sub(origin))
+            }
+            (0 | 4, CounterPhase::Stopped(elapsed), true) => {
+                CounterPhase::Counting(tick.saturating_sub(elapsed))
+            }
+            (2 | 3, CounterPhase::Counting(_), false) => {
                 self.reload = self.pending.take().unwrap_or(self.reload);
-                Phase::Stopped(0)
+                CounterPhase::Stopped(0)
             }
-            (2 | 3, Phase::Stopped(_), true) => Phase::Counting(next),
+            (2 | 3, CounterPhase::Stopped(_), true) => CounterPhase::Counting(next),
             (_, phase, _) => phase,
         };
     }
@@ -159,7 +165,7 @@ impl Channel {
         if self.is_periodic() {
             self.reload = self.pending.take().unwrap_or(self.reload);
             let late = tick - rise;
-            self.phase = Phase::Counting(tick - late % self.period());
+            self.phase = CounterPhase::Counting(tick - late % self.period());
         } else {
             self.done = true;
         }
@@ -173,7 +179,7 @@ impl Channel {
 
     /// The tick at which the output rises next at the end of a count.
     pub(super) fn next_rise(&self) -> Option<u64> {
-        let Phase::Counting(origin) = self.phase else {
+        let CounterPhase::Counting(origin) = self.phase else {
             return None;
         };
         match self.mode() {
@@ -193,20 +199,20 @@ impl Channel {
     /// Ticks since the count was loaded, or `None` before that.
     fn elapsed(&self, tick: u64) -> Option<u64> {
         match self.phase {
-            Phase::Idle => None,
-            Phase::Stopped(elapsed) => Some(elapsed),
-            Phase::Counting(origin) => tick.checked_sub(origin),
+            CounterPhase::Idle => None,
+            CounterPhase::Stopped(elapsed) => Some(elapsed),
+            CounterPhase::Counting(origin) => tick.checked_sub(origin),
         }
     }
 
     /// Whether the output is high.
     pub(super) fn output(&mut self, tick: u64) -> bool {
-        self.present(tick).output_now(tick)
+        self.advanced_to(tick).output_now(tick)
     }
 
     /// This channel as it is at `tick`. Reading must not take the edge away from
     /// [`Self::advance`], which makes the interrupt.
-    fn present(&self, tick: u64) -> Self {
+    fn advanced_to(&self, tick: u64) -> Self {
         let mut present = self.clone();
         present.advance(tick);
         present
@@ -251,13 +257,13 @@ impl Channel {
 
     pub(super) fn latch_count(&mut self, tick: u64) {
         if self.latched_count.is_none() {
-            self.latched_count = Some(self.present(tick).count_now(tick));
+            self.latched_count = Some(self.advanced_to(tick).count_now(tick));
         }
     }
 
     pub(super) fn latch_status(&mut self, tick: u64) {
         if self.latched_status.is_none() {
-            let present = self.present(tick);
+            let present = self.advanced_to(tick);
             // The null count flag: what was written is not yet what counts.
             let null = present.pending.is_some() || present.elapsed(tick).is_none();
             let output = present.output_now(tick);
@@ -272,7 +278,7 @@ impl Channel {
         }
         let count = match self.latched_count {
             Some(count) => count,
-            None => self.present(tick).count_now(tick),
+            None => self.advanced_to(tick).count_now(tick),
         };
         let [low, high] = count.to_le_bytes();
         match self.access() {

@@ -6,9 +6,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Deadline, Effect};
+use super::{DeviceDeadline, DeviceEffect};
 use crate::time::VirtTime;
-use channel::Channel;
+use channel::PitChannel;
 
 mod channel;
 #[cfg(test)]
@@ -35,7 +35,7 @@ const NANOS_PER_SECOND: u128 = 1_000_000_000;
 /// The state of the timer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PitState {
-    channels: [Channel; 3],
+    channels: [PitChannel; 3],
     /// The writable bits of port 0x61: the gate of channel 2, the speaker and two check enables.
     system_control: u8,
     /// The level of the interrupt line.
@@ -52,7 +52,11 @@ impl PitState {
     /// A timer whose channels have not been programmed.
     pub fn new() -> Self {
         Self {
-            channels: [Channel::new(true), Channel::new(true), Channel::new(false)],
+            channels: [
+                PitChannel::new(true),
+                PitChannel::new(true),
+                PitChannel::new(false),
+            ],
             system_control: 0,
             line: false,
         }
@@ -79,7 +83,7 @@ impl PitState {
     }
 
     /// Writes a port.
-    pub fn write(&mut self, port: u16, value: u8, now: VirtTime, effects: &mut Vec<Effect>) {
+    pub fn write(&mut self, port: u16, value: u8, now: VirtTime, effects: &mut Vec<DeviceEffect>) {
         self.expire(now, effects);
         let tick = tick_at(now);
         match port {
@@ -93,7 +97,7 @@ impl PitState {
         }
     }
 
-    fn write_control(&mut self, value: u8, tick: u64, effects: &mut Vec<Effect>) {
+    fn write_control(&mut self, value: u8, tick: u64, effects: &mut Vec<DeviceEffect>) {
         let selected = usize::from(value >> 6);
         let Some(channel) = self.channels.get_mut(selected) else {
             self.read_back(value, tick);
@@ -125,7 +129,7 @@ impl PitState {
     }
 
     /// The moment at which [`Self::expire`] wants to be called.
-    pub fn deadline(&self) -> Deadline {
+    pub fn deadline(&self) -> DeviceDeadline {
         time_of(self.channels[TIMER].next_rise()?)
     }
 
@@ -134,17 +138,17 @@ impl PitState {
     /// The line rises when the output does at the end of a count, and falls just before the next
     /// rise or when the channel is programmed anew. That the output is also high at the start of
     /// some modes makes no interrupt.
-    pub fn expire(&mut self, now: VirtTime, effects: &mut Vec<Effect>) {
+    pub fn expire(&mut self, now: VirtTime, effects: &mut Vec<DeviceEffect>) {
         if self.channels[TIMER].advance(tick_at(now)) {
             self.set_line(false, effects);
             self.set_line(true, effects);
         }
     }
 
-    fn set_line(&mut self, asserted: bool, effects: &mut Vec<Effect>) {
+    fn set_line(&mut self, asserted: bool, effects: &mut Vec<DeviceEffect>) {
         if self.line != asserted {
             self.line = asserted;
-            effects.push(Effect::Irq {
+            effects.push(DeviceEffect::Irq {
                 line: IRQ,
                 asserted,
             });
@@ -159,7 +163,7 @@ fn tick_at(now: VirtTime) -> u64 {
 }
 
 /// The first moment at which [`tick_at`] is `tick`.
-fn time_of(tick: u64) -> Deadline {
+fn time_of(tick: u64) -> DeviceDeadline {
     let nanos = (u128::from(tick) * NANOS_PER_SECOND).div_ceil(u128::from(FREQUENCY));
     u64::try_from(nanos).ok().map(VirtTime)
 }

@@ -5,7 +5,7 @@ fn at(tick: u64) -> VirtTime {
     VirtTime(time_of(tick).unwrap().0 + 400)
 }
 
-fn write(pit: &mut PitState, port: u16, value: u8, tick: u64) -> Vec<Effect> {
+fn write(pit: &mut PitState, port: u16, value: u8, tick: u64) -> Vec<DeviceEffect> {
     let mut effects = Vec::new();
     pit.write(port, value, at(tick), &mut effects);
     effects
@@ -38,31 +38,31 @@ fn status(pit: &mut PitState, channel: u8, tick: u64) -> u8 {
 fn expiries(pit: &mut PitState, count: usize) -> Vec<u64> {
     let mut ticks = Vec::new();
     for _ in 0..count {
-        let moment = pit.deadline().expect("no deadline");
+        let time = pit.deadline().expect("no deadline");
         let mut effects = Vec::new();
-        pit.expire(VirtTime(moment.0 - 1), &mut effects);
+        pit.expire(VirtTime(time.0 - 1), &mut effects);
         assert_eq!(effects, []);
-        pit.expire(moment, &mut effects);
+        pit.expire(time, &mut effects);
         assert_eq!(
             effects.last(),
-            Some(&Effect::Irq {
+            Some(&DeviceEffect::Irq {
                 line: 0,
                 asserted: true
             })
         );
-        ticks.push(tick_at(moment));
+        ticks.push(tick_at(time));
     }
     ticks
 }
 
 #[test]
-fn ticks_and_moments_are_inverse() {
+fn tick_at_and_time_of_are_inverse() {
     assert_eq!(time_of(1), Some(VirtTime(839)));
     assert_eq!(time_of(FREQUENCY), Some(VirtTime(1_000_000_000)));
     for tick in [1, 2, 3, 1_193_181, 1 << 40] {
-        let moment = time_of(tick).unwrap();
-        assert_eq!(tick_at(moment), tick);
-        assert_eq!(tick_at(VirtTime(moment.0 - 1)), tick - 1);
+        let time = time_of(tick).unwrap();
+        assert_eq!(tick_at(time), tick);
+        assert_eq!(tick_at(VirtTime(time.0 - 1)), tick - 1);
     }
     assert_eq!(time_of(u64::MAX), None);
 }
@@ -95,7 +95,7 @@ fn terminal_count_raises_the_line_once_until_reprogrammed() {
     let effects = write(&mut pit, 0x43, 0x30, 200);
     assert_eq!(
         effects,
-        [Effect::Irq {
+        [DeviceEffect::Irq {
             line: 0,
             asserted: false
         }]
@@ -130,7 +130,7 @@ fn periods_that_passed_unseen_make_one_edge() {
     pit.expire(at(1_050), &mut effects);
     assert_eq!(
         effects,
-        [Effect::Irq {
+        [DeviceEffect::Irq {
             line: 0,
             asserted: true
         }]
@@ -140,11 +140,11 @@ fn periods_that_passed_unseen_make_one_edge() {
     assert_eq!(
         effects[1..],
         [
-            Effect::Irq {
+            DeviceEffect::Irq {
                 line: 0,
                 asserted: false
             },
-            Effect::Irq {
+            DeviceEffect::Irq {
                 line: 0,
                 asserted: true
             },
@@ -161,7 +161,7 @@ fn reading_does_not_swallow_the_interrupt() {
     pit.expire(at(150), &mut effects);
     assert_eq!(
         effects,
-        [Effect::Irq {
+        [DeviceEffect::Irq {
             line: 0,
             asserted: true
         }]

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Effect;
+use super::DeviceEffect;
 
 #[cfg(test)]
 mod tests;
@@ -90,22 +90,22 @@ impl ResetState {
     }
 
     /// Writes a port.
-    pub fn write(&mut self, port: u16, value: u8, effects: &mut Vec<Effect>) {
+    pub fn write(&mut self, port: u16, value: u8, effects: &mut Vec<DeviceEffect>) {
         match port {
-            KEYBOARD_COMMAND if value == PULSE_RESET => effects.push(Effect::Reset),
-            RESET_PORT if value == RESET_VALUE => effects.push(Effect::Reset),
+            KEYBOARD_COMMAND if value == PULSE_RESET => effects.push(DeviceEffect::Reset),
+            RESET_PORT if value == RESET_VALUE => effects.push(DeviceEffect::Reset),
             RESET_CONTROL => {
                 let pulse = value & !self.control & RESET_CONTROL_PULSE != 0;
                 self.control = value & 0x0e;
                 if pulse {
-                    effects.push(Effect::Reset);
+                    effects.push(DeviceEffect::Reset);
                 }
             }
             SLEEP_CONTROL_PORT => {
                 self.sleep_control = value & !SLEEP_ENABLE;
                 let off = SLEEP_ENABLE | SLEEP_TYPE_S5 << SLEEP_TYPE_SHIFT;
                 if value & (SLEEP_ENABLE | 7 << SLEEP_TYPE_SHIFT) == off {
-                    effects.push(Effect::PowerOff);
+                    effects.push(DeviceEffect::PowerOff);
                 }
             }
             _ => {}

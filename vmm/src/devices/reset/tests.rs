@@ -1,6 +1,6 @@
 use super::*;
 
-fn write(logic: &mut ResetState, port: u16, value: u8) -> Vec<Effect> {
+fn write(logic: &mut ResetState, port: u16, value: u8) -> Vec<DeviceEffect> {
     assert!(ResetState::owns(port));
     let mut effects = Vec::new();
     logic.write(port, value, &mut effects);
@@ -15,7 +15,7 @@ fn keyboard_controller_resets_and_is_otherwise_absent() {
     // Linux gives up on a controller whose output buffer stays full, and waits before a reset only
     // while the input buffer is full.
     assert_eq!(logic.read(0x64) & 3, 1);
-    assert_eq!(write(&mut logic, 0x64, 0xfe), [Effect::Reset]);
+    assert_eq!(write(&mut logic, 0x64, 0xfe), [DeviceEffect::Reset]);
 }
 
 #[test]
@@ -23,7 +23,7 @@ fn reset_control_register_resets_on_the_rising_bit() {
     let mut logic = ResetState::new();
     assert_eq!(write(&mut logic, 0xcf9, 0x02), []);
     assert_eq!(logic.read(0xcf9), 0x02);
-    assert_eq!(write(&mut logic, 0xcf9, 0x06), [Effect::Reset]);
+    assert_eq!(write(&mut logic, 0xcf9, 0x06), [DeviceEffect::Reset]);
     assert_eq!(write(&mut logic, 0xcf9, 0x0e), []);
 }
 
@@ -31,7 +31,10 @@ fn reset_control_register_resets_on_the_rising_bit() {
 fn acpi_reset_register_takes_only_its_value() {
     let mut logic = ResetState::new();
     assert_eq!(write(&mut logic, RESET_PORT, 0), []);
-    assert_eq!(write(&mut logic, RESET_PORT, RESET_VALUE), [Effect::Reset]);
+    assert_eq!(
+        write(&mut logic, RESET_PORT, RESET_VALUE),
+        [DeviceEffect::Reset]
+    );
 }
 
 #[test]
@@ -46,7 +49,7 @@ fn sleep_type_s5_with_sleep_enable_powers_off() {
     assert_eq!(logic.read(SLEEP_CONTROL_PORT), 3 << 2);
     assert_eq!(
         write(&mut logic, SLEEP_CONTROL_PORT, 0x20 | SLEEP_TYPE_S5 << 2),
-        [Effect::PowerOff]
+        [DeviceEffect::PowerOff]
     );
     assert_eq!(write(&mut logic, SLEEP_STATUS_PORT, 0x80), []);
     assert_eq!(logic.read(SLEEP_STATUS_PORT), 0);

@@ -12,22 +12,22 @@ impl RtcState {
         let hour = self.alarm(HOUR_ALARM, 23)?;
         let minute = self.alarm(MINUTE_ALARM, 59)?;
         let second = self.alarm(SECOND_ALARM, 59)?;
-        let mut moment = seconds.checked_add(1)?;
+        let mut time = seconds.checked_add(1)?;
         // Each step ends an hour, a minute or a second that does not match, the longest one first,
         // so that a day takes at most 24 + 2 * (60 + 60) of them.
         for _ in 0..300 {
-            let of_day = moment.rem_euclid(86_400);
+            let of_day = time.rem_euclid(86_400);
             let differs = |wanted: Option<u8>, shown: i64| {
                 wanted.is_some_and(|wanted| i64::from(wanted) != shown)
             };
             if differs(hour, of_day / 3_600) {
-                moment = moment.checked_add(3_600 - of_day % 3_600)?;
+                time = time.checked_add(3_600 - of_day % 3_600)?;
             } else if differs(minute, of_day / 60 % 60) {
-                moment = moment.checked_add(60 - of_day % 60)?;
+                time = time.checked_add(60 - of_day % 60)?;
             } else if differs(second, of_day % 60) {
-                moment = moment.checked_add(1)?;
+                time = time.checked_add(1)?;
             } else {
-                return Some(moment);
+                return Some(time);
             }
         }
         None

@@ -16,7 +16,7 @@ const MIN_SECONDS: i64 = -62_167_219_200;
 
 /// A moment as a clock shows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Date {
+pub(super) struct CalendarDate {
     /// 0 to 9999.
     pub(super) year: i64,
     /// 1 to 12.
@@ -28,7 +28,7 @@ pub(super) struct Date {
     pub(super) second: u8,
 }
 
-impl Date {
+impl CalendarDate {
     /// The date of a moment in Unix seconds, or the first or last one that can be shown.
     pub(super) fn of_unix(seconds: i64) -> Self {
         let seconds = seconds.clamp(MIN_SECONDS, MAX_SECONDS);

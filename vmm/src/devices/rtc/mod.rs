@@ -5,9 +5,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Deadline, Effect};
+use super::{DeviceDeadline, DeviceEffect};
 use crate::time::VirtTime;
-use calendar::Date;
+use calendar::CalendarDate;
 
 mod alarm;
 mod calendar;
@@ -47,7 +47,7 @@ pub struct RtcState {
     base: i64,
     anchor: i64,
     /// What the clock shows while it stands still.
-    held: Option<Date>,
+    held: Option<CalendarDate>,
     /// The moment up to which the interrupt flags are known.
     known: VirtTime,
     /// The level of the interrupt line.
@@ -83,7 +83,7 @@ impl RtcState {
 
     /// The clock jumps by so many nanoseconds, at which no alarm rings that lies between. One that is just
     /// being set, and so stands still, shows what it is set to.
-    pub fn shift(&mut self, by: i64, now: VirtTime, effects: &mut Vec<Effect>) {
+    pub fn shift(&mut self, by: i64, now: VirtTime, effects: &mut Vec<DeviceEffect>) {
         self.expire(now, effects);
         self.base = self.base.saturating_add(by.div_euclid(NANOS_PER_SECOND));
         self.anchor = self.anchor.saturating_sub(by.rem_euclid(NANOS_PER_SECOND));
@@ -100,7 +100,7 @@ impl RtcState {
     }
 
     /// Reads a port.
-    pub fn read(&mut self, port: u16, now: VirtTime, effects: &mut Vec<Effect>) -> u8 {
+    pub fn read(&mut self, port: u16, now: VirtTime, effects: &mut Vec<DeviceEffect>) -> u8 {
         if port != 0x71 {
             return 0xff;
         }
@@ -112,7 +112,7 @@ impl RtcState {
 
     /// Writes a port. The bit of port 0x70 that masks NMIs has no effect, because no NMI comes from
     /// the places that it would mask.
-    pub fn write(&mut self, port: u16, value: u8, now: VirtTime, effects: &mut Vec<Effect>) {
+    pub fn write(&mut self, port: u16, value: u8, now: VirtTime, effects: &mut Vec<DeviceEffect>) {
         match port {
             0x70 => self.index = value & 0x7f,
             0x71 => {
@@ -126,7 +126,7 @@ impl RtcState {
 
     /// The moment at which [`Self::expire`] wants to be called. There is none while the line is
     /// asserted, because nothing can assert it more.
-    pub fn deadline(&self) -> Deadline {
+    pub fn deadline(&self) -> DeviceDeadline {
         let enabled = self.get(B) & FLAGS;
         if enabled == 0 || self.line {
             return None;
@@ -142,8 +142,8 @@ impl RtcState {
     }
 
     /// Lets alarms and periodic and update interrupts (ISA interrupt 8) happen up to `now`.
-    pub fn expire(&mut self, now: VirtTime, effects: &mut Vec<Effect>) {
-        let happened = |next: Deadline| next.is_some_and(|moment| moment <= now);
+    pub fn expire(&mut self, now: VirtTime, effects: &mut Vec<DeviceEffect>) {
+        let happened = |next: DeviceDeadline| next.is_some_and(|time| time <= now);
         let mut flags = 0;
         if happened(self.next_periodic()) {
             flags |= FLAG_PERIODIC;
@@ -161,13 +161,13 @@ impl RtcState {
     }
 
     /// Makes the interrupt request flag and the line follow the flags and their enables.
-    fn update_line(&mut self, effects: &mut Vec<Effect>) {
+    fn update_line(&mut self, effects: &mut Vec<DeviceEffect>) {
         let flags = self.get(C) & FLAGS;
         let line = flags & self.get(B) != 0;
         self.set(C, flags | if line { C_REQUEST } else { 0 });
         if line != self.line {
             self.line = line;
-            effects.push(Effect::Irq {
+            effects.push(DeviceEffect::Irq {
                 line: IRQ,
                 asserted: line,
             });
@@ -188,28 +188,28 @@ impl RtcState {
     }
 
     /// The moment at which the clock shows `seconds`.
-    fn moment_of(&self, seconds: i64) -> Deadline {
+    fn time_of(&self, seconds: i64) -> DeviceDeadline {
         let nanos = (i128::from(seconds) - i128::from(self.base)) * i128::from(NANOS_PER_SECOND);
         u64::try_from(nanos + i128::from(self.anchor))
             .ok()
             .map(VirtTime)
     }
 
-    fn next_update(&self) -> Deadline {
+    fn next_update(&self) -> DeviceDeadline {
         if self.held.is_some() {
             return None;
         }
-        self.moment_of(self.seconds(self.known).checked_add(1)?)
+        self.time_of(self.seconds(self.known).checked_add(1)?)
     }
 
-    fn next_alarm(&self) -> Deadline {
+    fn next_alarm(&self) -> DeviceDeadline {
         if self.held.is_some() {
             return None;
         }
-        self.moment_of(self.alarm_after(self.seconds(self.known))?)
+        self.time_of(self.alarm_after(self.seconds(self.known))?)
     }
 
-    fn next_periodic(&self) -> Deadline {
+    fn next_periodic(&self) -> DeviceDeadline {
         let ticks: i128 = match self.get(A) & A_RATE {
             _ if self.is_divider_reset() => return None,
             0 => return None,
@@ -221,8 +221,8 @@ impl RtcState {
         let now = i128::from(self.since_anchor(self.known)) * TIME_BASE;
         let next = now.div_euclid(ticks * nanos) + 1;
         // The first nanosecond that is not before the tick.
-        let moment = -(-(next * ticks * nanos)).div_euclid(TIME_BASE);
-        u64::try_from(moment + i128::from(self.anchor))
+        let time = -(-(next * ticks * nanos)).div_euclid(TIME_BASE);
+        u64::try_from(time + i128::from(self.anchor))
             .ok()
             .map(VirtTime)
     }

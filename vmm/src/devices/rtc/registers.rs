@@ -54,9 +54,9 @@ impl RtcState {
         self.get(A) & A_DIVIDER_RESET == A_DIVIDER_RESET
     }
 
-    fn date(&self, now: VirtTime) -> Date {
+    fn date(&self, now: VirtTime) -> CalendarDate {
         self.held
-            .unwrap_or_else(|| Date::of_unix(self.seconds(now)))
+            .unwrap_or_else(|| CalendarDate::of_unix(self.seconds(now)))
     }
 
     pub(super) fn read_register(&mut self, index: u8, now: VirtTime) -> u8 {
@@ -106,7 +106,7 @@ impl RtcState {
         self.set_date(date, now);
     }
 
-    fn set_date(&mut self, date: Date, now: VirtTime) {
+    fn set_date(&mut self, date: CalendarDate, now: VirtTime) {
         if self.held.is_some() {
             self.held = Some(date);
         } else {
@@ -136,7 +136,7 @@ impl RtcState {
 
     /// Holds the clock at `date` while it is being set or its divider is in reset, and lets it run
     /// on from there otherwise.
-    fn hold_or_run(&mut self, date: Date, now: VirtTime) {
+    fn hold_or_run(&mut self, date: CalendarDate, now: VirtTime) {
         let hold = self.get(B) & B_SET != 0 || self.is_divider_reset();
         if hold {
             self.held = Some(date);

@@ -12,7 +12,7 @@ fn read(clock: &mut RtcState, index: u8, now: VirtTime) -> u8 {
     clock.read(0x71, now, &mut effects)
 }
 
-fn write(clock: &mut RtcState, index: u8, value: u8, now: VirtTime) -> Vec<Effect> {
+fn write(clock: &mut RtcState, index: u8, value: u8, now: VirtTime) -> Vec<DeviceEffect> {
     let mut effects = Vec::new();
     clock.write(0x70, index, now, &mut effects);
     clock.write(0x71, value, now, &mut effects);
@@ -24,23 +24,23 @@ fn shown(clock: &mut RtcState, now: VirtTime) -> [u8; 7] {
     [CENTURY, YEAR, MONTH, DAY, HOUR, MINUTE, SECOND].map(|index| read(clock, index, now))
 }
 
-fn line(asserted: bool) -> [Effect; 1] {
-    [Effect::Irq { line: 8, asserted }]
+fn line(asserted: bool) -> [DeviceEffect; 1] {
+    [DeviceEffect::Irq { line: 8, asserted }]
 }
 
 /// Steps the clock to its deadline, at which the line must rise, and acknowledges. Returns the
 /// moment and register C.
 fn interrupt(clock: &mut RtcState) -> (u64, u8) {
-    let moment = clock.deadline().expect("no deadline");
+    let time = clock.deadline().expect("no deadline");
     let mut effects = Vec::new();
-    clock.expire(VirtTime(moment.0 - 1), &mut effects);
+    clock.expire(VirtTime(time.0 - 1), &mut effects);
     assert_eq!(effects, []);
-    clock.expire(moment, &mut effects);
+    clock.expire(time, &mut effects);
     assert_eq!(effects, line(true));
     assert_eq!(clock.deadline(), None);
-    let flags = read(clock, C, moment);
-    assert_eq!(read(clock, C, moment), 0);
-    (moment.0, flags)
+    let flags = read(clock, C, time);
+    assert_eq!(read(clock, C, time), 0);
+    (time.0, flags)
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn time_follows_virtual_time_over_a_leap_day() {
 
 #[test]
 fn dates_and_unix_seconds_are_inverse() {
-    let date = |year, month, day| Date {
+    let date = |year, month, day| CalendarDate {
         year,
         month,
         day,
@@ -90,14 +90,14 @@ fn dates_and_unix_seconds_are_inverse() {
         (4_107_587_696, date(2100, 3, 1)),
         (-2_203_932_304, date(1900, 2, 28)),
     ] {
-        assert_eq!(Date::of_unix(unix), date);
+        assert_eq!(CalendarDate::of_unix(unix), date);
         assert_eq!(date.to_unix(), unix);
     }
     for day in (-700_000..2_900_000).step_by(13) {
-        assert_eq!(Date::of_unix(day * 86_400).to_unix(), day * 86_400);
+        assert_eq!(CalendarDate::of_unix(day * 86_400).to_unix(), day * 86_400);
     }
-    assert_eq!(Date::of_unix(i64::MAX).year, 9999);
-    assert_eq!(Date::of_unix(i64::MIN).year, 0);
+    assert_eq!(CalendarDate::of_unix(i64::MAX).year, 9999);
+    assert_eq!(CalendarDate::of_unix(i64::MIN).year, 0);
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn first_update_after_a_divider_reset_comes_half_a_second_later() {
 }
 
 #[test]
-fn values_that_no_clock_shows_become_the_nearest() {
+fn out_of_range_values_are_clamped() {
     let mut clock = RtcState::new(DEFAULT_EPOCH);
     let now = seconds(0);
     for index in [SECOND, MINUTE, HOUR, DAY, MONTH, YEAR, CENTURY] {
@@ -277,7 +277,7 @@ fn alarm_comes_at_the_time_of_day_that_was_set() {
 }
 
 #[test]
-fn alarm_that_does_not_care_comes_more_often() {
+fn wildcard_alarm_fires_more_often() {
     let mut clock = RtcState::new(DEFAULT_EPOCH);
     for (index, value) in [
         (HOUR_ALARM, 0xff),
@@ -361,7 +361,7 @@ fn arbitrary_accesses_never_panic_and_deadlines_advance() {
 }
 
 #[test]
-fn a_fraction_of_a_second_is_when_the_next_one_begins() {
+fn fractional_start_time_sets_the_first_update() {
     let half = (DEFAULT_EPOCH * NANOS_PER_SECOND) + 300_000_000;
     let mut clock = RtcState::at(half);
     assert_eq!(shown(&mut clock, VirtTime(0))[6], 0x00);
@@ -376,7 +376,7 @@ fn a_fraction_of_a_second_is_when_the_next_one_begins() {
 }
 
 #[test]
-fn jumps_there_and_back_leave_nothing() {
+fn opposite_shifts_cancel() {
     let mut clock = RtcState::at(DEFAULT_EPOCH * NANOS_PER_SECOND + 1);
     let mut effects = Vec::new();
     let now = seconds(3);

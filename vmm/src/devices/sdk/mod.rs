@@ -3,10 +3,10 @@
 //! A call is one OUT; see [`chaosrun_protocol::port`] for the block that it points to. The access only
 //! notes the call, and the machine serves it before anything else is executed.
 
+mod paging;
+mod realtime;
 #[cfg(test)]
 mod tests;
-mod walk;
-mod wall;
 
 use std::collections::BTreeMap;
 
@@ -14,16 +14,16 @@ use chaosrun_protocol::port::{
     ALIGNMENT, AT_TSC, HEADER_SIZE, Header, MAX_STREAMS, OFFSET_SIZE, Op, PORT, PORT_COUNT,
     REPLY_OFFSET, STATUS_DONE, STATUS_OFFSET, STATUS_REFUSED, VERSION,
 };
-use chaosrun_x86::{CpuState, Memory};
+use chaosrun_x86::{CpuMemory, CpuState};
 use serde::{Deserialize, Serialize};
 
-use super::Effect;
+use super::DeviceEffect;
 use crate::invariant::invariant;
 use crate::tape::{StreamState, Tape};
 use crate::time::VirtTime;
-use walk::{NotMapped, View};
+use paging::{AddressSpaceView, NotMapped};
 
-pub use wall::WallClock;
+pub use realtime::RealtimeClock;
 
 /// The index of RDI.
 const RDI: usize = 7;
@@ -41,11 +41,11 @@ pub struct SdkState {
 
 /// What the port answers with besides its own state.
 #[derive(Debug, Clone, Copy)]
-pub struct Surroundings<'a> {
+pub struct SdkContext<'a> {
     /// Where random numbers come from.
     pub tape: &'a Tape,
     /// The date.
-    pub wall: &'a WallClock,
+    pub wall: &'a RealtimeClock,
     /// When the guest last read the time stamp counter, if the engine sees that.
     pub tsc_read: Option<VirtTime>,
     /// The node's description, if the machine has one.
@@ -55,13 +55,13 @@ pub struct Surroundings<'a> {
 }
 
 /// What a call is answered with.
-struct Answer {
+struct SdkReply {
     reply: u64,
     /// What takes the place of the payload, from its beginning on.
     payload: Vec<u8>,
 }
 
-impl Answer {
+impl SdkReply {
     fn number(reply: u64) -> Self {
         Self {
             reply,
@@ -86,7 +86,7 @@ impl SdkState {
     }
 
     /// With the call that waits at another port, of which it is a copy otherwise.
-    pub fn with_call_of(mut self, other: &Self) -> Self {
+    pub fn with_pending_call_from(mut self, other: &Self) -> Self {
         self.waiting = other.waiting;
         self
     }
@@ -110,8 +110,8 @@ impl SdkState {
     }
 
     /// Whether the call that waits can be answered only by a machine that knows which node it is.
-    pub fn needs_identity(&self, caller: &CpuState, memory: &Memory) -> bool {
-        let header = View::of(caller).and_then(|view| {
+    pub fn needs_identity(&self, caller: &CpuState, memory: &CpuMemory) -> bool {
+        let header = AddressSpaceView::of(caller).and_then(|view| {
             let mut header = [0; HEADER_SIZE];
             let read = view.read(memory, caller.gpr[RDI], &mut header);
             read.ok().map(|()| Header::from_bytes(&header))
@@ -124,35 +124,35 @@ impl SdkState {
     pub fn serve(
         &mut self,
         caller: &CpuState,
-        memory: &mut Memory,
-        world: &Surroundings<'_>,
-        effects: &mut Vec<Effect>,
+        memory: &mut CpuMemory,
+        context: &SdkContext<'_>,
+        effects: &mut Vec<DeviceEffect>,
     ) {
         let Some((_, value)) = self.waiting.take() else {
             return;
         };
         let block = caller.gpr[RDI];
-        let refused = match View::of(caller) {
+        let refused = match AddressSpaceView::of(caller) {
             _ if value != 0 => "EAX is not 0",
             None => "the vCPU is not in long mode",
             Some(_) if !block.is_multiple_of(ALIGNMENT as u64) => "the block is not aligned",
-            Some(view) => match self.call(&view, block, memory, world, effects) {
+            Some(view) => match self.call(&view, block, memory, context, effects) {
                 Ok(Ok(())) | Err(NotMapped) => return,
                 Ok(Err(why)) => why,
             },
         };
-        effects.push(Effect::BadSdkCall(refused));
+        effects.push(DeviceEffect::BadSdkCall(refused));
     }
 
     /// Reads a block, does what it says and writes the answer. Nothing happens if a page of it is
     /// not mapped: the program will call again.
     fn call(
         &mut self,
-        view: &View,
+        view: &AddressSpaceView,
         block: u64,
-        memory: &mut Memory,
-        world: &Surroundings<'_>,
-        effects: &mut Vec<Effect>,
+        memory: &mut CpuMemory,
+        context: &SdkContext<'_>,
+        effects: &mut Vec<DeviceEffect>,
     ) -> Result<Result<(), &'static str>, NotMapped> {
         let mut header = [0; HEADER_SIZE];
         view.read(memory, block, &mut header)?;
@@ -166,8 +166,8 @@ impl SdkState {
                 let mut payload = vec![0; len];
                 let start = block.checked_add(HEADER_SIZE as u64).ok_or(NotMapped)?;
                 view.read(memory, start, &mut payload)?;
-                let answer = self.act(op, payload, world, effects);
-                if let Ok(Answer { payload, .. }) = &answer {
+                let answer = self.dispatch(op, payload, context, effects);
+                if let Ok(SdkReply { payload, .. }) = &answer {
                     view.write_all(memory, start, payload)?;
                 }
                 answer
@@ -184,37 +184,37 @@ impl SdkState {
     }
 
     /// Does what is asked. Returns the reply.
-    fn act(
+    fn dispatch(
         &mut self,
         op: Op,
         payload: Vec<u8>,
-        world: &Surroundings<'_>,
-        effects: &mut Vec<Effect>,
-    ) -> Result<Answer, &'static str> {
-        let number = |reply| Ok(Answer::number(reply));
+        context: &SdkContext<'_>,
+        effects: &mut Vec<DeviceEffect>,
+    ) -> Result<SdkReply, &'static str> {
+        let number = |reply| Ok(SdkReply::number(reply));
         match op {
             Op::Hello => number(VERSION.into()),
             Op::Send => {
-                effects.push(Effect::Sdk(payload));
+                effects.push(DeviceEffect::Sdk(payload));
                 number(0)
             }
             Op::Random => {
                 let name = str::from_utf8(&payload).map_err(|_| "name of a stream is not UTF-8")?;
-                number(self.random(name, world.tape))
+                number(self.random(name, context.tape))
             }
             // Dates before 1970 are negative numbers.
-            Op::Date if payload.is_empty() => number(world.wall.at(world.now) as u64),
+            Op::Date if payload.is_empty() => number(context.wall.at(context.now) as u64),
             Op::Date if payload == AT_TSC => {
-                number(world.wall.at(world.tsc_read.unwrap_or(world.now)) as u64)
+                number(context.wall.at(context.tsc_read.unwrap_or(context.now)) as u64)
             }
             Op::Date => Err("unknown moment of a date"),
-            Op::DateMoved => number(world.wall.moved_ns() as u64),
-            Op::Node => described(world.identity.unwrap_or_default(), &payload),
+            Op::DateMoved => number(context.wall.offset_ns() as u64),
+            Op::Node => identity_chunk(context.identity.unwrap_or_default(), &payload),
         }
     }
 
     /// How far the streams of random numbers are.
-    pub fn drawn(&self) -> Vec<StreamState> {
+    pub fn stream_positions(&self) -> Vec<StreamState> {
         let streams = self.streams.iter();
         let state = |(name, next): (&String, &u64)| StreamState {
             name: name.clone(),
@@ -245,11 +245,11 @@ impl SdkState {
 }
 
 /// The part of a node's description from an offset on that fits where the offset was.
-fn described(all: &[u8], payload: &[u8]) -> Result<Answer, &'static str> {
+fn identity_chunk(all: &[u8], payload: &[u8]) -> Result<SdkReply, &'static str> {
     let offset: [u8; OFFSET_SIZE] = *payload.first_chunk().ok_or("there is no offset")?;
     let offset = usize::try_from(u64::from_le_bytes(offset)).unwrap_or(usize::MAX);
     let rest = all.get(offset..).unwrap_or_default();
-    Ok(Answer {
+    Ok(SdkReply {
         reply: all.len() as u64,
         payload: rest[..rest.len().min(payload.len())].to_vec(),
     })

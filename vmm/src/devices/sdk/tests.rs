@@ -51,23 +51,23 @@ fn program(rdi: u64) -> CpuState {
     state
 }
 
-struct Rig {
+struct SdkFixture {
     ram: GuestRam,
     sdk: SdkState,
     tape: Tape,
-    wall: WallClock,
+    wall: RealtimeClock,
     tsc_read: Option<VirtTime>,
     identity: Option<&'static [u8]>,
-    effects: Vec<Effect>,
+    effects: Vec<DeviceEffect>,
 }
 
-impl Rig {
+impl SdkFixture {
     fn new(ram: GuestRam) -> Self {
         Self {
             ram,
             sdk: SdkState::new("n1"),
             tape: Tape::new(4),
-            wall: WallClock::new(1_000, 30),
+            wall: RealtimeClock::new(1_000, 30),
             tsc_read: None,
             identity: None,
             effects: Vec::new(),
@@ -78,7 +78,7 @@ impl Rig {
     fn call(&mut self, caller: &CpuState, gpa: u64) -> Header {
         self.sdk.write(0, PORT, 4, 0);
         assert_eq!(self.sdk.caller(), Some(0));
-        let world = Surroundings {
+        let world = SdkContext {
             tape: &self.tape,
             wall: &self.wall,
             tsc_read: self.tsc_read,
@@ -104,18 +104,18 @@ impl Rig {
 
 #[test]
 fn message_across_two_scattered_pages_arrives_whole() {
-    let mut rig = Rig::new(mapped(ALL));
+    let mut fixture = SdkFixture::new(mapped(ALL));
     let payload: Vec<u8> = (0..6000).map(|at| (at % 253) as u8).collect();
-    rig.block(Header::new(Op::Send, 6000), &payload);
-    assert_eq!(rig.call(&program(BLOCK), FIRST).status, STATUS_DONE);
-    assert_eq!(rig.effects, [Effect::Sdk(payload)]);
+    fixture.block(Header::new(Op::Send, 6000), &payload);
+    assert_eq!(fixture.call(&program(BLOCK), FIRST).status, STATUS_DONE);
+    assert_eq!(fixture.effects, [DeviceEffect::Sdk(payload)]);
 }
 
 #[test]
 fn hello_is_answered_with_the_version() {
-    let mut rig = Rig::new(mapped(ALL));
-    rig.block(Header::new(Op::Hello, 0), &[]);
-    let header = rig.call(&program(BLOCK), FIRST);
+    let mut fixture = SdkFixture::new(mapped(ALL));
+    fixture.block(Header::new(Op::Hello, 0), &[]);
+    let header = fixture.call(&program(BLOCK), FIRST);
     assert_eq!((header.status, header.reply), (STATUS_DONE, 1));
 }
 
@@ -132,31 +132,31 @@ fn pages_that_the_caller_may_not_touch_stay_as_they_are() {
         (ALL, 1 << 62),
     ];
     for (rights, address) in outside {
-        let mut rig = Rig::new(mapped(rights));
-        rig.block(Header::new(Op::Hello, 0), &[]);
-        let header = rig.call(&program(address), FIRST);
+        let mut fixture = SdkFixture::new(mapped(rights));
+        fixture.block(Header::new(Op::Hello, 0), &[]);
+        let header = fixture.call(&program(address), FIRST);
         assert_eq!(header, Header::new(Op::Hello, 0), "{rights} {address:#x}");
-        assert_eq!(rig.effects, []);
+        assert_eq!(fixture.effects, []);
     }
     // The kernel itself may use its own pages.
-    let mut rig = Rig::new(mapped(PRESENT | WRITABLE));
-    rig.block(Header::new(Op::Hello, 0), &[]);
+    let mut fixture = SdkFixture::new(mapped(PRESENT | WRITABLE));
+    fixture.block(Header::new(Op::Hello, 0), &[]);
     let mut kernel = program(BLOCK);
     kernel.segments[1].selector = 0x10;
-    assert_eq!(rig.call(&kernel, FIRST).status, STATUS_DONE);
+    assert_eq!(fixture.call(&kernel, FIRST).status, STATUS_DONE);
 }
 
 #[test]
 fn payload_with_a_page_missing_does_nothing_until_it_is_there() {
-    let mut rig = Rig::new(mapped(ALL));
+    let mut fixture = SdkFixture::new(mapped(ALL));
     let third = indices(BLOCK)[3] + 1;
-    put(&mut rig.ram, TABLES[2], third, 0);
-    rig.block(Header::new(Op::Send, 5000), &[7; 5000]);
-    assert_eq!(rig.call(&program(BLOCK), FIRST).status, 0);
-    assert_eq!(rig.effects, []);
-    put(&mut rig.ram, TABLES[2], third, SECOND | ALL);
-    assert_eq!(rig.call(&program(BLOCK), FIRST).status, STATUS_DONE);
-    assert_eq!(rig.effects, [Effect::Sdk(vec![7; 5000])]);
+    put(&mut fixture.ram, TABLES[2], third, 0);
+    fixture.block(Header::new(Op::Send, 5000), &[7; 5000]);
+    assert_eq!(fixture.call(&program(BLOCK), FIRST).status, 0);
+    assert_eq!(fixture.effects, []);
+    put(&mut fixture.ram, TABLES[2], third, SECOND | ALL);
+    assert_eq!(fixture.call(&program(BLOCK), FIRST).status, STATUS_DONE);
+    assert_eq!(fixture.effects, [DeviceEffect::Sdk(vec![7; 5000])]);
 }
 
 #[test]
@@ -178,35 +178,35 @@ fn large_pages_and_five_levels_are_followed() {
                 0
             }
         };
-        let mut rig = Rig::new(ram);
-        rig.block(Header::new(Op::Hello, 0), &[]);
+        let mut fixture = SdkFixture::new(ram);
+        fixture.block(Header::new(Op::Hello, 0), &[]);
         let mut caller = program(BLOCK + offset);
         if level == 2 {
             (caller.cr3, caller.cr4) = (0x5000, 1 << 12);
         }
-        assert_eq!(rig.call(&caller, FIRST).status, STATUS_DONE, "{level}");
+        assert_eq!(fixture.call(&caller, FIRST).status, STATUS_DONE, "{level}");
     }
     // A root entry can't be a page.
     let mut ram = mapped(ALL);
     put(&mut ram, ROOT, root, LARGE | ALL);
-    let mut rig = Rig::new(ram);
-    rig.block(Header::new(Op::Hello, 0), &[]);
-    assert_eq!(rig.call(&program(BLOCK), FIRST).status, 0);
+    let mut fixture = SdkFixture::new(ram);
+    fixture.block(Header::new(Op::Hello, 0), &[]);
+    assert_eq!(fixture.call(&program(BLOCK), FIRST).status, 0);
 }
 
 #[test]
-fn tables_behind_ram_are_nothing() {
-    let mut rig = Rig::new(mapped(ALL));
+fn page_tables_outside_ram_are_ignored() {
+    let mut fixture = SdkFixture::new(mapped(ALL));
     let mut caller = program(BLOCK);
     for cr3 in [4 << 20, 0x000f_ffff_ffff_f000] {
         caller.cr3 = cr3;
-        rig.call(&caller, FIRST);
+        fixture.call(&caller, FIRST);
     }
-    assert_eq!(rig.effects, []);
+    assert_eq!(fixture.effects, []);
 }
 
 #[test]
-fn wrong_headers_are_refused_and_told() {
+fn invalid_headers_are_rejected_and_reported() {
     let good = Header::new(Op::Send, 4);
     for header in [
         Header { magic: 0, ..good },
@@ -217,49 +217,53 @@ fn wrong_headers_are_refused_and_told() {
             ..good
         },
     ] {
-        let mut rig = Rig::new(mapped(ALL));
-        rig.block(header, &[0; 4]);
-        assert_eq!(rig.call(&program(BLOCK), FIRST).status, STATUS_REFUSED);
-        assert!(matches!(rig.effects[..], [Effect::BadSdkCall(_)]));
+        let mut fixture = SdkFixture::new(mapped(ALL));
+        fixture.block(header, &[0; 4]);
+        assert_eq!(fixture.call(&program(BLOCK), FIRST).status, STATUS_REFUSED);
+        assert!(matches!(fixture.effects[..], [DeviceEffect::BadSdkCall(_)]));
     }
 }
 
 #[test]
-fn calls_that_point_to_no_block_are_told() {
-    let mut rig = Rig::new(mapped(ALL));
-    rig.call(&program(BLOCK + 4), FIRST);
+fn malformed_calls_are_reported() {
+    let mut fixture = SdkFixture::new(mapped(ALL));
+    fixture.call(&program(BLOCK + 4), FIRST);
     let mut real_mode = program(BLOCK);
     real_mode.cr0 = 0;
-    rig.call(&real_mode, FIRST);
-    rig.sdk.write(0, PORT, 4, 1);
-    let world = Surroundings {
-        tape: &rig.tape,
-        wall: &rig.wall,
+    fixture.call(&real_mode, FIRST);
+    fixture.sdk.write(0, PORT, 4, 1);
+    let world = SdkContext {
+        tape: &fixture.tape,
+        wall: &fixture.wall,
         tsc_read: None,
         identity: None,
         now: VirtTime(500),
     };
-    rig.sdk
-        .serve(&program(BLOCK), &mut rig.ram, &world, &mut rig.effects);
+    fixture.sdk.serve(
+        &program(BLOCK),
+        &mut fixture.ram,
+        &world,
+        &mut fixture.effects,
+    );
     let reasons = [
         "the block is not aligned",
         "the vCPU is not in long mode",
         "EAX is not 0",
     ];
-    assert_eq!(rig.effects, reasons.map(Effect::BadSdkCall));
+    assert_eq!(fixture.effects, reasons.map(DeviceEffect::BadSdkCall));
     // Neither another size nor another port is a call.
-    rig.sdk.write(0, PORT, 1, 0);
-    rig.sdk.write(0, PORT + 4, 4, 0);
-    assert_eq!(rig.sdk.caller(), None);
+    fixture.sdk.write(0, PORT, 1, 0);
+    fixture.sdk.write(0, PORT + 4, 4, 0);
+    assert_eq!(fixture.sdk.caller(), None);
     assert!(SdkState::owns(0x157) && !SdkState::owns(0x158) && !SdkState::owns(0x14f));
 }
 
 #[test]
 fn random_numbers_are_those_of_the_named_stream() {
-    let mut rig = Rig::new(mapped(ALL));
+    let mut fixture = SdkFixture::new(mapped(ALL));
     let mut draw = |name: &[u8]| {
-        rig.block(Header::new(Op::Random, name.len() as u32), name);
-        let header = rig.call(&program(BLOCK), FIRST);
+        fixture.block(Header::new(Op::Random, name.len() as u32), name);
+        let header = fixture.call(&program(BLOCK), FIRST);
         (header.status, header.reply)
     };
     let tape = Tape::new(4);
@@ -280,39 +284,39 @@ fn random_numbers_are_those_of_the_named_stream() {
 }
 
 #[test]
-fn the_date_is_told_for_now_and_for_the_last_look_at_the_counter() {
-    let mut rig = Rig::new(mapped(ALL));
-    let ask = |rig: &mut Rig, op, payload: &[u8]| {
-        rig.block(Header::new(op, payload.len() as u32), payload);
-        let header = rig.call(&program(BLOCK), FIRST);
+fn date_is_returned_for_now_and_for_the_last_tsc_read() {
+    let mut fixture = SdkFixture::new(mapped(ALL));
+    let ask = |fixture: &mut SdkFixture, op, payload: &[u8]| {
+        fixture.block(Header::new(op, payload.len() as u32), payload);
+        let header = fixture.call(&program(BLOCK), FIRST);
         (header.status, header.reply as i64)
     };
-    assert_eq!(ask(&mut rig, Op::Date, &[]), (STATUS_DONE, 1_530));
-    rig.tsc_read = Some(VirtTime(440));
-    assert_eq!(ask(&mut rig, Op::Date, AT_TSC), (STATUS_DONE, 1_470));
-    assert_eq!(ask(&mut rig, Op::DateMoved, &[]), (STATUS_DONE, 30));
-    rig.wall.set_moved(-9_000);
-    assert_eq!(ask(&mut rig, Op::Date, &[]), (STATUS_DONE, -7_500));
-    assert_eq!(ask(&mut rig, Op::DateMoved, &[]), (STATUS_DONE, -9_000));
-    assert_eq!(ask(&mut rig, Op::Date, b"x").0, STATUS_REFUSED);
+    assert_eq!(ask(&mut fixture, Op::Date, &[]), (STATUS_DONE, 1_530));
+    fixture.tsc_read = Some(VirtTime(440));
+    assert_eq!(ask(&mut fixture, Op::Date, AT_TSC), (STATUS_DONE, 1_470));
+    assert_eq!(ask(&mut fixture, Op::DateMoved, &[]), (STATUS_DONE, 30));
+    fixture.wall.set_offset(-9_000);
+    assert_eq!(ask(&mut fixture, Op::Date, &[]), (STATUS_DONE, -7_500));
+    assert_eq!(ask(&mut fixture, Op::DateMoved, &[]), (STATUS_DONE, -9_000));
+    assert_eq!(ask(&mut fixture, Op::Date, b"x").0, STATUS_REFUSED);
 }
 
 /// Asks for the description from `offset` on with room for `room` bytes: the header afterwards, and the room.
-fn ask(rig: &mut Rig, offset: u64, room: usize) -> (Header, Vec<u8>) {
+fn ask(fixture: &mut SdkFixture, offset: u64, room: usize) -> (Header, Vec<u8>) {
     let mut payload = vec![0xee; room];
     payload[..8].copy_from_slice(&offset.to_le_bytes());
-    rig.block(Header::new(Op::Node, room as u32), &payload);
-    let header = rig.call(&program(BLOCK), FIRST);
+    fixture.block(Header::new(Op::Node, room as u32), &payload);
+    let header = fixture.call(&program(BLOCK), FIRST);
     let mut first = vec![0; room.min(4096 - HEADER_SIZE)];
     let mut second = vec![0; room - first.len()];
-    assert!(rig.ram.read(FIRST + HEADER_SIZE as u64, &mut first));
-    assert!(rig.ram.read(SECOND, &mut second));
+    assert!(fixture.ram.read(FIRST + HEADER_SIZE as u64, &mut first));
+    assert!(fixture.ram.read(SECOND, &mut second));
     first.append(&mut second);
     (header, first)
 }
 
 #[test]
-fn a_description_is_told_in_parts_across_pages_and_not_beyond_its_end() {
+fn identity_is_read_in_chunks_across_pages() {
     static TEXT: [u8; 7000] = {
         let mut text = [0; 7000];
         let mut at = 0;
@@ -322,44 +326,49 @@ fn a_description_is_told_in_parts_across_pages_and_not_beyond_its_end() {
         }
         text
     };
-    let mut rig = Rig::new(mapped(ALL));
-    rig.identity = Some(&TEXT);
+    let mut fixture = SdkFixture::new(mapped(ALL));
+    fixture.identity = Some(&TEXT);
     for (offset, room) in [(0, 8), (0, 6000), (3000, 6000), (6999, 100), (7000, 16)] {
-        let (header, told) = ask(&mut rig, offset, room);
+        let (header, message) = ask(&mut fixture, offset, room);
         assert_eq!((header.status, header.reply), (STATUS_DONE, 7000));
         let rest = &TEXT[offset as usize..];
         let part = rest.len().min(room);
-        assert_eq!(told[..part], rest[..part], "{offset} {room}");
+        assert_eq!(message[..part], rest[..part], "{offset} {room}");
         // The offset is left where nothing takes its place.
         let mut before = vec![0xee; room];
         before[..8].copy_from_slice(&offset.to_le_bytes());
-        assert_eq!(told[part..], before[part..], "{offset} {room}");
+        assert_eq!(message[part..], before[part..], "{offset} {room}");
     }
-    let (header, _) = ask(&mut rig, u64::MAX, 64);
+    let (header, _) = ask(&mut fixture, u64::MAX, 64);
     assert_eq!((header.status, header.reply), (STATUS_DONE, 7000));
-    rig.identity = None;
-    let (header, _) = ask(&mut rig, 0, 64);
+    fixture.identity = None;
+    let (header, _) = ask(&mut fixture, 0, 64);
     assert_eq!((header.status, header.reply), (STATUS_DONE, 0));
 }
 
 #[test]
 fn a_description_is_written_whole_or_not_at_all() {
-    let mut rig = Rig::new(mapped(ALL));
-    rig.identity = Some(&[7; 6000]);
-    rig.block(Header::new(Op::Node, 6000), &[0; 6000]);
+    let mut fixture = SdkFixture::new(mapped(ALL));
+    fixture.identity = Some(&[7; 6000]);
+    fixture.block(Header::new(Op::Node, 6000), &[0; 6000]);
     // The second page can be read, and not be written.
     let [.., third] = indices(BLOCK);
-    put(&mut rig.ram, TABLES[2], third + 1, SECOND | PRESENT | USER);
-    let header = rig.call(&program(BLOCK), FIRST);
+    put(
+        &mut fixture.ram,
+        TABLES[2],
+        third + 1,
+        SECOND | PRESENT | USER,
+    );
+    let header = fixture.call(&program(BLOCK), FIRST);
     assert_eq!(header.status, STATUS_NONE, "the program will try again");
     let mut byte = [9];
-    assert!(rig.ram.read(FIRST + HEADER_SIZE as u64, &mut byte));
+    assert!(fixture.ram.read(FIRST + HEADER_SIZE as u64, &mut byte));
     assert_eq!(byte, [0]);
 }
 
 #[test]
-fn only_questions_about_the_node_or_its_life_need_an_identity() {
-    let mut rig = Rig::new(mapped(ALL));
+fn only_node_specific_calls_need_an_identity() {
+    let mut fixture = SdkFixture::new(mapped(ALL));
     let ops = [
         (Op::Hello, false),
         (Op::Send, false),
@@ -369,11 +378,12 @@ fn only_questions_about_the_node_or_its_life_need_an_identity() {
         (Op::Node, true),
     ];
     for (op, expected) in ops {
-        rig.block(Header::new(op, 8), &[0; 8]);
-        let needs = |rig: &Rig| rig.sdk.needs_identity(&program(BLOCK), &rig.ram);
-        assert!(!needs(&rig), "nobody calls yet");
-        rig.sdk.write(0, PORT, 4, 0);
-        assert_eq!(needs(&rig), expected, "{op:?}");
-        rig.call(&program(BLOCK), FIRST);
+        fixture.block(Header::new(op, 8), &[0; 8]);
+        let needs =
+            |fixture: &SdkFixture| fixture.sdk.needs_identity(&program(BLOCK), &fixture.ram);
+        assert!(!needs(&fixture), "nobody calls yet");
+        fixture.sdk.write(0, PORT, 4, 0);
+        assert_eq!(needs(&fixture), expected, "{op:?}");
+        fixture.call(&program(BLOCK), FIRST);
     }
 }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use vm_superio::serial::{NoEvents, Serial};
 use vm_superio::{SerialState as Uart, Trigger};
 
-use super::Effect;
+use super::DeviceEffect;
 
 #[cfg(test)]
 mod tests;
@@ -77,7 +77,7 @@ impl SerialState {
     }
 
     /// Reads a port.
-    pub fn read(&mut self, port: u16, effects: &mut Vec<Effect>) -> u8 {
+    pub fn read(&mut self, port: u16, effects: &mut Vec<DeviceEffect>) -> u8 {
         let offset = (port & 7) as u8;
         let both = self.interrupt_identification & (RECEIVED | TRANSMITTED);
         let mut value = 0;
@@ -91,8 +91,8 @@ impl SerialState {
         value
     }
 
-    /// Writes a port. A byte that goes out is an [`Effect::Console`].
-    pub fn write(&mut self, port: u16, value: u8, effects: &mut Vec<Effect>) {
+    /// Writes a port. A byte that goes out is an [`DeviceEffect::Console`].
+    pub fn write(&mut self, port: u16, value: u8, effects: &mut Vec<DeviceEffect>) {
         let offset = (port & 7) as u8;
         if offset == FIFO_CONTROL && value & FIFO_CLEAR_RECEIVED != 0 {
             self.received.clear();
@@ -108,7 +108,7 @@ impl SerialState {
 
     /// Puts `bytes` into the receive FIFO and returns how many of them fit. In loopback mode the
     /// port is cut off from the line, and none does.
-    pub fn enqueue(&mut self, bytes: &[u8], effects: &mut Vec<Effect>) -> usize {
+    pub fn enqueue(&mut self, bytes: &[u8], effects: &mut Vec<DeviceEffect>) -> usize {
         let mut count = 0;
         self.step(
             |uart| count = uart.enqueue_raw_bytes(bytes).unwrap_or(0),
@@ -121,12 +121,12 @@ impl SerialState {
     /// date.
     fn step(
         &mut self,
-        access: impl FnOnce(&mut Serial<Untriggered, NoEvents, Vec<u8>>),
-        effects: &mut Vec<Effect>,
+        access: impl FnOnce(&mut Serial<NoopTrigger, NoEvents, Vec<u8>>),
+        effects: &mut Vec<DeviceEffect>,
     ) {
         // A FIFO of more than its size can only come from a snapshot that was tampered with.
         self.received.truncate(FIFO_SIZE);
-        let Ok(mut uart) = Serial::from_state(&self.to_uart(), Untriggered, NoEvents, Vec::new())
+        let Ok(mut uart) = Serial::from_state(&self.to_uart(), NoopTrigger, NoEvents, Vec::new())
         else {
             return;
         };
@@ -134,13 +134,13 @@ impl SerialState {
         *self = Self::from_uart(uart.state(), self.line);
         let sent = uart.into_writer();
         if !sent.is_empty() {
-            effects.push(Effect::Console(sent));
+            effects.push(DeviceEffect::Console(sent));
         }
         self.update(effects);
     }
 
     /// Makes the identification register and the interrupt line agree with the conditions.
-    fn update(&mut self, effects: &mut Vec<Effect>) {
+    fn update(&mut self, effects: &mut Vec<DeviceEffect>) {
         let mut conditions = self.interrupt_identification & TRANSMITTED;
         if self.interrupt_enable & ENABLE_TRANSMITTED == 0 {
             conditions = 0;
@@ -162,7 +162,7 @@ impl SerialState {
         let line = connected && conditions != 0;
         if line != self.line {
             self.line = line;
-            effects.push(Effect::Irq {
+            effects.push(DeviceEffect::Irq {
                 line: IRQ,
                 asserted: line,
             });
@@ -201,9 +201,9 @@ impl SerialState {
 }
 
 /// A trigger that does nothing, because the level of the line is derived from the state.
-struct Untriggered;
+struct NoopTrigger;
 
-impl Trigger for Untriggered {
+impl Trigger for NoopTrigger {
     type E = Infallible;
 
     fn trigger(&self) -> Result<(), Infallible> {

@@ -9,30 +9,33 @@ const LSR: u16 = PORT + 5;
 const MSR: u16 = PORT + 6;
 const SCR: u16 = PORT + 7;
 
-fn write(serial: &mut SerialState, port: u16, value: u8) -> Vec<Effect> {
+fn write(serial: &mut SerialState, port: u16, value: u8) -> Vec<DeviceEffect> {
     let mut effects = Vec::new();
     serial.write(port, value, &mut effects);
     effects
 }
 
-fn read(serial: &mut SerialState, port: u16) -> (u8, Vec<Effect>) {
+fn read(serial: &mut SerialState, port: u16) -> (u8, Vec<DeviceEffect>) {
     let mut effects = Vec::new();
     (serial.read(port, &mut effects), effects)
 }
 
-fn enqueue(serial: &mut SerialState, bytes: &[u8]) -> (usize, Vec<Effect>) {
+fn enqueue(serial: &mut SerialState, bytes: &[u8]) -> (usize, Vec<DeviceEffect>) {
     let mut effects = Vec::new();
     (serial.enqueue(bytes, &mut effects), effects)
 }
 
-fn line(asserted: bool) -> Effect {
-    Effect::Irq { line: 4, asserted }
+fn line(asserted: bool) -> DeviceEffect {
+    DeviceEffect::Irq { line: 4, asserted }
 }
 
 #[test]
 fn written_bytes_go_to_the_console_and_the_transmitter_is_always_ready() {
     let mut serial = SerialState::new();
-    assert_eq!(write(&mut serial, RBR, b'x'), [Effect::Console(vec![b'x'])]);
+    assert_eq!(
+        write(&mut serial, RBR, b'x'),
+        [DeviceEffect::Console(vec![b'x'])]
+    );
     assert_eq!(read(&mut serial, LSR), (0x60, vec![]));
 }
 
@@ -88,7 +91,7 @@ fn empty_transmitter_interrupts_until_identified_and_after_each_byte() {
     assert_eq!(read(&mut serial, IIR), (0xc1, vec![]));
     assert_eq!(
         write(&mut serial, RBR, b'x'),
-        [Effect::Console(vec![b'x']), line(true)]
+        [DeviceEffect::Console(vec![b'x']), line(true)]
     );
     assert_eq!(write(&mut serial, IER, 0), [line(false)]);
     assert_eq!(write(&mut serial, IER, 2), [line(true)]);
@@ -142,7 +145,7 @@ fn loopback_returns_what_is_written_and_sends_nothing() {
 }
 
 #[test]
-fn a_copy_goes_on_like_the_original() {
+fn a_clone_behaves_like_the_original() {
     let mut serial = SerialState::new();
     write(&mut serial, IER, 3);
     enqueue(&mut serial, b"abc");

@@ -5,10 +5,10 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use super::mmio::Transport;
-use super::queue::{Broken, gather, scatter, total};
-use super::{Environment, ID_CONSOLE};
-use crate::devices::Effect;
+use super::mmio::MmioTransport;
+use super::queue::{VirtqueueError, gather, scatter, total_len};
+use super::{ID_CONSOLE, VirtioContext};
+use crate::devices::DeviceEffect;
 use crate::invariant::invariant;
 
 const RECEIVE: usize = 0;
@@ -19,8 +19,8 @@ const WAITING_MAX: usize = 1 << 20;
 const REQUEST_MAX: u64 = 1 << 20;
 
 /// The registers after reset.
-pub(super) fn transport() -> Transport {
-    Transport::new(ID_CONSOLE, 0, 2)
+pub(super) fn transport() -> MmioTransport {
+    MmioTransport::new(ID_CONSOLE, 0, 2)
 }
 
 /// The state behind the registers.
@@ -54,14 +54,14 @@ impl ConsoleState {
     /// If a queue makes no sense.
     pub(super) fn service(
         &mut self,
-        transport: &mut Transport,
-        env: &mut Environment<'_>,
-        effects: &mut Vec<Effect>,
-    ) -> Result<(), Broken> {
+        transport: &mut MmioTransport,
+        env: &mut VirtioContext<'_>,
+        effects: &mut Vec<DeviceEffect>,
+    ) -> Result<(), VirtqueueError> {
         while let Some(chain) = transport.pop(env.memory, TRANSMIT)? {
             let bytes = gather(env.memory, &chain.readable, REQUEST_MAX)?;
             if !bytes.is_empty() {
-                effects.push(Effect::Control(bytes));
+                effects.push(DeviceEffect::Control(bytes));
             }
             transport.push(env.memory, TRANSMIT, chain.head, 0)?;
         }
@@ -69,7 +69,7 @@ impl ConsoleState {
             let Some(chain) = transport.pop(env.memory, RECEIVE)? else {
                 break;
             };
-            let room = total(&chain.writable).min(self.waiting.len() as u64) as usize;
+            let room = total_len(&chain.writable).min(self.waiting.len() as u64) as usize;
             let bytes: Vec<u8> = self.waiting.drain(..room).collect();
             let written = scatter(env.memory, &chain.writable, &bytes)?;
             transport.push(env.memory, RECEIVE, chain.head, written)?;

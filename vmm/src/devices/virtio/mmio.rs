@@ -1,9 +1,9 @@
 //! The registers of a virtio device in memory (virtio 1.2, 4.2), the modern interface only.
 
-use chaosrun_x86::Memory;
+use chaosrun_x86::CpuMemory;
 use serde::{Deserialize, Serialize};
 
-use super::queue::{Broken, Chain, Queue, SIZE_MAX};
+use super::queue::{DescriptorChain, SIZE_MAX, Virtqueue, VirtqueueError};
 use crate::invariant::invariant;
 
 /// "virt"
@@ -41,7 +41,7 @@ pub const CONFIG: u64 = 0x100;
 
 /// What a write to a register means to the device behind it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Written {
+pub enum MmioWriteAction {
     /// Nothing.
     Nothing,
     /// The driver has work for it.
@@ -52,14 +52,14 @@ pub enum Written {
 
 /// The state of a device's registers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Transport {
+pub struct MmioTransport {
     device: u32,
     offered: u64,
     accepted: u64,
     offered_half: u32,
     accepted_half: u32,
     selected: u32,
-    queues: Vec<Queue>,
+    queues: Vec<Virtqueue>,
     status: u32,
     interrupt: u32,
     generation: u32,
@@ -67,7 +67,7 @@ pub struct Transport {
     notified: u32,
 }
 
-impl Transport {
+impl MmioTransport {
     /// The registers of a device with this ID after reset.
     pub fn new(device: u32, features: u64, queues: usize) -> Self {
         Self {
@@ -77,7 +77,7 @@ impl Transport {
             offered_half: 0,
             accepted_half: 0,
             selected: 0,
-            queues: vec![Queue::default(); queues],
+            queues: vec![Virtqueue::default(); queues],
             status: 0,
             interrupt: 0,
             generation: 0,
@@ -117,7 +117,7 @@ impl Transport {
     }
 
     /// Queue `index`.
-    pub fn queue(&mut self, index: usize) -> &mut Queue {
+    pub fn queue(&mut self, index: usize) -> &mut Virtqueue {
         &mut self.queues[index]
     }
 
@@ -125,7 +125,11 @@ impl Transport {
     ///
     /// # Errors
     /// If the queue makes no sense.
-    pub fn pop(&mut self, memory: &Memory, index: usize) -> Result<Option<Chain>, Broken> {
+    pub fn pop(
+        &mut self,
+        memory: &CpuMemory,
+        index: usize,
+    ) -> Result<Option<DescriptorChain>, VirtqueueError> {
         self.queues[index].pop(memory)
     }
 
@@ -135,11 +139,11 @@ impl Transport {
     /// If the queue makes no sense.
     pub fn push(
         &mut self,
-        memory: &mut Memory,
+        memory: &mut CpuMemory,
         index: usize,
         head: u16,
         written: u32,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), VirtqueueError> {
         if self.queues[index].push(memory, head, written)? {
             self.interrupt |= USED_BUFFER;
         }
@@ -147,7 +151,7 @@ impl Transport {
     }
 
     /// The driver broke the rules: nothing happens any more until it resets the device.
-    pub fn break_down(&mut self) {
+    pub fn set_needs_reset(&mut self) {
         self.status |= NEEDS_RESET;
         self.interrupt |= CONFIG_CHANGE;
     }
@@ -173,7 +177,7 @@ impl Transport {
     }
 
     /// Writes the register at `offset`, which is below [`CONFIG`].
-    pub fn write(&mut self, offset: u64, value: u32) -> Written {
+    pub fn write(&mut self, offset: u64, value: u32) -> MmioWriteAction {
         match offset {
             0x014 => self.offered_half = value,
             0x020 if self.status & FEATURES_OK == 0 => {
@@ -187,18 +191,18 @@ impl Transport {
             0x038..=0x0a4 => self.configure(offset, value),
             _ => {}
         }
-        Written::Nothing
+        MmioWriteAction::Nothing
     }
 
-    fn notify(&mut self, queue: u32) -> Written {
+    fn notify(&mut self, queue: u32) -> MmioWriteAction {
         if queue as usize >= self.queues.len() {
-            return Written::Nothing;
+            return MmioWriteAction::Nothing;
         }
         self.notified |= 1 << queue;
-        Written::Work
+        MmioWriteAction::Work
     }
 
-    fn set_status(&mut self, value: u32) -> Written {
+    fn set_status(&mut self, value: u32) -> MmioWriteAction {
         if value == 0 {
             let queues = self.queues.len();
             *self = Self {
@@ -206,7 +210,7 @@ impl Transport {
                 generation: self.generation.wrapping_add(1),
                 ..Self::new(self.device, 0, queues)
             };
-            return Written::Reset;
+            return MmioWriteAction::Reset;
         }
         let was_live = self.is_live();
         self.status = value & 0xff & !NEEDS_RESET | self.status & NEEDS_RESET;
@@ -220,9 +224,9 @@ impl Transport {
         if self.is_live() && !was_live {
             // What the driver put into the queues before counts from here on.
             self.notified = (1 << self.queues.len()) - 1;
-            return Written::Work;
+            return MmioWriteAction::Work;
         }
-        Written::Nothing
+        MmioWriteAction::Nothing
     }
 
     /// Writes a register of the selected queue.
@@ -231,7 +235,7 @@ impl Transport {
             return;
         };
         if offset == 0x044 {
-            queue.ready = value & 1 != 0 && queue.is_possible();
+            queue.ready = value & 1 != 0 && queue.is_valid();
             return;
         }
         // A queue in use stays as it is.

@@ -13,20 +13,20 @@ pub mod queue;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use chaosrun_x86::Memory;
+use chaosrun_x86::CpuMemory;
 use serde::{Deserialize, Serialize};
 
-use super::{Deadline, Effect};
-use crate::disk::Disk;
+use super::{DeviceDeadline, DeviceEffect};
+use crate::disk::VirtualDisk;
 use crate::model::MachineModel;
 use crate::ram::map::VIRTIO_GSI;
 use crate::tape::Stream;
 use crate::time::VirtTime;
 use block::BlockState;
 use console::ConsoleState;
-use mmio::{CONFIG, Transport, Written};
+use mmio::{CONFIG, MmioTransport, MmioWriteAction};
 use net::NetState;
-use queue::Broken;
+use queue::VirtqueueError;
 
 /// Device IDs (virtio 1.2, 5).
 const ID_NET: u32 = 1;
@@ -41,20 +41,20 @@ pub const LINES: u32 = 8;
 const _: () = assert!(VIRTIO_GSI + LINES <= super::ioapic::PINS);
 
 /// What a device works with besides its own state.
-pub struct Environment<'a> {
+pub struct VirtioContext<'a> {
     /// The present moment.
     pub now: VirtTime,
     /// The guest's RAM.
-    pub memory: &'a mut Memory,
+    pub memory: &'a mut CpuMemory,
     /// The disks of the machine.
-    pub disks: &'a mut [Disk],
+    pub disks: &'a mut [VirtualDisk],
     /// The stream of the random numbers that the guest gets.
     pub entropy: &'a mut Stream,
 }
 
 /// What lies behind the registers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-enum Device {
+enum VirtioDevice {
     Console(ConsoleState),
     Entropy,
     Block(BlockState),
@@ -63,15 +63,15 @@ enum Device {
 
 /// One device.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Slot {
-    transport: Transport,
-    device: Device,
+struct VirtioDeviceSlot {
+    transport: MmioTransport,
+    device: VirtioDevice,
 }
 
 /// All virtio devices of a machine, in the order of their slots.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VirtioState {
-    slots: Vec<Slot>,
+    slots: Vec<VirtioDeviceSlot>,
     /// Levels of the shared interrupt lines, one bit each.
     lines: u8,
     /// Whether all slots seem to be empty.
@@ -80,18 +80,18 @@ pub struct VirtioState {
 
 /// What makes up [`VirtioState`].
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Parts<'a> {
+pub struct VirtioDeviceSet<'a> {
     /// Whether there is a control console.
     pub console: bool,
     /// Whether there is a source of random numbers.
     pub entropy: bool,
     /// The disks.
-    pub disks: &'a [Disk],
+    pub disks: &'a [VirtualDisk],
     /// The addresses of the network interfaces.
     pub nics: &'a [[u8; 6]],
 }
 
-impl Parts<'_> {
+impl VirtioDeviceSet<'_> {
     /// How many devices that makes.
     pub fn count(&self) -> usize {
         let singles = usize::from(self.console) + usize::from(self.entropy);
@@ -101,29 +101,32 @@ impl Parts<'_> {
 
 impl VirtioState {
     /// The devices of machine model 1 after reset; see [`Self::for_model`].
-    pub fn new(parts: &Parts<'_>) -> Self {
+    pub fn new(parts: &VirtioDeviceSet<'_>) -> Self {
         Self::for_model(parts, MachineModel::V1)
     }
 
     /// The devices after reset: console, source of random numbers, disks, network interfaces.
-    pub fn for_model(parts: &Parts<'_>, model: MachineModel) -> Self {
+    pub fn for_model(parts: &VirtioDeviceSet<'_>, model: MachineModel) -> Self {
         let mut slots = Vec::with_capacity(parts.count());
-        let mut add = |transport, device| slots.push(Slot { transport, device });
+        let mut add = |transport, device| slots.push(VirtioDeviceSlot { transport, device });
         if parts.console {
             add(
                 console::transport(),
-                Device::Console(ConsoleState::default()),
+                VirtioDevice::Console(ConsoleState::default()),
             );
         }
         if parts.entropy {
-            add(entropy::transport(), Device::Entropy);
+            add(entropy::transport(), VirtioDevice::Entropy);
         }
         for (index, disk) in parts.disks.iter().enumerate() {
-            let device = Device::Block(BlockState::new(index, disk));
+            let device = VirtioDevice::Block(BlockState::new(index, disk));
             add(block::transport(disk, model), device);
         }
         for (nic, mac) in parts.nics.iter().enumerate() {
-            add(net::transport(), Device::Net(NetState::new(nic, *mac)));
+            add(
+                net::transport(),
+                VirtioDevice::Net(NetState::new(nic, *mac)),
+            );
         }
         Self {
             slots,
@@ -150,7 +153,7 @@ impl VirtioState {
     /// Network interfaces in their order.
     pub fn nics(&self) -> impl Iterator<Item = &NetState> {
         self.slots.iter().filter_map(|slot| match &slot.device {
-            Device::Net(net) => Some(net),
+            VirtioDevice::Net(net) => Some(net),
             _ => None,
         })
     }
@@ -161,9 +164,9 @@ impl VirtioState {
     }
 
     /// When a device has to be serviced next.
-    pub fn deadline(&self) -> Deadline {
+    pub fn deadline(&self) -> DeviceDeadline {
         let deadlines = self.slots.iter().filter_map(|slot| match &slot.device {
-            Device::Block(block) => block.deadline(),
+            VirtioDevice::Block(block) => block.deadline(),
             _ => None,
         });
         deadlines.min()
@@ -203,7 +206,7 @@ impl VirtioState {
         offset: u64,
         size: u8,
         value: u64,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<DeviceEffect>,
     ) {
         let Some(slot) = self.slots.get_mut(slot).filter(|_| !self.hidden) else {
             return;
@@ -218,8 +221,8 @@ impl VirtioState {
         if size != 4 || !offset.is_multiple_of(4) {
             return;
         }
-        if slot.transport.write(offset, value as u32) == Written::Reset
-            && let Device::Block(block) = &mut slot.device
+        if slot.transport.write(offset, value as u32) == MmioWriteAction::Reset
+            && let VirtioDevice::Block(block) = &mut slot.device
         {
             block.reset();
         }
@@ -227,9 +230,9 @@ impl VirtioState {
     }
 
     /// Lets the devices do what they were asked for and what is due.
-    pub fn service(&mut self, env: &mut Environment<'_>, effects: &mut Vec<Effect>) {
+    pub fn service(&mut self, env: &mut VirtioContext<'_>, effects: &mut Vec<DeviceEffect>) {
         for slot in &mut self.slots {
-            slot.guarded(|slot| slot.service(env, effects));
+            slot.try_or_fail_device(|slot| slot.service(env, effects));
         }
         self.update_lines(effects);
     }
@@ -239,13 +242,13 @@ impl VirtioState {
         &mut self,
         nic: usize,
         frame: &[u8],
-        env: &mut Environment<'_>,
-        effects: &mut Vec<Effect>,
+        env: &mut VirtioContext<'_>,
+        effects: &mut Vec<DeviceEffect>,
     ) {
-        let is_net = |slot: &&mut Slot| matches!(slot.device, Device::Net(_));
+        let is_net = |slot: &&mut VirtioDeviceSlot| matches!(slot.device, VirtioDevice::Net(_));
         if let Some(slot) = self.slots.iter_mut().filter(is_net).nth(nic) {
-            slot.guarded(|Slot { transport, device }| match device {
-                Device::Net(net) => net.receive(transport, env, frame),
+            slot.try_or_fail_device(|VirtioDeviceSlot { transport, device }| match device {
+                VirtioDevice::Net(net) => net.receive(transport, env, frame),
                 _ => Ok(()),
             });
         }
@@ -256,59 +259,59 @@ impl VirtioState {
     pub fn receive_control(
         &mut self,
         bytes: &[u8],
-        env: &mut Environment<'_>,
-        effects: &mut Vec<Effect>,
+        env: &mut VirtioContext<'_>,
+        effects: &mut Vec<DeviceEffect>,
     ) {
         for slot in &mut self.slots {
-            if let Device::Console(console) = &mut slot.device {
+            if let VirtioDevice::Console(console) = &mut slot.device {
                 console.receive(bytes);
-                slot.guarded(|slot| slot.work(env, effects));
+                slot.try_or_fail_device(|slot| slot.process_queues(env, effects));
             }
         }
         self.update_lines(effects);
     }
 
     /// A frame arrives at a network interface that has no driver yet.
-    pub fn lose_frame(&mut self, nic: usize) {
+    pub fn drop_frame(&mut self, nic: usize) {
         let mut nets = self
             .slots
             .iter_mut()
             .filter_map(|slot| match &mut slot.device {
-                Device::Net(net) => Some(net),
+                VirtioDevice::Net(net) => Some(net),
                 _ => None,
             });
         if let Some(net) = nets.nth(nic) {
-            net.lose();
+            net.count_drop();
         }
     }
 
     /// Bytes arrive at a control console that has no driver yet.
-    pub fn keep_control(&mut self, bytes: &[u8]) {
+    pub fn queue_control(&mut self, bytes: &[u8]) {
         for slot in &mut self.slots {
-            if let Device::Console(console) = &mut slot.device {
+            if let VirtioDevice::Console(console) = &mut slot.device {
                 console.receive(bytes);
             }
         }
     }
 
     /// The machine ends: tells the disks of the writes that were under way.
-    pub fn interrupt_disks(&mut self, memory: &Memory, disks: &mut [Disk]) {
+    pub fn interrupt_disks(&mut self, memory: &CpuMemory, disks: &mut [VirtualDisk]) {
         for slot in &mut self.slots {
-            if let Device::Block(block) = &mut slot.device {
+            if let VirtioDevice::Block(block) = &mut slot.device {
                 block.interrupt(memory, disks);
             }
         }
     }
 
     /// Derives the levels of the shared lines: a line is asserted while one of its devices asserts.
-    fn update_lines(&mut self, effects: &mut Vec<Effect>) {
+    fn update_lines(&mut self, effects: &mut Vec<DeviceEffect>) {
         let mut lines = 0;
         for (index, slot) in (0..).zip(&self.slots) {
             lines |= u8::from(slot.transport.asserted()) << (index % LINES);
         }
         let changed = lines ^ std::mem::replace(&mut self.lines, lines);
         for line in (0..LINES).filter(|line| changed >> line & 1 != 0) {
-            effects.push(Effect::Irq {
+            effects.push(DeviceEffect::Irq {
                 line: VIRTIO_GSI + line,
                 asserted: lines >> line & 1 != 0,
             });
@@ -316,12 +319,12 @@ impl VirtioState {
     }
 }
 
-impl Slot {
+impl VirtioDeviceSlot {
     /// Lets the device work; it breaks down if the driver broke the rules.
-    fn guarded(&mut self, work: impl FnOnce(&mut Self) -> Result<(), Broken>) {
+    fn try_or_fail_device(&mut self, work: impl FnOnce(&mut Self) -> Result<(), VirtqueueError>) {
         if work(self).is_err() {
-            self.transport.break_down();
-            if let Device::Block(block) = &mut self.device {
+            self.transport.set_needs_reset();
+            if let VirtioDevice::Block(block) = &mut self.device {
                 block.reset_pending();
             }
         }
@@ -330,14 +333,14 @@ impl Slot {
     /// What is due, and then what was asked for.
     fn service(
         &mut self,
-        env: &mut Environment<'_>,
-        effects: &mut Vec<Effect>,
-    ) -> Result<(), Broken> {
+        env: &mut VirtioContext<'_>,
+        effects: &mut Vec<DeviceEffect>,
+    ) -> Result<(), VirtqueueError> {
         let asked = self.transport.take_notified() != 0;
         if asked {
-            self.work(env, effects)?;
+            self.process_queues(env, effects)?;
         }
-        if let Device::Block(block) = &mut self.device {
+        if let VirtioDevice::Block(block) = &mut self.device {
             if self.transport.is_live() {
                 block.complete(&mut self.transport, env)?;
             } else {
@@ -348,31 +351,35 @@ impl Slot {
     }
 
     /// Looks through the queues.
-    fn work(&mut self, env: &mut Environment<'_>, effects: &mut Vec<Effect>) -> Result<(), Broken> {
+    fn process_queues(
+        &mut self,
+        env: &mut VirtioContext<'_>,
+        effects: &mut Vec<DeviceEffect>,
+    ) -> Result<(), VirtqueueError> {
         let Self { transport, device } = self;
         if !transport.is_live() {
             return Ok(());
         }
         match device {
-            Device::Console(console) => console.service(transport, env, effects),
-            Device::Entropy => entropy::service(transport, env),
-            Device::Block(block) => block.submit(transport, env),
-            Device::Net(net) => net.service(transport, env, effects),
+            VirtioDevice::Console(console) => console.service(transport, env, effects),
+            VirtioDevice::Entropy => entropy::service(transport, env),
+            VirtioDevice::Block(block) => block.submit(transport, env),
+            VirtioDevice::Net(net) => net.service(transport, env, effects),
         }
     }
 
     /// A byte of the configuration space; there are none behind its end.
     fn config(&self, at: usize) -> u8 {
         let byte = match &self.device {
-            Device::Block(block) => block.config(&self.transport).get(at).copied(),
-            Device::Net(net) => net.config().get(at).copied(),
-            Device::Console(_) | Device::Entropy => None,
+            VirtioDevice::Block(block) => block.config(&self.transport).get(at).copied(),
+            VirtioDevice::Net(net) => net.config().get(at).copied(),
+            VirtioDevice::Console(_) | VirtioDevice::Entropy => None,
         };
         byte.unwrap_or(0)
     }
 
     fn configure(&mut self, at: usize, value: u8) {
-        if let Device::Block(block) = &mut self.device {
+        if let VirtioDevice::Block(block) = &mut self.device {
             block.configure(&self.transport, at, value);
         }
     }

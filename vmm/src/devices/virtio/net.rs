@@ -4,10 +4,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::mmio::Transport;
-use super::queue::{Broken, Segment, gather, scatter, total};
-use super::{Environment, ID_NET};
-use crate::devices::Effect;
+use super::mmio::MmioTransport;
+use super::queue::{BufferSegment, VirtqueueError, gather, scatter, total_len};
+use super::{ID_NET, VirtioContext};
+use crate::devices::DeviceEffect;
 
 const RECEIVE: usize = 0;
 const TRANSMIT: usize = 1;
@@ -33,8 +33,8 @@ const FRAME_MIN: u64 = 14;
 const FRAME_MAX: u64 = 18 + 65_535;
 
 /// The registers after reset.
-pub(super) fn transport() -> Transport {
-    Transport::new(
+pub(super) fn transport() -> MmioTransport {
+    MmioTransport::new(
         ID_NET,
         FEATURE_CHECKSUM | FEATURE_MAC | FEATURE_MERGE_BUFFERS | FEATURE_STATUS,
         2,
@@ -89,16 +89,16 @@ impl NetState {
     /// If a queue makes no sense.
     pub(super) fn service(
         &mut self,
-        transport: &mut Transport,
-        env: &mut Environment<'_>,
-        effects: &mut Vec<Effect>,
-    ) -> Result<(), Broken> {
+        transport: &mut MmioTransport,
+        env: &mut VirtioContext<'_>,
+        effects: &mut Vec<DeviceEffect>,
+    ) -> Result<(), VirtqueueError> {
         while let Some(chain) = transport.pop(env.memory, TRANSMIT)? {
             let checksums = transport.has(FEATURE_CHECKSUM);
-            if let Some(bytes) = frame_of(env, &chain.readable, checksums)? {
+            if let Some(bytes) = read_frame(env, &chain.readable, checksums)? {
                 self.counters.sent += 1;
                 let nic = self.nic;
-                effects.push(Effect::Frame { nic, bytes });
+                effects.push(DeviceEffect::Frame { nic, bytes });
             } else {
                 self.counters.malformed += 1;
             }
@@ -108,7 +108,7 @@ impl NetState {
     }
 
     /// A frame arrives that the guest can't take.
-    pub(super) fn lose(&mut self) {
+    pub(super) fn count_drop(&mut self) {
         self.counters.dropped += 1;
     }
 
@@ -118,10 +118,10 @@ impl NetState {
     /// If a queue makes no sense.
     pub(super) fn receive(
         &mut self,
-        transport: &mut Transport,
-        env: &mut Environment<'_>,
+        transport: &mut MmioTransport,
+        env: &mut VirtioContext<'_>,
         frame: &[u8],
-    ) -> Result<(), Broken> {
+    ) -> Result<(), VirtqueueError> {
         let possible = (FRAME_MIN..=FRAME_MAX).contains(&(frame.len() as u64));
         let buffers = if possible && transport.is_live() {
             take_buffers(transport, env, HEADER + frame.len())?
@@ -129,7 +129,7 @@ impl NetState {
             None
         };
         let Some(buffers) = buffers else {
-            self.lose();
+            self.count_drop();
             return Ok(());
         };
         self.counters.received += 1;
@@ -152,12 +152,12 @@ impl NetState {
 
 /// The frame that the guest sends in these buffers, or none if it can't be one. Whether the driver may ask
 /// for checksums is in `checksums`.
-fn frame_of(
-    env: &Environment<'_>,
-    readable: &[Segment],
+fn read_frame(
+    env: &VirtioContext<'_>,
+    readable: &[BufferSegment],
     checksums: bool,
-) -> Result<Option<Vec<u8>>, Broken> {
-    let len = total(readable).saturating_sub(HEADER as u64);
+) -> Result<Option<Vec<u8>>, VirtqueueError> {
+    let len = total_len(readable).saturating_sub(HEADER as u64);
     if !(FRAME_MIN..=FRAME_MAX).contains(&len) {
         return Ok(None);
     }
@@ -199,20 +199,20 @@ fn complete_checksum(frame: &mut [u8], start: usize, offset: usize) -> bool {
 }
 
 /// Buffers of the driver, each with the head of its chain.
-type Buffers = Vec<(u16, Vec<Segment>)>;
+type ReceiveBuffers = Vec<(u16, Vec<BufferSegment>)>;
 
 /// Takes buffers for `len` bytes, several if the driver can merge them, or none if there are too few.
 fn take_buffers(
-    transport: &mut Transport,
-    env: &Environment<'_>,
+    transport: &mut MmioTransport,
+    env: &VirtioContext<'_>,
     len: usize,
-) -> Result<Option<Buffers>, Broken> {
+) -> Result<Option<ReceiveBuffers>, VirtqueueError> {
     let most = if transport.has(FEATURE_MERGE_BUFFERS) {
         usize::from(super::queue::SIZE_MAX)
     } else {
         1
     };
-    let before = transport.queue(RECEIVE).taken();
+    let before = transport.queue(RECEIVE).position();
     let (mut buffers, mut room) = (Vec::new(), 0);
     while room < len as u64 {
         let chain = if buffers.len() < most {
@@ -224,10 +224,10 @@ fn take_buffers(
             transport.queue(RECEIVE).rewind(before);
             return Ok(None);
         };
-        room += total(&chain.writable);
+        room += total_len(&chain.writable);
         // The header has to fit into the first one, as the driver reads it there.
         if buffers.is_empty() && room < HEADER as u64 {
-            return Err(Broken);
+            return Err(VirtqueueError);
         }
         buffers.push((chain.head, chain.writable));
     }

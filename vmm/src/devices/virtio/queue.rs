@@ -1,9 +1,9 @@
 //! The split virtqueue, the device's side (virtio 1.2, 2.7).
 //!
 //! Everything in a queue is the guest's, which may be wrong about it or hostile: each walk is bounded
-//! by the size of the queue, every buffer is checked to be RAM, and what makes no sense is [`Broken`].
+//! by the size of the queue, every buffer is checked to be RAM, and what makes no sense is [`VirtqueueError`].
 
-use chaosrun_x86::Memory;
+use chaosrun_x86::CpuMemory;
 use serde::{Deserialize, Serialize};
 
 use crate::invariant::invariant;
@@ -20,11 +20,11 @@ const AVAIL_NO_INTERRUPT: u16 = 1;
 /// The guest broke the rules, so that the device needs a reset (virtio 1.2, 2.1.2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the driver broke the rules of virtio")]
-pub struct Broken;
+pub struct VirtqueueError;
 
 /// A piece of RAM.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Segment {
+pub struct BufferSegment {
     /// Its guest-physical address.
     pub gpa: u64,
     /// Its length in bytes, never zero.
@@ -33,18 +33,18 @@ pub struct Segment {
 
 /// A request of the driver: buffers to read from and buffers to write to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Chain {
+pub struct DescriptorChain {
     /// The index of its first descriptor, by which it is given back.
     pub head: u16,
     /// What the driver filled.
-    pub readable: Vec<Segment>,
+    pub readable: Vec<BufferSegment>,
     /// What the device fills.
-    pub writable: Vec<Segment>,
+    pub writable: Vec<BufferSegment>,
 }
 
 /// A virtqueue as the driver configured it, and how far the device got.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Queue {
+pub struct Virtqueue {
     /// The number of entries.
     pub size: u16,
     /// Whether the driver has made it ready.
@@ -61,21 +61,21 @@ pub struct Queue {
 
 /// A table of descriptors.
 #[derive(Clone, Copy)]
-struct Table {
+struct DescriptorTable {
     gpa: u64,
     count: u32,
 }
 
-struct Descriptor {
+struct VirtqDescriptor {
     gpa: u64,
     len: u32,
     flags: u16,
     next: u16,
 }
 
-impl Queue {
+impl Virtqueue {
     /// Whether the driver's settings make a queue.
-    pub fn is_possible(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         self.size.is_power_of_two()
             && self.size <= SIZE_MAX
             && self.descriptors.is_multiple_of(DESCRIPTOR)
@@ -87,14 +87,14 @@ impl Queue {
     ///
     /// # Errors
     /// If the queue makes no sense.
-    pub fn pop(&mut self, memory: &Memory) -> Result<Option<Chain>, Broken> {
-        if !self.ready || !self.is_possible() {
+    pub fn pop(&mut self, memory: &CpuMemory) -> Result<Option<DescriptorChain>, VirtqueueError> {
+        if !self.ready || !self.is_valid() {
             return Ok(None);
         }
         let end = read_u16(memory, self.available, 2)?;
         match end.wrapping_sub(self.next_available) {
             0 => return Ok(None),
-            waiting if waiting > self.size => return Err(Broken),
+            waiting if waiting > self.size => return Err(VirtqueueError),
             _ => {}
         }
         let slot = u64::from(self.next_available % self.size);
@@ -108,8 +108,13 @@ impl Queue {
     ///
     /// # Errors
     /// If the used ring is not in RAM.
-    pub fn push(&mut self, memory: &mut Memory, head: u16, written: u32) -> Result<bool, Broken> {
-        if !self.ready || !self.is_possible() {
+    pub fn push(
+        &mut self,
+        memory: &mut CpuMemory,
+        head: u16,
+        written: u32,
+    ) -> Result<bool, VirtqueueError> {
+        if !self.ready || !self.is_valid() {
             return Ok(false);
         }
         let slot = u64::from(self.next_used % self.size);
@@ -124,11 +129,11 @@ impl Queue {
     }
 
     /// How many requests were taken, by which [`Self::rewind`] gives some of them back untouched.
-    pub fn taken(&self) -> u16 {
+    pub fn position(&self) -> u16 {
         self.next_available
     }
 
-    /// Puts back the requests taken since [`Self::taken`] was asked.
+    /// Puts back the requests taken since [`Self::position`] was asked.
     pub fn rewind(&mut self, taken: u16) {
         invariant!(
             self.next_available.wrapping_sub(taken) <= SIZE_MAX,
@@ -138,12 +143,12 @@ impl Queue {
     }
 
     /// Follows a chain of descriptors.
-    fn walk(&self, memory: &Memory, head: u16) -> Result<Chain, Broken> {
-        let mut chain = Chain {
+    fn walk(&self, memory: &CpuMemory, head: u16) -> Result<DescriptorChain, VirtqueueError> {
+        let mut chain = DescriptorChain {
             head,
-            ..Chain::default()
+            ..DescriptorChain::default()
         };
-        let mut table = Table {
+        let mut table = DescriptorTable {
             gpa: self.descriptors,
             count: self.size.into(),
         };
@@ -153,7 +158,7 @@ impl Queue {
             let descriptor = table.get(memory, index)?;
             if descriptor.flags & FLAG_INDIRECT != 0 {
                 if indirect || descriptor.flags & FLAG_NEXT != 0 {
-                    return Err(Broken);
+                    return Err(VirtqueueError);
                 }
                 table = descriptor.table()?;
                 (index, indirect) = (0, true);
@@ -170,14 +175,14 @@ impl Queue {
             }
             index = descriptor.next;
         }
-        Err(Broken)
+        Err(VirtqueueError)
     }
 }
 
-impl Table {
-    fn get(self, memory: &Memory, index: u16) -> Result<Descriptor, Broken> {
+impl DescriptorTable {
+    fn get(self, memory: &CpuMemory, index: u16) -> Result<VirtqDescriptor, VirtqueueError> {
         if u32::from(index) >= self.count {
-            return Err(Broken);
+            return Err(VirtqueueError);
         }
         let mut bytes = [0; DESCRIPTOR as usize];
         read(memory, self.gpa, DESCRIPTOR * u64::from(index), &mut bytes)?;
@@ -199,7 +204,7 @@ impl Table {
             n0,
             n1,
         ] = bytes;
-        Ok(Descriptor {
+        Ok(VirtqDescriptor {
             gpa: u64::from_le_bytes([a0, a1, a2, a3, a4, a5, a6, a7]),
             len: u32::from_le_bytes([l0, l1, l2, l3]),
             flags: u16::from_le_bytes([f0, f1]),
@@ -208,53 +213,57 @@ impl Table {
     }
 }
 
-impl Descriptor {
+impl VirtqDescriptor {
     /// The table that an indirect descriptor points to.
-    fn table(&self) -> Result<Table, Broken> {
+    fn table(&self) -> Result<DescriptorTable, VirtqueueError> {
         let count = u64::from(self.len) / DESCRIPTOR;
         if count == 0 || !u64::from(self.len).is_multiple_of(DESCRIPTOR) {
-            return Err(Broken);
+            return Err(VirtqueueError);
         }
-        Ok(Table {
+        Ok(DescriptorTable {
             gpa: self.gpa,
             count: count as u32,
         })
     }
 }
 
-impl Chain {
-    fn add(&mut self, memory: &Memory, descriptor: &Descriptor) -> Result<(), Broken> {
-        let Descriptor {
+impl DescriptorChain {
+    fn add(
+        &mut self,
+        memory: &CpuMemory,
+        descriptor: &VirtqDescriptor,
+    ) -> Result<(), VirtqueueError> {
+        let VirtqDescriptor {
             gpa, len, flags, ..
         } = *descriptor;
         let write = flags & FLAG_WRITE != 0;
         // The driver puts all it fills in front of what the device fills (2.7.4.2).
         if !write && !self.writable.is_empty() {
-            return Err(Broken);
+            return Err(VirtqueueError);
         }
         if len == 0 {
             return Ok(());
         }
         if !is_ram(memory, gpa, len) {
-            return Err(Broken);
+            return Err(VirtqueueError);
         }
         let side = if write {
             &mut self.writable
         } else {
             &mut self.readable
         };
-        side.push(Segment { gpa, len });
+        side.push(BufferSegment { gpa, len });
         Ok(())
     }
 }
 
 /// The bytes that segments have.
-pub fn total(segments: &[Segment]) -> u64 {
+pub fn total_len(segments: &[BufferSegment]) -> u64 {
     segments.iter().map(|segment| u64::from(segment.len)).sum()
 }
 
 /// The segments without their first `skip` bytes and without what follows `len` bytes from there.
-pub fn part(segments: &[Segment], skip: u64, len: u64) -> Vec<Segment> {
+pub fn subrange(segments: &[BufferSegment], skip: u64, len: u64) -> Vec<BufferSegment> {
     let (mut skip, mut left) = (skip, len);
     let mut parts = Vec::new();
     for segment in segments {
@@ -263,7 +272,7 @@ pub fn part(segments: &[Segment], skip: u64, len: u64) -> Vec<Segment> {
         let kept = (u64::from(segment.len) - skipped).min(left);
         left -= kept;
         if kept > 0 {
-            parts.push(Segment {
+            parts.push(BufferSegment {
                 gpa: segment.gpa + skipped,
                 len: kept as u32,
             });
@@ -276,8 +285,12 @@ pub fn part(segments: &[Segment], skip: u64, len: u64) -> Vec<Segment> {
 ///
 /// # Errors
 /// If a segment is not RAM.
-pub fn gather(memory: &Memory, segments: &[Segment], most: u64) -> Result<Vec<u8>, Broken> {
-    let mut bytes = vec![0; total(segments).min(most) as usize];
+pub fn gather(
+    memory: &CpuMemory,
+    segments: &[BufferSegment],
+    most: u64,
+) -> Result<Vec<u8>, VirtqueueError> {
+    let mut bytes = vec![0; total_len(segments).min(most) as usize];
     let mut done = 0;
     for segment in segments {
         let count = (bytes.len() - done).min(segment.len as usize);
@@ -291,7 +304,11 @@ pub fn gather(memory: &Memory, segments: &[Segment], most: u64) -> Result<Vec<u8
 ///
 /// # Errors
 /// If a segment is not RAM.
-pub fn scatter(memory: &mut Memory, segments: &[Segment], bytes: &[u8]) -> Result<u32, Broken> {
+pub fn scatter(
+    memory: &mut CpuMemory,
+    segments: &[BufferSegment],
+    bytes: &[u8],
+) -> Result<u32, VirtqueueError> {
     let mut done = 0;
     for segment in segments {
         let count = (bytes.len() - done).min(segment.len as usize);
@@ -302,7 +319,7 @@ pub fn scatter(memory: &mut Memory, segments: &[Segment], bytes: &[u8]) -> Resul
 }
 
 /// Whether all of `len` bytes at `gpa` are RAM, in one piece.
-fn is_ram(memory: &Memory, gpa: u64, len: u32) -> bool {
+fn is_ram(memory: &CpuMemory, gpa: u64, len: u32) -> bool {
     let last = u64::from(len.max(1)) - 1;
     let end = gpa.checked_add(last).and_then(|end| memory.offset(end));
     match (memory.offset(gpa), end) {
@@ -311,26 +328,31 @@ fn is_ram(memory: &Memory, gpa: u64, len: u32) -> bool {
     }
 }
 
-fn read(memory: &Memory, base: u64, offset: u64, into: &mut [u8]) -> Result<(), Broken> {
-    let gpa = base.checked_add(offset).ok_or(Broken)?;
+fn read(memory: &CpuMemory, base: u64, offset: u64, into: &mut [u8]) -> Result<(), VirtqueueError> {
+    let gpa = base.checked_add(offset).ok_or(VirtqueueError)?;
     if into.is_empty() || memory.read(gpa, into) {
         Ok(())
     } else {
-        Err(Broken)
+        Err(VirtqueueError)
     }
 }
 
-fn read_u16(memory: &Memory, base: u64, offset: u64) -> Result<u16, Broken> {
+fn read_u16(memory: &CpuMemory, base: u64, offset: u64) -> Result<u16, VirtqueueError> {
     let mut bytes = [0; 2];
     read(memory, base, offset, &mut bytes)?;
     Ok(u16::from_le_bytes(bytes))
 }
 
-fn write(memory: &mut Memory, base: u64, offset: u64, bytes: &[u8]) -> Result<(), Broken> {
-    let gpa = base.checked_add(offset).ok_or(Broken)?;
+fn write(
+    memory: &mut CpuMemory,
+    base: u64,
+    offset: u64,
+    bytes: &[u8],
+) -> Result<(), VirtqueueError> {
+    let gpa = base.checked_add(offset).ok_or(VirtqueueError)?;
     if bytes.is_empty() || memory.write(gpa, bytes) {
         Ok(())
     } else {
-        Err(Broken)
+        Err(VirtqueueError)
     }
 }

@@ -1,6 +1,6 @@
 //! Tests of AVX2 on request. On a host without KVM or without AVX2 they say so and check nothing.
 
-use chaosrun_x86::{CodeStore, CpuModel, CpuState, Exit, Segment};
+use chaosrun_x86::{CodeStore, CpuExit, CpuModel, CpuState, SegmentRegister};
 
 use super::tests::{NoBus, has_kvm, not_checked};
 use crate::engine::{self, Engine, EngineError, EngineKind, EngineOptions};
@@ -54,7 +54,7 @@ fn ram() -> GuestRam {
 
 /// The lanes of YMM1 and YMM2; in some the sum overflows.
 fn lanes(register: u32) -> [u32; 8] {
-    std::array::from_fn(|lane| register.wrapping_mul(0x8000_1001) + lane as u32)
+    std::array::from_fn(|worker| register.wrapping_mul(0x8000_1001) + worker as u32)
 }
 
 fn halves(lanes: [u32; 8]) -> [[u64; 2]; 2] {
@@ -65,7 +65,7 @@ fn halves(lanes: [u32; 8]) -> [[u64; 2]; 2] {
 /// User mode at the code, with YMM1 and YMM2 set.
 fn entry(reset: CpuState) -> CpuState {
     let mut state = reset;
-    let flat = |selector, access| Segment {
+    let flat = |selector, access| SegmentRegister {
         selector,
         access,
         limit: u32::MAX,
@@ -106,13 +106,16 @@ fn user_mode_adds_whole_ymm_registers_and_a_restored_vcpu_goes_on() {
     let start = entry(first.state(0).unwrap());
     first.set_state(0, &start).unwrap();
     assert_eq!(first.state(0).unwrap(), start);
-    assert_eq!(first.run(0, &mut ram, &mut NoBus, 1).unwrap(), Exit::Budget);
+    assert_eq!(
+        first.run(0, &mut ram, &mut NoBus, 1).unwrap(),
+        CpuExit::Budget
+    );
     let middle = first.state(0).unwrap();
     let sum: [u32; 8] = std::array::from_fn(|at| lanes(1)[at].wrapping_add(lanes(2)[at]));
     assert_eq!(ymm(&middle, 0), halves(sum));
     let mut stored = [0; 32];
     assert!(ram.read(DATA, &mut stored));
-    let bytes: Vec<u8> = sum.iter().flat_map(|lane| lane.to_le_bytes()).collect();
+    let bytes: Vec<u8> = sum.iter().flat_map(|worker| worker.to_le_bytes()).collect();
     assert_eq!(stored[..], bytes[..]);
 
     let mut second = engine().expect("there was one");
@@ -120,7 +123,7 @@ fn user_mode_adds_whole_ymm_registers_and_a_restored_vcpu_goes_on() {
     assert_eq!(second.state(0).unwrap(), middle);
     assert_eq!(digest(second.as_ref()), digest(first.as_ref()));
     let on = |engine: &mut dyn Engine, ram: &mut GuestRam| {
-        assert_eq!(engine.run(0, ram, &mut NoBus, 1).unwrap(), Exit::Budget);
+        assert_eq!(engine.run(0, ram, &mut NoBus, 1).unwrap(), CpuExit::Budget);
         engine.state(0).unwrap()
     };
     let end = on(second.as_mut(), &mut ram);

@@ -7,7 +7,7 @@ use kvm_bindings::{
 };
 use kvm_ioctls::{Kvm, VcpuFd};
 
-use super::host::HostError;
+use super::host::KvmHostError;
 
 /// The leaves of the identity, with the number of subleaves where they matter.
 const LEAVES: [(u32, u32); 26] = [
@@ -47,10 +47,10 @@ const RDTSCP: u32 = 1 << 27;
 const NOT_OF_ALL_HOSTS: [u32; 2] = [1 << 19 | 1 << 29, 1 << 22];
 
 /// Names of bits of a register.
-type Bits = &'static [(u32, &'static str)];
+type FeatureBits = &'static [(u32, &'static str)];
 
 /// What no guest can do without, of leaf 1, EDX, and of leaf 8000_0001, EDX.
-const NEEDED: Bits = &[
+const NEEDED: FeatureBits = &[
     (0, "FPU"),
     (6, "PAE"),
     (8, "CMPXCHG8B"),
@@ -59,10 +59,10 @@ const NEEDED: Bits = &[
     (25, "SSE"),
     (26, "SSE2"),
 ];
-const NEEDED_EXTENDED: Bits = &[(11, "SYSCALL"), (20, "NX"), (29, "long mode")];
+const NEEDED_EXTENDED: FeatureBits = &[(11, "SYSCALL"), (20, "NX"), (29, "long mode")];
 /// What the guest's processor has besides, of leaf 1, ECX. A host may fail to vouch for these and
 /// execute them all the same, in user mode at least.
-const PROMISED: Bits = &[
+const ADVERTISED: FeatureBits = &[
     (0, "SSE3"),
     (9, "SSSE3"),
     (13, "CMPXCHG16B"),
@@ -115,24 +115,24 @@ fn table(model: &CpuModel, id: u32) -> Vec<kvm_cpuid_entry2> {
 }
 
 /// Gives a vCPU its identity.
-pub(super) fn install(fd: &VcpuFd, model: &CpuModel, id: u32) -> Result<(), HostError> {
+pub(super) fn install(fd: &VcpuFd, model: &CpuModel, id: u32) -> Result<(), KvmHostError> {
     let entries = table(model, id);
     let list = CpuId::from_entries(&entries).expect("forty leaves fit in a list");
     fd.set_cpuid2(&list)
-        .map_err(HostError::call("give a vCPU its CPUID"))
+        .map_err(KvmHostError::call("give a vCPU its CPUID"))
 }
 
 /// What KVM says about the host's processor.
-struct Supported {
+struct SupportedCpuid {
     basic: kvm_cpuid_entry2,
     extended: kvm_cpuid_entry2,
 }
 
-impl Supported {
-    fn of(kvm: &Kvm) -> Result<Self, HostError> {
+impl SupportedCpuid {
+    fn of(kvm: &Kvm) -> Result<Self, KvmHostError> {
         let supported = kvm
             .get_supported_cpuid(KVM_MAX_CPUID_ENTRIES)
-            .map_err(HostError::call("tell what CPUID it supports"))?;
+            .map_err(KvmHostError::call("tell what CPUID it supports"))?;
         let find = |function| {
             let entries = supported.as_slice();
             let entry = entries.iter().find(|entry| entry.function == function);
@@ -145,7 +145,7 @@ impl Supported {
     }
 }
 
-fn lacking(register: u32, bits: Bits) -> impl Iterator<Item = &'static str> {
+fn lacking(register: u32, bits: FeatureBits) -> impl Iterator<Item = &'static str> {
     bits.iter()
         .filter(move |(bit, _)| register >> bit & 1 == 0)
         .map(|(_, name)| *name)
@@ -155,15 +155,15 @@ fn lacking(register: u32, bits: Bits) -> impl Iterator<Item = &'static str> {
 ///
 /// # Errors
 /// If it has not.
-pub(super) fn check_host(kvm: &Kvm) -> Result<(), HostError> {
-    let Supported { basic, extended } = Supported::of(kvm)?;
+pub(super) fn check_host(kvm: &Kvm) -> Result<(), KvmHostError> {
+    let SupportedCpuid { basic, extended } = SupportedCpuid::of(kvm)?;
     let missing: Vec<&str> = lacking(basic.edx, NEEDED)
         .chain(lacking(extended.edx, NEEDED_EXTENDED))
         .collect();
     if missing.is_empty() {
         Ok(())
     } else {
-        Err(HostError::Processor {
+        Err(KvmHostError::Processor {
             what: missing.join(", "),
         })
     }
@@ -173,8 +173,8 @@ pub(super) fn check_host(kvm: &Kvm) -> Result<(), HostError> {
 ///
 /// # Errors
 /// If KVM does not tell.
-pub(super) fn not_vouched_for(kvm: &Kvm) -> Result<Vec<&'static str>, HostError> {
-    Ok(lacking(Supported::of(kvm)?.basic.ecx, PROMISED).collect())
+pub(super) fn unadvertised_features(kvm: &Kvm) -> Result<Vec<&'static str>, KvmHostError> {
+    Ok(lacking(SupportedCpuid::of(kvm)?.basic.ecx, ADVERTISED).collect())
 }
 
 #[cfg(test)]
@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_leaf_tells_of_what_the_host_would_answer_itself() {
+    fn host_dependent_features_are_hidden() {
         let model = CpuModel::default();
         let entries = table(&model, 0);
         let find = |function| {
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn avx2_is_told_of_on_request_only() {
+    fn avx2_is_advertised_only_on_request() {
         let leaves = |avx2| {
             let model = CpuModel {
                 avx2,
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_some_hosts_have_is_not_told_of() {
+    fn features_that_some_hosts_lack_are_hidden() {
         let extras = |[_, ebx, ecx, _]: [u32; 4]| [ebx >> 19, ebx >> 29, ecx >> 22].map(|n| n & 1);
         let model = CpuModel::v3();
         assert_eq!(extras(model.cpuid(0, 7, 0, false)), [1; 3]);

@@ -8,7 +8,7 @@ const MMIO_MAX: usize = 8;
 
 /// Why KVM returned, with everything that the answer needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Left {
+pub(super) enum KvmExit {
     /// `count` reads of a port, `size` bytes each.
     PortRead { port: u16, size: u8, count: u32 },
     /// Writes to a port, `size` bytes each.
@@ -32,12 +32,12 @@ pub(super) enum Left {
     /// The kernel was interrupted; the guest did nothing.
     Interrupted,
     /// KVM can't go on with the guest.
-    Failed(Failure),
+    Failed(KvmFailure),
 }
 
 /// Why KVM can't go on.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Failure {
+pub(super) enum KvmFailure {
     /// It had to emulate an instruction and doesn't know how. The bytes may be missing.
     Emulation(Vec<u8>),
     /// Another internal error.
@@ -50,10 +50,10 @@ pub(super) enum Failure {
     Call(String),
 }
 
-impl Failure {
+impl KvmFailure {
     /// The failure in words, with the place in the guest: its instruction pointer and the bytes there,
     /// as far as they could be read.
-    pub(super) fn described(&self, rip: u64, code: &[u8]) -> String {
+    pub(super) fn describe(&self, rip: u64, code: &[u8]) -> String {
         let place = match code {
             [] => format!("{rip:#x}"),
             code => format!("{rip:#x} (bytes {code:02x?})"),
@@ -81,7 +81,7 @@ impl Failure {
 
 /// The kinds of exits that are counted and charged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
+pub(super) enum KvmExitClass {
     /// A port was read or written.
     Port,
     /// Memory that is not RAM was read or written.
@@ -92,7 +92,7 @@ pub(super) enum Kind {
     Other,
 }
 
-impl Kind {
+impl KvmExitClass {
     /// What such an exit costs in units of progress: instructions that the guest is taken to have
     /// executed since the exit before. A constant, for nothing that can be counted lies behind it.
     pub(super) fn cost(self) -> u64 {
@@ -103,26 +103,29 @@ impl Kind {
     }
 }
 
-impl Left {
+impl KvmExit {
     /// What kind of exit this is; `None` if the guest did nothing.
-    pub(super) fn kind(&self) -> Option<Kind> {
+    pub(super) fn kind(&self) -> Option<KvmExitClass> {
         Some(match self {
-            Self::PortRead { .. } | Self::PortWrite { .. } => Kind::Port,
-            Self::MemoryRead { .. } | Self::MemoryWrite { .. } => Kind::Memory,
-            Self::MsrRead { .. } | Self::MsrWrite { .. } => Kind::Msr,
-            Self::Halt | Self::Window | Self::Priority | Self::Shutdown => Kind::Other,
+            Self::PortRead { .. } | Self::PortWrite { .. } => KvmExitClass::Port,
+            Self::MemoryRead { .. } | Self::MemoryWrite { .. } => KvmExitClass::Memory,
+            Self::MsrRead { .. } | Self::MsrWrite { .. } => KvmExitClass::Msr,
+            Self::Halt | Self::Window | Self::Priority | Self::Shutdown => KvmExitClass::Other,
             Self::Interrupted | Self::Failed(_) => return None,
         })
     }
 
     /// Whether the instruction is finished only by the next entry into the guest.
     pub(super) fn is_unfinished(&self) -> bool {
-        matches!(self.kind(), Some(Kind::Port | Kind::Memory | Kind::Msr))
+        matches!(
+            self.kind(),
+            Some(KvmExitClass::Port | KvmExitClass::Memory | KvmExitClass::Msr)
+        )
     }
 }
 
 /// A little-endian number of at most eight bytes.
-fn number(bytes: &[u8]) -> u64 {
+fn from_le_bytes(bytes: &[u8]) -> u64 {
     bytes
         .iter()
         .rev()
@@ -130,31 +133,31 @@ fn number(bytes: &[u8]) -> u64 {
 }
 
 /// Enters the guest and tells why KVM returned.
-pub(super) fn enter(fd: &mut VcpuFd) -> Left {
+pub(super) fn enter(fd: &mut VcpuFd) -> KvmExit {
     let left = match fd.run() {
         Ok(VcpuExit::IoIn(port, data)) => {
             let size = data.len();
             (port, size, None)
         }
         Ok(VcpuExit::IoOut(port, data)) => (port, data.len(), Some(data.to_vec())),
-        Ok(other) => return simple(other).unwrap_or_else(|| Left::Failed(internal(fd))),
+        Ok(other) => return simple(other).unwrap_or_else(|| KvmExit::Failed(internal(fd))),
         Err(error) if matches!(error.errno(), libc::EINTR | libc::EAGAIN) => {
-            return Left::Interrupted;
+            return KvmExit::Interrupted;
         }
-        Err(error) => return Left::Failed(Failure::Call(super::host::in_words(error))),
+        Err(error) => return KvmExit::Failed(KvmFailure::Call(super::host::errno_message(error))),
     };
     let (port, length, written) = left;
     // SAFETY: the exit that was just taken is KVM_EXIT_IO, for which KVM fills this field in.
     let io = unsafe { fd.get_kvm_run().__bindgen_anon_1.io };
     let size = io.size;
     if !matches!(size, 1 | 2 | 4) || length != usize::from(size) * io.count as usize {
-        return Left::Failed(Failure::Unexpected(format!(
+        return KvmExit::Failed(KvmFailure::Unexpected(format!(
             "an access of {length} bytes to port {port:#x}"
         )));
     }
     match written {
-        Some(bytes) => Left::PortWrite { port, size, bytes },
-        None => Left::PortRead {
+        Some(bytes) => KvmExit::PortWrite { port, size, bytes },
+        None => KvmExit::PortRead {
             port,
             size,
             count: io.count,
@@ -163,47 +166,47 @@ pub(super) fn enter(fd: &mut VcpuFd) -> Left {
 }
 
 /// An exit that is no port access; `None` for an internal error.
-fn simple(exit: VcpuExit<'_>) -> Option<Left> {
+fn simple(exit: VcpuExit<'_>) -> Option<KvmExit> {
     Some(match exit {
-        VcpuExit::MmioRead(gpa, data) if data.len() <= MMIO_MAX => Left::MemoryRead {
+        VcpuExit::MmioRead(gpa, data) if data.len() <= MMIO_MAX => KvmExit::MemoryRead {
             gpa,
             size: data.len() as u8,
         },
-        VcpuExit::MmioWrite(gpa, data) if data.len() <= MMIO_MAX => Left::MemoryWrite {
+        VcpuExit::MmioWrite(gpa, data) if data.len() <= MMIO_MAX => KvmExit::MemoryWrite {
             gpa,
             size: data.len() as u8,
-            value: number(data),
+            value: from_le_bytes(data),
         },
-        VcpuExit::X86Rdmsr(access) => Left::MsrRead {
+        VcpuExit::X86Rdmsr(access) => KvmExit::MsrRead {
             index: access.index,
         },
-        VcpuExit::X86Wrmsr(access) => Left::MsrWrite {
+        VcpuExit::X86Wrmsr(access) => KvmExit::MsrWrite {
             index: access.index,
             value: access.data,
         },
-        VcpuExit::Hlt => Left::Halt,
-        VcpuExit::IrqWindowOpen => Left::Window,
-        VcpuExit::SetTpr => Left::Priority,
-        VcpuExit::Shutdown => Left::Shutdown,
-        VcpuExit::Intr => Left::Interrupted,
-        VcpuExit::FailEntry(reason, _) => Left::Failed(Failure::Entry { reason }),
+        VcpuExit::Hlt => KvmExit::Halt,
+        VcpuExit::IrqWindowOpen => KvmExit::Window,
+        VcpuExit::SetTpr => KvmExit::Priority,
+        VcpuExit::Shutdown => KvmExit::Shutdown,
+        VcpuExit::Intr => KvmExit::Interrupted,
+        VcpuExit::FailEntry(reason, _) => KvmExit::Failed(KvmFailure::Entry { reason }),
         VcpuExit::InternalError => return None,
-        other => Left::Failed(Failure::Unexpected(format!("{other:?}"))),
+        other => KvmExit::Failed(KvmFailure::Unexpected(format!("{other:?}"))),
     })
 }
 
 /// What an internal error is about.
-fn internal(fd: &mut VcpuFd) -> Failure {
+fn internal(fd: &mut VcpuFd) -> KvmFailure {
     let run = fd.get_kvm_run();
     if run.exit_reason != KVM_EXIT_INTERNAL_ERROR {
-        return Failure::Unexpected(format!("exit {}", run.exit_reason));
+        return KvmFailure::Unexpected(format!("exit {}", run.exit_reason));
     }
     // SAFETY: KVM fills this field in for this exit reason.
     let error = unsafe { run.__bindgen_anon_1.internal };
     let count = (error.ndata as usize).min(error.data.len());
     let data = error.data[..count].to_vec();
     if error.suberror != KVM_INTERNAL_ERROR_EMULATION {
-        return Failure::Internal {
+        return KvmFailure::Internal {
             suberror: error.suberror,
             data,
         };
@@ -216,11 +219,11 @@ fn internal(fd: &mut VcpuFd) -> Failure {
         .flat_map(|word| word.to_le_bytes())
         .collect();
     if data.first().is_none_or(|flags| flags & 1 == 0) || bytes.is_empty() {
-        return Failure::Emulation(Vec::new());
+        return KvmFailure::Emulation(Vec::new());
     }
     let length = usize::from(bytes.remove(0)).min(15);
     bytes.truncate(length);
-    Failure::Emulation(bytes)
+    KvmFailure::Emulation(bytes)
 }
 
 /// Answers a read of a port with `bytes`.
@@ -257,35 +260,38 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_failure_is_told_with_its_place_and_the_bytes_there() {
+    fn every_failure_names_rip_and_code_bytes() {
         let failures = [
-            Failure::Emulation(Vec::new()),
-            Failure::Internal {
+            KvmFailure::Emulation(Vec::new()),
+            KvmFailure::Internal {
                 suberror: 3,
                 data: vec![7],
             },
-            Failure::Entry {
+            KvmFailure::Entry {
                 reason: 0x8000_0021,
             },
-            Failure::Unexpected("nothing known".to_owned()),
-            Failure::Call("no such thing".to_owned()),
+            KvmFailure::Unexpected("nothing known".to_owned()),
+            KvmFailure::Call("no such thing".to_owned()),
         ];
         for failure in failures {
-            let told = failure.described(0x1234_5678, &[0x0f, 0x0b]);
-            assert!(told.contains("0x12345678"), "{told}");
-            assert!(told.contains("[0f, 0b]"), "{told}");
+            let message = failure.describe(0x1234_5678, &[0x0f, 0x0b]);
+            assert!(message.contains("0x12345678"), "{message}");
+            assert!(message.contains("[0f, 0b]"), "{message}");
         }
-        let entry = Failure::Entry {
+        let entry = KvmFailure::Entry {
             reason: 0x8000_0021,
         }
-        .described(0, &[]);
+        .describe(0, &[]);
         assert!(entry.contains("0x80000021"), "{entry}");
     }
 
     #[test]
     fn exits_that_do_not_happen_are_failures_and_not_ignored() {
         let entry = simple(VcpuExit::FailEntry(0x21, 0));
-        assert_eq!(entry, Some(Left::Failed(Failure::Entry { reason: 0x21 })));
+        assert_eq!(
+            entry,
+            Some(KvmExit::Failed(KvmFailure::Entry { reason: 0x21 }))
+        );
         assert_eq!(simple(VcpuExit::InternalError), None);
         for strange in [
             VcpuExit::S390Sieic,
@@ -294,7 +300,7 @@ mod tests {
         ] {
             let left = simple(strange);
             assert!(
-                matches!(left, Some(Left::Failed(Failure::Unexpected(_)))),
+                matches!(left, Some(KvmExit::Failed(KvmFailure::Unexpected(_)))),
                 "{left:?}"
             );
         }

@@ -16,7 +16,7 @@ pub(crate) const DEVICE: &str = "/dev/kvm";
 
 /// Why this host's KVM can't be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum HostError {
+pub enum KvmHostError {
     /// There is no device.
     #[error("there is no {path}: the processor or the kernel offers no virtualisation here")]
     Missing {
@@ -69,18 +69,18 @@ pub enum HostError {
     },
 }
 
-impl HostError {
+impl KvmHostError {
     /// A call that failed.
     pub(super) fn call(what: &'static str) -> impl FnOnce(kvm_ioctls::Error) -> Self {
         move |error| Self::Call {
             what,
-            why: in_words(error),
+            why: errno_message(error),
         }
     }
 }
 
 /// An error of the operating system in words.
-pub(super) fn in_words(error: kvm_ioctls::Error) -> String {
+pub(super) fn errno_message(error: kvm_ioctls::Error) -> String {
     std::io::Error::from_raw_os_error(error.errno()).to_string()
 }
 
@@ -105,34 +105,34 @@ const NEEDED_RAW: [(u32, &str); 2] = [
 ///
 /// # Errors
 /// If it is not.
-pub(crate) fn open(path: &Path) -> Result<Kvm, HostError> {
+pub(crate) fn open(path: &Path) -> Result<Kvm, KvmHostError> {
     let named = || path.display().to_string();
     let c_path = CString::new(path.as_os_str().as_bytes())
-        .map_err(|_| HostError::Missing { path: named() })?;
-    let kvm = Kvm::new_with_path(c_path).map_err(|error| unopened(named(), error))?;
+        .map_err(|_| KvmHostError::Missing { path: named() })?;
+    let kvm = Kvm::new_with_path(c_path).map_err(|error| open_error(named(), error))?;
     let version = kvm.get_api_version();
     if version != KVM_API_VERSION as i32 {
-        return Err(HostError::Version {
+        return Err(KvmHostError::Version {
             path: named(),
             version,
         });
     }
-    complete(|capability| kvm.check_extension_raw(capability.into()) > 0)?;
+    check_capabilities(|capability| kvm.check_extension_raw(capability.into()) > 0)?;
     Ok(kvm)
 }
 
 /// Why the device at `path` could not be opened.
-fn unopened(path: String, error: kvm_ioctls::Error) -> HostError {
-    let why = in_words(error);
+fn open_error(path: String, error: kvm_ioctls::Error) -> KvmHostError {
+    let why = errno_message(error);
     match error.errno() {
-        libc::ENOENT | libc::ENODEV | libc::ENXIO => HostError::Missing { path },
-        libc::EACCES | libc::EPERM => HostError::Permission { path, why },
-        _ => HostError::Open { path, why },
+        libc::ENOENT | libc::ENODEV | libc::ENXIO => KvmHostError::Missing { path },
+        libc::EACCES | libc::EPERM => KvmHostError::Permission { path, why },
+        _ => KvmHostError::Open { path, why },
     }
 }
 
 /// Checks that a KVM has all that is needed; `has` is asked for one capability after the other.
-fn complete(has: impl Fn(u32) -> bool) -> Result<(), HostError> {
+fn check_capabilities(has: impl Fn(u32) -> bool) -> Result<(), KvmHostError> {
     let needed = NEEDED
         .iter()
         .map(|(capability, name)| (*capability as u32, *name));
@@ -145,7 +145,7 @@ fn complete(has: impl Fn(u32) -> bool) -> Result<(), HostError> {
         return Ok(());
     }
     let what = missing.join(", ");
-    Err(HostError::Lacks { what })
+    Err(KvmHostError::Lacks { what })
 }
 
 /// How often a call is made again that signals interrupt.
@@ -156,7 +156,7 @@ const TRIES: u32 = 10_000;
 ///
 /// # Errors
 /// If KVM refuses.
-pub(crate) fn create_vm(kvm: &Kvm) -> Result<VmFd, HostError> {
+pub(crate) fn create_vm(kvm: &Kvm) -> Result<VmFd, KvmHostError> {
     let interrupted = |made: &Result<VmFd, _>| {
         let error: Option<&kvm_ioctls::Error> = made.as_ref().err();
         error.is_some_and(|error| error.errno() == libc::EINTR)
@@ -165,7 +165,7 @@ pub(crate) fn create_vm(kvm: &Kvm) -> Result<VmFd, HostError> {
     let mut tries = (0..TRIES).map(|_| kvm.create_vm());
     let made = tries.find(|made| !interrupted(made));
     let made = made.unwrap_or_else(|| kvm.create_vm());
-    let vm = made.map_err(HostError::call("create a virtual machine"))?;
+    let vm = made.map_err(KvmHostError::call("create a virtual machine"))?;
     // Needed by Intel's processors without unrestricted guests, harmless elsewhere: three pages that
     // no guest's RAM reaches.
     let _ = vm.set_tss_address(0xfffb_d000);
@@ -176,7 +176,7 @@ pub(crate) fn create_vm(kvm: &Kvm) -> Result<VmFd, HostError> {
         ..Default::default()
     };
     exits.args[0] = reasons.bits().into();
-    vm.enable_cap(&exits).map_err(HostError::call(
+    vm.enable_cap(&exits).map_err(KvmHostError::call(
         "hand over accesses to model-specific registers",
     ))?;
     msr::install_filter(&vm)?;
@@ -190,39 +190,39 @@ mod tests {
     #[test]
     fn a_missing_device_is_named() {
         let error = open(Path::new("/nonexistent/kvm")).unwrap_err();
-        assert!(matches!(error, HostError::Missing { .. }), "{error}");
+        assert!(matches!(error, KvmHostError::Missing { .. }), "{error}");
         assert!(error.to_string().contains("/nonexistent/kvm"));
     }
 
     #[test]
-    fn a_device_that_may_not_be_opened_is_told_with_what_helps() {
+    fn permission_error_suggests_the_kvm_group() {
         for errno in [libc::EACCES, libc::EPERM] {
-            let error = unopened("/dev/kvm".to_owned(), kvm_ioctls::Error::new(errno));
-            assert!(matches!(error, HostError::Permission { .. }), "{error}");
+            let error = open_error("/dev/kvm".to_owned(), kvm_ioctls::Error::new(errno));
+            assert!(matches!(error, KvmHostError::Permission { .. }), "{error}");
             assert!(error.to_string().contains("group `kvm`"), "{error}");
         }
     }
 
     #[test]
-    fn a_kernel_that_is_too_old_is_told_by_all_that_it_lacks() {
-        assert_eq!(complete(|_| true), Ok(()));
-        let error = complete(|capability| capability == Cap::Xsave as u32).unwrap_err();
-        let told = error.to_string();
+    fn all_missing_capabilities_are_listed() {
+        assert_eq!(check_capabilities(|_| true), Ok(()));
+        let error = check_capabilities(|capability| capability == Cap::Xsave as u32).unwrap_err();
+        let message = error.to_string();
         for lacking in ["KVM_CAP_X86_MSR_FILTER", "KVM_CAP_IMMEDIATE_EXIT"] {
-            assert!(told.contains(lacking), "{told}");
+            assert!(message.contains(lacking), "{message}");
         }
-        assert!(!told.contains("KVM_CAP_XSAVE"), "{told}");
+        assert!(!message.contains("KVM_CAP_XSAVE"), "{message}");
     }
 
     #[test]
     fn what_is_not_kvm_is_refused_by_its_version() {
         let error = open(Path::new("/dev/null")).unwrap_err();
-        assert!(matches!(error, HostError::Version { .. }), "{error}");
+        assert!(matches!(error, KvmHostError::Version { .. }), "{error}");
     }
 
     #[test]
     fn a_directory_can_not_be_opened() {
         let error = open(Path::new("/")).unwrap_err();
-        assert!(matches!(error, HostError::Open { .. }), "{error}");
+        assert!(matches!(error, KvmHostError::Open { .. }), "{error}");
     }
 }

@@ -10,7 +10,7 @@ use std::ptr::null_mut;
 use rustix::thread::gettid;
 use rustix::time::{ClockId, clock_gettime};
 
-use super::host::HostError;
+use super::host::KvmHostError;
 
 /// Nanoseconds between two looks.
 const TICK: i64 = 50_000_000;
@@ -18,7 +18,7 @@ const TICK: i64 = 50_000_000;
 thread_local! {
     /// The `immediate_exit` byte of the vCPU that this thread runs, if it runs one.
     static EXIT: Cell<*mut u8> = const { Cell::new(null_mut()) };
-    static TIMER: Timer = Timer::new();
+    static TIMER: KickTimer = KickTimer::new();
 }
 
 /// The signal that the timer sends. Real-time signals are not used by the standard library.
@@ -31,7 +31,7 @@ fn signal() -> libc::c_int {
 extern "C" fn on_signal(_: libc::c_int) {
     let exit = EXIT.get();
     if !exit.is_null() {
-        // SAFETY: `Watch` sets the pointer to a mapped byte for as long as the vCPU is borrowed, and
+        // SAFETY: `ExitWatchdog` sets the pointer to a mapped byte for as long as the vCPU is borrowed, and
         // the handler runs on the same thread.
         unsafe { exit.write_volatile(1) };
     }
@@ -39,9 +39,9 @@ extern "C" fn on_signal(_: libc::c_int) {
 
 /// The timer of one thread. It is libc's: rustix has neither handlers of signals nor timers that send them
 /// to a thread.
-struct Timer(Option<libc::timer_t>);
+struct KickTimer(Option<libc::timer_t>);
 
-impl Timer {
+impl KickTimer {
     fn new() -> Self {
         // SAFETY: `sigaction` and `sigevent` are plain data for which zeros are valid; the handler only
         // does what a signal handler may; the pointers are to live locals.
@@ -80,7 +80,7 @@ impl Timer {
     }
 }
 
-impl Drop for Timer {
+impl Drop for KickTimer {
     fn drop(&mut self) {
         if let Some(timer) = self.0 {
             // SAFETY: the timer exists and is not used after this.
@@ -97,47 +97,47 @@ fn nanos(clock: ClockId) -> u64 {
 
 /// A moment on the host's clocks.
 #[derive(Debug, Clone, Copy)]
-struct Moment {
-    processor: u64,
-    clock: u64,
+struct HostTimestamp {
+    cpu_ns: u64,
+    monotonic_ns: u64,
 }
 
-impl Moment {
+impl HostTimestamp {
     fn now() -> Self {
         Self {
-            processor: nanos(ClockId::ThreadCPUTime),
-            clock: nanos(ClockId::Monotonic),
+            cpu_ns: nanos(ClockId::ThreadCPUTime),
+            monotonic_ns: nanos(ClockId::Monotonic),
         }
     }
 }
 
 /// Interrupts the guest of one vCPU now and then for as long as it lives.
-pub(super) struct Watch {
-    patience: u64,
+pub(super) struct ExitWatchdog {
+    timeout_ns: u64,
     /// When the guest was first found not to have exited since the last time that it did.
-    away: Option<Moment>,
+    running_since: Option<HostTimestamp>,
 }
 
-impl Watch {
+impl ExitWatchdog {
     /// Starts to watch. `exit` is the vCPU's `immediate_exit` and must stay mapped as long as the result
     /// lives; a guest may be away for `patience_ms` milliseconds.
     ///
     /// # Errors
     /// If the host has no timer for it.
-    pub(super) fn start(exit: *mut u8, patience_ms: u64) -> Result<Self, HostError> {
-        let patience = patience_ms.saturating_mul(1_000_000);
-        let tick = i64::try_from(patience / 2)
+    pub(super) fn start(exit: *mut u8, timeout_ms: u64) -> Result<Self, KvmHostError> {
+        let timeout_ns = timeout_ms.saturating_mul(1_000_000);
+        let tick = i64::try_from(timeout_ns / 2)
             .unwrap_or(TICK)
             .clamp(1_000_000, TICK);
         EXIT.set(exit);
         if TIMER.with(|timer| timer.set(tick)) {
             Ok(Self {
-                patience,
-                away: None,
+                timeout_ns,
+                running_since: None,
             })
         } else {
             EXIT.set(null_mut());
-            Err(HostError::Call {
+            Err(KvmHostError::Call {
                 what: "have a timer",
                 why: std::io::Error::last_os_error().to_string(),
             })
@@ -146,22 +146,22 @@ impl Watch {
 
     /// The guest exited by itself.
     pub(super) fn exited(&mut self) {
-        self.away = None;
+        self.running_since = None;
     }
 
     /// The guest was interrupted. Returns for how many milliseconds it has been away if that is too
     /// long.
     pub(super) fn interrupted(&mut self) -> Option<u64> {
-        let now = Moment::now();
-        let since = *self.away.get_or_insert(now);
-        let processor = now.processor.saturating_sub(since.processor);
-        let clock = now.clock.saturating_sub(since.clock);
-        let stuck = processor >= self.patience || clock >= self.patience.saturating_mul(10);
+        let now = HostTimestamp::now();
+        let since = *self.running_since.get_or_insert(now);
+        let processor = now.cpu_ns.saturating_sub(since.cpu_ns);
+        let clock = now.monotonic_ns.saturating_sub(since.monotonic_ns);
+        let stuck = processor >= self.timeout_ns || clock >= self.timeout_ns.saturating_mul(10);
         stuck.then_some(processor.max(clock) / 1_000_000)
     }
 }
 
-impl Drop for Watch {
+impl Drop for ExitWatchdog {
     fn drop(&mut self) {
         TIMER.with(|timer| timer.set(0));
         EXIT.set(null_mut());

@@ -26,33 +26,33 @@ mod vcpu;
 
 use std::path::Path;
 
-use chaosrun_x86::{Activity, Bus, CpuModel, CpuState, Exit, Memory};
+use chaosrun_x86::{ActivityState, Bus, CpuExit, CpuMemory, CpuModel, CpuState};
 use kvm_ioctls::VmFd;
 
 use super::{Engine, EngineError, EngineOptions};
 #[cfg(test)]
 pub(crate) use tests::has_kvm;
-use vcpu::Vcpu;
+use vcpu::KvmVcpu;
 
 /// The engine's name.
 const NAME: &str = "kvm";
 
 /// The vCPUs of one machine on the host's KVM.
-pub(super) struct Kvm {
+pub(super) struct KvmEngine {
     // Dropped in this order: the vCPUs before the machine that they belong to.
-    vcpus: Vec<Vcpu>,
+    vcpus: Vec<KvmVcpu>,
     vm: VmFd,
-    slots: ram::Slots,
+    slots: ram::KvmMemorySlots,
     options: EngineOptions,
 }
 
-impl Kvm {
+impl KvmEngine {
     /// Makes the vCPUs of a machine.
     ///
     /// # Errors
     /// If this host's KVM can't.
     pub(super) fn new(model: &CpuModel, options: &EngineOptions) -> Result<Self, EngineError> {
-        let unavailable = |why: host::HostError| EngineError::Unavailable {
+        let unavailable = |why: host::KvmHostError| EngineError::Unavailable {
             engine: NAME,
             why: why.to_string(),
         };
@@ -64,22 +64,22 @@ impl Kvm {
         let exact_windows = probe::windows_are_exact();
         let vm = host::create_vm(&kvm).map_err(unavailable)?;
         let vcpus = (0..model.cpus)
-            .map(|id| Vcpu::new(&kvm, &vm, model, id, exact_windows))
+            .map(|id| KvmVcpu::new(&kvm, &vm, model, id, exact_windows))
             .collect::<Result<_, _>>()
             .map_err(unavailable)?;
         Ok(Self {
             vcpus,
             vm,
-            slots: ram::Slots::default(),
+            slots: ram::KvmMemorySlots::default(),
             options: *options,
         })
     }
 
-    fn vcpu(&self, vcpu: u32) -> &Vcpu {
+    fn vcpu(&self, vcpu: u32) -> &KvmVcpu {
         &self.vcpus[vcpu as usize]
     }
 
-    fn vcpu_mut(&mut self, vcpu: u32) -> &mut Vcpu {
+    fn vcpu_mut(&mut self, vcpu: u32) -> &mut KvmVcpu {
         &mut self.vcpus[vcpu as usize]
     }
 }
@@ -93,7 +93,7 @@ fn host_error(vcpu: u32) -> impl FnOnce(String) -> EngineError {
     }
 }
 
-impl Engine for Kvm {
+impl Engine for KvmEngine {
     fn name(&self) -> &'static str {
         NAME
     }
@@ -105,12 +105,12 @@ impl Engine for Kvm {
     fn run(
         &mut self,
         vcpu: u32,
-        memory: &mut Memory,
+        memory: &mut CpuMemory,
         bus: &mut dyn Bus,
         budget: u64,
-    ) -> Result<Exit, EngineError> {
+    ) -> Result<CpuExit, EngineError> {
         self.slots
-            .follow(&self.vm, memory)
+            .sync(&self.vm, memory)
             .map_err(|error| host_error(vcpu)(error.to_string()))?;
         let options = &self.options;
         self.vcpus[vcpu as usize].run(memory, bus, budget, options)
@@ -131,10 +131,10 @@ impl Engine for Kvm {
     fn inject_interrupt(
         &mut self,
         vcpu: u32,
-        _memory: &mut Memory,
+        _memory: &mut CpuMemory,
         _bus: &mut dyn Bus,
         vector: u8,
-    ) -> Result<Option<Exit>, EngineError> {
+    ) -> Result<Option<CpuExit>, EngineError> {
         self.vcpu_mut(vcpu)
             .interrupt(vector)
             .map_err(host_error(vcpu))?;
@@ -144,9 +144,9 @@ impl Engine for Kvm {
     fn inject_nmi(
         &mut self,
         vcpu: u32,
-        _memory: &mut Memory,
+        _memory: &mut CpuMemory,
         _bus: &mut dyn Bus,
-    ) -> Result<Option<Exit>, EngineError> {
+    ) -> Result<Option<CpuExit>, EngineError> {
         self.vcpu_mut(vcpu).nmi().map_err(host_error(vcpu))?;
         Ok(None)
     }
@@ -163,7 +163,7 @@ impl Engine for Kvm {
         self.vcpu(vcpu).progress()
     }
 
-    fn activity(&self, vcpu: u32) -> Activity {
+    fn activity(&self, vcpu: u32) -> ActivityState {
         self.vcpu(vcpu).activity()
     }
 
@@ -182,7 +182,7 @@ impl Engine for Kvm {
         Ok(())
     }
 
-    fn collect_dirty(&mut self, memory: &mut Memory) -> Result<(), EngineError> {
+    fn collect_dirty(&mut self, memory: &mut CpuMemory) -> Result<(), EngineError> {
         self.slots
             .collect_dirty(&self.vm, memory)
             .map_err(|error| host_error(0)(error.to_string()))

@@ -9,7 +9,7 @@ use chaosrun_x86::Msrs;
 use kvm_bindings::{Msrs as MsrList, kvm_msr_entry};
 use kvm_ioctls::{MsrFilterDefaultAction, MsrFilterRange, MsrFilterRangeFlags, VcpuFd, VmFd};
 
-use super::host::HostError;
+use super::host::KvmHostError;
 
 const SYSENTER_CS: u32 = 0x174;
 const SYSENTER_ESP: u32 = 0x175;
@@ -40,7 +40,7 @@ pub(super) const NATIVE: [u32; 9] = [
 pub(super) const TSC_DEADLINE: u32 = 0x6e0;
 
 /// Has every access to a register that is not KVM's leave the guest.
-pub(super) fn install_filter(vm: &VmFd) -> Result<(), HostError> {
+pub(super) fn install_filter(vm: &VmFd) -> Result<(), KvmHostError> {
     let both = MsrFilterRangeFlags::READ | MsrFilterRangeFlags::WRITE;
     let range = |base, msr_count, bitmap| MsrFilterRange {
         flags: both,
@@ -56,7 +56,7 @@ pub(super) fn install_filter(vm: &VmFd) -> Result<(), HostError> {
         range(0xc000_0100, 3, &[0b111]),
     ];
     vm.set_msr_filter(MsrFilterDefaultAction::DENY, &allowed)
-        .map_err(HostError::call("filter model-specific registers"))
+        .map_err(KvmHostError::call("filter model-specific registers"))
 }
 
 /// Whether a register is KVM's, so that an access leaves the guest only if KVM refuses it.
@@ -93,7 +93,7 @@ pub(super) fn load(fd: &VcpuFd, msrs: &mut Msrs) -> Result<(), String> {
         index,
         ..Default::default()
     }));
-    let count = fd.get_msrs(&mut list).map_err(super::host::in_words)?;
+    let count = fd.get_msrs(&mut list).map_err(super::host::errno_message)?;
     if count != NATIVE.len() {
         return Err(format!("KVM can't read register {:#x}", NATIVE[count]));
     }
@@ -113,7 +113,7 @@ pub(super) fn store(fd: &VcpuFd, msrs: &Msrs) -> Result<(), String> {
         data: field(&mut msrs, index).map_or(0, |place| *place),
         ..Default::default()
     }));
-    let count = fd.set_msrs(&list).map_err(super::host::in_words)?;
+    let count = fd.set_msrs(&list).map_err(super::host::errno_message)?;
     if count != NATIVE.len() {
         return Err(format!("KVM can't write register {:#x}", NATIVE[count]));
     }

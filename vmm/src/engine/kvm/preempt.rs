@@ -5,7 +5,7 @@
 //! counter was at hand to test it on; without it the watch stops such a guest, and the run says so.
 
 /// Stops the guest of a thread at an exact point.
-pub(super) trait Preempt: Send {
+pub(super) trait ExactPreemption: Send {
     /// Prepares to interrupt the guest when it has made `units` more of progress. Returns whether that
     /// is possible.
     fn arm(&mut self, units: u64) -> bool;
@@ -15,9 +15,9 @@ pub(super) trait Preempt: Send {
 }
 
 /// For hosts without a counter, which are all hosts as yet.
-pub(super) struct Never;
+pub(super) struct NoPreemption;
 
-impl Preempt for Never {
+impl ExactPreemption for NoPreemption {
     fn arm(&mut self, _units: u64) -> bool {
         false
     }
@@ -32,17 +32,17 @@ pub(super) mod tests {
     use super::*;
 
     /// Takes any interruption for the point.
-    pub(in crate::engine::kvm) struct Always {
+    pub(in crate::engine::kvm) struct PreemptAnywhere {
         armed: bool,
     }
 
-    impl Always {
+    impl PreemptAnywhere {
         pub(in crate::engine::kvm) fn new() -> Self {
             Self { armed: false }
         }
     }
 
-    impl Preempt for Always {
+    impl ExactPreemption for PreemptAnywhere {
         fn arm(&mut self, units: u64) -> bool {
             self.armed = units < u64::MAX / 2;
             self.armed

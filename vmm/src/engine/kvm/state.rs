@@ -4,7 +4,7 @@
 //! model-specific registers. What it does not keep (progress, what the vCPU is doing, the other
 //! model-specific registers) is the engine's.
 
-use chaosrun_x86::{CpuState, Segment, TableRegister};
+use chaosrun_x86::{CpuState, SegmentRegister, TableRegister};
 use kvm_bindings::{
     KVM_VCPUEVENT_VALID_NMI_PENDING, KVM_VCPUEVENT_VALID_SHADOW, KVM_X86_SHADOW_INT_MOV_SS,
     KVM_X86_SHADOW_INT_STI, kvm_debugregs, kvm_dtable, kvm_regs, kvm_segment, kvm_sregs,
@@ -12,7 +12,7 @@ use kvm_bindings::{
 };
 use kvm_ioctls::VcpuFd;
 
-use super::{fpu, host::in_words, msr};
+use super::{fpu, host::errno_message, msr};
 
 /// What KVM's own idea of IA32_APIC_BASE is, which only tells it that there is a local APIC.
 const APIC_BASE: u64 = 0xfee0_0800;
@@ -20,7 +20,7 @@ const APIC_BASE: u64 = 0xfee0_0800;
 const AFTER_STI: u8 = 1;
 const AFTER_MOV_SS: u8 = 2;
 
-fn segment_from(kvm: &kvm_segment) -> Segment {
+fn segment_from(kvm: &kvm_segment) -> SegmentRegister {
     let kvm_segment {
         base,
         limit,
@@ -45,7 +45,7 @@ fn segment_from(kvm: &kvm_segment) -> Segment {
         | bit(l, 13)
         | bit(db, 14)
         | bit(g, 15);
-    Segment {
+    SegmentRegister {
         selector,
         access: if unusable != 0 { 0 } else { access },
         limit,
@@ -53,8 +53,8 @@ fn segment_from(kvm: &kvm_segment) -> Segment {
     }
 }
 
-fn segment_to(segment: &Segment) -> kvm_segment {
-    let Segment {
+fn segment_to(segment: &SegmentRegister) -> kvm_segment {
+    let SegmentRegister {
         selector,
         access,
         limit,
@@ -189,18 +189,18 @@ fn store_sregs(state: &CpuState, boots: bool) -> kvm_sregs {
 /// If KVM does not tell, or is about to deliver an exception or interrupt that a [`CpuState`] has no
 /// place for.
 pub(super) fn load(fd: &VcpuFd, state: &mut CpuState) -> Result<(), String> {
-    let events = fd.get_vcpu_events().map_err(in_words)?;
+    let events = fd.get_vcpu_events().map_err(errno_message)?;
     if is_busy(&events) {
         return Err("an exception or interrupt is half delivered".to_owned());
     }
-    load_regs(&fd.get_regs().map_err(in_words)?, state);
-    load_sregs(&fd.get_sregs().map_err(in_words)?, state);
-    fpu::load(&fd.get_xsave().map_err(in_words)?, state);
+    load_regs(&fd.get_regs().map_err(errno_message)?, state);
+    load_sregs(&fd.get_sregs().map_err(errno_message)?, state);
+    fpu::load(&fd.get_xsave().map_err(errno_message)?, state);
     msr::load(fd, &mut state.msrs)?;
-    let debug = fd.get_debug_regs().map_err(in_words)?;
+    let debug = fd.get_debug_regs().map_err(errno_message)?;
     state.dr[..4].copy_from_slice(&debug.db);
     (state.dr[6], state.dr[7]) = (debug.dr6, debug.dr7);
-    let xcrs = fd.get_xcrs().map_err(in_words)?;
+    let xcrs = fd.get_xcrs().map_err(errno_message)?;
     let xcr0 = xcrs.xcrs[..(xcrs.nr_xcrs as usize).min(xcrs.xcrs.len())]
         .iter()
         .find(|register| register.xcr == 0);
@@ -222,8 +222,9 @@ pub(super) fn store(fd: &VcpuFd, state: &CpuState, boots: bool) -> Result<(), St
     if state.pending_breakpoints != 0 {
         return Err("KVM has no place for breakpoints that wait behind a MOV SS".to_owned());
     }
-    fd.set_sregs(&store_sregs(state, boots)).map_err(in_words)?;
-    fd.set_regs(&store_regs(state)).map_err(in_words)?;
+    fd.set_sregs(&store_sregs(state, boots))
+        .map_err(errno_message)?;
+    fd.set_regs(&store_regs(state)).map_err(errno_message)?;
     let mut xcrs = kvm_xcrs {
         nr_xcrs: 1,
         ..Default::default()
@@ -233,10 +234,10 @@ pub(super) fn store(fd: &VcpuFd, state: &CpuState, boots: bool) -> Result<(), St
         reserved: 0,
         value: state.xcr0,
     };
-    fd.set_xcrs(&xcrs).map_err(in_words)?;
+    fd.set_xcrs(&xcrs).map_err(errno_message)?;
     // SAFETY: the structure has 4096 bytes, and no component beyond AVX, which ends at 832, can be
     // enabled, since CPUID announces none: KVM does not read further than that.
-    unsafe { fd.set_xsave(&fpu::store(state)) }.map_err(in_words)?;
+    unsafe { fd.set_xsave(&fpu::store(state)) }.map_err(errno_message)?;
     msr::store(fd, &state.msrs)?;
     let mut debug = kvm_debugregs {
         dr6: state.dr[6],
@@ -244,8 +245,8 @@ pub(super) fn store(fd: &VcpuFd, state: &CpuState, boots: bool) -> Result<(), St
         ..Default::default()
     };
     debug.db.copy_from_slice(&state.dr[..4]);
-    fd.set_debug_regs(&debug).map_err(in_words)?;
-    fd.set_vcpu_events(&events(state)).map_err(in_words)
+    fd.set_debug_regs(&debug).map_err(errno_message)?;
+    fd.set_vcpu_events(&events(state)).map_err(errno_message)
 }
 
 /// No event under way, with the shadows and the blocking of `state`.
@@ -291,7 +292,7 @@ mod tests {
     #[test]
     fn segments_keep_all_their_bits() {
         for access in [0, 0x93, 0xa09b, 0xc0f3, 0x008b, 0x1082, 0xf0ff] {
-            let segment = Segment {
+            let segment = SegmentRegister {
                 selector: 0x33,
                 access,
                 limit: 0xf_ffff,

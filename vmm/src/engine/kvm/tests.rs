@@ -3,10 +3,10 @@
 use std::io::Write;
 use std::path::Path;
 
-use chaosrun_x86::{Access, Bus, CpuModel, Exit};
+use chaosrun_x86::{Bus, BusAccess, CpuExit, CpuModel};
 
-use super::preempt::tests::Always;
-use super::{Kvm, host};
+use super::preempt::tests::PreemptAnywhere;
+use super::{KvmEngine, host};
 use crate::engine::{Engine, EngineOptions};
 use crate::ram::GuestRam;
 
@@ -32,7 +32,7 @@ pub(super) fn not_checked(why: &str) {
 }
 
 #[test]
-fn a_guest_is_preempted_at_the_point_if_the_host_can_tell_when_it_is_there() {
+fn exact_preemption_stops_at_the_budget() {
     if !has_kvm() {
         return;
     }
@@ -40,8 +40,8 @@ fn a_guest_is_preempted_at_the_point_if_the_host_can_tell_when_it_is_there() {
         patience_ms: 20,
         ..EngineOptions::default()
     };
-    let mut engine = Kvm::new(&CpuModel::default(), &options).unwrap();
-    engine.vcpus[0].preemption = Box::new(Always::new());
+    let mut engine = KvmEngine::new(&CpuModel::default(), &options).unwrap();
+    engine.vcpus[0].preemption = Box::new(PreemptAnywhere::new());
     let mut ram = GuestRam::new(4 << 20).unwrap();
     // jmp . at F000:FFF0, where a processor starts; its upper part is out of the way.
     let mut state = engine.state(0).unwrap();
@@ -49,36 +49,36 @@ fn a_guest_is_preempted_at_the_point_if_the_host_can_tell_when_it_is_there() {
     engine.set_state(0, &state).unwrap();
     assert!(ram.write(0xf_fff0, &[0xeb, 0xfe]));
     let exit = engine.run(0, &mut ram, &mut NoBus, 12_345).unwrap();
-    assert_eq!((exit, engine.retired(0)), (Exit::Budget, 12_345));
+    assert_eq!((exit, engine.retired(0)), (CpuExit::Budget, 12_345));
 }
 
 /// A machine with nothing in it.
 pub(super) struct NoBus;
 
 impl Bus for NoBus {
-    fn read_mmio(&mut self, _: &mut Access, _: u64, _: u8) -> u64 {
+    fn read_mmio(&mut self, _: &mut BusAccess, _: u64, _: u8) -> u64 {
         u64::MAX
     }
-    fn write_mmio(&mut self, _: &mut Access, _: u64, _: u8, _: u64) {}
-    fn read_port(&mut self, _: &mut Access, _: u16, _: u8) -> u32 {
+    fn write_mmio(&mut self, _: &mut BusAccess, _: u64, _: u8, _: u64) {}
+    fn read_port(&mut self, _: &mut BusAccess, _: u16, _: u8) -> u32 {
         u32::MAX
     }
-    fn write_port(&mut self, _: &mut Access, _: u16, _: u8, _: u32) {}
-    fn read_msr(&mut self, _: &mut Access, _: u32) -> Option<u64> {
+    fn write_port(&mut self, _: &mut BusAccess, _: u16, _: u8, _: u32) {}
+    fn read_msr(&mut self, _: &mut BusAccess, _: u32) -> Option<u64> {
         None
     }
-    fn write_msr(&mut self, _: &mut Access, _: u32, _: u64) -> bool {
+    fn write_msr(&mut self, _: &mut BusAccess, _: u32, _: u64) -> bool {
         false
     }
-    fn read_tsc(&mut self, _: &mut Access) -> u64 {
+    fn read_tsc(&mut self, _: &mut BusAccess) -> u64 {
         0
     }
-    fn tsc_adjusted(&mut self, _: &mut Access, _: u64) {}
-    fn read_cr8(&mut self, _: &mut Access) -> u64 {
+    fn tsc_adjusted(&mut self, _: &mut BusAccess, _: u64) {}
+    fn read_cr8(&mut self, _: &mut BusAccess) -> u64 {
         0
     }
-    fn write_cr8(&mut self, _: &mut Access, _: u64) {}
-    fn random(&mut self, _: &mut Access) -> u64 {
+    fn write_cr8(&mut self, _: &mut BusAccess, _: u64) {}
+    fn random(&mut self, _: &mut BusAccess) -> u64 {
         0
     }
 }

@@ -1,12 +1,14 @@
 //! One vCPU: enters the guest, serves its exits, and keeps what KVM does not.
 
-use chaosrun_x86::{Access, Activity, Bus, Cpu, CpuModel, CpuState, Exit, Memory, MsrAccess};
+use chaosrun_x86::{
+    ActivityState, Bus, BusAccess, Cpu, CpuExit, CpuMemory, CpuModel, CpuState, MsrAccess,
+};
 use kvm_ioctls::{Kvm, VcpuFd, VmFd};
 
-use super::exit::{self, Kind, Left};
-use super::host::{HostError, in_words};
-use super::kick::Watch;
-use super::preempt::{Never, Preempt};
+use super::exit::{self, KvmExit, KvmExitClass};
+use super::host::{KvmHostError, errno_message};
+use super::kick::ExitWatchdog;
+use super::preempt::{ExactPreemption, NoPreemption};
 use super::{cpuid, msr, state};
 use crate::engine::{EngineError, EngineOptions};
 
@@ -16,15 +18,15 @@ const PAGE_BYTES: u64 = 4096;
 
 /// Exits by kind.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Counters {
-    /// How often the guest left for each [`Kind`].
+pub(super) struct KvmExitCounters {
+    /// How often the guest left for each [`KvmExitClass`].
     pub exits: [u64; 4],
     /// How often the guest had to be stopped at a moment that is not a function of its inputs.
     pub late_stops: u64,
 }
 
 /// One vCPU.
-pub(super) struct Vcpu {
+pub(super) struct KvmVcpu {
     id: u32,
     fd: VcpuFd,
     /// The size of the page that KVM shares, with what follows it.
@@ -32,28 +34,28 @@ pub(super) struct Vcpu {
     /// Whether KVM leaves the guest exactly when interrupts become acceptable.
     exact_windows: bool,
     /// What KVM does not keep; its own registers are only up to date in `load`ed copies.
-    kept: CpuState,
+    shadow: CpuState,
     /// The exact engine's processor, which knows what registers and resets do.
     model: Cpu,
-    activity: Activity,
+    activity: ActivityState,
     progress: u64,
     interruptible: bool,
     window: bool,
     /// The task priority that the guest was entered with.
     priority: u64,
-    pub(super) preemption: Box<dyn Preempt>,
-    pub(super) counters: Counters,
+    pub(super) preemption: Box<dyn ExactPreemption>,
+    pub(super) counters: KvmExitCounters,
 }
 
 /// What came of one exit.
-struct Served {
+struct ExitOutcome {
     /// The run is over with this.
-    exit: Option<Exit>,
+    exit: Option<CpuExit>,
     /// The bus wants the vCPU to stop.
     stop: bool,
 }
 
-impl Vcpu {
+impl KvmVcpu {
     /// Makes vCPU `id` as it is after power-on.
     pub(super) fn new(
         kvm: &Kvm,
@@ -61,13 +63,13 @@ impl Vcpu {
         model: &CpuModel,
         id: u32,
         exact_windows: bool,
-    ) -> Result<Self, HostError> {
+    ) -> Result<Self, KvmHostError> {
         let fd = vm
             .create_vcpu(id.into())
-            .map_err(HostError::call("create a vCPU"))?;
+            .map_err(KvmHostError::call("create a vCPU"))?;
         let mapping = kvm
             .get_vcpu_mmap_size()
-            .map_err(HostError::call("tell the size of its shared page"))?;
+            .map_err(KvmHostError::call("tell the size of its shared page"))?;
         cpuid::install(&fd, model, id)?;
         let mut cpu = Cpu::new(id, model.clone());
         if id > 0 {
@@ -80,16 +82,16 @@ impl Vcpu {
             mapping,
             exact_windows,
             activity: kept.activity,
-            kept: kept.clone(),
+            shadow: kept.clone(),
             model: cpu,
             progress: 0,
             interruptible: false,
             window: false,
             priority: 0,
-            preemption: Box::new(Never),
-            counters: Counters::default(),
+            preemption: Box::new(NoPreemption),
+            counters: KvmExitCounters::default(),
         };
-        vcpu.store(&kept).map_err(|why| HostError::Call {
+        vcpu.store(&kept).map_err(|why| KvmHostError::Call {
             what: "take a vCPU's state after power-on",
             why,
         })?;
@@ -100,7 +102,7 @@ impl Vcpu {
         self.progress
     }
 
-    pub(super) fn activity(&self) -> Activity {
+    pub(super) fn activity(&self) -> ActivityState {
         self.activity
     }
 
@@ -121,7 +123,7 @@ impl Vcpu {
 
     /// The architectural state.
     pub(super) fn state(&self) -> Result<CpuState, String> {
-        let mut state = self.kept.clone();
+        let mut state = self.shadow.clone();
         state::load(&self.fd, &mut state)?;
         state.activity = self.activity;
         state.retired = self.progress;
@@ -131,7 +133,7 @@ impl Vcpu {
     /// Replaces the architectural state.
     pub(super) fn store(&mut self, state: &CpuState) -> Result<(), String> {
         state::store(&self.fd, state, self.id == 0)?;
-        self.kept = state.clone();
+        self.shadow = state.clone();
         self.activity = state.activity;
         self.progress = state.retired;
         self.interruptible = state.rflags & 1 << 9 != 0 && state.interrupt_shadow == 0;
@@ -145,7 +147,7 @@ impl Vcpu {
 
     /// A start-up IPI.
     pub(super) fn sipi(&mut self, vector: u8) -> Result<(), String> {
-        if self.activity != Activity::WaitForSipi {
+        if self.activity != ActivityState::WaitForSipi {
             return Ok(());
         }
         self.change(|cpu| cpu.sipi(vector))
@@ -171,15 +173,15 @@ impl Vcpu {
 
     /// Queues an NMI, which the next entry delivers.
     pub(super) fn nmi(&mut self) -> Result<(), String> {
-        self.fd.nmi().map_err(in_words)?;
+        self.fd.nmi().map_err(errno_message)?;
         self.wake();
         Ok(())
     }
 
     fn wake(&mut self) {
         self.interruptible = false;
-        if self.activity == Activity::Halted {
-            self.activity = Activity::Running;
+        if self.activity == ActivityState::Halted {
+            self.activity = ActivityState::Running;
         }
     }
 
@@ -187,18 +189,18 @@ impl Vcpu {
     /// `budget` units of progress.
     pub(super) fn run(
         &mut self,
-        memory: &mut Memory,
+        memory: &mut CpuMemory,
         bus: &mut dyn Bus,
         budget: u64,
         options: &EngineOptions,
-    ) -> Result<Exit, EngineError> {
+    ) -> Result<CpuExit, EngineError> {
         let mut end = self.progress.saturating_add(budget);
         let flag = &raw mut self.fd.get_kvm_run().immediate_exit;
-        let mut watch = Watch::start(flag, options.patience_ms)
-            .map_err(|error| self.host(error.to_string()))?;
+        let mut watch = ExitWatchdog::start(flag, options.patience_ms)
+            .map_err(|error| self.host_error(error.to_string()))?;
         loop {
             let exit = self.until_exit(memory, bus, end, options, &mut watch)?;
-            if exit == Exit::TripleFault {
+            if exit == CpuExit::TripleFault {
                 return Ok(exit);
             }
             self.finish(memory, bus)?;
@@ -215,37 +217,37 @@ impl Vcpu {
 
     fn until_exit(
         &mut self,
-        memory: &mut Memory,
+        memory: &mut CpuMemory,
         bus: &mut dyn Bus,
         end: u64,
         options: &EngineOptions,
-        watch: &mut Watch,
-    ) -> Result<Exit, EngineError> {
+        watch: &mut ExitWatchdog,
+    ) -> Result<CpuExit, EngineError> {
         let armed = self.preemption.arm(end.saturating_sub(self.progress));
         loop {
             self.prepare(bus);
             let left = exit::enter(&mut self.fd);
-            if left == Left::Interrupted {
+            if left == KvmExit::Interrupted {
                 self.fd.set_kvm_immediate_exit(0);
                 if armed && self.preemption.arrived() {
                     self.progress = end;
-                    return Ok(Exit::Budget);
+                    return Ok(CpuExit::Budget);
                 }
                 if let Some(ran_ms) = watch.interrupted() {
-                    return self.give_up(end, ran_ms, options);
+                    return self.handle_timeout(end, ran_ms, options);
                 }
                 continue;
             }
             watch.exited();
-            let Served { exit, stop } = self.serve(left, memory, bus)?;
+            let ExitOutcome { exit, stop } = self.serve(left, memory, bus)?;
             if let Some(exit) = exit {
                 return Ok(exit);
             } else if stop {
-                return Ok(Exit::Stop);
+                return Ok(CpuExit::Stop);
             } else if self.progress >= end {
-                return Ok(Exit::Budget);
+                return Ok(CpuExit::Budget);
             } else if self.window && self.fd.get_kvm_run().ready_for_interrupt_injection != 0 {
-                return Ok(Exit::InterruptWindow);
+                return Ok(CpuExit::InterruptWindow);
             }
         }
     }
@@ -260,8 +262,8 @@ impl Vcpu {
         run.request_interrupt_window = window.into();
     }
 
-    fn access(&self) -> Access {
-        Access {
+    fn access(&self) -> BusAccess {
+        BusAccess {
             vcpu: self.id,
             retired: self.progress,
             stop: false,
@@ -269,12 +271,12 @@ impl Vcpu {
     }
 
     /// The guest has been away for too long.
-    fn give_up(
+    fn handle_timeout(
         &mut self,
         end: u64,
         ran_ms: u64,
         options: &EngineOptions,
-    ) -> Result<Exit, EngineError> {
+    ) -> Result<CpuExit, EngineError> {
         if !options.allow_nondeterminism {
             let rip = self.fd.get_regs().map_or(0, |regs| regs.rip);
             return Err(EngineError::NotDeterministic {
@@ -286,22 +288,24 @@ impl Vcpu {
         self.counters.late_stops += 1;
         let ran = ran_ms.saturating_mul(1_000_000).max(1);
         self.progress += ran.min(end.saturating_sub(self.progress)).max(1);
-        Ok(Exit::Budget)
+        Ok(CpuExit::Budget)
     }
 
     /// Finishes the instruction that the guest was left in, without executing another one.
-    fn finish(&mut self, memory: &mut Memory, bus: &mut dyn Bus) -> Result<(), EngineError> {
+    fn finish(&mut self, memory: &mut CpuMemory, bus: &mut dyn Bus) -> Result<(), EngineError> {
         loop {
             self.prepare(bus);
             self.fd.set_kvm_immediate_exit(1);
             let left = exit::enter(&mut self.fd);
             self.fd.set_kvm_immediate_exit(0);
-            if left == Left::Interrupted {
+            if left == KvmExit::Interrupted {
                 return Ok(());
             }
             // An access that KVM splits leaves the guest once for each part.
             if !left.is_unfinished() {
-                return Err(self.host(format!("KVM ran on although it was told not to: {left:?}")));
+                return Err(
+                    self.host_error(format!("KVM ran on although it was told not to: {left:?}"))
+                );
             }
             self.serve(left, memory, bus)?;
         }
@@ -311,74 +315,74 @@ impl Vcpu {
         let events = self
             .fd
             .get_vcpu_events()
-            .map_err(|error| self.host(in_words(error)))?;
+            .map_err(|error| self.host_error(errno_message(error)))?;
         Ok(state::is_busy(&events))
     }
 
     /// Serves one exit and charges it.
     fn serve(
         &mut self,
-        left: Left,
-        memory: &mut Memory,
+        left: KvmExit,
+        memory: &mut CpuMemory,
         bus: &mut dyn Bus,
-    ) -> Result<Served, EngineError> {
+    ) -> Result<ExitOutcome, EngineError> {
         let kind = left.kind();
         let mut access = self.access();
         let mut exit = None;
-        self.follow_priority(bus, &mut access);
+        self.sync_task_priority(bus, &mut access);
         match left {
-            Left::PortRead { port, size, count } => {
+            KvmExit::PortRead { port, size, count } => {
                 let bytes: Vec<u8> = (0..count)
                     .map(|_| bus.read_port(&mut access, port, size).to_le_bytes())
                     .flat_map(|value| value.into_iter().take(size.into()))
                     .collect();
                 exit::answer_port(&mut self.fd, &bytes, self.mapping);
             }
-            Left::PortWrite { port, size, bytes } => {
+            KvmExit::PortWrite { port, size, bytes } => {
                 for element in bytes.chunks(size.into()) {
                     let mut value = [0; 4];
                     value[..element.len()].copy_from_slice(element);
                     bus.write_port(&mut access, port, size, u32::from_le_bytes(value));
                 }
             }
-            Left::MemoryRead { gpa, size } => {
+            KvmExit::MemoryRead { gpa, size } => {
                 let value = read_memory(bus, &mut access, gpa, size);
                 exit::answer_memory(&mut self.fd, value);
             }
-            Left::MemoryWrite { gpa, size, value } => {
+            KvmExit::MemoryWrite { gpa, size, value } => {
                 write_memory(bus, &mut access, gpa, size, value);
             }
-            Left::MsrRead { index } => {
+            KvmExit::MsrRead { index } => {
                 let done = self.msr(index, |cpu| cpu.rdmsr(memory, bus, index));
                 access.stop |= done.stop;
                 exit::answer_msr(&mut self.fd, done.value);
             }
-            Left::MsrWrite { index, value } => {
+            KvmExit::MsrWrite { index, value } => {
                 let done = self.msr(index, |cpu| cpu.wrmsr(memory, bus, index, value));
                 access.stop |= done.stop;
-                self.kept = self.model.state();
+                self.shadow = self.model.state();
                 exit::answer_msr(&mut self.fd, done.value);
             }
-            Left::Halt => {
-                self.activity = Activity::Halted;
-                exit = Some(Exit::Halt);
+            KvmExit::Halt => {
+                self.activity = ActivityState::Halted;
+                exit = Some(CpuExit::Halt);
             }
-            Left::Window => exit = Some(Exit::InterruptWindow),
-            Left::Shutdown => {
-                self.activity = Activity::Shutdown;
-                exit = Some(Exit::TripleFault);
+            KvmExit::Window => exit = Some(CpuExit::InterruptWindow),
+            KvmExit::Shutdown => {
+                self.activity = ActivityState::Shutdown;
+                exit = Some(CpuExit::TripleFault);
             }
-            Left::Priority | Left::Interrupted => {}
-            Left::Failed(failure) => {
-                let (rip, code) = self.place(memory);
-                return Err(self.host(failure.described(rip, &code)));
+            KvmExit::Priority | KvmExit::Interrupted => {}
+            KvmExit::Failed(failure) => {
+                let (rip, code) = self.rip_and_code(memory);
+                return Err(self.host_error(failure.describe(rip, &code)));
             }
         }
         if let Some(kind) = kind {
             self.progress += kind.cost();
             self.counters.exits[kind as usize] += 1;
         }
-        Ok(Served {
+        Ok(ExitOutcome {
             exit,
             stop: access.stop,
         })
@@ -386,8 +390,8 @@ impl Vcpu {
 
     /// Has the exact engine's processor access a register that is not KVM's.
     fn msr(&mut self, index: u32, access: impl FnOnce(&mut Cpu) -> MsrAccess) -> MsrAccess {
-        self.kept.retired = self.progress;
-        self.model.set_state(&self.kept);
+        self.shadow.retired = self.progress;
+        self.model.set_state(&self.shadow);
         if msr::is_native(index) || index == msr::TSC_DEADLINE {
             // KVM's own registers leave the guest only if KVM refuses the value.
             return MsrAccess {
@@ -399,7 +403,7 @@ impl Vcpu {
     }
 
     /// Tells the local APIC of a task priority that the guest changed by CR8 since it was entered.
-    fn follow_priority(&mut self, bus: &mut dyn Bus, access: &mut Access) {
+    fn sync_task_priority(&mut self, bus: &mut dyn Bus, access: &mut BusAccess) {
         let priority = self.fd.get_kvm_run().cr8;
         if priority != self.priority {
             self.priority = priority;
@@ -407,7 +411,7 @@ impl Vcpu {
         }
     }
 
-    fn host(&self, what: String) -> EngineError {
+    fn host_error(&self, what: String) -> EngineError {
         EngineError::Host {
             engine: super::NAME,
             vcpu: self.id,
@@ -416,7 +420,7 @@ impl Vcpu {
     }
 
     /// The instruction pointer, and the bytes there as far as they are in one page of RAM.
-    fn place(&self, memory: &Memory) -> (u64, Vec<u8>) {
+    fn rip_and_code(&self, memory: &CpuMemory) -> (u64, Vec<u8>) {
         let (Ok(regs), Ok(sregs)) = (self.fd.get_regs(), self.fd.get_sregs()) else {
             return (0, Vec::new());
         };
@@ -439,7 +443,7 @@ fn is_plain(size: u8) -> bool {
     matches!(size, 1 | 2 | 4 | 8)
 }
 
-fn read_memory(bus: &mut dyn Bus, access: &mut Access, gpa: u64, size: u8) -> u64 {
+fn read_memory(bus: &mut dyn Bus, access: &mut BusAccess, gpa: u64, size: u8) -> u64 {
     if is_plain(size) {
         return bus.read_mmio(access, gpa, size);
     }
@@ -449,7 +453,7 @@ fn read_memory(bus: &mut dyn Bus, access: &mut Access, gpa: u64, size: u8) -> u6
     })
 }
 
-fn write_memory(bus: &mut dyn Bus, access: &mut Access, gpa: u64, size: u8, value: u64) {
+fn write_memory(bus: &mut dyn Bus, access: &mut BusAccess, gpa: u64, size: u8, value: u64) {
     if is_plain(size) {
         bus.write_mmio(access, gpa, size, value);
         return;
@@ -461,6 +465,6 @@ fn write_memory(bus: &mut dyn Bus, access: &mut Access, gpa: u64, size: u8, valu
 }
 
 const _: () = assert!(
-    Kind::Other as usize == 3,
+    KvmExitClass::Other as usize == 3,
     "`Counters` has a place for every kind"
 );

@@ -75,7 +75,7 @@ pub enum ElfError {
 
 /// A kernel in guest RAM.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Loaded {
+pub struct LoadedKernel {
     /// The physical address of the entry point.
     pub entry: u64,
     /// The physical addresses that the kernel occupies, from the first to the last segment.
@@ -83,7 +83,7 @@ pub struct Loaded {
 }
 
 /// One loadable segment.
-struct Segment<'a> {
+struct ElfSegment<'a> {
     index: usize,
     physical: Range<u64>,
     /// What is in the file for its beginning. The rest is zero, as fresh RAM is.
@@ -94,11 +94,11 @@ struct Segment<'a> {
 ///
 /// # Errors
 /// If the file is malformed or doesn't fit.
-pub fn load(ram: &mut GuestRam, image: &[u8]) -> Result<Loaded, ElfError> {
+pub fn load(ram: &mut GuestRam, image: &[u8]) -> Result<LoadedKernel, ElfError> {
     let entry = check_header(image)?;
     let segments = segments(image)?;
     let allowed = map::HIGH_MEMORY..ram.low();
-    for Segment {
+    for ElfSegment {
         index,
         physical: Range { start, end },
         ..
@@ -134,7 +134,7 @@ pub fn load(ram: &mut GuestRam, image: &[u8]) -> Result<Loaded, ElfError> {
         let in_ram = ram.write(segment.physical.start, segment.bytes);
         assert!(in_ram, "a segment was checked to lie in RAM");
     }
-    Ok(Loaded {
+    Ok(LoadedKernel {
         entry,
         range: start..end,
     })
@@ -161,7 +161,7 @@ fn check_header(image: &[u8]) -> Result<u64, ElfError> {
 }
 
 /// The loadable segments, whose bytes are all in the file.
-fn segments(image: &[u8]) -> Result<Vec<Segment<'_>>, ElfError> {
+fn segments(image: &[u8]) -> Result<Vec<ElfSegment<'_>>, ElfError> {
     let table = u64_at(image, 32);
     let count = usize::from(u16_at(image, 56));
     if table < HEADER_SIZE as u64 {
@@ -185,7 +185,7 @@ fn segments(image: &[u8]) -> Result<Vec<Segment<'_>>, ElfError> {
         if in_file > in_memory {
             return Err(ElfError::Segment { index });
         }
-        segments.push(Segment {
+        segments.push(ElfSegment {
             index,
             physical: physical..end,
             // `need` has seen that the range lies in the file, so that neither sum overflows.
@@ -255,7 +255,7 @@ pub(crate) mod tests {
         let loaded = load(&mut ram, &executable(0x10_0000, b"code", 0x2000)).unwrap();
         assert_eq!(
             loaded,
-            Loaded {
+            LoadedKernel {
                 entry: 0x10_0000,
                 range: 0x10_0000..0x10_2000
             }

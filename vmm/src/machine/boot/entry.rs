@@ -1,7 +1,7 @@
 //! The processor state and tables with which a kernel is entered at its 64-bit entry point
 //! (Linux, Documentation/arch/x86/boot.rst, "64-bit boot protocol").
 
-use chaosrun_x86::{CpuState, Segment, TableRegister};
+use chaosrun_x86::{CpuState, SegmentRegister, TableRegister};
 
 use crate::ram::map;
 
@@ -38,21 +38,21 @@ const DIRECTORIES: u64 = 4;
 pub(super) const FIRMWARE: [u8; 7] = [0xb0, 0xfe, 0xe6, 0x64, 0xf4, 0xeb, 0xfd];
 
 /// A flat 64-bit code segment, a flat data segment and a minimal busy task state segment.
-fn segments() -> [Segment; 3] {
+fn segments() -> [SegmentRegister; 3] {
     [
-        Segment {
+        SegmentRegister {
             selector: CODE,
             access: 0xa09b,
             limit: u32::MAX,
             base: 0,
         },
-        Segment {
+        SegmentRegister {
             selector: DATA,
             access: 0xc093,
             limit: u32::MAX,
             base: 0,
         },
-        Segment {
+        SegmentRegister {
             selector: TASK,
             access: 0x008b,
             limit: 0x67,
@@ -62,7 +62,7 @@ fn segments() -> [Segment; 3] {
 }
 
 /// The descriptor of `segment` in memory (Intel SDM vol. 3, 3.4.5).
-fn descriptor(segment: &Segment) -> u64 {
+fn descriptor(segment: &SegmentRegister) -> u64 {
     let base = segment.base & 0xffff_ffff;
     let granular = segment.access & 0x8000 != 0;
     let limit = u64::from(if granular {
@@ -128,7 +128,7 @@ pub(super) fn enter(reset: CpuState, entry: u64) -> CpuState {
     state.rflags = RFLAGS_RESERVED;
     state.segments = [data, code, data, data, data, data];
     state.tr = task;
-    state.ldtr = Segment::default();
+    state.ldtr = SegmentRegister::default();
     state.gdtr = TableRegister {
         base: map::BOOT_GDT,
         limit: gdt().len() as u16 - 1,

@@ -20,7 +20,7 @@ use vm_memory::ByteValued;
 
 pub use bzimage::BzImageError;
 pub use elf::ElfError;
-pub use unpack::UnpackError;
+pub use unpack::DecompressError;
 
 use crate::ram::GuestRam;
 use crate::ram::map;
@@ -36,7 +36,7 @@ pub enum BootError {
     BzImage(#[from] BzImageError),
     /// The compressed kernel inside a bzImage can't be unpacked.
     #[error(transparent)]
-    Unpack(#[from] UnpackError),
+    Unpack(#[from] DecompressError),
     /// The initrd does not fit between the kernel and the end of usable RAM.
     #[error(
         "the initrd has {size} bytes, but only {room} bytes of RAM are free behind the kernel; \
@@ -88,7 +88,7 @@ pub struct BootSource<'a> {
 
 /// Where things were put.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Booted {
+pub struct BootLayout {
     /// The physical address of the entry point.
     pub entry: u64,
     /// The physical addresses of the kernel.
@@ -97,7 +97,7 @@ pub struct Booted {
     pub initrd: Option<Range<u64>>,
 }
 
-impl Booted {
+impl BootLayout {
     /// The state in which the first vCPU starts, made of its state after power-on.
     pub fn entry_state(&self, reset: CpuState) -> CpuState {
         entry::enter(reset, self.entry)
@@ -108,7 +108,7 @@ impl Booted {
 ///
 /// # Errors
 /// If a file is malformed or does not fit.
-pub fn load(ram: &mut GuestRam, source: &BootSource<'_>) -> Result<Booted, BootError> {
+pub fn load(ram: &mut GuestRam, source: &BootSource<'_>) -> Result<BootLayout, BootError> {
     let (header, loaded) = load_kernel(ram, source.kernel)?;
     let cmdline = cmdline(source.cmdline, &header)?;
     let initrd = match source.initrd {
@@ -127,7 +127,7 @@ pub fn load(ram: &mut GuestRam, source: &BootSource<'_>) -> Result<Booted, BootE
     store(ram, map::BOOT_GDT, &entry::gdt())?;
     store(ram, map::BOOT_PAGE_TABLES, &entry::page_tables())?;
     store(ram, map::FIRMWARE_ENTRY, &entry::FIRMWARE)?;
-    Ok(Booted {
+    Ok(BootLayout {
         entry: loaded.entry,
         kernel: loaded.range,
         initrd,
@@ -138,7 +138,7 @@ pub fn load(ram: &mut GuestRam, source: &BootSource<'_>) -> Result<Booted, BootE
 fn load_kernel(
     ram: &mut GuestRam,
     kernel: &[u8],
-) -> Result<(setup_header, elf::Loaded), BootError> {
+) -> Result<(setup_header, elf::LoadedKernel), BootError> {
     if kernel.starts_with(b"\x7fELF") {
         return Ok((params::plain_header(), elf::load(ram, kernel)?));
     }

@@ -14,7 +14,7 @@ const LZ4_MAGIC: [u8; 4] = [0x02, 0x21, 0x4c, 0x18];
 
 /// Why a kernel could not be unpacked.
 #[derive(Debug, thiserror::Error)]
-pub enum UnpackError {
+pub enum DecompressError {
     /// The payload is in a format that this program can't unpack.
     #[error(
         "the kernel is packed in {what}; use one that is packed with gzip, xz, lzma, lz4 or zstd"
@@ -37,27 +37,27 @@ pub enum UnpackError {
 }
 
 /// How many unpacked kernels are kept.
-const KEPT_MAX: usize = 2;
+const CACHE_MAX: usize = 2;
 
 /// The kernels that were unpacked last, by the hash of what they were unpacked from.
-static KEPT: Mutex<Vec<(blake3::Hash, Arc<Vec<u8>>)>> = Mutex::new(Vec::new());
+static CACHE: Mutex<Vec<(blake3::Hash, Arc<Vec<u8>>)>> = Mutex::new(Vec::new());
 
 /// As [`unpack`], but does not do the same work again for the machines of a cluster, for restarts
 /// and for other seeds. What is kept is a function of the payload, so that it makes no difference.
 ///
 /// # Errors
 /// As for [`unpack`].
-pub fn unpack_shared(payload: &[u8]) -> Result<Arc<Vec<u8>>, UnpackError> {
+pub fn unpack_shared(payload: &[u8]) -> Result<Arc<Vec<u8>>, DecompressError> {
     let name = blake3::hash(payload);
     // Held while unpacking, so that several threads that need the same kernel unpack it once.
-    let mut kept = KEPT.lock().unwrap_or_else(PoisonError::into_inner);
-    let entry = match kept.iter().position(|(known, _)| *known == name) {
-        Some(index) => kept.remove(index),
+    let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    let entry = match cache.iter().position(|(known, _)| *known == name) {
+        Some(index) => cache.remove(index),
         None => (name, Arc::new(unpack(payload)?)),
     };
     let kernel = Arc::clone(&entry.1);
-    kept.insert(0, entry);
-    kept.truncate(KEPT_MAX);
+    cache.insert(0, entry);
+    cache.truncate(CACHE_MAX);
     Ok(kernel)
 }
 
@@ -65,7 +65,7 @@ pub fn unpack_shared(payload: &[u8]) -> Result<Arc<Vec<u8>>, UnpackError> {
 ///
 /// # Errors
 /// If the format is unknown or the payload is damaged.
-pub fn unpack(payload: &[u8]) -> Result<Vec<u8>, UnpackError> {
+pub fn unpack(payload: &[u8]) -> Result<Vec<u8>, DecompressError> {
     let hint = size_hint(payload);
     match payload {
         [0x7f, b'E', b'L', b'F', ..] => Ok(payload.to_vec()),
@@ -82,7 +82,7 @@ pub fn unpack(payload: &[u8]) -> Result<Vec<u8>, UnpackError> {
         ),
         [0x28, 0xb5, 0x2f, 0xfd, ..] => {
             let decoder =
-                zstd::Decoder::with_buffer(payload).map_err(|error| UnpackError::Damaged {
+                zstd::Decoder::with_buffer(payload).map_err(|error| DecompressError::Damaged {
                     format: "zstd",
                     what: error.to_string(),
                 })?;
@@ -90,15 +90,15 @@ pub fn unpack(payload: &[u8]) -> Result<Vec<u8>, UnpackError> {
             drain("zstd", decoder.single_frame(), hint)
         }
         [a, b, c, d, rest @ ..] if [*a, *b, *c, *d] == LZ4_MAGIC => lz4(rest, hint),
-        [b'B', b'Z', b'h', ..] => Err(UnpackError::Format {
+        [b'B', b'Z', b'h', ..] => Err(DecompressError::Format {
             what: "bzip2".to_owned(),
         }),
-        [0x89, b'L', b'Z', b'O', ..] => Err(UnpackError::Format {
+        [0x89, b'L', b'Z', b'O', ..] => Err(DecompressError::Format {
             what: "lzo".to_owned(),
         }),
         _ => {
             let magic = &payload[..payload.len().min(8)];
-            Err(UnpackError::Format {
+            Err(DecompressError::Format {
                 what: format!("an unknown format ({magic:02x?})"),
             })
         }
@@ -122,8 +122,8 @@ fn lzma(
     payload: &[u8],
     stream: Result<liblzma::stream::Stream, liblzma::stream::Error>,
     hint: usize,
-) -> Result<Vec<u8>, UnpackError> {
-    let stream = stream.map_err(|error| UnpackError::Damaged {
+) -> Result<Vec<u8>, DecompressError> {
+    let stream = stream.map_err(|error| DecompressError::Damaged {
         format,
         what: error.to_string(),
     })?;
@@ -135,25 +135,29 @@ fn lzma(
 }
 
 /// Reads `decoder` to its end.
-fn drain(format: &'static str, decoder: impl Read, hint: usize) -> Result<Vec<u8>, UnpackError> {
+fn drain(
+    format: &'static str,
+    decoder: impl Read,
+    hint: usize,
+) -> Result<Vec<u8>, DecompressError> {
     let mut unpacked = Vec::with_capacity(hint);
     decoder
         .take(UNPACKED_MAX + 1)
         .read_to_end(&mut unpacked)
-        .map_err(|error| UnpackError::Damaged {
+        .map_err(|error| DecompressError::Damaged {
             format,
             what: error.to_string(),
         })?;
     if unpacked.len() as u64 > UNPACKED_MAX {
-        return Err(UnpackError::TooLarge);
+        return Err(DecompressError::TooLarge);
     }
     Ok(unpacked)
 }
 
 /// Unpacks the legacy LZ4 format: blocks with their packed size in front. The unpacked size of the
 /// whole, which the kernel's build appends, is too short to be a block.
-fn lz4(mut rest: &[u8], hint: usize) -> Result<Vec<u8>, UnpackError> {
-    let damaged = |what: String| UnpackError::Damaged {
+fn lz4(mut rest: &[u8], hint: usize) -> Result<Vec<u8>, DecompressError> {
+    let damaged = |what: String| DecompressError::Damaged {
         format: "lz4",
         what,
     };
@@ -178,7 +182,7 @@ fn lz4(mut rest: &[u8], hint: usize) -> Result<Vec<u8>, UnpackError> {
             .map_err(|error| damaged(error.to_string()))?;
         unpacked.extend_from_slice(&block[..length]);
         if unpacked.len() as u64 > UNPACKED_MAX {
-            return Err(UnpackError::TooLarge);
+            return Err(DecompressError::TooLarge);
         }
     }
     Ok(unpacked)
@@ -191,13 +195,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kernels_that_are_kept_are_never_mixed_up() {
+    fn cached_kernels_are_never_mixed_up() {
         let elf = |byte: u8| [&b"\x7fELF"[..], &[byte; 100]].concat();
         for byte in [1, 1, 2, 3, 1, 2, 2] {
             assert_eq!(*unpack_shared(&elf(byte)).unwrap(), elf(byte));
         }
         assert!(unpack_shared(b"neither").is_err());
-        assert!(KEPT.lock().unwrap().len() <= KEPT_MAX);
+        assert!(CACHE.lock().unwrap().len() <= CACHE_MAX);
     }
 
     fn plain() -> Vec<u8> {
@@ -283,7 +287,7 @@ mod tests {
             ),
         ] {
             let half = &packed[..packed.len() / 2];
-            assert!(matches!(unpack(half), Err(UnpackError::Damaged { .. })));
+            assert!(matches!(unpack(half), Err(DecompressError::Damaged { .. })));
         }
     }
 }

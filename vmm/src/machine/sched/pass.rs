@@ -13,9 +13,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Slice;
-use super::ranks::Ranks;
-use crate::engine::Contact;
+use super::SliceBudget;
+use super::ranks::VcpuPriorities;
+use crate::engine::PreemptionPoint;
 use crate::tape::Stream;
 
 /// After so many steps a pass of PCT is over. Each is an exit of the processor.
@@ -23,13 +23,13 @@ pub(super) const STEPS_MAX: u32 = 4096;
 /// The greatest depth, unless the interleaving says another one.
 pub(super) const DEPTH: u8 = 3;
 /// The instructions without a step after which the others may run, and how often that happens in a row.
-const WHILE: u64 = 1 << 14;
-const PATIENCE: u32 = 256;
+const STALL_INSTRUCTIONS: u64 = 1 << 14;
+const STALLS_MAX: u32 = 256;
 
 /// See the module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Pass {
-    ranks: Ranks,
+pub(super) struct PctPass {
+    ranks: VcpuPriorities,
     /// The steps that were taken, and those among which the points are.
     taken: u32,
     steps: u32,
@@ -41,7 +41,7 @@ pub(super) struct Pass {
     helped: u32,
 }
 
-impl Pass {
+impl PctPass {
     /// The second pass over so many steps, with a depth of at most `depth`; the first one if they are none.
     pub fn new(steps: u32, depth: u8, picks: &mut Stream) -> Self {
         let (steps, points) = match steps {
@@ -49,7 +49,7 @@ impl Pass {
             _ => (steps.min(STEPS_MAX), picks.below(depth.into()) as u32),
         };
         Self {
-            ranks: Ranks::draw(picks),
+            ranks: VcpuPriorities::draw(picks),
             taken: 0,
             steps,
             points,
@@ -64,24 +64,27 @@ impl Pass {
     }
 
     /// Which of several vCPUs runs, and its slice if it needs a new one.
-    pub fn choose(&mut self, runnable: u32) -> (u32, Slice) {
+    pub fn choose(&mut self, runnable: u32) -> (u32, SliceBudget) {
         self.helpers &= runnable;
         let (among, left) = match self.helpers {
             // One instruction takes it past the step in front of which it stands.
             0 => (runnable, 1),
             helpers => (helpers, 0),
         };
-        let (more, to) = (WHILE, Contact::Synchronization);
-        (self.ranks.first(among), Slice::Sharp { left, more, to })
+        let (more, to) = (STALL_INSTRUCTIONS, PreemptionPoint::Synchronization);
+        (
+            self.ranks.first(among),
+            SliceBudget::Sharp { left, more, to },
+        )
     }
 
     /// The slice of a vCPU is over, in front of a step or not. Returns whether the pass goes on.
-    pub fn note(&mut self, vcpu: u32, is_step: bool, draws: &mut Stream) -> bool {
+    pub fn end_slice(&mut self, vcpu: u32, is_step: bool, draws: &mut Stream) -> bool {
         if self.helpers >> vcpu & 1 != 0 {
             self.helpers ^= 1 << vcpu;
             return true;
         }
-        if !is_step && self.helped < PATIENCE {
+        if !is_step && self.helped < STALLS_MAX {
             (self.helpers, self.helped) = (!(1 << vcpu), self.helped + 1);
             return true;
         }
@@ -103,30 +106,30 @@ impl Pass {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Interleaving, Phase, Scheduler};
+    use super::super::{Interleaving, SchedPhase, VcpuScheduler};
     use super::*;
     use crate::tape::Tape;
 
-    fn in_pass(seed: u64, steps: u32) -> Scheduler {
+    fn in_pass(seed: u64, steps: u32) -> VcpuScheduler {
         let races = Interleaving::Races { max: 1000 };
-        let mut scheduler = Scheduler::new(races, &Tape::new(seed), "n/sched");
-        scheduler.set_pass(Some(steps));
+        let mut scheduler = VcpuScheduler::new(races, &Tape::new(seed), "n/sched");
+        scheduler.set_pct_pass(Some(steps));
         scheduler
     }
 
     /// Lets one of two vCPUs get past its step, and come to the next one or not. Returns which one that was.
-    fn go(scheduler: &mut Scheduler, arrives: bool) -> u32 {
-        let past = scheduler.turn(0b11).unwrap();
+    fn go(scheduler: &mut VcpuScheduler, arrives: bool) -> u32 {
+        let past = scheduler.next_timeslice(0b11).unwrap();
         assert_eq!((past.budget, past.pauses), (1, None));
-        scheduler.ran(1);
-        let on = scheduler.turn(0b11).unwrap();
+        scheduler.charge(1);
+        let on = scheduler.next_timeslice(0b11).unwrap();
         assert_eq!(
             (on.vcpu, on.pauses),
-            (past.vcpu, Some(Contact::Synchronization))
+            (past.vcpu, Some(PreemptionPoint::Synchronization))
         );
         match arrives {
-            true => scheduler.pause(),
-            false => scheduler.ran(on.budget),
+            true => scheduler.preempt(),
+            false => scheduler.charge(on.budget),
         }
         on.vcpu
     }
@@ -136,11 +139,14 @@ mod tests {
         let mut scheduler = in_pass(1, 0);
         let order: Vec<u32> = (0..10).map(|_| go(&mut scheduler, true)).collect();
         assert!(order.windows(2).all(|two| two[0] != two[1]), "{order:?}");
-        scheduler.turn(0b11);
-        assert_eq!(scheduler.steps(), 10);
+        scheduler.next_timeslice(0b11);
+        assert_eq!(scheduler.pct_steps(), 10);
         (10..=STEPS_MAX).for_each(|_| _ = go(&mut scheduler, true));
-        scheduler.turn(0b11);
-        assert!(!matches!(scheduler.phase, Phase::Stepped(_)), "it is over");
+        scheduler.next_timeslice(0b11);
+        assert!(
+            !matches!(scheduler.phase, SchedPhase::Stepped(_)),
+            "it is over"
+        );
     }
 
     #[test]
@@ -165,19 +171,19 @@ mod tests {
     }
 
     #[test]
-    fn who_takes_no_step_is_helped_and_at_last_gives_way() {
+    fn a_stalled_vcpu_lets_others_run_and_is_finally_demoted() {
         let mut scheduler = in_pass(1, 1000);
         let first = go(&mut scheduler, false);
-        for _ in 0..PATIENCE {
-            let help = scheduler.turn(0b11).unwrap();
+        for _ in 0..STALLS_MAX {
+            let help = scheduler.next_timeslice(0b11).unwrap();
             assert!(
                 help.vcpu != first && help.pauses.is_some(),
                 "it gets past no step"
             );
-            scheduler.pause();
+            scheduler.preempt();
             assert_eq!(go(&mut scheduler, false), first);
         }
-        assert_eq!(scheduler.steps(), 0);
+        assert_eq!(scheduler.pct_steps(), 0);
         assert_ne!(go(&mut scheduler, true), first);
     }
 }

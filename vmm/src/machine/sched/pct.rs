@@ -9,8 +9,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Slice;
-use super::ranks::Ranks;
+use super::SliceBudget;
+use super::ranks::VcpuPriorities;
 use crate::tape::Stream;
 
 /// The shortest epoch is the longest one, halved so often.
@@ -18,17 +18,17 @@ const HALVINGS: u64 = 6;
 
 /// See the module. Only instructions count at which several vCPUs could run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Epoch {
-    ranks: Ranks,
+pub(super) struct PctEpoch {
+    ranks: VcpuPriorities,
     /// The points that have no place yet.
     points: u8,
     /// The instructions behind the present slice.
     left: u64,
     /// What was left of that when only one vCPU could run.
-    pub parked: Option<Slice>,
+    pub parked: Option<SliceBudget>,
 }
 
-impl Epoch {
+impl PctEpoch {
     /// The first of some vCPUs, of which there is one at least.
     pub fn first(&self, runnable: u32) -> u32 {
         self.ranks.first(runnable)
@@ -41,9 +41,9 @@ impl Epoch {
         (depth, max): (u8, u64),
         lengths: &mut Stream,
         picks: &mut Stream,
-    ) -> Slice {
+    ) -> SliceBudget {
         if self.left == 0 {
-            self.ranks = Ranks::draw(picks);
+            self.ranks = VcpuPriorities::draw(picks);
             self.points = picks.below(depth.into()) as u8;
             self.left = (max >> picks.range(0, HALVINGS)).max(1);
         } else {
@@ -54,6 +54,6 @@ impl Epoch {
         let left = places.min().unwrap_or(self.left);
         self.points = self.points.saturating_sub(1);
         self.left -= left;
-        Slice::draw(left, left + self.left, picks)
+        SliceBudget::draw(left, left + self.left, picks)
     }
 }

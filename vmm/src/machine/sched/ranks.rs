@@ -7,9 +7,9 @@ use crate::tape::Stream;
 
 /// Of each vCPU, how many have a higher priority.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Ranks([u8; VCPUS_MAX as usize]);
+pub(super) struct VcpuPriorities([u8; VCPUS_MAX as usize]);
 
-impl Ranks {
+impl VcpuPriorities {
     /// Any order, each as likely as any other.
     pub fn draw(picks: &mut Stream) -> Self {
         let mut ranks = [0; VCPUS_MAX as usize];

@@ -8,7 +8,7 @@ const CODE_AT: u64 = 0x10_0000;
 const FOREVER: [u8; 2] = [0xeb, 0xfe];
 
 /// Boots `code` on a machine with 8 MiB of RAM and runs it for at most `until` nanoseconds.
-fn boot(code: &[u8], until: u64) -> (Machine, Stop) {
+fn boot(code: &[u8], until: u64) -> (Machine, MachineStop) {
     let kernel = executable(CODE_AT, code, 0x1000);
     let config = MachineConfig {
         memory: 8 << 20,
@@ -31,7 +31,7 @@ fn program_prints_and_powers_off() {
     code.extend(out(0x600, 5 << 2 | 1 << 5));
     code.extend(FOREVER);
     let (mut machine, stop) = boot(&code, MILLI);
-    assert_eq!(stop, Stop::PowerOff);
+    assert_eq!(stop, MachineStop::PowerOff);
     assert_eq!(machine.take_console(), b"hi\n");
     assert_eq!(machine.retired(), 12);
 }
@@ -39,14 +39,14 @@ fn program_prints_and_powers_off() {
 #[test]
 fn loop_with_interrupts_off_ends_at_the_instruction_of_the_given_time() {
     let (machine, stop) = boot(&FOREVER, MILLI);
-    assert_eq!(stop, Stop::Reached);
+    assert_eq!(stop, MachineStop::Reached);
     assert_eq!((machine.now(), machine.retired()), (VirtTime(MILLI), MILLI));
 }
 
 #[test]
 fn halt_with_interrupts_off_is_for_ever() {
     let (_, stop) = boot(&[0xf4], MILLI);
-    let Stop::HaltedForever { vcpus } = stop else {
+    let MachineStop::HaltedForever { vcpus } = stop else {
         panic!("{stop}")
     };
     assert_eq!((vcpus[0].rip, vcpus[0].interrupts), (CODE_AT + 1, false));
@@ -57,7 +57,7 @@ fn exception_without_handlers_is_a_triple_fault_at_its_instruction() {
     // nop; ud2
     let (_, stop) = boot(&[0x90, 0x0f, 0x0b], MILLI);
     assert!(
-        matches!(stop, Stop::TripleFault { vcpu: 0, rip, .. } if rip == CODE_AT + 1),
+        matches!(stop, MachineStop::TripleFault { vcpu: 0, rip, .. } if rip == CODE_AT + 1),
         "{stop}"
     );
 }
@@ -68,7 +68,7 @@ fn jump_to_unmapped_memory_tells_the_address() {
     let code = [0x48, 0xb8, 0, 0, 0, 0, 0, 1, 0, 0, 0xff, 0xe0];
     let (_, stop) = boot(&code, MILLI);
     assert!(
-        matches!(stop, Stop::TripleFault { cr2, .. } if cr2 == 1 << 40),
+        matches!(stop, MachineStop::TripleFault { cr2, .. } if cr2 == 1 << 40),
         "{stop}"
     );
 }
@@ -162,5 +162,5 @@ fn entering_the_firmware_in_real_mode_restarts_the_machine() {
         emit(&descriptor.to_le_bytes());
     }
     let (_, stop) = boot(&code, MILLI);
-    assert_eq!(stop, Stop::Reset, "{stop}");
+    assert_eq!(stop, MachineStop::Reset, "{stop}");
 }

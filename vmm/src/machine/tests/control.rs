@@ -5,63 +5,63 @@ use super::*;
 const VECTOR: u32 = 0x40;
 
 /// A vCPU whose timer expires once at 4,004 ns, and which then works on.
-fn timed() -> (Machine, Diary) {
+fn timed() -> (Machine, VcpuTrace) {
     machine(&[&[
-        Op::Interrupts(true),
+        ScriptedOp::Interrupts(true),
         APIC_ON,
         DIVIDE_BY_ONE,
-        Op::Mmio(LVT_TIMER, VECTOR),
-        Op::Mmio(TIMER_INITIAL, 100),
-        Op::Jump(5),
+        ScriptedOp::Mmio(LVT_TIMER, VECTOR),
+        ScriptedOp::Mmio(TIMER_INITIAL, 100),
+        ScriptedOp::Jump(5),
     ]])
 }
 
 /// A vCPU that waits for interrupts, of which line 5 of the I/O APIC gives it vector 0x50.
-fn waiting() -> (Machine, Diary) {
+fn waiting() -> (Machine, VcpuTrace) {
     let config = MachineConfig {
         external_input: true,
         ..MachineConfig::new(&[])
     };
     let program = [
-        Op::Interrupts(true),
+        ScriptedOp::Interrupts(true),
         APIC_ON,
-        Op::Mmio(0xfec0_0000, 0x10 + 2 * 5),
-        Op::Mmio(0xfec0_0010, 0x50),
-        Op::Mmio(LVT_TIMER, VECTOR),
-        Op::Halt,
-        Op::Jump(5),
+        ScriptedOp::Mmio(0xfec0_0000, 0x10 + 2 * 5),
+        ScriptedOp::Mmio(0xfec0_0010, 0x50),
+        ScriptedOp::Mmio(LVT_TIMER, VECTOR),
+        ScriptedOp::Halt,
+        ScriptedOp::Jump(5),
     ];
     machine_with(&config, &[&program])
 }
 
 /// When interrupts were taken, by the instructions retired, and which.
-fn taken(diary: &Diary) -> Vec<(u64, u64)> {
-    let diary = diary.lock().unwrap();
-    let interrupts = diary.iter().filter(|entry| entry.2 == "interrupt");
+fn taken(trace: &VcpuTrace) -> Vec<(u64, u64)> {
+    let trace = trace.lock().unwrap();
+    let interrupts = trace.iter().filter(|entry| entry.2 == "interrupt");
     interrupts.map(|entry| (entry.1, entry.3)).collect()
 }
 
 #[test]
 fn delayed_timer_expires_later_by_the_delay() {
-    let (mut machine, diary) = timed();
+    let (mut machine, trace) = timed();
     machine.delay_timers(7000);
     run(&mut machine, 20_000);
-    assert_eq!(taken(&diary), [(4004 + 7000, VECTOR.into())]);
+    assert_eq!(taken(&trace), [(4004 + 7000, VECTOR.into())]);
 }
 
 #[test]
 fn delay_that_ends_lets_the_timer_expire_at_once_if_it_is_due() {
-    let (mut machine, diary) = timed();
+    let (mut machine, trace) = timed();
     machine.delay_timers(7000);
     run(&mut machine, 6000);
     machine.delay_timers(0);
     run(&mut machine, 20_000);
-    assert_eq!(taken(&diary), [(6000, VECTOR.into())]);
+    assert_eq!(taken(&trace), [(6000, VECTOR.into())]);
 }
 
 #[test]
 fn throttled_machine_executes_less_in_the_same_time() {
-    let (mut machine, _) = machine(&[&[Op::Work, Op::Jump(0)]]);
+    let (mut machine, _) = machine(&[&[ScriptedOp::Work, ScriptedOp::Jump(0)]]);
     run(&mut machine, 10 * MICRO);
     machine.set_rate(100);
     run(&mut machine, 20 * MICRO);
@@ -73,42 +73,43 @@ fn throttled_machine_executes_less_in_the_same_time() {
 
 #[test]
 fn paused_machine_executes_nothing_and_its_timer_is_late() {
-    let (mut machine, diary) = timed();
+    let (mut machine, trace) = timed();
     run(&mut machine, 1000);
     machine.skip_to(VirtTime(50_000));
     assert_eq!((machine.now(), machine.retired()), (VirtTime(50_000), 1000));
     run(&mut machine, 51_000);
-    assert_eq!(taken(&diary), [(1000, VECTOR.into())]);
+    assert_eq!(taken(&trace), [(1000, VECTOR.into())]);
     machine.skip_to(VirtTime(10));
     assert_eq!(machine.now(), VirtTime(51_000));
 }
 
 #[test]
 fn inputs_wake_a_waiting_vcpu() {
-    let (mut machine, diary) = waiting();
-    assert_eq!(run(&mut machine, MICRO), Stop::Reached);
-    assert_eq!(taken(&diary), []);
-    machine.input(Input::Irq { line: 5 });
-    machine.input(Input::Irq { line: 99 });
+    let (mut machine, trace) = waiting();
+    assert_eq!(run(&mut machine, MICRO), MachineStop::Reached);
+    assert_eq!(taken(&trace), []);
+    machine.input(MachineInput::Irq { line: 5 });
+    machine.input(MachineInput::Irq { line: 99 });
     run(&mut machine, 2 * MICRO);
-    assert_eq!(met(&diary, "interrupt"), [(0, 0x50)]);
-    machine.input(Input::TimerNow { vcpu: 0 });
-    machine.input(Input::TimerNow { vcpu: 7 });
+    assert_eq!(traced(&trace, "interrupt"), [(0, 0x50)]);
+    machine.input(MachineInput::TimerNow { vcpu: 0 });
+    machine.input(MachineInput::TimerNow { vcpu: 7 });
     run(&mut machine, 3 * MICRO);
-    assert_eq!(met(&diary, "interrupt"), [(0, 0x50), (0, VECTOR.into())]);
-    machine.input(Input::Nmi { vcpu: 0 });
-    machine.input(Input::Nmi { vcpu: 7 });
+    assert_eq!(traced(&trace, "interrupt"), [(0, 0x50), (0, VECTOR.into())]);
+    machine.input(MachineInput::Nmi { vcpu: 0 });
+    machine.input(MachineInput::Nmi { vcpu: 7 });
     run(&mut machine, 4 * MICRO);
-    assert_eq!(met(&diary, "nmi").len(), 1);
+    assert_eq!(traced(&trace, "nmi").len(), 1);
 }
 
 #[test]
 fn masked_timer_gives_no_spurious_interrupt() {
-    let (mut machine, diary) = machine(&[&[Op::Interrupts(true), APIC_ON, Op::Jump(2)]]);
+    let (mut machine, trace) =
+        machine(&[&[ScriptedOp::Interrupts(true), APIC_ON, ScriptedOp::Jump(2)]]);
     run(&mut machine, MICRO);
-    machine.input(Input::TimerNow { vcpu: 0 });
+    machine.input(MachineInput::TimerNow { vcpu: 0 });
     run(&mut machine, 2 * MICRO);
-    assert_eq!(taken(&diary), []);
+    assert_eq!(taken(&trace), []);
 }
 
 #[test]
@@ -121,17 +122,17 @@ fn next_event_is_the_deadline_of_a_machine_that_waits() {
     let (mut idle, _) = waiting();
     run(&mut idle, MICRO);
     assert_eq!(idle.next_event(), Some(VirtTime(u64::MAX)));
-    idle.input(Input::Irq { line: 5 });
+    idle.input(MachineInput::Irq { line: 5 });
     assert_eq!(idle.next_event(), None);
 
     let program = [
-        Op::Interrupts(true),
+        ScriptedOp::Interrupts(true),
         APIC_ON,
         DIVIDE_BY_ONE,
-        Op::Mmio(LVT_TIMER, VECTOR),
-        Op::Mmio(TIMER_INITIAL, 100),
-        Op::Halt,
-        Op::Jump(5),
+        ScriptedOp::Mmio(LVT_TIMER, VECTOR),
+        ScriptedOp::Mmio(TIMER_INITIAL, 100),
+        ScriptedOp::Halt,
+        ScriptedOp::Jump(5),
     ];
     let (mut timed, _) = machine(&[&program]);
     run(&mut timed, MICRO);
@@ -142,31 +143,37 @@ fn next_event_is_the_deadline_of_a_machine_that_waits() {
 
 #[test]
 fn machine_that_is_over_has_no_events_and_ignores_input() {
-    let (mut machine, _) = machine(&[&[Op::Fault]]);
-    assert!(matches!(run(&mut machine, MICRO), Stop::TripleFault { .. }));
-    machine.input(Input::Irq { line: 5 });
-    machine.input(Input::Frame {
+    let (mut machine, _) = machine(&[&[ScriptedOp::Fault]]);
+    assert!(matches!(
+        run(&mut machine, MICRO),
+        MachineStop::TripleFault { .. }
+    ));
+    machine.input(MachineInput::Irq { line: 5 });
+    machine.input(MachineInput::Frame {
         nic: 0,
         bytes: vec![0; 60],
     });
-    machine.input(Input::Control(b"x".to_vec()));
+    machine.input(MachineInput::Control(b"x".to_vec()));
     assert_eq!(machine.next_event(), Some(VirtTime(u64::MAX)));
-    assert!(matches!(run(&mut machine, MILLI), Stop::TripleFault { .. }));
+    assert!(matches!(
+        run(&mut machine, MILLI),
+        MachineStop::TripleFault { .. }
+    ));
 }
 
 #[test]
-fn console_output_is_told_line_by_line_with_the_time_of_its_start() {
+fn console_output_is_split_into_timestamped_lines() {
     let text = "one\ntwo";
-    let mut program: Vec<Op> = text
+    let mut program: Vec<ScriptedOp> = text
         .bytes()
-        .map(|byte| Op::Out(0x3f8, byte.into()))
+        .map(|byte| ScriptedOp::Out(0x3f8, byte.into()))
         .collect();
-    program.push(Op::Jump(program.len()));
+    program.push(ScriptedOp::Jump(program.len()));
     let (mut machine, _) = machine(&[&program]);
     run(&mut machine, MICRO);
-    let lines = [(0, "one\n"), (4, "two")].map(|(time, line)| Output {
+    let lines = [(0, "one\n"), (4, "two")].map(|(time, line)| MachineOutput {
         time: VirtTime(time),
-        kind: OutputKind::Event(MachineEvent::Console(line.into())),
+        kind: MachineOutputKind::Event(MachineEvent::Console(line.into())),
     });
     assert_eq!(machine.take_outputs(), lines);
     assert_eq!(machine.take_console(), b"");
@@ -174,16 +181,16 @@ fn console_output_is_told_line_by_line_with_the_time_of_its_start() {
 
 /// A vCPU that executes an instruction in a microsecond and stays so many milliseconds with
 /// interrupts off; then its timer interrupts it every millisecond.
-fn deaf_for(millis: u64) -> (Machine, Diary) {
-    let mut program = vec![Op::Work; (millis * 1000) as usize];
+fn with_interrupts_off_for(millis: u64) -> (Machine, VcpuTrace) {
+    let mut program = vec![ScriptedOp::Work; (millis * 1000) as usize];
     program.extend([
         APIC_ON,
         DIVIDE_BY_ONE,
-        Op::Mmio(LVT_TIMER, VECTOR | PERIODIC),
-        Op::Mmio(TIMER_INITIAL, (MILLI / TICK) as u32),
-        Op::Interrupts(true),
+        ScriptedOp::Mmio(LVT_TIMER, VECTOR | PERIODIC),
+        ScriptedOp::Mmio(TIMER_INITIAL, (MILLI / TICK) as u32),
+        ScriptedOp::Interrupts(true),
     ]);
-    program.push(Op::Jump(program.len()));
+    program.push(ScriptedOp::Jump(program.len()));
     machine_with(
         &MachineConfig {
             rate: 1,
@@ -194,51 +201,60 @@ fn deaf_for(millis: u64) -> (Machine, Diary) {
 }
 
 /// What is told of interrupts that are ignored or taken, with the milliseconds.
-fn attention(machine: &mut Machine) -> Vec<(u64, OutputKind)> {
+fn lockup_events(machine: &mut Machine) -> Vec<(u64, MachineOutputKind)> {
     let outputs = machine.take_outputs().into_iter();
     outputs
         .map(|output| (output.time.0 / MILLI, output.kind))
         .collect()
 }
 
-const PATIENCE_MS: u64 = PATIENCE_NS / MILLI;
+const CHECK_INTERVAL_MS: u64 = LOCKUP_CHECK_INTERVAL_NS / MILLI;
 
 #[test]
-fn vcpu_that_ignores_interrupts_is_told_wherever_the_run_is_cut() {
+fn lockup_is_reported_wherever_the_run_is_split() {
     let seen_with = |cuts: &[u64]| {
-        let (mut machine, _) = deaf_for(2 * PATIENCE_MS + 50);
+        let (mut machine, _) = with_interrupts_off_for(2 * CHECK_INTERVAL_MS + 50);
         for cut in cuts {
             run(&mut machine, cut * MILLI);
         }
-        run(&mut machine, 3 * PATIENCE_NS);
-        attention(&mut machine)
+        run(&mut machine, 3 * LOCKUP_CHECK_INTERVAL_NS);
+        lockup_events(&mut machine)
     };
     let whole = seen_with(&[]);
     // A scripted vCPU's place is the number of its operation.
-    let rip = 2 * PATIENCE_MS * 1000;
-    let ignores = OutputKind::Event(MachineEvent::IgnoresInterrupts { vcpu: 0, rip });
-    let takes = OutputKind::Event(MachineEvent::TakesInterrupts { vcpu: 0 });
-    let expected = [(2 * PATIENCE_MS, ignores), (2 * PATIENCE_MS + 50, takes)];
+    let rip = 2 * CHECK_INTERVAL_MS * 1000;
+    let ignores = MachineOutputKind::Event(MachineEvent::IgnoresInterrupts { vcpu: 0, rip });
+    let takes = MachineOutputKind::Event(MachineEvent::TakesInterrupts { vcpu: 0 });
+    let expected = [
+        (2 * CHECK_INTERVAL_MS, ignores),
+        (2 * CHECK_INTERVAL_MS + 50, takes),
+    ];
     assert_eq!(whole, expected);
-    let cuts = [1, 7, PATIENCE_MS, PATIENCE_MS + 2, 2 * PATIENCE_MS + 49];
+    let cuts = [
+        1,
+        7,
+        CHECK_INTERVAL_MS,
+        CHECK_INTERVAL_MS + 2,
+        2 * CHECK_INTERVAL_MS + 49,
+    ];
     assert_eq!(seen_with(&cuts), whole);
 }
 
 #[test]
-fn vcpu_that_ignores_interrupts_for_less_is_not_told() {
-    let (mut machine, diary) = deaf_for(2 * PATIENCE_MS - 50);
-    run(&mut machine, 3 * PATIENCE_NS);
-    assert!(taken(&diary).len() > 100);
-    assert_eq!(attention(&mut machine), []);
+fn short_lockup_is_not_reported() {
+    let (mut machine, trace) = with_interrupts_off_for(2 * CHECK_INTERVAL_MS - 50);
+    run(&mut machine, 3 * LOCKUP_CHECK_INTERVAL_NS);
+    assert!(taken(&trace).len() > 100);
+    assert_eq!(lockup_events(&mut machine), []);
 }
 
 #[test]
-fn standing_still_is_not_ignoring_interrupts() {
-    let (mut machine, _) = deaf_for(5 * PATIENCE_MS);
-    run(&mut machine, PATIENCE_NS + MILLI);
-    machine.skip_to(VirtTime(2 * PATIENCE_NS + MILLI));
-    run(&mut machine, 4 * PATIENCE_NS - MILLI);
-    assert_eq!(attention(&mut machine), []);
-    run(&mut machine, 4 * PATIENCE_NS + MILLI);
-    assert_eq!(attention(&mut machine).len(), 1);
+fn a_pause_is_not_a_lockup() {
+    let (mut machine, _) = with_interrupts_off_for(5 * CHECK_INTERVAL_MS);
+    run(&mut machine, LOCKUP_CHECK_INTERVAL_NS + MILLI);
+    machine.skip_to(VirtTime(2 * LOCKUP_CHECK_INTERVAL_NS + MILLI));
+    run(&mut machine, 4 * LOCKUP_CHECK_INTERVAL_NS - MILLI);
+    assert_eq!(lockup_events(&mut machine), []);
+    run(&mut machine, 4 * LOCKUP_CHECK_INTERVAL_NS + MILLI);
+    assert_eq!(lockup_events(&mut machine).len(), 1);
 }

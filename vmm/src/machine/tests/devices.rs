@@ -1,11 +1,11 @@
 //! Machines with virtio devices and the SDK port, on the exact engine.
 
 use chaosrun_protocol::port::{Header, Op as Call};
-use chaosrun_x86::{Access, Bus, Memory};
+use chaosrun_x86::{Bus, BusAccess, CpuMemory};
 
 use super::*;
-use crate::devices::virtio::tests::driver::{Buffer, Guest, bytes_at, set_up};
-use crate::disk::{Disk, DiskFault, DiskFaultKind};
+use crate::devices::virtio::tests::driver::{TestBuffer, TestGuest, bytes_at, set_up};
+use crate::disk::{DiskFault, DiskFaultKind, VirtualDisk};
 use crate::machine::boot::elf::tests::executable;
 use crate::ram::map;
 
@@ -20,7 +20,7 @@ fn boot(code: &[u8]) -> Machine {
     let kernel = executable(CODE_AT, code, 0x1000);
     let config = MachineConfig {
         memory: 8 << 20,
-        disks: vec![Disk::blank("data", 1 << 20).unwrap()],
+        disks: vec![VirtualDisk::blank("data", 1 << 20).unwrap()],
         nics: vec![[2, 0, 0, 0, 0, 1]],
         control: true,
         entropy: true,
@@ -31,7 +31,7 @@ fn boot(code: &[u8]) -> Machine {
 }
 
 /// The test as the guest's driver, at the present moment.
-impl Guest for Machine {
+impl TestGuest for Machine {
     fn read(&mut self, slot: usize, offset: u64) -> u32 {
         let mut at = self.access();
         self.platform.read_mmio(&mut at, address(slot, offset), 4) as u32
@@ -45,14 +45,14 @@ impl Guest for Machine {
         self.serve_devices().unwrap();
     }
 
-    fn memory(&mut self) -> &mut Memory {
+    fn memory(&mut self) -> &mut CpuMemory {
         &mut self.ram
     }
 }
 
 impl Machine {
-    fn access(&self) -> Access {
-        Access {
+    fn access(&self) -> BusAccess {
+        BusAccess {
             vcpu: 0,
             retired: self.engine.retired(0),
             stop: false,
@@ -94,9 +94,9 @@ fn sdk_call_is_served_before_the_next_instruction() {
             run(&mut machine, until);
         }
         assert_eq!(bytes_at(&mut machine, 0x28_0000, 4), [1, 0, 0, 0]);
-        let expected = Output {
+        let expected = MachineOutput {
             time: VirtTime(4),
-            kind: OutputKind::Event(MachineEvent::Sdk(b"hello".to_vec())),
+            kind: MachineOutputKind::Event(MachineEvent::Sdk(b"hello".to_vec())),
         };
         assert_eq!(machine.take_outputs(), [expected]);
     }
@@ -132,10 +132,11 @@ fn program_draws_from_the_tape_through_the_sdk_port() {
 }
 
 #[test]
-fn bad_sdk_call_is_told() {
+fn bad_sdk_call_is_reported() {
     let mut machine = boot(&caller());
     run(&mut machine, MICRO);
-    let expected = OutputKind::Event(MachineEvent::BadSdkCall("wrong magic number".to_owned()));
+    let expected =
+        MachineOutputKind::Event(MachineEvent::BadSdkCall("wrong magic number".to_owned()));
     assert_eq!(machine.take_outputs()[0].kind, expected);
 }
 
@@ -144,11 +145,11 @@ fn device_that_writes_over_code_changes_what_is_executed() {
     let mut machine = boot(&FOREVER);
     run(&mut machine, MICRO);
     let mut receive = set_up(&mut machine, 0, 0, 2, RINGS).remove(0);
-    receive.add(&mut machine, &[Buffer::InAt(CODE_AT, 1)]);
+    receive.add(&mut machine, &[TestBuffer::InAt(CODE_AT, 1)]);
     // hlt, with interrupts off
-    machine.input(Input::Control(vec![0xf4]));
+    machine.input(MachineInput::Control(vec![0xf4]));
     let stop = run(&mut machine, MILLI);
-    assert!(matches!(stop, Stop::HaltedForever { .. }), "{stop}");
+    assert!(matches!(stop, MachineStop::HaltedForever { .. }), "{stop}");
     assert_eq!(machine.retired(), MICRO + 1);
 }
 
@@ -156,42 +157,42 @@ fn device_that_writes_over_code_changes_what_is_executed() {
 fn frames_go_out_and_come_in_at_the_present_moment() {
     let mut machine = boot(&FOREVER);
     let mut rings = set_up(&mut machine, 3, 0, 2, RINGS);
-    let (_, places) = rings[0].add(&mut machine, &[Buffer::In(2000)]);
+    let (_, places) = rings[0].add(&mut machine, &[TestBuffer::In(2000)]);
     run(&mut machine, 777);
-    rings[1].add(&mut machine, &[Buffer::Out(vec![9; 112])]);
+    rings[1].add(&mut machine, &[TestBuffer::Out(vec![9; 112])]);
     rings[1].notify(&mut machine);
-    let expected = Output {
+    let expected = MachineOutput {
         time: VirtTime(777),
-        kind: OutputKind::Frame {
+        kind: MachineOutputKind::Frame {
             nic: 0,
             bytes: vec![9; 100],
         },
     };
     assert_eq!(machine.take_outputs(), [expected]);
     let bytes = vec![8; 60];
-    machine.input(Input::Frame { nic: 0, bytes });
+    machine.input(MachineInput::Frame { nic: 0, bytes });
     assert_eq!(rings[0].used(&mut machine).unwrap().1, 72);
     assert_eq!(bytes_at(&mut machine, places[0] + 12, 60), [8; 60]);
 }
 
 /// Adds one request to disk 0.
-fn request(kind: u8, sector: u64, data: Buffer) -> Vec<Buffer> {
+fn request(kind: u8, sector: u64, data: TestBuffer) -> Vec<TestBuffer> {
     let mut header = vec![kind, 0, 0, 0, 0, 0, 0, 0];
     header.extend(sector.to_le_bytes());
-    vec![Buffer::Out(header), data, Buffer::In(1)]
+    vec![TestBuffer::Out(header), data, TestBuffer::In(1)]
 }
 
 #[test]
 fn disks_outlive_their_machine() {
     let mut machine = boot(&FOREVER);
     let mut ring = set_up(&mut machine, 2, 1 << 9, 1, RINGS).remove(0);
-    ring.add(&mut machine, &request(1, 0, Buffer::Out(vec![5; 512])));
+    ring.add(&mut machine, &request(1, 0, TestBuffer::Out(vec![5; 512])));
     ring.notify(&mut machine);
     run(&mut machine, 200 * MICRO);
     assert_eq!(machine.disk_mut(0).unwrap().counters().writes, 1);
     assert!(machine.disk_mut(1).is_none());
     // A second write does not complete any more.
-    ring.add(&mut machine, &request(1, 8, Buffer::Out(vec![6; 512])));
+    ring.add(&mut machine, &request(1, 8, TestBuffer::Out(vec![6; 512])));
     ring.notify(&mut machine);
     let disks = machine.into_disks();
     let mut bytes = [0; 4097];
@@ -201,7 +202,7 @@ fn disks_outlive_their_machine() {
 
 /// Runs a machine with requests of all devices under way, whose guest sums up what the disk gives,
 /// in pieces of `step` nanoseconds.
-fn busy(step: u64) -> (StateHash, Vec<Output>) {
+fn busy(step: u64) -> (StateHash, Vec<MachineOutput>) {
     // loop: mov eax, [0x380000]; add [0x280000], eax; inc ecx; jmp loop
     let code = [
         0x8b, 0x04, 0x25, 0, 0, 0x38, 0, 0x01, 0x04, 0x25, 0, 0, 0x28, 0, 0xff, 0xc1, 0xeb, 0xee,
@@ -214,9 +215,9 @@ fn busy(step: u64) -> (StateHash, Vec<Output>) {
     machine.disk_mut(0).unwrap().arm(1, DiskFault::always(slow));
     let mut ring = set_up(&mut machine, 2, 1 << 9, 1, RINGS).remove(0);
     for sector in 0..2 {
-        let data = Buffer::Out(vec![sector as u8 + 1; 512]);
+        let data = TestBuffer::Out(vec![sector as u8 + 1; 512]);
         ring.add(&mut machine, &request(1, sector, data));
-        let data = Buffer::InAt(0x38_0000, 512);
+        let data = TestBuffer::InAt(0x38_0000, 512);
         ring.add(&mut machine, &request(0, sector, data));
     }
     ring.notify(&mut machine);
@@ -231,7 +232,7 @@ fn busy(step: u64) -> (StateHash, Vec<Output>) {
 }
 
 #[test]
-fn outcome_with_requests_under_way_does_not_depend_on_how_time_is_cut() {
+fn in_flight_requests_do_not_depend_on_step_size() {
     let (whole, outputs) = busy(u64::MAX / 2);
     for step in [333, 17_001, 100_512] {
         let (pieces, other) = busy(step);
@@ -259,7 +260,7 @@ fn state_hash_covers_disks_queues_and_streams() {
         disk.write(0, &[1; 512], false).unwrap();
     };
     assert_eq!(differences(&write), ["disk0"]);
-    let control = |machine: &mut Machine| machine.input(Input::Control(b"x".to_vec()));
+    let control = |machine: &mut Machine| machine.input(MachineInput::Control(b"x".to_vec()));
     assert_eq!(differences(&control), ["virtio"]);
     let draw = |machine: &mut Machine| {
         machine.platform.entropy.any();
@@ -285,7 +286,7 @@ fn anonymous(name: &str, seed: u64, date_ns: i64) -> Machine {
     let config = MachineConfig {
         name: name.to_owned(),
         memory: 8 << 20,
-        disks: vec![Disk::blank(name, 1 << 20).unwrap()],
+        disks: vec![VirtualDisk::blank(name, 1 << 20).unwrap()],
         entropy: true,
         identity: Some(name.as_bytes().into()),
         tape: Tape::new(seed),
@@ -296,7 +297,7 @@ fn anonymous(name: &str, seed: u64, date_ns: i64) -> Machine {
 }
 
 #[test]
-fn nothing_of_a_node_reaches_its_guest_before_it_asks_and_all_of_it_afterwards() {
+fn node_identity_is_hidden_until_the_guest_requests_it() {
     const IN_2031: i64 = 1_924_992_000_000_000_000;
     let seen = |machine: &mut Machine| {
         let mut at = machine.access();
@@ -318,8 +319,8 @@ fn nothing_of_a_node_reaches_its_guest_before_it_asks_and_all_of_it_afterwards()
         "the kernel's seed is the image's"
     );
 
-    one.introduce();
-    other.introduce();
+    one.assign_identity();
+    other.assign_identity();
     let (one, other) = (seen(&mut one), seen(&mut other));
     assert_ne!(one.0, other.0);
     assert_ne!(one.0, before.0);

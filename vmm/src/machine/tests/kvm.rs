@@ -1,13 +1,13 @@
 //! Whole machines on the host's KVM, booting a few bytes of machine code. On a host without KVM they
 //! say so and check nothing.
 
-use chaosrun_x86::{Activity, CodeStore, CpuModel, F80};
+use chaosrun_x86::{ActivityState, CodeStore, CpuModel, F80};
 
 use crate::engine::tests::has_kvm;
 use crate::engine::{self, Engine, EngineError, EngineKind, EngineOptions};
-use crate::machine::boot::Booted;
+use crate::machine::boot::BootLayout;
 use crate::machine::boot::elf::tests::executable;
-use crate::machine::{Machine, MachineConfig, Stop};
+use crate::machine::{Machine, MachineConfig, MachineStop};
 use crate::time::VirtTime;
 
 const CODE_AT: u64 = 0x10_0000;
@@ -51,14 +51,17 @@ fn program_prints_and_powers_off() {
     let mut code: Vec<u8> = b"hi\n".iter().flat_map(|byte| out(0x3f8, *byte)).collect();
     code.extend(out(0x600, 5 << 2 | 1 << 5));
     let mut machine = machine(&code, EngineOptions::default());
-    assert_eq!(machine.run_until(VirtTime(MILLI)).unwrap(), Stop::PowerOff);
+    assert_eq!(
+        machine.run_until(VirtTime(MILLI)).unwrap(),
+        MachineStop::PowerOff
+    );
     assert_eq!(machine.take_console(), b"hi\n");
     // Four exits of one kind.
     assert_eq!(machine.retired(), 4000);
 }
 
 #[test]
-fn guest_that_never_exits_is_declared_with_its_place() {
+fn guest_that_never_exits_is_reported_with_rip() {
     if !has_kvm() {
         return;
     }
@@ -77,12 +80,15 @@ fn guest_that_never_exits_is_declared_with_its_place() {
 }
 
 #[test]
-fn guest_that_never_exits_goes_on_if_that_is_allowed() {
+fn guest_that_never_exits_continues_if_allowed() {
     if !has_kvm() {
         return;
     }
     let mut machine = machine(&[0xeb, 0xfe], options(5, true));
-    assert_eq!(machine.run_until(VirtTime(MILLI)).unwrap(), Stop::Reached);
+    assert_eq!(
+        machine.run_until(VirtTime(MILLI)).unwrap(),
+        MachineStop::Reached
+    );
     assert_eq!(machine.now(), VirtTime(MILLI));
     assert!(
         machine
@@ -98,7 +104,7 @@ fn halt_with_interrupts_off_is_for_ever() {
         return;
     }
     let mut machine = machine(&[0xf4], EngineOptions::default());
-    let Stop::HaltedForever { vcpus } = machine.run_until(VirtTime(MILLI)).unwrap() else {
+    let MachineStop::HaltedForever { vcpus } = machine.run_until(VirtTime(MILLI)).unwrap() else {
         panic!("it did not halt");
     };
     assert_eq!((vcpus[0].rip, vcpus[0].interrupts), (CODE_AT + 1, false));
@@ -111,7 +117,10 @@ fn exception_without_handlers_is_a_triple_fault() {
     }
     let mut machine = machine(&[0x90, 0x0f, 0x0b], EngineOptions::default());
     let stop = machine.run_until(VirtTime(MILLI)).unwrap();
-    assert!(matches!(stop, Stop::TripleFault { vcpu: 0, .. }), "{stop}");
+    assert!(
+        matches!(stop, MachineStop::TripleFault { vcpu: 0, .. }),
+        "{stop}"
+    );
 }
 
 #[test]
@@ -125,7 +134,7 @@ fn every_register_that_is_set_is_read_back() {
     let mut engine = build(EngineKind::Kvm);
     let reset = engine.state(0).unwrap();
     assert_eq!(reset, build(EngineKind::Exact).state(0).unwrap());
-    let mut state = Booted {
+    let mut state = BootLayout {
         entry: CODE_AT,
         kernel: 0..0,
         initrd: None,
@@ -154,13 +163,13 @@ fn every_register_that_is_set_is_read_back() {
     msrs.mtrr_variable[3] = 0x8000_0800;
     state.nmi_blocked = true;
     state.interrupt_shadow = 1;
-    state.activity = Activity::Halted;
+    state.activity = ActivityState::Halted;
     state.retired = 123_456;
     engine.set_state(0, &state).unwrap();
     assert_eq!(engine.state(0).unwrap(), state);
     assert_eq!(
         (engine.retired(0), engine.activity(0)),
-        (123_456, Activity::Halted)
+        (123_456, ActivityState::Halted)
     );
     let digest = |engine: &dyn Engine| {
         let mut bytes = Vec::new();
@@ -176,7 +185,7 @@ fn every_register_that_is_set_is_read_back() {
 }
 
 #[test]
-fn an_instruction_that_kvm_refuses_is_told_with_its_place_and_bytes() {
+fn emulation_failure_reports_rip_and_bytes() {
     if !has_kvm() {
         return;
     }
@@ -184,11 +193,11 @@ fn an_instruction_that_kvm_refuses_is_told_with_its_place_and_bytes() {
     let mut code = vec![0xf3, 0x0f, 0xb8, 0xc3];
     code.extend(out(0x600, 5 << 2 | 1 << 5));
     match machine(&code, EngineOptions::default()).run_until(VirtTime(MILLI)) {
-        Ok(stop) => assert_eq!(stop, Stop::PowerOff),
+        Ok(stop) => assert_eq!(stop, MachineStop::PowerOff),
         Err(error) => {
-            let told = error.to_string();
-            assert!(told.contains("f3, 0f, b8, c3"), "{told}");
-            assert!(told.contains("0x100000"), "{told}");
+            let message = error.to_string();
+            assert!(message.contains("f3, 0f, b8, c3"), "{message}");
+            assert!(message.contains("0x100000"), "{message}");
         }
     }
 }
@@ -229,7 +238,7 @@ fn pages_that_the_guest_writes_are_found_as_on_the_exact_engine() {
 }
 
 #[test]
-fn a_machine_that_is_put_back_does_the_same_again() {
+fn a_restored_machine_repeats_its_run() {
     if !has_kvm() {
         return;
     }
@@ -244,13 +253,16 @@ fn a_machine_that_is_put_back_does_the_same_again() {
         let mut machine = machine(&code, EngineOptions::default());
         assert_eq!(
             machine.run_until(VirtTime(MILLI / 10)).unwrap(),
-            Stop::Reached
+            MachineStop::Reached
         );
         machine
     };
     let rest = |machine: &mut Machine| {
         let before = machine.state_hash().unwrap();
-        assert_eq!(machine.run_until(VirtTime(MILLI)).unwrap(), Stop::PowerOff);
+        assert_eq!(
+            machine.run_until(VirtTime(MILLI)).unwrap(),
+            MachineStop::PowerOff
+        );
         (
             before,
             machine.take_console(),
@@ -281,17 +293,17 @@ fn signals_from_elsewhere_change_nothing() {
         (stop, machine.retired(), machine.state_hash().unwrap())
     };
     let calm = run();
-    let _storm = Storm::start();
+    let _storm = SignalFlood::start();
     assert_eq!(run(), calm);
 }
 
 /// Sends this thread the watch's own signal every 200 us, as long as it lives.
-struct Storm {
+struct SignalFlood {
     on: std::sync::Arc<std::sync::atomic::AtomicBool>,
     sender: Option<std::thread::JoinHandle<()>>,
 }
 
-impl Storm {
+impl SignalFlood {
     fn start() -> Self {
         let on = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(true));
         let seen = std::sync::Arc::clone(&on);
@@ -310,7 +322,7 @@ impl Storm {
     }
 }
 
-impl Drop for Storm {
+impl Drop for SignalFlood {
     fn drop(&mut self) {
         self.on.store(false, std::sync::atomic::Ordering::SeqCst);
         let ended = self

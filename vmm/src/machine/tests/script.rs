@@ -2,13 +2,13 @@
 
 use std::sync::{Arc, Mutex};
 
-use chaosrun_x86::{Access, Activity, Bus, CpuState, Exit, Memory};
+use chaosrun_x86::{ActivityState, Bus, BusAccess, CpuExit, CpuMemory, CpuState};
 
 use crate::engine::{Engine, EngineError};
 
 /// One instruction of a scripted vCPU.
 #[derive(Debug, Clone, Copy)]
-pub enum Op {
+pub enum ScriptedOp {
     /// Does nothing.
     Work,
     /// Continues at an operation.
@@ -34,106 +34,113 @@ pub enum Op {
 }
 
 /// What a scripted vCPU met: (vCPU, instructions it had retired, what, value).
-pub type Diary = Arc<Mutex<Vec<(u32, u64, &'static str, u64)>>>;
+pub type VcpuTrace = Arc<Mutex<Vec<(u32, u64, &'static str, u64)>>>;
 
-struct Vcpu {
-    program: Vec<Op>,
+struct ScriptedVcpu {
+    program: Vec<ScriptedOp>,
     next: usize,
     retired: u64,
     interrupts: bool,
-    activity: Activity,
+    activity: ActivityState,
     window: bool,
     /// An interrupt was taken, and its handler's only instruction, which ends it, comes next.
     handling: bool,
 }
 
-pub struct Scripted {
-    vcpus: Vec<Vcpu>,
-    diary: Diary,
+pub struct ScriptedEngine {
+    vcpus: Vec<ScriptedVcpu>,
+    trace: VcpuTrace,
 }
 
 const LAPIC_EOI: u64 = 0xfee0_00b0;
 
-impl Scripted {
+impl ScriptedEngine {
     /// vCPU 0 runs the first program at once, the others theirs from the start-up IPI on.
-    pub fn new(programs: &[&[Op]]) -> (Self, Diary) {
-        let diary = Diary::default();
-        let vcpus = programs.iter().enumerate().map(|(index, program)| Vcpu {
-            program: program.to_vec(),
-            next: 0,
-            retired: 0,
-            interrupts: false,
-            activity: if index == 0 {
-                Activity::Running
-            } else {
-                Activity::WaitForSipi
-            },
-            window: false,
-            handling: false,
-        });
+    pub fn new(programs: &[&[ScriptedOp]]) -> (Self, VcpuTrace) {
+        let trace = VcpuTrace::default();
+        let vcpus = programs
+            .iter()
+            .enumerate()
+            .map(|(index, program)| ScriptedVcpu {
+                program: program.to_vec(),
+                next: 0,
+                retired: 0,
+                interrupts: false,
+                activity: if index == 0 {
+                    ActivityState::Running
+                } else {
+                    ActivityState::WaitForSipi
+                },
+                window: false,
+                handling: false,
+            });
         (
             Self {
                 vcpus: vcpus.collect(),
-                diary: diary.clone(),
+                trace: trace.clone(),
             },
-            diary,
+            trace,
         )
     }
 
     fn write(&self, vcpu: u32, what: &'static str, value: u64) {
         let retired = self.vcpus[vcpu as usize].retired;
-        self.diary
+        self.trace
             .lock()
             .unwrap()
             .push((vcpu, retired, what, value));
     }
 
-    fn step(&mut self, vcpu: u32, memory: &mut Memory, bus: &mut dyn Bus) -> Option<Exit> {
+    fn step(&mut self, vcpu: u32, memory: &mut CpuMemory, bus: &mut dyn Bus) -> Option<CpuExit> {
         let cpu = &mut self.vcpus[vcpu as usize];
-        let mut at = Access {
+        let mut at = BusAccess {
             vcpu,
             retired: cpu.retired,
             stop: false,
         };
         let mut noted = None;
         let mut exit = None;
-        let op = cpu.program.get(cpu.next).copied().unwrap_or(Op::Fault);
+        let op = cpu
+            .program
+            .get(cpu.next)
+            .copied()
+            .unwrap_or(ScriptedOp::Fault);
         if cpu.handling {
             (cpu.handling, cpu.interrupts) = (false, true);
             bus.write_mmio(&mut at, LAPIC_EOI, 4, 0);
         } else {
             cpu.next += 1;
             match op {
-                Op::Work => {}
-                Op::Jump(next) => cpu.next = next,
-                Op::Out(port, value) => bus.write_port(&mut at, port, 1, value),
-                Op::Mmio(gpa, value) => bus.write_mmio(&mut at, gpa, 4, value.into()),
-                Op::MmioRead(gpa) => noted = Some(("mmio", bus.read_mmio(&mut at, gpa, 4))),
-                Op::Store(gpa, value) => assert!(memory.write(gpa, &value.to_le_bytes())),
-                Op::Add(gpa) => {
+                ScriptedOp::Work => {}
+                ScriptedOp::Jump(next) => cpu.next = next,
+                ScriptedOp::Out(port, value) => bus.write_port(&mut at, port, 1, value),
+                ScriptedOp::Mmio(gpa, value) => bus.write_mmio(&mut at, gpa, 4, value.into()),
+                ScriptedOp::MmioRead(gpa) => noted = Some(("mmio", bus.read_mmio(&mut at, gpa, 4))),
+                ScriptedOp::Store(gpa, value) => assert!(memory.write(gpa, &value.to_le_bytes())),
+                ScriptedOp::Add(gpa) => {
                     let mut word = [0; 8];
                     assert!(memory.read(gpa, &mut word));
                     let sum = u64::from_le_bytes(word) + 1;
                     assert!(memory.write(gpa, &sum.to_le_bytes()));
                 }
-                Op::Tsc => noted = Some(("tsc", bus.read_tsc(&mut at))),
-                Op::Interrupts(on) => cpu.interrupts = on,
-                Op::Halt => {
-                    cpu.activity = Activity::Halted;
-                    exit = Some(Exit::Halt);
+                ScriptedOp::Tsc => noted = Some(("tsc", bus.read_tsc(&mut at))),
+                ScriptedOp::Interrupts(on) => cpu.interrupts = on,
+                ScriptedOp::Halt => {
+                    cpu.activity = ActivityState::Halted;
+                    exit = Some(CpuExit::Halt);
                 }
-                Op::Fault => return Some(Exit::TripleFault),
+                ScriptedOp::Fault => return Some(CpuExit::TripleFault),
             }
         }
         if let Some((what, value)) = noted {
             self.write(vcpu, what, value);
         }
         self.vcpus[vcpu as usize].retired += 1;
-        exit.or_else(|| at.stop.then_some(Exit::Stop))
+        exit.or_else(|| at.stop.then_some(CpuExit::Stop))
     }
 }
 
-impl Engine for Scripted {
+impl Engine for ScriptedEngine {
     fn name(&self) -> &'static str {
         "scripted"
     }
@@ -145,21 +152,21 @@ impl Engine for Scripted {
     fn run(
         &mut self,
         vcpu: u32,
-        memory: &mut Memory,
+        memory: &mut CpuMemory,
         bus: &mut dyn Bus,
         budget: u64,
-    ) -> Result<Exit, EngineError> {
-        assert!(budget > 0 && self.activity(vcpu) == Activity::Running);
+    ) -> Result<CpuExit, EngineError> {
+        assert!(budget > 0 && self.activity(vcpu) == ActivityState::Running);
         for _ in 0..budget {
             let cpu = &self.vcpus[vcpu as usize];
             if cpu.window && cpu.interrupts {
-                return Ok(Exit::InterruptWindow);
+                return Ok(CpuExit::InterruptWindow);
             }
             if let Some(exit) = self.step(vcpu, memory, bus) {
                 return Ok(exit);
             }
         }
-        Ok(Exit::Budget)
+        Ok(CpuExit::Budget)
     }
 
     fn interruptible(&self, vcpu: u32) -> bool {
@@ -177,25 +184,25 @@ impl Engine for Scripted {
     fn inject_interrupt(
         &mut self,
         vcpu: u32,
-        _memory: &mut Memory,
+        _memory: &mut CpuMemory,
         _bus: &mut dyn Bus,
         vector: u8,
-    ) -> Result<Option<Exit>, EngineError> {
+    ) -> Result<Option<CpuExit>, EngineError> {
         assert!(self.interruptible(vcpu));
         self.write(vcpu, "interrupt", vector.into());
         let cpu = &mut self.vcpus[vcpu as usize];
-        (cpu.handling, cpu.interrupts, cpu.activity) = (true, false, Activity::Running);
+        (cpu.handling, cpu.interrupts, cpu.activity) = (true, false, ActivityState::Running);
         Ok(None)
     }
 
     fn inject_nmi(
         &mut self,
         vcpu: u32,
-        _memory: &mut Memory,
+        _memory: &mut CpuMemory,
         _bus: &mut dyn Bus,
-    ) -> Result<Option<Exit>, EngineError> {
+    ) -> Result<Option<CpuExit>, EngineError> {
         self.write(vcpu, "nmi", 2);
-        self.vcpus[vcpu as usize].activity = Activity::Running;
+        self.vcpus[vcpu as usize].activity = ActivityState::Running;
         Ok(None)
     }
 
@@ -203,14 +210,14 @@ impl Engine for Scripted {
         self.write(vcpu, "init", 0);
         let cpu = &mut self.vcpus[vcpu as usize];
         (cpu.next, cpu.interrupts, cpu.handling) = (0, false, false);
-        cpu.activity = Activity::WaitForSipi;
+        cpu.activity = ActivityState::WaitForSipi;
         Ok(())
     }
 
     fn sipi(&mut self, vcpu: u32, vector: u8) -> Result<(), EngineError> {
-        if self.activity(vcpu) == Activity::WaitForSipi {
+        if self.activity(vcpu) == ActivityState::WaitForSipi {
             self.write(vcpu, "sipi", vector.into());
-            self.vcpus[vcpu as usize].activity = Activity::Running;
+            self.vcpus[vcpu as usize].activity = ActivityState::Running;
         }
         Ok(())
     }
@@ -219,7 +226,7 @@ impl Engine for Scripted {
         self.vcpus[vcpu as usize].retired
     }
 
-    fn activity(&self, vcpu: u32) -> Activity {
+    fn activity(&self, vcpu: u32) -> ActivityState {
         self.vcpus[vcpu as usize].activity
     }
 
@@ -250,7 +257,7 @@ impl Engine for Scripted {
         Ok(())
     }
 
-    fn collect_dirty(&mut self, _memory: &mut Memory) -> Result<(), EngineError> {
+    fn collect_dirty(&mut self, _memory: &mut CpuMemory) -> Result<(), EngineError> {
         Ok(())
     }
 }

@@ -20,7 +20,7 @@ pub struct LinkRule {
 
 /// Which nodes reach each other directly.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Reach {
+pub enum Reachability {
     /// All.
     All,
     /// Those with a pair (sender, receiver) of node indices.
@@ -29,7 +29,7 @@ pub enum Reach {
 
 /// What a network's faults, losses and links that are down are about.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Layer {
+pub enum LinkFaultLayer {
     /// Packets, as with a firewall's rules at the nodes: the frames by which machines find each other
     /// (ARP, IPv6 Neighbor Discovery) take the link's latency, and nothing else happens to them. Else
     /// cutting one direction would cut the other, whose senders could not find their receivers.
@@ -50,9 +50,9 @@ pub struct NetworkConfig {
     /// Exceptions; a later one wins.
     pub links: Vec<LinkRule>,
     /// Which nodes reach each other directly.
-    pub reach: Reach,
+    pub reach: Reachability,
     /// What is lost, delayed or damaged by its links and faults.
-    pub layer: Layer,
+    pub layer: LinkFaultLayer,
     /// Where its traffic is written as a pcapng file, if anywhere.
     pub capture: Option<Box<dyn Write + Send>>,
     /// Whether that has the beginning of a capture already, which goes on.
@@ -67,8 +67,8 @@ impl NetworkConfig {
             mtu_bytes: 1500,
             shape: LinkShape::default(),
             links: Vec::new(),
-            reach: Reach::All,
-            layer: Layer::default(),
+            reach: Reachability::All,
+            layer: LinkFaultLayer::default(),
             capture: None,
             capture_goes_on: false,
         }

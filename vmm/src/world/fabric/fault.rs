@@ -100,7 +100,7 @@ pub struct FlapState {
 
 /// A flapping link, which draws the lengths of its phases as they are needed.
 #[derive(Debug)]
-struct Flap {
+struct LinkFlap {
     is_down: bool,
     until: VirtTime,
     down: (u64, u64),
@@ -108,7 +108,7 @@ struct Flap {
     stream: Stream,
 }
 
-impl Flap {
+impl LinkFlap {
     fn new(now: VirtTime, down: (u64, u64), up: (u64, u64), stream: Stream) -> Self {
         let mut flap = Self {
             is_down: true,
@@ -144,33 +144,33 @@ impl Flap {
 
 /// A fault that is armed.
 #[derive(Debug)]
-pub(super) struct Armed {
+pub(super) struct ArmedLinkFault {
     fault: LinkFault,
-    flap: Option<Flap>,
+    flap: Option<LinkFlap>,
 }
 
 /// All of an armed fault that has to be saved besides the tape.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ArmedState {
+pub struct ArmedLinkFaultState {
     /// The fault.
     pub fault: LinkFault,
     /// Where it is, if it flaps.
     pub flap: Option<FlapState>,
 }
 
-impl Armed {
+impl ArmedLinkFault {
     /// Arms `fault` at `now`; a flap draws its phases from `stream`.
     pub fn new(fault: LinkFault, now: VirtTime, stream: impl FnOnce() -> Stream) -> Self {
         let flap = match fault.kind {
-            LinkFaultKind::Flap { down, up } => Some(Flap::new(now, down, up, stream())),
+            LinkFaultKind::Flap { down, up } => Some(LinkFlap::new(now, down, up, stream())),
             _ => None,
         };
         Self { fault, flap }
     }
 
     /// A copy of the state.
-    pub fn state(&self) -> ArmedState {
-        ArmedState {
+    pub fn state(&self) -> ArmedLinkFaultState {
+        ArmedLinkFaultState {
             fault: self.fault.clone(),
             flap: self.flap.as_ref().map(|flap| FlapState {
                 down: flap.is_down,
@@ -181,9 +181,9 @@ impl Armed {
     }
 
     /// The fault that `state` describes; later phases are drawn from `tape`.
-    pub fn resume(state: &ArmedState, tape: &Tape) -> Self {
+    pub fn resume(state: &ArmedLinkFaultState, tape: &Tape) -> Self {
         let flap = match (&state.fault.kind, &state.flap) {
-            (LinkFaultKind::Flap { down, up }, Some(flap)) => Some(Flap {
+            (LinkFaultKind::Flap { down, up }, Some(flap)) => Some(LinkFlap {
                 is_down: flap.down,
                 until: flap.until,
                 down: *down,
@@ -199,34 +199,40 @@ impl Armed {
     }
 
     /// Adds what this fault does at `now` to frames from node `from` to node `to`.
-    pub fn add_to(&mut self, weather: &mut Weather, now: VirtTime, from: usize, to: usize) {
+    pub fn add_to(
+        &mut self,
+        conditions: &mut LinkConditions,
+        now: VirtTime,
+        from: usize,
+        to: usize,
+    ) {
         if !self.fault.from.contains(&from) || !self.fault.to.contains(&to) {
             return;
         }
         match self.fault.kind {
-            LinkFaultKind::Down => weather.down = Some(DropCause::Down),
+            LinkFaultKind::Down => conditions.down = Some(DropCause::Down),
             LinkFaultKind::Latency {
                 by_ns,
                 jitter_ns,
                 overtake,
             } => {
-                weather.latency_ns = weather.latency_ns.saturating_add(by_ns);
-                weather.add_jitter(jitter_ns, overtake);
+                conditions.latency_ns = conditions.latency_ns.saturating_add(by_ns);
+                conditions.add_jitter(jitter_ns, overtake);
             }
-            LinkFaultKind::Jitter { by_ns, overtake } => weather.add_jitter(by_ns, overtake),
+            LinkFaultKind::Jitter { by_ns, overtake } => conditions.add_jitter(by_ns, overtake),
             LinkFaultKind::Bandwidth { bps } => {
-                weather.bandwidth_bps = weather.bandwidth_bps.min(bps);
+                conditions.bandwidth_bps = conditions.bandwidth_bps.min(bps);
             }
-            LinkFaultKind::Loss { chance } => weather.losses.push(chance),
-            LinkFaultKind::Corrupt { chance } => weather.corruptions.push(chance),
-            LinkFaultKind::Duplicate { chance } => weather.duplications.push(chance),
+            LinkFaultKind::Loss { chance } => conditions.losses.push(chance),
+            LinkFaultKind::Corrupt { chance } => conditions.corruptions.push(chance),
+            LinkFaultKind::Duplicate { chance } => conditions.duplications.push(chance),
             LinkFaultKind::Reorder { chance, window_ns } => {
-                weather.reorders.push((chance, window_ns));
+                conditions.reorders.push((chance, window_ns));
             }
             LinkFaultKind::Flap { .. } => {
                 let is_down = self.flap.as_mut().is_some_and(|flap| flap.is_down(now));
-                if is_down && weather.down.is_none() {
-                    weather.down = Some(DropCause::Flap);
+                if is_down && conditions.down.is_none() {
+                    conditions.down = Some(DropCause::Flap);
                 }
             }
         }
@@ -235,7 +241,7 @@ impl Armed {
 
 /// A time up to which frames are late, drawn for each.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Jitter {
+pub(super) struct LinkJitter {
     /// The longest in nanoseconds.
     pub by_ns: u64,
     /// Whether frames overtake each other by it.
@@ -245,10 +251,10 @@ pub(super) struct Jitter {
 /// What all armed faults together do to one link at one moment: latencies add up, the least
 /// bandwidth counts, and each chance is drawn for on its own.
 #[derive(Debug)]
-pub(super) struct Weather {
+pub(super) struct LinkConditions {
     pub down: Option<DropCause>,
     pub latency_ns: u64,
-    pub jitters: Vec<Jitter>,
+    pub jitters: Vec<LinkJitter>,
     pub bandwidth_bps: u64,
     pub losses: Vec<Chance>,
     pub corruptions: Vec<Chance>,
@@ -256,7 +262,7 @@ pub(super) struct Weather {
     pub reorders: Vec<(Chance, u64)>,
 }
 
-impl Default for Weather {
+impl Default for LinkConditions {
     fn default() -> Self {
         Self {
             down: None,
@@ -271,10 +277,10 @@ impl Default for Weather {
     }
 }
 
-impl Weather {
+impl LinkConditions {
     fn add_jitter(&mut self, by_ns: u64, overtake: bool) {
         if by_ns > 0 {
-            self.jitters.push(Jitter { by_ns, overtake });
+            self.jitters.push(LinkJitter { by_ns, overtake });
         }
     }
 }

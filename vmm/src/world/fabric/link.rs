@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::config::Layer;
+use super::config::LinkFaultLayer;
 use super::counters::LinkCounters;
-use super::fault::{Jitter, Weather};
-use super::shape::{BANDWIDTH_MAX_BPS, BANDWIDTH_MIN_BPS, Chance, LinkShape, TRAVELLING_MAX_BYTES};
-use super::streams::{LinkStreams, Purpose};
+use super::fault::{LinkConditions, LinkJitter};
+use super::shape::{BANDWIDTH_MAX_BPS, BANDWIDTH_MIN_BPS, Chance, IN_FLIGHT_MAX_BYTES, LinkShape};
+use super::streams::{LinkDecision, LinkStreams};
 use crate::invariant::invariant;
 use crate::tape::{StreamState, Tape};
 use crate::time::VirtTime;
@@ -31,7 +31,7 @@ pub enum DropCause {
 
 impl DropCause {
     /// A word for people.
-    pub fn word(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         match self {
             Self::Down => "link down",
             Self::Flap => "link flapping",
@@ -43,7 +43,7 @@ impl DropCause {
 
 /// A frame that is on its way.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Passage {
+pub struct FrameDelivery {
     /// Its number on this link, from zero.
     pub number: u64,
     /// When it arrives.
@@ -74,14 +74,14 @@ pub struct LinkState {
 
 /// One direction of a link.
 #[derive(Debug)]
-pub struct Link {
+pub struct FabricLink {
     shape: LinkShape,
     down: bool,
     state: LinkState,
     streams: LinkStreams,
 }
 
-impl Link {
+impl FabricLink {
     /// A link at power-on. `down` is whether the plan lets nothing through.
     pub fn new(shape: LinkShape, down: bool, prefix: String, tape: &Arc<Tape>) -> Self {
         Self {
@@ -108,8 +108,8 @@ impl Link {
 
     /// The least time in nanoseconds that a frame takes, or `None` if the plan lets none through on
     /// a network of this layer.
-    pub fn latency(&self, layer: Layer) -> Option<u64> {
-        (!self.down || layer == Layer::Ip).then(|| self.shape.latency())
+    pub fn latency(&self, layer: LinkFaultLayer) -> Option<u64> {
+        (!self.down || layer == LinkFaultLayer::Ip).then(|| self.shape.latency())
     }
 
     /// What happened so far.
@@ -122,24 +122,28 @@ impl Link {
         &mut self,
         now: VirtTime,
         len: u64,
-        weather: &Weather,
-    ) -> Result<Passage, DropCause> {
-        let result = self.try_carry(now, len, weather);
+        conditions: &LinkConditions,
+    ) -> Result<FrameDelivery, DropCause> {
+        let result = self.try_carry(now, len, conditions);
         self.count(len, result)
     }
 
     /// A frame of `len` bytes that nothing but the latency touches passes at `now`. It takes no
     /// decision and does not wait in the queue; a flood of such frames is dropped as others are, and so is
     /// one that the tape names.
-    pub fn pass(&mut self, now: VirtTime, len: u64) -> Result<Passage, DropCause> {
+    pub fn carry_unimpaired(
+        &mut self,
+        now: VirtTime,
+        len: u64,
+    ) -> Result<FrameDelivery, DropCause> {
         let number = self.state.counters.sent;
-        let result = if self.state.travelling + len > TRAVELLING_MAX_BYTES {
+        let result = if self.state.travelling + len > IN_FLIGHT_MAX_BYTES {
             Err(DropCause::Queue)
         } else if self.streams.drops(number) {
             Err(DropCause::Loss)
         } else {
             self.state.travelling += len;
-            Ok(Passage {
+            Ok(FrameDelivery {
                 number,
                 arrival: now.after(self.shape.latency()),
                 doubled: false,
@@ -154,16 +158,16 @@ impl Link {
     fn count(
         &mut self,
         len: u64,
-        result: Result<Passage, DropCause>,
-    ) -> Result<Passage, DropCause> {
+        result: Result<FrameDelivery, DropCause>,
+    ) -> Result<FrameDelivery, DropCause> {
         let counters = &mut self.state.counters;
         counters.sent += 1;
         counters.sent_bytes += len;
         match &result {
-            Ok(passage) => {
-                counters.duplicated += u64::from(passage.doubled);
-                counters.corrupted += u64::from(!passage.flipped.is_empty());
-                counters.reordered += u64::from(passage.held_ns > 0);
+            Ok(delivery) => {
+                counters.duplicated += u64::from(delivery.doubled);
+                counters.corrupted += u64::from(!delivery.flipped.is_empty());
+                counters.reordered += u64::from(delivery.held_ns > 0);
             }
             Err(DropCause::Down) => counters.dropped_down += 1,
             Err(DropCause::Flap) => counters.dropped_flap += 1,
@@ -177,41 +181,41 @@ impl Link {
         &mut self,
         now: VirtTime,
         len: u64,
-        weather: &Weather,
-    ) -> Result<Passage, DropCause> {
+        conditions: &LinkConditions,
+    ) -> Result<FrameDelivery, DropCause> {
         if self.down {
             return Err(DropCause::Down);
         }
-        if let Some(cause) = weather.down {
+        if let Some(cause) = conditions.down {
             return Err(cause);
         }
-        let (sent, own) = self.transmit(now, len, weather)?;
+        let (sent, own) = self.transmit(now, len, conditions)?;
         if self.happens(
-            Purpose::Loss,
+            LinkDecision::Loss,
             self.shape.loss,
-            Purpose::FaultLoss,
-            &weather.losses,
+            LinkDecision::FaultLoss,
+            &conditions.losses,
         ) > 0
         {
             return Err(DropCause::Loss);
         }
-        let left = self.jitter(sent, weather).after(weather.latency_ns);
+        let left = self.jitter(sent, conditions).after(conditions.latency_ns);
         self.state.counters.delayed += u64::from(left > now.after(own));
-        let held_ns = self.hold(weather);
+        let held_ns = self.hold(conditions);
         let doubled = self.happens(
-            Purpose::Duplicate,
+            LinkDecision::Duplicate,
             self.shape.duplicate,
-            Purpose::FaultDuplicate,
-            &weather.duplications,
+            LinkDecision::FaultDuplicate,
+            &conditions.duplications,
         ) > 0;
-        let flipped = self.corrupt(len, weather);
+        let flipped = self.corrupt(len, conditions);
         let number = self.state.counters.sent;
         // All else was drawn before, so that later frames have the same decisions with and without it.
         if self.streams.drops(number) {
             return Err(DropCause::Loss);
         }
         self.state.travelling += len * (1 + u64::from(doubled));
-        Ok(Passage {
+        Ok(FrameDelivery {
             number,
             arrival: left.after(self.shape.latency()).after(held_ns),
             doubled,
@@ -226,14 +230,14 @@ impl Link {
         &mut self,
         now: VirtTime,
         len: u64,
-        weather: &Weather,
+        conditions: &LinkConditions,
     ) -> Result<(VirtTime, u64), DropCause> {
-        let bps = self.shape.bandwidth_bps.min(weather.bandwidth_bps);
+        let bps = self.shape.bandwidth_bps.min(conditions.bandwidth_bps);
         let bps = u128::from(bps.clamp(BANDWIDTH_MIN_BPS, BANDWIDTH_MAX_BPS));
         let start = self.state.busy_until.max(now);
         let waiting = u128::from(start.0 - now.0) * bps / NANOS_PER_BYTE;
         let fits = waiting + u128::from(len) <= u128::from(self.shape.queue_bytes);
-        if (start > now && !fits) || self.state.travelling + len > TRAVELLING_MAX_BYTES {
+        if (start > now && !fits) || self.state.travelling + len > IN_FLIGHT_MAX_BYTES {
             return Err(DropCause::Queue);
         }
         let own = (u128::from(len) * NANOS_PER_BYTE).div_ceil(bps);
@@ -245,15 +249,16 @@ impl Link {
     /// Draws the jitter of a frame whose last bit left at `sent`, and keeps the order but for jitters
     /// by which frames overtake. A frame waits for the one before it no longer than the present jitter
     /// could have delayed it, so that the end of a great jitter is felt at once.
-    fn jitter(&mut self, sent: VirtTime, weather: &Weather) -> VirtTime {
-        let own = Jitter {
+    fn jitter(&mut self, sent: VirtTime, conditions: &LinkConditions) -> VirtTime {
+        let own = LinkJitter {
             by_ns: self.shape.jitter_ns,
             overtake: self.shape.overtake,
         };
-        let faults = weather.jitters.iter();
-        let all = faults.map(|jitter| (Purpose::FaultJitter, *jitter));
+        let faults = conditions.jitters.iter();
+        let all = faults.map(|jitter| (LinkDecision::FaultJitter, *jitter));
         let (mut in_order, mut most, mut free) = (0u64, 0u64, 0u64);
-        for (purpose, Jitter { by_ns, overtake }) in [(Purpose::Jitter, own)].into_iter().chain(all)
+        for (purpose, LinkJitter { by_ns, overtake }) in
+            [(LinkDecision::Jitter, own)].into_iter().chain(all)
         {
             let late = self.streams.between(purpose, 0, by_ns);
             if overtake {
@@ -264,42 +269,48 @@ impl Link {
             }
         }
         let waits_until = self.state.last.min(sent.after(most));
-        let moment = sent.after(in_order).max(waits_until);
-        self.state.last = moment;
-        moment.after(free)
+        let time = sent.after(in_order).max(waits_until);
+        self.state.last = time;
+        time.after(free)
     }
 
     /// Draws whether and how long the frame is held back, in nanoseconds.
-    fn hold(&mut self, weather: &Weather) -> u64 {
+    fn hold(&mut self, conditions: &LinkConditions) -> u64 {
         let own = (self.shape.reorder, self.shape.reorder_window_ns);
         let mut held: u64 = 0;
-        if self.streams.happens(Purpose::Reorder, own.0) {
-            held = self.streams.between(Purpose::Hold, 1, own.1);
+        if self.streams.happens(LinkDecision::Reorder, own.0) {
+            held = self.streams.between(LinkDecision::Hold, 1, own.1);
         }
-        for &(chance, window) in &weather.reorders {
-            if self.streams.happens(Purpose::FaultReorder, chance) {
-                held = held.saturating_add(self.streams.between(Purpose::Hold, 1, window));
+        for &(chance, window) in &conditions.reorders {
+            if self.streams.happens(LinkDecision::FaultReorder, chance) {
+                held = held.saturating_add(self.streams.between(LinkDecision::Hold, 1, window));
             }
         }
         held
     }
 
     /// Draws which bits are turned over.
-    fn corrupt(&mut self, len: u64, weather: &Weather) -> Vec<u64> {
+    fn corrupt(&mut self, len: u64, conditions: &LinkConditions) -> Vec<u64> {
         let hits = self.happens(
-            Purpose::Corrupt,
+            LinkDecision::Corrupt,
             self.shape.corrupt,
-            Purpose::FaultCorrupt,
-            &weather.corruptions,
+            LinkDecision::FaultCorrupt,
+            &conditions.corruptions,
         );
         (0..hits)
-            .map(|_| self.streams.between(Purpose::Bit, 0, len * 8 - 1))
+            .map(|_| self.streams.between(LinkDecision::Bit, 0, len * 8 - 1))
             .collect()
     }
 
     /// How many of the link's own chance and those of faults come true. All are drawn, so that the
     /// number of a decision does not depend on the others.
-    fn happens(&mut self, own: Purpose, chance: Chance, fault: Purpose, faults: &[Chance]) -> u64 {
+    fn happens(
+        &mut self,
+        own: LinkDecision,
+        chance: Chance,
+        fault: LinkDecision,
+        faults: &[Chance],
+    ) -> u64 {
         let mut hits = u64::from(self.streams.happens(own, chance));
         for &chance in faults {
             hits += u64::from(self.streams.happens(fault, chance));

@@ -12,7 +12,7 @@
 mod config;
 mod counters;
 mod fault;
-mod flight;
+mod in_flight;
 mod link;
 mod neighbour;
 mod network;
@@ -26,25 +26,25 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub use config::{Layer, LinkRule, NetworkConfig, Reach};
+pub use config::{LinkFaultLayer, LinkRule, NetworkConfig, Reachability};
 pub use counters::{LinkCounters, SwitchCounters};
-pub use fault::{ArmedState, FLAP_MIN_NS, FlapState, LinkFault, LinkFaultKind};
-pub use flight::{Flight, Payload, Travelling};
+pub use fault::{ArmedLinkFaultState, FLAP_MIN_NS, FlapState, LinkFault, LinkFaultKind};
+pub use in_flight::{FramePayload, InFlightFrame, InFlightQueue};
 pub use link::{DropCause, LinkState};
 pub use network::{NetworkCounters, NetworkState, PairCounters};
 pub use shape::{
-    BANDWIDTH_MAX_BPS, BANDWIDTH_MIN_BPS, Chance, LATENCY_MIN_NS, LinkShape, TRAVELLING_MAX_BYTES,
+    BANDWIDTH_MAX_BPS, BANDWIDTH_MIN_BPS, Chance, IN_FLIGHT_MAX_BYTES, LATENCY_MIN_NS, LinkShape,
 };
-pub use switch::{Mac, SwitchState};
+pub use switch::{MacAddress, SwitchState};
 
-use super::pcap::Capture;
+use super::pcap::PcapWriter;
 use crate::tape::Tape;
 use crate::time::VirtTime;
-use network::{Network, Port};
+use network::{FabricNetwork, SwitchPort};
 
 /// A node as the fabric sees it.
 #[derive(Debug, Clone)]
-pub struct Member {
+pub struct FabricMember {
     /// Its name.
     pub name: String,
     /// The networks of its cards, in their order.
@@ -53,19 +53,19 @@ pub struct Member {
 
 /// A frame that has come to its receiver.
 #[derive(Debug, Clone)]
-pub struct Arrival {
+pub struct FrameArrival {
     /// When.
     pub time: VirtTime,
     /// The card of the receiver.
     pub nic: usize,
     /// The frame.
-    pub frame: Travelling,
+    pub frame: InFlightFrame,
 }
 
 /// All networks and what travels on them.
 pub struct Fabric {
-    networks: Vec<Network>,
-    flight: Flight,
+    networks: Vec<FabricNetwork>,
+    in_flight: InFlightQueue,
     /// Network and port of each card of each node.
     ports: Vec<Vec<(usize, usize)>>,
 }
@@ -76,12 +76,12 @@ pub struct FabricState {
     /// The networks.
     pub networks: Vec<NetworkState>,
     /// What travels.
-    pub flight: Flight,
+    pub flight: InFlightQueue,
 }
 
 /// A frame that was sent and has not arrived yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Underway {
+pub struct InFlightInfo {
     /// When it arrives.
     pub arrival: VirtTime,
     /// The name of its network.
@@ -99,8 +99,8 @@ pub struct Underway {
 
 impl Fabric {
     /// The fabric at power-on. Each index in `members` and `configs` is one of a network or node.
-    pub fn new(configs: Vec<NetworkConfig>, members: &[Member], tape: &Arc<Tape>) -> Self {
-        let mut lists: Vec<Vec<Port>> = vec![Vec::new(); configs.len()];
+    pub fn new(configs: Vec<NetworkConfig>, members: &[FabricMember], tape: &Arc<Tape>) -> Self {
+        let mut lists: Vec<Vec<SwitchPort>> = vec![Vec::new(); configs.len()];
         let mut ports = Vec::new();
         for (node, member) in members.iter().enumerate() {
             let mut own = Vec::new();
@@ -112,7 +112,7 @@ impl Fabric {
                     _ => format!("{}.{earlier}", member.name),
                 };
                 own.push((network, list.len()));
-                list.push(Port { node, nic, name });
+                list.push(SwitchPort { node, nic, name });
             }
             ports.push(own);
         }
@@ -120,9 +120,9 @@ impl Fabric {
             networks: configs
                 .into_iter()
                 .zip(lists)
-                .map(|(config, ports)| Network::new(config, ports, tape))
+                .map(|(config, ports)| FabricNetwork::new(config, ports, tape))
                 .collect(),
-            flight: Flight::new(members.len()),
+            in_flight: InFlightQueue::new(members.len()),
             ports,
         }
     }
@@ -130,8 +130,8 @@ impl Fabric {
     /// A copy of the state.
     pub fn state(&self) -> FabricState {
         FabricState {
-            networks: self.networks.iter().map(Network::state).collect(),
-            flight: self.flight.clone(),
+            networks: self.networks.iter().map(FabricNetwork::state).collect(),
+            flight: self.in_flight.clone(),
         }
     }
 
@@ -141,7 +141,7 @@ impl Fabric {
         for (network, saved) in self.networks.iter_mut().zip(&state.networks) {
             network.set_state(saved, tape);
         }
-        self.flight = state.flight.clone();
+        self.in_flight = state.flight.clone();
     }
 
     /// Card `nic` of `node` sends `bytes` at `time`. Frames must be sent in the order of time. A
@@ -150,7 +150,7 @@ impl Fabric {
         let Some(&(network, port)) = self.ports.get(node).and_then(|nics| nics.get(nic)) else {
             return;
         };
-        self.networks[network].send(network, time, port, bytes, &mut self.flight);
+        self.networks[network].send(network, time, port, bytes, &mut self.in_flight);
     }
 
     /// Arms `fault` as number `id` of its network from `now` on, in place of one of this number. A
@@ -170,22 +170,22 @@ impl Fabric {
 
     /// When the next frame arrives at `node`.
     pub fn next_arrival(&self, node: usize) -> Option<VirtTime> {
-        self.flight.first(node)
+        self.in_flight.first(node)
     }
 
     /// Takes the frames that arrive at `node` before `end`, in their order. Whoever takes them says what
-    /// became of each with [`Fabric::settle`].
-    pub fn take_arrivals(&mut self, node: usize, end: VirtTime) -> Vec<Arrival> {
+    /// became of each with [`Fabric::record_delivery`].
+    pub fn take_arrivals(&mut self, node: usize, end: VirtTime) -> Vec<FrameArrival> {
         let mut arrivals = Vec::new();
-        while let Some((time, frame)) = self.flight.pop(node, end) {
+        while let Some((time, frame)) = self.in_flight.pop(node, end) {
             let nic = self.networks[frame.network].nic(frame.to);
-            arrivals.push(Arrival { time, nic, frame });
+            arrivals.push(FrameArrival { time, nic, frame });
         }
         arrivals
     }
 
     /// The receiver took `frame`, or was not there to take it.
-    pub fn settle(&mut self, frame: &Travelling, taken: bool) {
+    pub fn record_delivery(&mut self, frame: &InFlightFrame, taken: bool) {
         self.networks[frame.network].arrived(frame, taken);
     }
 
@@ -200,14 +200,14 @@ impl Fabric {
 
     /// What happened on all networks.
     pub fn counters(&self) -> Vec<NetworkCounters> {
-        self.networks.iter().map(Network::counters).collect()
+        self.networks.iter().map(FabricNetwork::counters).collect()
     }
 
     /// The frames that travel, in the order in which they arrive.
-    pub fn underway(&self) -> Vec<Underway> {
-        let frame = |(arrival, frame): (VirtTime, &Travelling)| {
+    pub fn frames_in_flight(&self) -> Vec<InFlightInfo> {
+        let frame = |(arrival, frame): (VirtTime, &InFlightFrame)| {
             let network = &self.networks[frame.network];
-            Underway {
+            InFlightInfo {
                 arrival,
                 network: network.name().to_owned(),
                 from: network.port_name(frame.from).to_owned(),
@@ -216,7 +216,7 @@ impl Fabric {
                 bytes: Arc::clone(&frame.bytes.0),
             }
         };
-        let mut frames: Vec<Underway> = self.flight.all().map(frame).collect();
+        let mut frames: Vec<InFlightInfo> = self.in_flight.all().map(frame).collect();
         frames.sort_by_key(|frame| frame.arrival);
         frames
     }
@@ -237,7 +237,7 @@ impl Fabric {
             .iter_mut()
             .filter_map(|network| {
                 let capture = network.take_capture()?;
-                Some((network.name().to_owned(), Capture::finish(capture)))
+                Some((network.name().to_owned(), PcapWriter::finish(capture)))
             })
             .collect()
     }

@@ -24,7 +24,7 @@ const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
 
 /// Whether the frame, which has a whole Ethernet header, only serves to find a neighbour.
-pub fn finds_neighbours(frame: &[u8]) -> bool {
+pub fn is_neighbor_discovery(frame: &[u8]) -> bool {
     let mut at = HEADER;
     for _ in 0..=TAGS_MAX {
         let Some(kind) = frame.get(at - 2..at) else {
@@ -70,13 +70,16 @@ pub mod tests {
     #[test]
     fn arp_and_neighbour_discovery_find_neighbours_with_and_without_tags() {
         for kind in [SOLICITATION, ADVERTISEMENT] {
-            assert!(finds_neighbours(&frame(&[0x86, 0xdd], &icmpv6(kind, 255))));
+            assert!(is_neighbor_discovery(&frame(
+                &[0x86, 0xdd],
+                &icmpv6(kind, 255)
+            )));
         }
-        assert!(finds_neighbours(&frame(&[8, 6], &[0; 28])));
+        assert!(is_neighbor_discovery(&frame(&[8, 6], &[0; 28])));
         let tagged = [0x81, 0, 0, 7, 8, 6];
-        assert!(finds_neighbours(&frame(&tagged, &[0; 28])));
+        assert!(is_neighbor_discovery(&frame(&tagged, &[0; 28])));
         let twice = [0x88, 0xa8, 0, 7, 0x81, 0, 0, 7, 8, 6];
-        assert!(finds_neighbours(&frame(&twice, &[0; 28])));
+        assert!(is_neighbor_discovery(&frame(&twice, &[0; 28])));
     }
 
     #[test]
@@ -86,25 +89,28 @@ pub mod tests {
             packet[NEXT_HEADER] = 17;
             packet
         };
-        assert!(!finds_neighbours(&frame(&[8, 0], &[0x45; 40])));
-        assert!(!finds_neighbours(&frame(&[0x86, 0xdd], &udp(255))));
+        assert!(!is_neighbor_discovery(&frame(&[8, 0], &[0x45; 40])));
+        assert!(!is_neighbor_discovery(&frame(&[0x86, 0xdd], &udp(255))));
         // An echo, a router's advertisement, and a solicitation that came through a router.
         for (kind, hop) in [(128, 255), (134, 255), (SOLICITATION, 64)] {
             let packet = icmpv6(kind, hop);
-            assert!(!finds_neighbours(&frame(&[0x86, 0xdd], &packet)), "{kind}");
+            assert!(
+                !is_neighbor_discovery(&frame(&[0x86, 0xdd], &packet)),
+                "{kind}"
+            );
         }
         // Another protocol that has the same number behind a tag too many.
         let thrice = [0x81, 0, 0, 7].repeat(3);
-        assert!(!finds_neighbours(&frame(&thrice, &[8, 6, 0, 0])));
+        assert!(!is_neighbor_discovery(&frame(&thrice, &[8, 6, 0, 0])));
     }
 
     #[test]
     fn frames_that_end_early_do_not() {
         let whole = frame(&[0x81, 0, 0, 7, 0x86, 0xdd], &icmpv6(ADVERTISEMENT, 255));
-        assert!(finds_neighbours(&whole));
+        assert!(is_neighbor_discovery(&whole));
         let kind_at = HEADER + TAG + IPV6_HEADER;
         for length in HEADER..=kind_at {
-            assert!(!finds_neighbours(&whole[..length]), "{length}");
+            assert!(!is_neighbor_discovery(&whole[..length]), "{length}");
         }
     }
 }

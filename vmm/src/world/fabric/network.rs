@@ -5,21 +5,21 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::config::{Layer, NetworkConfig, Reach};
+use super::config::{LinkFaultLayer, NetworkConfig, Reachability};
 use super::counters::{LinkCounters, SwitchCounters};
-use super::fault::{Armed, ArmedState, LinkFault, Weather};
-use super::flight::{Flight, Payload, Travelling};
-use super::link::{DropCause, Link, LinkState, Passage};
-use super::neighbour::finds_neighbours;
+use super::fault::{ArmedLinkFault, ArmedLinkFaultState, LinkConditions, LinkFault};
+use super::in_flight::{FramePayload, InFlightFrame, InFlightQueue};
+use super::link::{DropCause, FabricLink, FrameDelivery, LinkState};
+use super::neighbour::is_neighbor_discovery;
 use super::shape::LATENCY_MIN_NS;
-use super::switch::{Forward, HEADER, SwitchState, TAG};
+use super::switch::{HEADER, SwitchForward, SwitchState, TAG};
 use crate::tape::Tape;
 use crate::time::VirtTime;
-use crate::world::pcap::{Capture, Fate};
+use crate::world::pcap::{FrameAnnotations, PcapWriter};
 
 /// A card of a node.
 #[derive(Debug, Clone)]
-pub struct Port {
+pub struct SwitchPort {
     /// The index of the node.
     pub node: usize,
     /// The index of the card.
@@ -56,30 +56,30 @@ pub struct NetworkState {
     switch: SwitchState,
     counters: SwitchCounters,
     links: Vec<Option<LinkState>>,
-    armed: BTreeMap<u64, ArmedState>,
+    armed: BTreeMap<u64, ArmedLinkFaultState>,
     /// How many flaps were armed so far; each has a stream of its own.
     flaps: u64,
 }
 
 /// A network.
-pub struct Network {
+pub struct FabricNetwork {
     name: String,
     tape: Arc<Tape>,
     frame_max: usize,
-    layer: Layer,
-    ports: Vec<Port>,
+    layer: LinkFaultLayer,
+    ports: Vec<SwitchPort>,
     /// By sender and receiver; none where the topology has no link.
-    links: Vec<Option<Link>>,
+    links: Vec<Option<FabricLink>>,
     switch: SwitchState,
     counters: SwitchCounters,
-    armed: BTreeMap<u64, Armed>,
+    armed: BTreeMap<u64, ArmedLinkFault>,
     flaps: u64,
-    capture: Option<Capture>,
+    capture: Option<PcapWriter>,
 }
 
-impl Network {
+impl FabricNetwork {
     /// A network at power-on.
-    pub fn new(config: NetworkConfig, ports: Vec<Port>, tape: &Arc<Tape>) -> Self {
+    pub fn new(config: NetworkConfig, ports: Vec<SwitchPort>, tape: &Arc<Tape>) -> Self {
         let mut links = Vec::with_capacity(ports.len() * ports.len());
         for from in &ports {
             for to in &ports {
@@ -89,8 +89,8 @@ impl Network {
         let capture = config.capture.map(|out| {
             let names = ports.iter().map(|port| port.name.as_str());
             match config.capture_goes_on {
-                true => Capture::resume(out),
-                false => Capture::new(out, names),
+                true => PcapWriter::resume(out),
+                false => PcapWriter::new(out, names),
             }
         });
         Self {
@@ -122,7 +122,7 @@ impl Network {
             links: self
                 .links
                 .iter()
-                .map(|link| link.as_ref().map(Link::state))
+                .map(|link| link.as_ref().map(FabricLink::state))
                 .collect(),
             armed: armed.collect(),
             flaps: self.flaps,
@@ -141,7 +141,7 @@ impl Network {
         }
         let resumed = state.armed.iter();
         self.armed = resumed
-            .map(|(id, armed)| (*id, Armed::resume(armed, tape)))
+            .map(|(id, armed)| (*id, ArmedLinkFault::resume(armed, tape)))
             .collect();
         self.flaps = state.flaps;
     }
@@ -149,7 +149,7 @@ impl Network {
     /// Arms a fault.
     pub fn arm(&mut self, id: u64, fault: LinkFault, now: VirtTime) {
         let (name, tape, flaps) = (&self.name, &self.tape, &mut self.flaps);
-        let armed = Armed::new(fault, now, || {
+        let armed = ArmedLinkFault::new(fault, now, || {
             *flaps += 1;
             tape.stream(&format!("net/{name}/flap/{flaps}"))
         });
@@ -179,7 +179,7 @@ impl Network {
     /// What happened so far.
     pub fn counters(&self) -> NetworkCounters {
         let count = self.ports.len();
-        let pair = |(index, link): (usize, &Option<Link>)| {
+        let pair = |(index, link): (usize, &Option<FabricLink>)| {
             Some(PairCounters {
                 from: self.ports[index / count].name.clone(),
                 to: self.ports[index % count].name.clone(),
@@ -199,17 +199,17 @@ impl Network {
     }
 
     /// The capture, if there is one.
-    pub fn capture_mut(&mut self) -> Option<&mut Capture> {
+    pub fn capture_mut(&mut self) -> Option<&mut PcapWriter> {
         self.capture.as_mut()
     }
 
     /// Takes the capture, which ends with that.
-    pub fn take_capture(&mut self) -> Option<Capture> {
+    pub fn take_capture(&mut self) -> Option<PcapWriter> {
         self.capture.take()
     }
 
     /// A frame that travelled has come to its receiver.
-    pub fn arrived(&mut self, frame: &Travelling, taken: bool) {
+    pub fn arrived(&mut self, frame: &InFlightFrame, taken: bool) {
         let index = frame.from * self.ports.len() + frame.to;
         if let Some(link) = &mut self.links[index] {
             link.arrived(frame.bytes.0.len() as u64, taken);
@@ -223,47 +223,49 @@ impl Network {
         now: VirtTime,
         port: usize,
         bytes: Vec<u8>,
-        flight: &mut Flight,
+        flight: &mut InFlightQueue,
     ) {
         self.counters.frames += 1;
         self.counters.bytes += bytes.len() as u64;
         // Only a capture wants to know, and texts take time.
-        let mut told = self.capture.as_ref().map(|_| Fate::default());
+        let mut annotations = self.capture.as_ref().map(|_| FrameAnnotations::default());
         let bytes: Arc<[u8]> = bytes.into();
         match self.receivers(port, &bytes) {
-            Err(remark) => told.iter_mut().for_each(|told| told.remark(remark)),
+            Err(remark) => annotations
+                .iter_mut()
+                .for_each(|annotations| annotations.add_comment(remark)),
             Ok(receivers) => {
-                let spared = self.layer == Layer::Ip && finds_neighbours(&bytes);
+                let exempt = self.layer == LinkFaultLayer::Ip && is_neighbor_discovery(&bytes);
                 for to in receivers {
-                    let fate = self.carry(now, port, to, bytes.len() as u64, spared);
-                    if let Some(told) = &mut told {
-                        tell(told, (to, &self.ports[to].name), &fate);
+                    let outcome = self.carry(now, port, to, bytes.len() as u64, exempt);
+                    if let Some(annotations) = &mut annotations {
+                        annotate(annotations, (to, &self.ports[to].name), &outcome);
                     }
-                    if let Ok(passage) = fate {
+                    if let Ok(delivery) = outcome {
                         // Nodes run apart for as long: its receiver may be there already.
                         assert!(
-                            passage.arrival >= now.after(LATENCY_MIN_NS),
+                            delivery.arrival >= now.after(LATENCY_MIN_NS),
                             "a frame of {now:?} arrives at {:?}",
-                            passage.arrival
+                            delivery.arrival
                         );
-                        let frame = Travelling {
+                        let frame = InFlightFrame {
                             network: own,
                             from: port,
                             to,
-                            number: passage.number,
-                            bytes: damaged(&bytes, &passage.flipped),
+                            number: delivery.number,
+                            bytes: corrupted(&bytes, &delivery.flipped),
                         };
                         let node = self.ports[to].node;
-                        if passage.doubled {
-                            flight.add(node, passage.arrival, frame.clone());
+                        if delivery.doubled {
+                            flight.add(node, delivery.arrival, frame.clone());
                         }
-                        flight.add(node, passage.arrival, frame);
+                        flight.add(node, delivery.arrival, frame);
                     }
                 }
             }
         }
-        if let (Some(capture), Some(told)) = (&mut self.capture, told) {
-            capture.frame(now, port, &bytes, &told);
+        if let (Some(capture), Some(annotations)) = (&mut self.capture, annotations) {
+            capture.frame(now, port, &bytes, &annotations);
         }
     }
 
@@ -281,10 +283,10 @@ impl Network {
         let forward = self.switch.forward(port, bytes);
         let linked = |to: &usize| self.links[port * count + to].is_some();
         let receivers: Vec<usize> = match forward {
-            Forward::Port(to) => Some(to).into_iter().filter(linked).collect(),
-            Forward::Flood => (0..count).filter(linked).collect(),
+            SwitchForward::Port(to) => Some(to).into_iter().filter(linked).collect(),
+            SwitchForward::Flood => (0..count).filter(linked).collect(),
         };
-        self.counters.flooded += u64::from(forward == Forward::Flood);
+        self.counters.flooded += u64::from(forward == SwitchForward::Flood);
         if receivers.is_empty() {
             self.counters.dropped_unreachable += 1;
             return Err("dropped: nobody is reached directly");
@@ -300,28 +302,33 @@ impl Network {
         port: usize,
         to: usize,
         len: u64,
-        spared: bool,
-    ) -> Result<Passage, DropCause> {
+        exempt: bool,
+    ) -> Result<FrameDelivery, DropCause> {
         let link = self.links[port * self.ports.len() + to].as_mut();
         let link = link.ok_or(DropCause::Down)?;
-        if spared {
-            return link.pass(now, len);
+        if exempt {
+            return link.carry_unimpaired(now, len);
         }
         let (sender, receiver) = (self.ports[port].node, self.ports[to].node);
-        let mut weather = Weather::default();
+        let mut conditions = LinkConditions::default();
         for armed in self.armed.values_mut() {
-            armed.add_to(&mut weather, now, sender, receiver);
+            armed.add_to(&mut conditions, now, sender, receiver);
         }
-        link.carry(now, len, &weather)
+        link.carry(now, len, &conditions)
     }
 }
 
 /// The link from one port to another, unless the topology has none.
-fn make_link(config: &NetworkConfig, from: &Port, to: &Port, tape: &Arc<Tape>) -> Option<Link> {
+fn make_link(
+    config: &NetworkConfig,
+    from: &SwitchPort,
+    to: &SwitchPort,
+    tape: &Arc<Tape>,
+) -> Option<FabricLink> {
     let apart = from.node != to.node;
     let reached = match &config.reach {
-        Reach::All => true,
-        Reach::Pairs(pairs) => pairs.contains(&(from.node, to.node)),
+        Reachability::All => true,
+        Reachability::Pairs(pairs) => pairs.contains(&(from.node, to.node)),
     };
     if !apart || !reached {
         return None;
@@ -333,41 +340,45 @@ fn make_link(config: &NetworkConfig, from: &Port, to: &Port, tape: &Arc<Tape>) -
         }
     }
     let prefix = format!("net/{}/{}->{}", config.name, from.name, to.name);
-    Some(Link::new(shape, down, prefix, tape))
+    Some(FabricLink::new(shape, down, prefix, tape))
 }
 
 /// The frame with some bits turned over.
-fn damaged(bytes: &Arc<[u8]>, flipped: &[u64]) -> Payload {
+fn corrupted(bytes: &Arc<[u8]>, flipped: &[u64]) -> FramePayload {
     if flipped.is_empty() {
-        return Payload(Arc::clone(bytes));
+        return FramePayload(Arc::clone(bytes));
     }
     let mut copy = bytes.to_vec();
     for bit in flipped {
         copy[(bit / 8) as usize] ^= 1 << (bit % 8);
     }
-    Payload(copy.into())
+    FramePayload(copy.into())
 }
 
 /// Tells a capture what becomes of the copy of a frame for a port: when it arrives, and everything that is
 /// not just delivery.
-fn tell(told: &mut Fate, (to, name): (usize, &str), passage: &Result<Passage, DropCause>) {
-    let passage = match passage {
-        Ok(passage) => passage,
+fn annotate(
+    annotations: &mut FrameAnnotations,
+    (to, name): (usize, &str),
+    delivery: &Result<FrameDelivery, DropCause>,
+) {
+    let delivery = match delivery {
+        Ok(delivery) => delivery,
         Err(cause) => {
-            told.copy(to, None);
-            return told.remark(&format!("{name}: {}", cause.word()));
+            annotations.add_copy(to, None);
+            return annotations.add_comment(&format!("{name}: {}", cause.description()));
         }
     };
-    told.copy(to, Some(passage.arrival));
-    if passage.held_ns > 0 {
-        told.remark(&format!("{name}: held back {} ns", passage.held_ns));
+    annotations.add_copy(to, Some(delivery.arrival));
+    if delivery.held_ns > 0 {
+        annotations.add_comment(&format!("{name}: held back {} ns", delivery.held_ns));
     }
-    if passage.doubled {
-        told.copy(to, Some(passage.arrival));
-        told.remark(&format!("{name}: twice"));
+    if delivery.doubled {
+        annotations.add_copy(to, Some(delivery.arrival));
+        annotations.add_comment(&format!("{name}: twice"));
     }
-    for bit in &passage.flipped {
+    for bit in &delivery.flipped {
         let (byte, bit) = (bit / 8, bit % 8);
-        told.remark(&format!("{name}: bit {bit} of byte {byte} turned over"));
+        annotations.add_comment(&format!("{name}: bit {bit} of byte {byte} turned over"));
     }
 }

@@ -18,7 +18,7 @@ pub const BANDWIDTH_MAX_BPS: u64 = 1_000_000_000_000;
 
 /// The most bytes that travel on one link in one direction at once. What exceeds it is dropped like
 /// what exceeds the queue, so that a guest that floods a link of hours of latency stays harmless.
-pub const TRAVELLING_MAX_BYTES: u64 = 64 << 20;
+pub const IN_FLIGHT_MAX_BYTES: u64 = 64 << 20;
 
 /// How a link treats frames in one direction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,7 +10,7 @@ use crate::tape::{Stream, StreamState, Tape};
 /// What a decision is about. The names of the streams are these, in lower case with hyphens; the
 /// second of each pair is for armed faults, which draw in the order of their numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Purpose {
+pub enum LinkDecision {
     Jitter,
     FaultJitter,
     Loss,
@@ -27,7 +27,7 @@ pub enum Purpose {
     Hold,
 }
 
-impl Purpose {
+impl LinkDecision {
     const ALL: [Self; 12] = [
         Self::Jitter,
         Self::FaultJitter,
@@ -69,7 +69,7 @@ pub struct LinkStreams {
     /// The name of the stream that drops single frames.
     drop: String,
     tape: Arc<Tape>,
-    streams: BTreeMap<Purpose, Stream>,
+    streams: BTreeMap<LinkDecision, Stream>,
 }
 
 impl LinkStreams {
@@ -95,10 +95,10 @@ impl LinkStreams {
     pub fn set_state(&mut self, state: &[StreamState], tape: &Arc<Tape>) {
         self.tape = Arc::clone(tape);
         self.streams.clear();
-        for purpose in Purpose::ALL {
-            let name = format!("{}/{}", self.prefix, purpose.name());
+        for decision in LinkDecision::ALL {
+            let name = format!("{}/{}", self.prefix, decision.name());
             if let Some(saved) = state.iter().find(|saved| saved.name == name) {
-                self.streams.insert(purpose, tape.resume(saved));
+                self.streams.insert(decision, tape.resume(saved));
             }
         }
     }
@@ -106,26 +106,26 @@ impl LinkStreams {
     /// Whether the tape drops the frame with this number. Nobody draws that: it happens only where it was
     /// written into the tape.
     pub fn drops(&self, number: u64) -> bool {
-        self.tape.decided(&self.drop, number) == Some(1)
+        self.tape.override_at(&self.drop, number) == Some(1)
     }
 
     /// Draws whether something happens; a chance of nothing takes no decision.
-    pub fn happens(&mut self, purpose: Purpose, chance: Chance) -> bool {
-        chance.is_possible() && self.of(purpose).happens(chance)
+    pub fn happens(&mut self, decision: LinkDecision, chance: Chance) -> bool {
+        chance.is_possible() && self.of(decision).happens(chance)
     }
 
     /// Draws from `low` to `high`, both included; a range of one number takes no decision.
-    pub fn between(&mut self, purpose: Purpose, low: u64, high: u64) -> u64 {
+    pub fn between(&mut self, decision: LinkDecision, low: u64, high: u64) -> u64 {
         if high <= low {
             return low;
         }
-        self.of(purpose).range(low, high)
+        self.of(decision).range(low, high)
     }
 
-    fn of(&mut self, purpose: Purpose) -> &mut Stream {
-        self.streams.entry(purpose).or_insert_with(|| {
+    fn of(&mut self, decision: LinkDecision) -> &mut Stream {
+        self.streams.entry(decision).or_insert_with(|| {
             self.tape
-                .stream(&format!("{}/{}", self.prefix, purpose.name()))
+                .stream(&format!("{}/{}", self.prefix, decision.name()))
         })
     }
 }

@@ -15,11 +15,11 @@ pub const HEADER: usize = 14;
 pub const TAG: usize = 4;
 
 /// An Ethernet address.
-pub type Mac = [u8; 6];
+pub type MacAddress = [u8; 6];
 
 /// Where a frame goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Forward {
+pub enum SwitchForward {
     /// To this port.
     Port(usize),
     /// To all ports but the sender's.
@@ -29,31 +29,31 @@ pub enum Forward {
 /// What a switch has learned.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SwitchState {
-    table: BTreeMap<Mac, usize>,
+    table: BTreeMap<MacAddress, usize>,
 }
 
 impl SwitchState {
     /// Learns from `frame`, which came in at `port` and has a whole header, and says where it goes.
-    pub fn forward(&mut self, port: usize, frame: &[u8]) -> Forward {
+    pub fn forward(&mut self, port: usize, frame: &[u8]) -> SwitchForward {
         let (destination, source) = (address(frame, 0), address(frame, 6));
         let known = self.table.contains_key(&source);
         if !is_group(&source) && (known || self.table.len() < TABLE_MAX) {
             self.table.insert(source, port);
         }
         match self.table.get(&destination) {
-            Some(&port) if !is_group(&destination) => Forward::Port(port),
-            _ => Forward::Flood,
+            Some(&port) if !is_group(&destination) => SwitchForward::Port(port),
+            _ => SwitchForward::Flood,
         }
     }
 }
 
 /// Whether `address` is a group's: broadcast or multicast.
-fn is_group(address: &Mac) -> bool {
+fn is_group(address: &MacAddress) -> bool {
     address[0] & 1 != 0
 }
 
-fn address(frame: &[u8], at: usize) -> Mac {
-    let mut address = Mac::default();
+fn address(frame: &[u8], at: usize) -> MacAddress {
+    let mut address = MacAddress::default();
     address.copy_from_slice(&frame[at..at + 6]);
     address
 }
@@ -62,20 +62,20 @@ fn address(frame: &[u8], at: usize) -> Mac {
 mod tests {
     use super::*;
 
-    const A: Mac = [2, 0, 0, 0, 0, 1];
-    const B: Mac = [2, 0, 0, 0, 0, 2];
-    const ALL: Mac = [0xff; 6];
+    const A: MacAddress = [2, 0, 0, 0, 0, 1];
+    const B: MacAddress = [2, 0, 0, 0, 0, 2];
+    const ALL: MacAddress = [0xff; 6];
 
-    fn frame(to: Mac, from: Mac) -> Vec<u8> {
+    fn frame(to: MacAddress, from: MacAddress) -> Vec<u8> {
         [&to[..], &from[..], &[8, 0]].concat()
     }
 
     #[test]
     fn unknown_addresses_are_flooded_until_they_are_learned() {
         let mut switch = SwitchState::default();
-        assert_eq!(switch.forward(0, &frame(B, A)), Forward::Flood);
-        assert_eq!(switch.forward(1, &frame(A, B)), Forward::Port(0));
-        assert_eq!(switch.forward(0, &frame(B, A)), Forward::Port(1));
+        assert_eq!(switch.forward(0, &frame(B, A)), SwitchForward::Flood);
+        assert_eq!(switch.forward(1, &frame(A, B)), SwitchForward::Port(0));
+        assert_eq!(switch.forward(0, &frame(B, A)), SwitchForward::Port(1));
     }
 
     #[test]
@@ -85,8 +85,8 @@ mod tests {
         // Frames whose source is a group address are against the rules and teach nothing.
         switch.forward(1, &frame(A, ALL));
         switch.forward(1, &frame(A, group));
-        assert_eq!(switch.forward(0, &frame(ALL, A)), Forward::Flood);
-        assert_eq!(switch.forward(0, &frame(group, A)), Forward::Flood);
+        assert_eq!(switch.forward(0, &frame(ALL, A)), SwitchForward::Flood);
+        assert_eq!(switch.forward(0, &frame(group, A)), SwitchForward::Flood);
     }
 
     #[test]
@@ -94,7 +94,7 @@ mod tests {
         let mut switch = SwitchState::default();
         switch.forward(0, &frame(ALL, A));
         switch.forward(2, &frame(ALL, A));
-        assert_eq!(switch.forward(1, &frame(A, B)), Forward::Port(2));
+        assert_eq!(switch.forward(1, &frame(A, B)), SwitchForward::Port(2));
     }
 
     #[test]
@@ -106,8 +106,8 @@ mod tests {
             switch.forward(1, &frame(ALL, [6, 0, a, b, c, d]));
         }
         assert_eq!(switch.table.len(), TABLE_MAX);
-        assert_eq!(switch.forward(1, &frame(A, B)), Forward::Port(0));
+        assert_eq!(switch.forward(1, &frame(A, B)), SwitchForward::Port(0));
         switch.forward(3, &frame(ALL, A));
-        assert_eq!(switch.forward(1, &frame(A, B)), Forward::Port(3));
+        assert_eq!(switch.forward(1, &frame(A, B)), SwitchForward::Port(3));
     }
 }

@@ -37,13 +37,13 @@ const OUTBOUND: u32 = 2;
 
 /// A capture that is being written. After the first error nothing more is written, and the error is
 /// reported at the end, so that a full disk of the host does not change what guests do.
-pub struct Capture {
+pub struct PcapWriter {
     out: Box<dyn Write + Send>,
     block: Vec<u8>,
     error: Option<io::Error>,
 }
 
-impl Capture {
+impl PcapWriter {
     /// Begins a capture with an interface of each name, in order.
     pub fn new<'a>(
         out: Box<dyn Write + Send>,
@@ -94,7 +94,13 @@ impl Capture {
     }
 
     /// Writes a frame that `interface` sent at `time`, with what became of it.
-    pub fn frame(&mut self, time: VirtTime, interface: usize, bytes: &[u8], fate: &Fate) {
+    pub fn frame(
+        &mut self,
+        time: VirtTime,
+        interface: usize,
+        bytes: &[u8],
+        annotations: &FrameAnnotations,
+    ) {
         self.write_block(ENHANCED_PACKET, |body| {
             body.extend((interface as u32).to_le_bytes());
             body.extend(((time.0 >> 32) as u32).to_le_bytes());
@@ -104,11 +110,11 @@ impl Capture {
             body.extend(bytes);
             pad(body);
             option(body, PACKET_FLAGS, &OUTBOUND.to_le_bytes());
-            if !fate.comment.is_empty() {
-                option(body, COMMENT, fate.comment.as_bytes());
+            if !annotations.comment.is_empty() {
+                option(body, COMMENT, annotations.comment.as_bytes());
             }
-            if !fate.copies.is_empty() {
-                option(body, COPIES, &fate.copies);
+            if !annotations.copies.is_empty() {
+                option(body, COPIES, &annotations.copies);
             }
             option(body, END_OF_OPTIONS, b"");
         });
@@ -143,14 +149,14 @@ impl Capture {
 
 /// What became of a frame.
 #[derive(Default)]
-pub struct Fate {
+pub struct FrameAnnotations {
     comment: String,
     copies: Vec<u8>,
 }
 
-impl Fate {
+impl FrameAnnotations {
     /// Adds a remark for people.
-    pub fn remark(&mut self, remark: &str) {
+    pub fn add_comment(&mut self, remark: &str) {
         if !self.comment.is_empty() {
             self.comment.push_str("; ");
         }
@@ -158,7 +164,7 @@ impl Fate {
     }
 
     /// Adds a copy for an interface, and when it arrives there, if it does.
-    pub fn copy(&mut self, interface: usize, arrival: Option<VirtTime>) {
+    pub fn add_copy(&mut self, interface: usize, arrival: Option<VirtTime>) {
         self.copies.extend((interface as u32).to_le_bytes());
         self.copies.extend(arrival.unwrap_or(LOST).0.to_le_bytes());
     }

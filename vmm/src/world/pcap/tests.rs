@@ -7,15 +7,15 @@ use super::*;
 
 /// A place to write to that can be looked at afterwards.
 #[derive(Clone, Default)]
-pub struct Shared(Arc<Mutex<Vec<u8>>>);
+pub struct SharedPcapBuffer(Arc<Mutex<Vec<u8>>>);
 
-impl Shared {
+impl SharedPcapBuffer {
     pub fn bytes(&self) -> Vec<u8> {
         self.0.lock().unwrap().clone()
     }
 }
 
-impl Write for Shared {
+impl Write for SharedPcapBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.lock().unwrap().extend(bytes);
         Ok(bytes.len())
@@ -28,7 +28,7 @@ impl Write for Shared {
 
 /// A frame as the file has it.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Read {
+pub struct CapturedFrame {
     pub interface: String,
     pub time: u64,
     pub bytes: Vec<u8>,
@@ -79,7 +79,7 @@ fn copies(options: &[(u16, Vec<u8>)], interfaces: &[String]) -> Vec<(String, Opt
 }
 
 /// All frames of a file, whose blocks have to be right.
-pub fn read(mut file: &[u8]) -> Vec<Read> {
+pub fn read(mut file: &[u8]) -> Vec<CapturedFrame> {
     let (mut interfaces, mut frames) = (Vec::new(), Vec::new());
     let mut is_first = true;
     while !file.is_empty() {
@@ -105,7 +105,7 @@ pub fn read(mut file: &[u8]) -> Vec<Read> {
                 assert_eq!(word(body, 16) as usize, length);
                 let options = options(body, 20 + length.next_multiple_of(4));
                 assert!(options.contains(&(2, vec![2, 0, 0, 0])), "not outbound");
-                frames.push(Read {
+                frames.push(CapturedFrame {
                     interface: interfaces[word(body, 0) as usize].clone(),
                     time: u64::from(word(body, 4)) << 32 | u64::from(word(body, 8)),
                     bytes: body[20..20 + length].to_vec(),
@@ -123,23 +123,23 @@ pub fn read(mut file: &[u8]) -> Vec<Read> {
 
 #[test]
 fn frames_of_every_length_are_read_back() {
-    let out = Shared::default();
-    let mut capture = Capture::new(Box::new(out.clone()), ["n1", "node-two", "n3.1"]);
+    let out = SharedPcapBuffer::default();
+    let mut capture = PcapWriter::new(Box::new(out.clone()), ["n1", "node-two", "n3.1"]);
     let mut expected = Vec::new();
     for length in 0..40usize {
         let time = 5_000_000_000 * length as u64 + 7;
         let bytes: Vec<u8> = (0..length as u8).collect();
-        let mut fate = Fate::default();
-        fate.copy(2, Some(VirtTime(time + 9)));
+        let mut fate = FrameAnnotations::default();
+        fate.add_copy(2, Some(VirtTime(time + 9)));
         let mut copies = vec![("n3.1".to_owned(), Some(time + 9))];
         let comment = if length % 3 == 0 { "" } else { "n2: lost" };
         if !comment.is_empty() {
-            fate.remark(comment);
-            fate.copy(1, None);
+            fate.add_comment(comment);
+            fate.add_copy(1, None);
             copies.push(("node-two".to_owned(), None));
         }
         capture.frame(VirtTime(time), length % 3, &bytes, &fate);
-        expected.push(Read {
+        expected.push(CapturedFrame {
             interface: ["n1", "node-two", "n3.1"][length % 3].to_owned(),
             time,
             bytes,
@@ -152,9 +152,9 @@ fn frames_of_every_length_are_read_back() {
 }
 
 /// A disk that is full after some bytes.
-struct Full(usize);
+struct LimitedWriter(usize);
 
-impl Write for Full {
+impl Write for LimitedWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.0 < bytes.len() {
             return Err(io::Error::from(io::ErrorKind::StorageFull));
@@ -169,20 +169,20 @@ impl Write for Full {
 }
 
 #[test]
-fn the_first_error_is_told_at_the_end_and_nothing_is_written_behind_it() {
-    let mut capture = Capture::new(Box::new(Full(200)), ["n1"]);
-    capture.frame(VirtTime(1), 0, &[0; 500], &Fate::default());
-    capture.frame(VirtTime(2), 0, &[0; 10], &Fate::default());
+fn the_first_error_stops_the_capture_and_is_reported() {
+    let mut capture = PcapWriter::new(Box::new(LimitedWriter(200)), ["n1"]);
+    capture.frame(VirtTime(1), 0, &[0; 500], &FrameAnnotations::default());
+    capture.frame(VirtTime(2), 0, &[0; 10], &FrameAnnotations::default());
     let error = capture.finish().unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::StorageFull);
 }
 
 #[test]
 fn a_comment_that_is_too_long_is_cut() {
-    let out = Shared::default();
-    let mut capture = Capture::new(Box::new(out.clone()), ["n1"]);
-    let mut fate = Fate::default();
-    fate.remark(&"x".repeat(100_000));
+    let out = SharedPcapBuffer::default();
+    let mut capture = PcapWriter::new(Box::new(out.clone()), ["n1"]);
+    let mut fate = FrameAnnotations::default();
+    fate.add_comment(&"x".repeat(100_000));
     capture.frame(VirtTime(1), 0, &[1, 2, 3], &fate);
     capture.finish().unwrap();
     assert_eq!(read(&out.bytes())[0].comment.len(), 65_535);

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::machine::{MachineEvent, Stop};
-use script::{Act, Meeting, STEP, Script, blueprint, frame, mac};
+use crate::machine::{MachineEvent, MachineStop};
+use script::{NodeScript, Rendezvous, STEP, ScriptAction, blueprint, frame, mac};
 
-mod checkpoints;
-mod lives;
+mod lifecycle;
 mod lockstep;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod pin;
 mod script;
+mod snapshots;
 
 const MICRO: u64 = 1_000;
 const MILLI: u64 = 1_000_000;
@@ -22,17 +22,17 @@ fn plain() -> NetworkConfig {
     NetworkConfig::new("lan")
 }
 
-fn world(scripts: Vec<Script>, network: NetworkConfig, seed: u64, jobs: usize) -> World {
+fn world(scripts: Vec<NodeScript>, network: NetworkConfig, seed: u64, jobs: usize) -> World {
     let mut world = world_off(scripts, network, Tape::new(seed), jobs);
     world.start_all().expect("scripts can be started");
     world
 }
 
 /// A world whose nodes are off.
-fn world_off(scripts: Vec<Script>, network: NetworkConfig, tape: Tape, jobs: usize) -> World {
+fn world_off(scripts: Vec<NodeScript>, network: NetworkConfig, tape: Tape, jobs: usize) -> World {
     let blueprints = scripts.into_iter().map(blueprint).collect();
     let tape = Arc::new(tape);
-    World::assemble(blueprints, vec![network], &tape, Pool::new(jobs))
+    World::assemble(blueprints, vec![network], &tape, NodeDispatcher::new(jobs))
         .expect("the world can be made")
 }
 
@@ -60,7 +60,7 @@ fn messages(world: &mut World) -> Vec<(u64, usize, String)> {
 /// The texts of one node.
 fn texts(world: &mut World, node: usize) -> Vec<String> {
     let all = messages(world).into_iter();
-    all.filter(|told| told.1 == node)
-        .map(|told| told.2)
+    all.filter(|message| message.1 == node)
+        .map(|message| message.2)
         .collect()
 }

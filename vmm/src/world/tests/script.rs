@@ -7,10 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
-use super::super::body::{Body, Life, Maker, SavedBody};
-use crate::disk::Disk;
+use super::super::backend::{BackendSnapshot, Incarnation, MachineFactory, NodeBackend};
+use crate::disk::VirtualDisk;
 use crate::engine::EngineError;
-use crate::machine::{Component, Input, MachineError, MachineEvent, Output, OutputKind, Stop};
+use crate::machine::{
+    HashComponent, MachineError, MachineEvent, MachineInput, MachineOutput, MachineOutputKind,
+    MachineStop,
+};
 use crate::tape::Tape;
 use crate::time::VirtTime;
 
@@ -21,9 +24,9 @@ const STEP_RETIRED: u64 = 30_000;
 
 /// Where two machines meet, on two threads.
 #[derive(Debug, Clone, Default)]
-pub struct Meeting(Arc<(Mutex<u32>, Condvar)>);
+pub struct Rendezvous(Arc<(Mutex<u32>, Condvar)>);
 
-impl Meeting {
+impl Rendezvous {
     /// Waits for the other one, though not for ever. Whether it came.
     fn attend(&self) -> bool {
         let (here, came) = &*self.0;
@@ -38,17 +41,17 @@ impl Meeting {
     }
 }
 
-impl PartialEq for Meeting {
+impl PartialEq for Rendezvous {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 }
 
-impl Eq for Meeting {}
+impl Eq for Rendezvous {}
 
 /// Something that a machine does.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Act {
+pub enum ScriptAction {
     /// Sends a frame.
     Send(usize, Vec<u8>),
     /// Writes a sector of these bytes to its first disk.
@@ -58,14 +61,14 @@ pub enum Act {
     /// Tells what the sector is filled with.
     Read(u64),
     /// Sends a message.
-    Tell(String),
+    Report(String),
     /// Tells on which of the host's processors it may run.
     #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
     Processors,
     /// Waits until another machine does so, too, on another thread, and tells whether that one came.
-    Meet(Meeting),
+    Meet(Rendezvous),
     /// Ends.
-    Stop(Stop),
+    Stop(MachineStop),
     /// Its engine fails.
     Fail,
     /// Something is wrong with its engine that should never be.
@@ -77,10 +80,10 @@ pub enum Act {
 
 /// What a node does in each of its lives.
 #[derive(Clone)]
-pub struct Script {
+pub struct NodeScript {
     pub name: String,
     pub index: usize,
-    pub acts: Vec<(u64, Act)>,
+    pub acts: Vec<(u64, ScriptAction)>,
     /// Answers every frame that has an odd first byte of content with another.
     pub answers: bool,
     pub seed: u64,
@@ -92,8 +95,8 @@ pub struct Script {
     pub calls: Arc<Mutex<Vec<String>>>,
 }
 
-impl Script {
-    pub fn new(index: usize, acts: Vec<(u64, Act)>) -> Self {
+impl NodeScript {
+    pub fn new(index: usize, acts: Vec<(u64, ScriptAction)>) -> Self {
         Self {
             name: format!("n{index}"),
             index,
@@ -107,26 +110,30 @@ impl Script {
     }
 }
 
-impl Maker for Script {
-    fn make(&self, life: Life, disks: Vec<Disk>) -> Result<Box<dyn Body>, MachineError> {
-        let Life {
-            number: life,
+impl MachineFactory for NodeScript {
+    fn create(
+        &self,
+        incarnation: Incarnation,
+        disks: Vec<VirtualDisk>,
+    ) -> Result<Box<dyn NodeBackend>, MachineError> {
+        let Incarnation {
+            number: incarnation,
             born: local,
             moved_ns,
-        } = life;
+        } = incarnation;
         let acts = self.acts.iter().enumerate();
         let queue = acts.map(|(number, (time, act))| ((*time, number as u64), act.clone()));
-        let mut machine = Scripted {
+        let mut machine = ScriptedBackend {
             script: self.clone(),
             now: 0,
             queue: queue.collect(),
             number: self.acts.len() as u64,
-            state: self.seed ^ (self.index as u64) << 32 ^ life << 48,
+            state: self.seed ^ (self.index as u64) << 32 ^ incarnation << 48,
             steps: 0,
             outputs: Vec::new(),
             disks,
         };
-        machine.call(format!("life {life} at {}", local.0));
+        machine.call(format!("life {incarnation} at {}", local.0));
         if moved_ns != 0 {
             machine.call(format!("date moved by {moved_ns}"));
         }
@@ -134,9 +141,13 @@ impl Maker for Script {
     }
 
     /// What it does is written down.
-    fn decide_by(&self, _: &Arc<Tape>) {}
+    fn set_tape(&self, _: &Arc<Tape>) {}
 
-    fn resume(&self, _: Life, saved: &SavedBody) -> Result<Box<dyn Body>, MachineError> {
+    fn resume(
+        &self,
+        _: Incarnation,
+        saved: &BackendSnapshot,
+    ) -> Result<Box<dyn NodeBackend>, MachineError> {
         let mut machine = scripted(saved).clone();
         machine.script = self.clone();
         Ok(Box::new(machine))
@@ -147,40 +158,42 @@ impl Maker for Script {
     }
 }
 
-fn scripted(saved: &SavedBody) -> &Scripted {
+fn scripted(saved: &BackendSnapshot) -> &ScriptedBackend {
     saved.downcast_ref().expect("it was saved of a script")
 }
 
 #[derive(Clone)]
-struct Scripted {
-    script: Script,
+struct ScriptedBackend {
+    script: NodeScript,
     now: u64,
-    queue: BTreeMap<(u64, u64), Act>,
+    queue: BTreeMap<(u64, u64), ScriptAction>,
     number: u64,
     state: u64,
     steps: u64,
-    outputs: Vec<Output>,
-    disks: Vec<Disk>,
+    outputs: Vec<MachineOutput>,
+    disks: Vec<VirtualDisk>,
 }
 
-impl Scripted {
+impl ScriptedBackend {
     fn call(&mut self, call: String) {
         self.script.calls.lock().unwrap().push(call);
     }
 
-    fn give(&mut self, kind: OutputKind) {
+    fn emit(&mut self, kind: MachineOutputKind) {
         let time = VirtTime(self.now + self.state % STEP);
         // What it gives out at one time is in the order of time.
         let last = self.outputs.last().map_or(time, |output| output.time);
         let time = time.max(last);
-        self.outputs.push(Output { time, kind });
+        self.outputs.push(MachineOutput { time, kind });
     }
 
-    fn tell(&mut self, text: String) {
-        self.give(OutputKind::Event(MachineEvent::Sdk(text.into_bytes())));
+    fn report(&mut self, text: String) {
+        self.emit(MachineOutputKind::Event(MachineEvent::Sdk(
+            text.into_bytes(),
+        )));
     }
 
-    fn plan(&mut self, time: u64, act: Act) {
+    fn plan(&mut self, time: u64, act: ScriptAction) {
         self.queue.insert((time, self.number), act);
         self.number += 1;
     }
@@ -197,50 +210,50 @@ impl Scripted {
         (self.state >> 8) % below
     }
 
-    fn act(&mut self, act: Act) -> Result<Option<Stop>, EngineError> {
+    fn act(&mut self, act: ScriptAction) -> Result<Option<MachineStop>, EngineError> {
         self.steps += 1;
         match act {
-            Act::Send(nic, bytes) => self.give(OutputKind::Frame { nic, bytes }),
-            Act::Write(sector, byte) => {
+            ScriptAction::Send(nic, bytes) => self.emit(MachineOutputKind::Frame { nic, bytes }),
+            ScriptAction::Write(sector, byte) => {
                 let result = self.disks[0].write(sector * 512, &[byte; 512], false);
-                self.tell(format!("write {result:?}"));
+                self.report(format!("write {result:?}"));
             }
-            Act::Flush => self.disks[0].flush().expect("flushes do not fail"),
-            Act::Read(sector) => {
+            ScriptAction::Flush => self.disks[0].flush().expect("flushes do not fail"),
+            ScriptAction::Read(sector) => {
                 let mut bytes = [0; 512];
                 let result = self.disks[0].read(sector * 512, &mut bytes);
                 let kept = bytes.iter().filter(|byte| **byte != 0).count();
-                self.tell(format!(
+                self.report(format!(
                     "read {result:?} {} {kept}",
                     bytes[511].max(bytes[0])
                 ));
             }
-            Act::Tell(text) => self.tell(text),
+            ScriptAction::Report(text) => self.report(text),
             #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
-            Act::Processors => self.tell(format!("{:?}", crate::affinity::allowed())),
-            Act::Meet(meeting) => {
+            ScriptAction::Processors => self.report(format!("{:?}", crate::affinity::allowed())),
+            ScriptAction::Meet(meeting) => {
                 let came = meeting.attend();
-                self.tell(if came { "both are here" } else { "alone" }.to_owned());
+                self.report(if came { "both are here" } else { "alone" }.to_owned());
             }
-            Act::Stop(stop) => return Ok(Some(stop)),
-            Act::Fail => {
+            ScriptAction::Stop(stop) => return Ok(Some(stop)),
+            ScriptAction::Fail => {
                 return Err(EngineError::Host {
                     engine: "scripted",
                     vcpu: 0,
                     what: "as the script says".to_owned(),
                 });
             }
-            Act::Panic => panic!("scripted"),
-            Act::Chatter(nodes, period) => {
+            ScriptAction::Panic => panic!("scripted"),
+            ScriptAction::Chatter(nodes, period) => {
                 let to = self.draw(nodes as u64 + 1) as usize;
                 let destination = if to == nodes { [0xff; 6] } else { mac(to) };
                 let content = self.draw(1 << 40).to_le_bytes();
                 let length = self.draw(600) as usize;
                 let mut bytes = frame(destination, mac(self.script.index), &content);
                 bytes.resize(bytes.len() + length, 7);
-                self.give(OutputKind::Frame { nic: 0, bytes });
+                self.emit(MachineOutputKind::Frame { nic: 0, bytes });
                 let next = self.now + self.draw(period);
-                self.plan(next, Act::Chatter(nodes, period));
+                self.plan(next, ScriptAction::Chatter(nodes, period));
             }
         }
         Ok(None)
@@ -255,12 +268,12 @@ pub fn frame(to: [u8; 6], from: [u8; 6], content: &[u8]) -> Vec<u8> {
     [&to[..], &from[..], &[0x88, 0xb5], content].concat()
 }
 
-impl Body for Scripted {
+impl NodeBackend for ScriptedBackend {
     fn now(&self) -> VirtTime {
         VirtTime(self.now)
     }
 
-    fn run_until(&mut self, until: VirtTime) -> Result<Stop, EngineError> {
+    fn run_until(&mut self, until: VirtTime) -> Result<MachineStop, EngineError> {
         while let Some(entry) = self.queue.first_entry() {
             let begin = entry.key().0.max(self.now);
             if begin >= until.0 {
@@ -274,7 +287,7 @@ impl Body for Scripted {
             self.now = begin + STEP;
         }
         self.now = self.now.max(until.0);
-        Ok(Stop::Reached)
+        Ok(MachineStop::Reached)
     }
 
     fn next_event(&self) -> Option<VirtTime> {
@@ -284,14 +297,14 @@ impl Body for Scripted {
         }
     }
 
-    fn take_outputs(&mut self) -> Vec<Output> {
+    fn take_outputs(&mut self) -> Vec<MachineOutput> {
         std::mem::take(&mut self.outputs)
     }
 
-    fn input(&mut self, input: Input) {
+    fn input(&mut self, input: MachineInput) {
         let kind;
         let what: &[u8] = match &input {
-            Input::Frame { bytes, .. } | Input::Control(bytes) => bytes,
+            MachineInput::Frame { bytes, .. } | MachineInput::Control(bytes) => bytes,
             other => {
                 kind = format!("{other:?}");
                 kind.as_bytes()
@@ -301,24 +314,24 @@ impl Body for Scripted {
             self.state = (self.state ^ word).wrapping_mul(0x0100_0000_01b3);
         }
         let text = match &input {
-            Input::Frame { bytes, .. } => {
+            MachineInput::Frame { bytes, .. } => {
                 let content = bytes.get(14);
                 if self.script.answers && content.is_some_and(|byte| byte & 1 != 0) {
                     let to = bytes[6..12].try_into().unwrap();
                     let answer = frame(to, mac(self.script.index), &[0, 1, 2]);
-                    self.plan(self.now, Act::Send(0, answer));
+                    self.plan(self.now, ScriptAction::Send(0, answer));
                 }
                 format!("frame {content:?}")
             }
-            Input::Control(bytes) => format!("control {}", String::from_utf8_lossy(bytes)),
+            MachineInput::Control(bytes) => format!("control {}", String::from_utf8_lossy(bytes)),
             other => format!("{other:?}"),
         };
         let text = format!("{text} at {}", self.now);
-        self.plan(self.now, Act::Tell(text));
+        self.plan(self.now, ScriptAction::Report(text));
     }
 
-    fn skip_to(&mut self, moment: VirtTime) {
-        self.now = self.now.max(moment.0);
+    fn skip_to(&mut self, time: VirtTime) {
+        self.now = self.now.max(time.0);
     }
 
     fn set_rate(&mut self, instructions_per_us: u64) {
@@ -329,23 +342,23 @@ impl Body for Scripted {
         self.call(format!("delay {by_ns}"));
     }
 
-    fn move_wall(&mut self, moved_ns: i64) {
+    fn set_realtime_offset(&mut self, moved_ns: i64) {
         self.call(format!("date moved by {moved_ns}"));
     }
 
-    fn disk_mut(&mut self, index: usize) -> Option<&mut Disk> {
+    fn disk_mut(&mut self, index: usize) -> Option<&mut VirtualDisk> {
         self.disks.get_mut(index)
     }
 
-    fn into_disks(self: Box<Self>) -> Vec<Disk> {
+    fn into_disks(self: Box<Self>) -> Vec<VirtualDisk> {
         self.disks
     }
 
-    fn save(&mut self) -> Result<SavedBody, EngineError> {
+    fn save(&mut self) -> Result<BackendSnapshot, EngineError> {
         Ok(Arc::new(self.clone()))
     }
 
-    fn restore(&mut self, saved: &SavedBody) -> Result<(), EngineError> {
+    fn restore(&mut self, saved: &BackendSnapshot) -> Result<(), EngineError> {
         if self.script.refuses {
             return Err(EngineError::Host {
                 engine: "scripted",
@@ -357,10 +370,10 @@ impl Body for Scripted {
         Ok(())
     }
 
-    fn components(&mut self) -> Result<Vec<Component>, EngineError> {
-        let disks: Vec<u128> = self.disks.iter_mut().map(Disk::digest).collect();
+    fn components(&mut self) -> Result<Vec<HashComponent>, EngineError> {
+        let disks: Vec<u128> = self.disks.iter_mut().map(VirtualDisk::digest).collect();
         let state = (self.now, self.number, self.state, self.steps, disks);
-        Ok(vec![Component {
+        Ok(vec![HashComponent {
             name: "script".to_owned(),
             digest: super::super::digest_of(&state),
         }])
@@ -374,21 +387,21 @@ impl Body for Scripted {
         vec!["it is scripted".to_owned()]
     }
 
-    fn lost(&self) -> (u64, u64) {
+    fn dropped_output(&self) -> (u64, u64) {
         (0, 0)
     }
 }
 
 /// The blueprint of a node with this script, on network 0, with a disk.
-pub fn blueprint(script: Script) -> super::super::Blueprint {
-    let mut disk = Disk::blank("data", 1 << 20).unwrap();
+pub fn blueprint(script: NodeScript) -> super::super::NodeBlueprint {
+    let mut disk = VirtualDisk::blank("data", 1 << 20).unwrap();
     disk.attach(&Tape::new(1), &format!("{}/disk0/faults", script.name));
-    super::super::Blueprint {
+    super::super::NodeBlueprint {
         name: script.name.clone(),
         nics: vec![0],
         drift_ppb: 0,
         pin: Arc::from(script.pin.as_slice()),
         disks: vec![disk],
-        maker: Box::new(script),
+        factory: Box::new(script),
     }
 }

@@ -3,13 +3,13 @@
 use std::cell::Cell;
 
 use super::decoded::DecodedBlock;
-use crate::block::Block;
+use crate::block::BasicBlock;
 use crate::op::Op;
 
 /// A line of the host's caches.
 #[repr(C, align(64))]
 #[derive(Clone, Copy)]
-struct Line([u8; LINE]);
+struct CacheLine([u8; LINE]);
 
 const LINE: usize = 64;
 
@@ -18,13 +18,13 @@ const CHUNK: usize = 4096;
 
 /// Blocks one behind the other, in the order in which they were decoded, which is about the order in
 /// which they are executed. They do not move, and go all at once.
-pub(super) struct Arena {
-    chunks: Vec<Box<[Line]>>,
+pub(super) struct BlockArena {
+    chunks: Vec<Box<[CacheLine]>>,
     /// Lines of the last chunk that are in use.
     used: usize,
 }
 
-impl Arena {
+impl BlockArena {
     pub(super) fn new() -> Self {
         Self {
             chunks: Vec::new(),
@@ -43,14 +43,14 @@ impl Arena {
     }
 
     /// Gives a block its place.
-    pub(super) fn add(&mut self, block: &DecodedBlock, heat: u8) -> *const Block {
+    pub(super) fn add(&mut self, block: &DecodedBlock, jit_countdown: u8) -> *const BasicBlock {
         assert!(
             !block.ops.is_empty() && block.ops.len() <= u8::MAX.into(),
             "a block has a terminator, and its header says how many operations it has"
         );
-        let size = size_of::<Block>() + size_of_val(block.ops.as_slice());
-        let place = self.take(size.div_ceil(LINE)).cast::<Block>();
-        let header = Block {
+        let size = size_of::<BasicBlock>() + size_of_val(block.ops.as_slice());
+        let slot = self.alloc_lines(size.div_ceil(LINE)).cast::<BasicBlock>();
+        let header = BasicBlock {
             key: block.key,
             links: [Cell::new(std::ptr::null()), Cell::new(std::ptr::null())],
             bytes: block.bytes,
@@ -58,23 +58,23 @@ impl Arena {
             count: block.ops.len() as u8,
             spans: block.second_page.is_some(),
             valid: Cell::new(true),
-            heat: Cell::new(heat),
+            jit_countdown: Cell::new(jit_countdown),
         };
         // SAFETY: the place is aligned for both, large enough for the header and the operations behind
         // it, and nobody else's.
         unsafe {
-            place.write(header);
-            let ops = place.add(1).cast::<Op>();
+            slot.write(header);
+            let ops = slot.add(1).cast::<Op>();
             std::ptr::copy_nonoverlapping(block.ops.as_ptr(), ops, block.ops.len());
         }
-        place
+        slot
     }
 
     /// Free lines.
-    fn take(&mut self, lines: usize) -> *mut Line {
+    fn alloc_lines(&mut self, lines: usize) -> *mut CacheLine {
         assert!(lines <= CHUNK, "a block fits into a chunk");
         if self.used + lines > CHUNK {
-            let chunk = vec![Line([0; LINE]); CHUNK].into_boxed_slice();
+            let chunk = vec![CacheLine([0; LINE]); CHUNK].into_boxed_slice();
             self.chunks.push(chunk);
             self.used = 0;
         }

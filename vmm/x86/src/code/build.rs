@@ -5,12 +5,12 @@ use iced_x86::{
 };
 
 use super::decoded::{DecodedBlock, MAX_LEN};
-use crate::block::Block;
-use crate::exec::{Decoded, guard, pause};
-use crate::lower::{self, End, Lowered};
+use crate::block::BasicBlock;
+use crate::exec::{DecodedInsn, pause, segment_check};
+use crate::lower::{self, BlockEnd, LoweredInsn};
 use crate::memory::PAGE_SIZE;
-use crate::mode::Mode;
-use crate::op::{At, DECODED, Op, OpFn, plain};
+use crate::mode::CpuMode;
+use crate::op::{DECODED, Op, OpFn, OpPtr, plain};
 
 /// Decodes at most `most` instructions of a block out of `code`, which starts at the block's first
 /// byte and ends with its page (or holds one instruction that spans two pages). `fuse` allows pairs
@@ -18,11 +18,11 @@ use crate::op::{At, DECODED, Op, OpFn, plain};
 pub(crate) fn build(
     code: &[u8],
     key: u64,
-    mode: Mode,
-    most: usize,
+    mode: CpuMode,
+    max_len: usize,
     fuse: bool,
 ) -> Option<DecodedBlock> {
-    let mut builder = Builder {
+    let mut builder = BlockBuilder {
         page_position: key >> 4 & (PAGE_SIZE - 1),
         ops: Vec::with_capacity(16),
         instructions: Vec::new(),
@@ -33,9 +33,9 @@ pub(crate) fn build(
     let mut count = 0;
     let mut end = None;
     // What was looked at: a block is what these bytes make it, so that none of them may change.
-    let mut seen = 0;
-    let most = most.min(MAX_LEN);
-    while count < most && decoder.can_decode() {
+    let mut examined = 0;
+    let max_len = max_len.min(MAX_LEN);
+    while count < max_len && decoder.can_decode() {
         decoder.decode_out(&mut instruction);
         if instruction.code() == Code::INVALID && decoder.last_error() == DecoderError::NoMoreBytes
         {
@@ -43,29 +43,29 @@ pub(crate) fn build(
                 return None;
             }
             end = Some(instruction.ip());
-            seen = code.len() as u64;
+            examined = code.len() as u64;
             break;
         }
         let at = instruction.ip() as usize;
         let next = instruction.next_ip() as usize;
-        seen = next as u64;
+        examined = next as u64;
         let lowered = lower::lower(&instruction, &code[at..next], mode);
-        if lowered.end == End::Alone && count > 0 {
+        if lowered.end == BlockEnd::Alone && count > 0 {
             end = Some(at as u64);
             break;
         }
         count += 1;
         let fused = fuse && builder.fuse(&lowered, &instruction, next);
         if !fused {
-            builder.guard(&instruction, mode);
+            builder.push_checks(&instruction, mode);
             builder.push(lowered, &instruction, next);
         }
         match lowered.end {
-            End::No => {}
-            End::Branch => {
-                return Some(builder.finish(key, count, next as u64, seen));
+            BlockEnd::No => {}
+            BlockEnd::Branch => {
+                return Some(builder.finish(key, count, next as u64, examined));
             }
-            End::Block | End::Alone => {
+            BlockEnd::Block | BlockEnd::Alone => {
                 end = Some(next as u64);
                 break;
             }
@@ -73,36 +73,36 @@ pub(crate) fn build(
     }
     let end = end.unwrap_or(decoder.ip());
     builder.push_end(end);
-    Some(builder.finish(key, count, end, seen))
+    Some(builder.finish(key, count, end, examined))
 }
 
-struct Builder {
+struct BlockBuilder {
     page_position: u64,
     ops: Vec<Op>,
     #[expect(
         clippy::vec_box,
         reason = "operations point to the elements, so they must not move"
     )]
-    instructions: Vec<Box<Decoded>>,
+    instructions: Vec<Box<DecodedInsn>>,
     /// The instruction of the last operation.
     last: Instruction,
 }
 
-impl Builder {
-    fn push(&mut self, lowered: Lowered, instruction: &Instruction, next: usize) {
+impl BlockBuilder {
+    fn push(&mut self, lowered: LoweredInsn, instruction: &Instruction, next: usize) {
         let mut op = lowered.op;
         op.at = instruction.ip() as u16;
         op.len = instruction.len() as u8;
         // The number of instructions for now; `finish` turns it around.
         op.rest = 1;
         if let Some((func, extra)) = lowered.decoded {
-            let decoded = Box::new(Decoded::new(func, extra, *instruction));
+            let decoded = Box::new(DecodedInsn::new(func, extra, *instruction));
             op.imm = &raw const *decoded as u64;
             op.aux = DECODED;
             self.instructions.push(decoded);
         }
-        if lowered.end == End::Branch {
-            self.aim(&mut op, lowered.near, next);
+        if lowered.end == BlockEnd::Branch {
+            self.set_branch_handler(&mut op, lowered.near, next);
         }
         self.ops.push(op);
         self.last = *instruction;
@@ -110,9 +110,9 @@ impl Builder {
 
     /// Puts what has to be looked at before an instruction in front of it, if there is anything: whether to
     /// pause, and its segments.
-    fn guard(&mut self, instruction: &Instruction, mode: Mode) {
-        self.ops.extend(pause::of(instruction, mode));
-        if let Some((mut op, guarded)) = guard::of(instruction, mode) {
+    fn push_checks(&mut self, instruction: &Instruction, mode: CpuMode) {
+        self.ops.extend(pause::pause_op(instruction, mode));
+        if let Some((mut op, guarded)) = segment_check::check_op(instruction, mode) {
             let guarded = Box::new(guarded);
             op.at = instruction.ip() as u16;
             op.imm = &raw const *guarded as u64;
@@ -122,7 +122,7 @@ impl Builder {
     }
 
     /// Completes a direct branch: chooses between the page's own links and the way out of it.
-    fn aim(&self, op: &mut Op, near: Option<(OpFn, OpFn)>, next: usize) {
+    fn set_branch_handler(&self, op: &mut Op, near: Option<(OpFn, OpFn)>, next: usize) {
         let Some((inside, outside)) = near else {
             return;
         };
@@ -140,7 +140,7 @@ impl Builder {
     }
 
     /// Joins a conditional branch with the comparison in front of it.
-    fn fuse(&mut self, lowered: &Lowered, instruction: &Instruction, next: usize) -> bool {
+    fn fuse(&mut self, lowered: &LoweredInsn, instruction: &Instruction, next: usize) -> bool {
         let Some(last) = self.ops.last_mut() else {
             return false;
         };
@@ -155,7 +155,7 @@ impl Builder {
             op.set_fused_imm(imm);
         }
         self.ops.pop();
-        self.aim(&mut op, Some(pair.near), next);
+        self.set_branch_handler(&mut op, Some(pair.near), next);
         self.ops.push(op);
         true
     }
@@ -175,7 +175,7 @@ impl Builder {
         });
     }
 
-    fn finish(mut self, key: u64, count: usize, bytes: u64, seen: u64) -> DecodedBlock {
+    fn finish(mut self, key: u64, count: usize, bytes: u64, examined: u64) -> DecodedBlock {
         let mut rest = 0;
         for op in self.ops.iter_mut().rev() {
             rest += op.rest;
@@ -188,24 +188,24 @@ impl Builder {
             key,
             len: count as u8,
             bytes: bytes as u16,
-            seen: seen as u16,
+            examined: examined as u16,
             second_page: None,
         }
     }
 }
 
 /// The beginning of a block, cut to a number of instructions.
-pub(crate) struct Cut {
+pub(crate) struct TruncatedBlock {
     ops: Vec<Op>,
     /// Keeps the decoded instructions alive that `ops` point to, if they are not the block's.
     _decoded: Option<DecodedBlock>,
 }
 
-impl Cut {
+impl TruncatedBlock {
     /// Where to start.
-    pub(crate) fn start(&self) -> At {
+    pub(crate) fn start(&self) -> OpPtr {
         // SAFETY: `cut` ends the operations with a terminator.
-        unsafe { At::new(self.ops.as_ptr()) }
+        unsafe { OpPtr::new(self.ops.as_ptr()) }
     }
 }
 
@@ -214,26 +214,26 @@ impl Cut {
 ///
 /// # Safety
 /// `block` is a block of the cache.
-pub(crate) unsafe fn cut(
-    block: *const Block,
+pub(crate) unsafe fn truncate(
+    block: *const BasicBlock,
     all: &[Op],
     count: u8,
     ram: *const u8,
-    mode: Mode,
-) -> Cut {
+    mode: CpuMode,
+) -> TruncatedBlock {
     // SAFETY: the caller's promise; the cache is not cleared in here.
     let block = unsafe { &*block };
-    let kept = block.len - count;
+    let skipped = block.len - count;
     // `rest` falls from the block's length to zero; a fused pair skips one value.
-    if let Some(position) = all.iter().position(|op| op.rest == kept) {
+    if let Some(position) = all.iter().position(|op| op.rest == skipped) {
         let mut ops = all[..position].to_vec();
         let at = all[position].at;
         ops.push(Op {
             at,
-            rest: kept,
-            ..plain(crate::exec::cut)
+            rest: skipped,
+            ..plain(crate::exec::end_truncated)
         });
-        return Cut {
+        return TruncatedBlock {
             ops,
             _decoded: None,
         };
@@ -246,18 +246,18 @@ pub(crate) unsafe fn cut(
         build(code, block.key, mode, count.into(), false).expect("the block was decoded before");
     let mut ops = decoded.ops.clone();
     for op in &mut ops {
-        op.rest += kept;
+        op.rest += skipped;
     }
     let last = ops.last_mut().expect("a block has a terminator");
-    last.func = crate::exec::cut;
-    Cut {
+    last.func = crate::exec::end_truncated;
+    TruncatedBlock {
         ops,
         _decoded: Some(decoded),
     }
 }
 
 /// An instruction in Intel syntax.
-pub(crate) fn text(instruction: &Instruction) -> String {
+pub(crate) fn disassemble(instruction: &Instruction) -> String {
     let mut text = String::new();
     IntelFormatter::new().format(instruction, &mut text);
     text

@@ -3,10 +3,10 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-use super::arena::Arena;
+use super::arena::BlockArena;
 use super::decoded::DecodedBlock;
-use crate::block::Block;
-use crate::exec::Decoded;
+use crate::block::BasicBlock;
+use crate::exec::DecodedInsn;
 use crate::memory::PAGE_SIZE;
 
 /// Slots of the direct-mapped first level.
@@ -20,22 +20,22 @@ const CAPACITY_BYTES: usize = 24 << 20;
 
 /// A block that a page has bytes of, and its key.
 #[derive(Clone, Copy)]
-struct Entry {
+struct PageBlock {
     key: u64,
-    block: *const Block,
+    block: *const BasicBlock,
 }
 
-impl Entry {
+impl PageBlock {
     /// Takes its place among others, which are in the order of their keys.
-    fn join(self, others: &mut Vec<Self>) {
+    fn insert_sorted(self, others: &mut Vec<Self>) {
         others.insert(others.partition_point(|other| other.key < self.key), self);
     }
 }
 
 /// A block whose only instruction ends in the page at offset `second`.
 #[derive(Clone, Copy)]
-struct Spanning {
-    block: *const Block,
+struct CrossPageBlock {
+    block: *const BasicBlock,
     second: u64,
 }
 
@@ -44,31 +44,31 @@ struct Spanning {
 /// A block's key is the offset of its first byte in the host mapping, shifted left by four, and the
 /// mode that it was decoded for in the low four bits. Blocks are dropped only by [`Self::clear`],
 /// so that a pointer to an invalidated block stays good until then.
-pub(crate) struct Blocks {
+pub(crate) struct BlockCache {
     /// The key is in the block, which is needed next anyway, so that the table stays small.
-    slots: Box<[*const Block; SLOTS]>,
+    slots: Box<[*const BasicBlock; SLOTS]>,
     /// The same for blocks that span two pages, which whoever executes a loop across their end needs each
     /// time.
-    spanning: [Spanning; SPANNING],
+    spanning: [CrossPageBlock; SPANNING],
     /// What an empty slot points to: it has no block's key.
-    nothing: Box<Block>,
-    arena: Arena,
+    sentinel: Box<BasicBlock>,
+    arena: BlockArena,
     #[expect(
         clippy::vec_box,
         reason = "operations point to the elements, so they must not move"
     )]
-    instructions: Vec<Box<Decoded>>,
+    instructions: Vec<Box<DecodedInsn>>,
     /// The blocks by the pages that they have bytes in, each with its key beside it, so that looking
     /// for one touches none of the others.
-    pages: BTreeMap<u64, Vec<Entry>>,
+    pages: BTreeMap<u64, Vec<PageBlock>>,
     /// The second pages of the blocks that have one, by their first bytes' addresses.
-    seconds: BTreeMap<*const Block, u64>,
+    second_pages: BTreeMap<*const BasicBlock, u64>,
 }
 
-impl Blocks {
+impl BlockCache {
     /// None.
     pub(crate) fn new() -> Self {
-        let nothing = Box::new(Block {
+        let sentinel = Box::new(BasicBlock {
             key: u64::MAX,
             links: [Cell::new(std::ptr::null()), Cell::new(std::ptr::null())],
             bytes: 0,
@@ -76,59 +76,59 @@ impl Blocks {
             count: 0,
             spans: false,
             valid: Cell::new(false),
-            heat: Cell::new(0),
+            jit_countdown: Cell::new(0),
         });
-        let empty: *const Block = &raw const *nothing;
+        let empty: *const BasicBlock = &raw const *sentinel;
         let slots = vec![empty; SLOTS].into_boxed_slice();
         let slots = slots
             .try_into()
             .unwrap_or_else(|_| unreachable!("the length is SLOTS"));
         Self {
             slots,
-            spanning: [Spanning {
+            spanning: [CrossPageBlock {
                 block: empty,
                 second: 0,
             }; SPANNING],
-            nothing,
-            arena: Arena::new(),
+            sentinel,
+            arena: BlockArena::new(),
             instructions: Vec::new(),
             pages: BTreeMap::new(),
-            seconds: BTreeMap::new(),
+            second_pages: BTreeMap::new(),
         }
     }
 
     /// The block with `key`, if the first level has it. Never a block that spans two pages.
     #[inline(always)]
-    pub(crate) fn fast(&self, key: u64) -> Option<*const Block> {
+    pub(crate) fn find_fast(&self, key: u64) -> Option<*const BasicBlock> {
         let block = self.slots[slot(key)];
         // SAFETY: slots point to blocks of the arena or to `nothing`.
         (unsafe { (*block).key } == key).then_some(block)
     }
 
     /// The block with `key`, if there is one.
-    pub(crate) fn find(&mut self, key: u64) -> Option<*const Block> {
-        let known = self.spanning[slot(key) % SPANNING].block;
+    pub(crate) fn find(&mut self, key: u64) -> Option<*const BasicBlock> {
+        let cached = self.spanning[slot(key) % SPANNING].block;
         // SAFETY: as in `fast`.
-        if unsafe { (*known).key } == key {
-            return Some(known);
+        if unsafe { (*cached).key } == key {
+            return Some(cached);
         }
         let blocks = self.pages.get(&(key >> 4 & !(PAGE_SIZE - 1)))?;
         let found = blocks[blocks.binary_search_by_key(&key, |entry| entry.key).ok()?].block;
-        self.remember(found);
+        self.fill_slot(found);
         Some(found)
     }
 
     /// Whether so much has been decoded that the cache should be cleared.
-    pub(crate) fn full(&self) -> bool {
-        self.arena.bytes() + self.instructions.len() * size_of::<Decoded>() > CAPACITY_BYTES
+    pub(crate) fn is_full(&self) -> bool {
+        self.arena.bytes() + self.instructions.len() * size_of::<DecodedInsn>() > CAPACITY_BYTES
     }
 
     /// Adds a block that is to be executed `heat` times until it is compiled.
-    pub(crate) fn insert(&mut self, decoded: DecodedBlock, heat: u8) -> *const Block {
+    pub(crate) fn insert(&mut self, decoded: DecodedBlock, jit_countdown: u8) -> *const BasicBlock {
         let first = decoded.key >> 4 & !(PAGE_SIZE - 1);
-        let block = self.arena.add(&decoded, heat);
+        let block = self.arena.add(&decoded, jit_countdown);
         let key = decoded.key;
-        let entry = Entry { key, block };
+        let entry = PageBlock { key, block };
         let blocks = self.pages.entry(first).or_default();
         // Links might lead to one and the cache to the other, and the store of compiled code has one for a
         // place.
@@ -136,55 +136,59 @@ impl Blocks {
             blocks.iter().all(|other| other.key != key),
             "a place has one block for each mode"
         );
-        entry.join(blocks);
+        entry.insert_sorted(blocks);
         if let Some(second) = decoded.second_page {
-            entry.join(self.pages.entry(second).or_default());
-            self.seconds.insert(block, second);
+            entry.insert_sorted(self.pages.entry(second).or_default());
+            self.second_pages.insert(block, second);
         }
         self.instructions.extend(decoded.instructions);
-        self.remember(block);
+        self.fill_slot(block);
         block
     }
 
     /// The offset of the page that the rest of a block's only instruction is in.
-    pub(crate) fn second_page(&self, block: *const Block) -> Option<u64> {
+    pub(crate) fn second_page(&self, block: *const BasicBlock) -> Option<u64> {
         // SAFETY: callers pass blocks of the arena.
         let (key, spans) = unsafe { ((*block).key, (*block).spans) };
-        let known = self.spanning[slot(key) % SPANNING];
+        let cached = self.spanning[slot(key) % SPANNING];
         match spans {
-            true if known.block == block => Some(known.second),
-            true => Some(self.seconds[&block]),
+            true if cached.block == block => Some(cached.second),
+            true => Some(self.second_pages[&block]),
             false => None,
         }
     }
 
-    fn remember(&mut self, block: *const Block) {
+    fn fill_slot(&mut self, block: *const BasicBlock) {
         // SAFETY: callers pass blocks of the arena.
         let (key, spans) = unsafe { ((*block).key, (*block).spans) };
         if spans {
-            let second = self.seconds[&block];
-            self.spanning[slot(key) % SPANNING] = Spanning { block, second };
+            let second = self.second_pages[&block];
+            self.spanning[slot(key) % SPANNING] = CrossPageBlock { block, second };
         } else {
             self.slots[slot(key)] = block;
         }
     }
 
     /// Invalidates all blocks that have bytes in the page at `page` (an offset), and calls `gone` with each.
-    pub(crate) fn invalidate_page(&mut self, page: u64, mut gone: impl FnMut(*const Block)) {
-        for Entry { key, block } in self.pages.remove(&page).unwrap_or_default() {
+    pub(crate) fn invalidate_page(
+        &mut self,
+        page: u64,
+        mut on_invalidate: impl FnMut(*const BasicBlock),
+    ) {
+        for PageBlock { key, block } in self.pages.remove(&page).unwrap_or_default() {
             // SAFETY: the lists hold blocks of the arena only.
             unsafe { (*block).valid.set(false) };
-            gone(block);
+            on_invalidate(block);
             let slot = &mut self.slots[slot(key)];
             if *slot == block {
-                *slot = &raw const *self.nothing;
+                *slot = &raw const *self.sentinel;
             }
-            let known = &mut self.spanning[self::slot(key) % SPANNING];
-            if known.block == block {
-                known.block = &raw const *self.nothing;
+            let cached = &mut self.spanning[self::slot(key) % SPANNING];
+            if cached.block == block {
+                cached.block = &raw const *self.sentinel;
             }
             let first = key >> 4 & !(PAGE_SIZE - 1);
-            for other in [Some(first), self.seconds.remove(&block)]
+            for other in [Some(first), self.second_pages.remove(&block)]
                 .into_iter()
                 .flatten()
                 .filter(|&other| other != page)
@@ -198,14 +202,14 @@ impl Blocks {
 
     /// Drops everything. No pointer to a block may be used afterwards.
     pub(crate) fn clear(&mut self) {
-        self.slots.fill(&raw const *self.nothing);
-        for known in &mut self.spanning {
-            known.block = &raw const *self.nothing;
+        self.slots.fill(&raw const *self.sentinel);
+        for cached in &mut self.spanning {
+            cached.block = &raw const *self.sentinel;
         }
         self.arena.clear();
         self.instructions.clear();
         self.pages.clear();
-        self.seconds.clear();
+        self.second_pages.clear();
     }
 }
 

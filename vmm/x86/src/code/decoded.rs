@@ -1,6 +1,6 @@
 //! A block that was just decoded.
 
-use crate::exec::Decoded;
+use crate::exec::DecodedInsn;
 use crate::op::Op;
 
 /// The most instructions in one block.
@@ -15,8 +15,8 @@ pub(crate) struct DecodedBlock {
         clippy::vec_box,
         reason = "operations point to the elements, so they must not move"
     )]
-    pub instructions: Vec<Box<Decoded>>,
-    /// What identifies the block: see `Blocks`.
+    pub instructions: Vec<Box<DecodedInsn>>,
+    /// What identifies the block: see `BlockCache`.
     pub key: u64,
     /// Instructions that are retired when the block runs to its end.
     pub len: u8,
@@ -24,7 +24,7 @@ pub(crate) struct DecodedBlock {
     pub bytes: u16,
     /// Length of what was looked at to find that out, in bytes: an instruction that has to be in a block of
     /// its own, or is not complete, ends the block in front of it.
-    pub seen: u16,
+    pub examined: u16,
     /// The offset of the second page if the block's only instruction spans two.
     pub second_page: Option<u64>,
 }

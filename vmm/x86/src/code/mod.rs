@@ -5,6 +5,6 @@ mod build;
 mod cache;
 mod decoded;
 
-pub(crate) use build::{build, cut, text};
-pub(crate) use cache::Blocks;
+pub(crate) use build::{build, disassemble, truncate};
+pub(crate) use cache::BlockCache;
 pub(crate) use decoded::DecodedBlock;

@@ -1,32 +1,32 @@
 //! Two-operand arithmetic and logic, and the unary forms of it.
 
-use super::addr::{Addr, General};
+use super::addr::{AddressMode, AnyAddress};
 use crate::cpu::Cpu;
-use crate::flags::{Lazy, borrows, carries};
-use crate::op::{At, Flow, Path, Slow, access, next, next_after};
-use crate::word::Word;
+use crate::flags::{LazyFlags, borrows, carries};
+use crate::op::{AccessPath, BlockFlow, OpPtr, SlowAccess, access, next, next_after};
+use crate::word::OperandInt;
 
 /// An operation on two operands that sets the flags.
-pub(crate) trait Binary {
+pub(crate) trait BinaryAlu {
     /// Whether the result replaces the first operand.
     const WRITES: bool = true;
     /// The result; sets the flags.
-    fn apply<T: Word>(cpu: &mut Cpu, a: T, b: T) -> T;
+    fn apply<T: OperandInt>(cpu: &mut Cpu, a: T, b: T) -> T;
 }
 
 /// An operation on one operand.
-pub(crate) trait Unary {
+pub(crate) trait UnaryAlu {
     /// The result; sets the flags.
-    fn apply<T: Word>(cpu: &mut Cpu, a: T) -> T;
+    fn apply<T: OperandInt>(cpu: &mut Cpu, a: T) -> T;
 }
 
 macro_rules! operation {
     ($(#[$doc:meta])* $name:ident, $cpu:ident, $a:ident, $b:ident, $body:expr) => {
         $(#[$doc])*
         pub(crate) struct $name;
-        impl Binary for $name {
+        impl BinaryAlu for $name {
             #[inline(always)]
-            fn apply<T: Word>($cpu: &mut Cpu, $a: T, $b: T) -> T {
+            fn apply<T: OperandInt>($cpu: &mut Cpu, $a: T, $b: T) -> T {
                 $body
             }
         }
@@ -34,10 +34,10 @@ macro_rules! operation {
     ($(#[$doc:meta])* test $name:ident, $cpu:ident, $a:ident, $b:ident, $body:expr) => {
         $(#[$doc])*
         pub(crate) struct $name;
-        impl Binary for $name {
+        impl BinaryAlu for $name {
             const WRITES: bool = false;
             #[inline(always)]
-            fn apply<T: Word>($cpu: &mut Cpu, $a: T, $b: T) -> T {
+            fn apply<T: OperandInt>($cpu: &mut Cpu, $a: T, $b: T) -> T {
                 $body
             }
         }
@@ -45,9 +45,9 @@ macro_rules! operation {
     ($(#[$doc:meta])* unary $name:ident, $cpu:ident, $a:ident, $body:expr) => {
         $(#[$doc])*
         pub(crate) struct $name;
-        impl Unary for $name {
+        impl UnaryAlu for $name {
             #[inline(always)]
-            fn apply<T: Word>($cpu: &mut Cpu, $a: T) -> T {
+            fn apply<T: OperandInt>($cpu: &mut Cpu, $a: T) -> T {
                 $body
             }
         }
@@ -55,7 +55,7 @@ macro_rules! operation {
 }
 
 #[inline(always)]
-fn sum<T: Word>(a: T, b: T, carry: bool) -> T {
+fn sum<T: OperandInt>(a: T, b: T, carry: bool) -> T {
     T::low(
         a.wide()
             .wrapping_add(b.wide())
@@ -64,7 +64,7 @@ fn sum<T: Word>(a: T, b: T, carry: bool) -> T {
 }
 
 #[inline(always)]
-fn difference<T: Word>(a: T, b: T, borrow: bool) -> T {
+fn difference<T: OperandInt>(a: T, b: T, borrow: bool) -> T {
     T::low(
         a.wide()
             .wrapping_sub(b.wide())
@@ -73,19 +73,19 @@ fn difference<T: Word>(a: T, b: T, borrow: bool) -> T {
 }
 
 #[inline(always)]
-fn subtract<T: Word>(cpu: &mut Cpu, a: T, b: T, borrow: bool) -> T {
+fn subtract<T: OperandInt>(cpu: &mut Cpu, a: T, b: T, borrow: bool) -> T {
     let r = difference(a, b, borrow);
     cpu.lazy = if borrow {
-        Lazy::arith(r, borrows(a, b, r))
+        LazyFlags::arith(r, borrows(a, b, r))
     } else {
-        Lazy::subtracted(r, b)
+        LazyFlags::subtracted(r, b)
     };
     r
 }
 
 #[inline(always)]
-fn logic<T: Word>(cpu: &mut Cpu, r: T) -> T {
-    cpu.lazy = Lazy::logic(r);
+fn logic<T: OperandInt>(cpu: &mut Cpu, r: T) -> T {
+    cpu.lazy = LazyFlags::logic(r);
     r
 }
 
@@ -93,7 +93,7 @@ operation!(
     /// ADD.
     Add, cpu, a, b, {
         let r = sum(a, b, false);
-        cpu.lazy = Lazy::added(r, b);
+        cpu.lazy = LazyFlags::added(r, b);
         r
     }
 );
@@ -101,7 +101,7 @@ operation!(
     /// ADC.
     Adc, cpu, a, b, {
         let r = sum(a, b, cpu.lazy.cf());
-        cpu.lazy = Lazy::arith(r, carries(a, b, r));
+        cpu.lazy = LazyFlags::arith(r, carries(a, b, r));
         r
     }
 );
@@ -142,7 +142,7 @@ operation!(
         let r = sum(a, T::low(1), false);
         let of = (!a & r).wide() >> T::TOP & 1 != 0;
         let cf = cpu.lazy.cf();
-        cpu.lazy = Lazy::arith(r, carries(a, T::low(1), r)).replace_carry(cf, of);
+        cpu.lazy = LazyFlags::arith(r, carries(a, T::low(1), r)).replace_carry(cf, of);
         r
     }
 );
@@ -152,7 +152,7 @@ operation!(
         let r = difference(a, T::low(1), false);
         let of = (a & !r).wide() >> T::TOP & 1 != 0;
         let cf = cpu.lazy.cf();
-        cpu.lazy = Lazy::arith(r, borrows(a, T::low(1), r)).replace_carry(cf, of);
+        cpu.lazy = LazyFlags::arith(r, borrows(a, T::low(1), r)).replace_carry(cf, of);
         r
     }
 );
@@ -169,7 +169,10 @@ operation!(
 );
 
 /// `op reg, reg`.
-pub(crate) extern "sysv64-unwind" fn rr<O: Binary, T: Word>(cpu: &mut Cpu, at: At) -> Flow {
+pub(crate) extern "sysv64-unwind" fn rr<O: BinaryAlu, T: OperandInt>(
+    cpu: &mut Cpu,
+    at: OpPtr,
+) -> BlockFlow {
     let (a, b) = (cpu.reg::<T>(at.dst), cpu.reg::<T>(at.src));
     let r = O::apply(cpu, a, b);
     if O::WRITES {
@@ -179,7 +182,10 @@ pub(crate) extern "sysv64-unwind" fn rr<O: Binary, T: Word>(cpu: &mut Cpu, at: A
 }
 
 /// `op reg, imm`.
-pub(crate) extern "sysv64-unwind" fn ri<O: Binary, T: Word>(cpu: &mut Cpu, at: At) -> Flow {
+pub(crate) extern "sysv64-unwind" fn ri<O: BinaryAlu, T: OperandInt>(
+    cpu: &mut Cpu,
+    at: OpPtr,
+) -> BlockFlow {
     let a = cpu.reg::<T>(at.dst);
     let r = O::apply(cpu, a, T::low(at.imm));
     if O::WRITES {
@@ -189,16 +195,21 @@ pub(crate) extern "sysv64-unwind" fn ri<O: Binary, T: Word>(cpu: &mut Cpu, at: A
 }
 
 /// `op reg, mem`.
-pub(crate) extern "sysv64-unwind" fn rm<O: Binary, T: Word, A: Addr, P: Path>(
+pub(crate) extern "sysv64-unwind" fn rm<
+    O: BinaryAlu,
+    T: OperandInt,
+    A: AddressMode,
+    P: AccessPath,
+>(
     cpu: &mut Cpu,
-    at: At,
-) -> Flow {
+    at: OpPtr,
+) -> BlockFlow {
     let linear = A::linear(cpu, at);
     let b: T = access!(
         cpu,
         at,
         P,
-        rm::<O, T, General, Slow>,
+        rm::<O, T, AnyAddress, SlowAccess>,
         cpu.load::<T, P>(linear)
     );
     let a = cpu.reg::<T>(at.dst);
@@ -210,10 +221,15 @@ pub(crate) extern "sysv64-unwind" fn rm<O: Binary, T: Word, A: Addr, P: Path>(
 }
 
 /// `op mem, reg`.
-pub(crate) extern "sysv64-unwind" fn mr<O: Binary, T: Word, A: Addr, P: Path>(
+pub(crate) extern "sysv64-unwind" fn mr<
+    O: BinaryAlu,
+    T: OperandInt,
+    A: AddressMode,
+    P: AccessPath,
+>(
     cpu: &mut Cpu,
-    at: At,
-) -> Flow {
+    at: OpPtr,
+) -> BlockFlow {
     let linear = A::linear(cpu, at);
     let b = cpu.reg::<T>(at.src);
     if O::WRITES {
@@ -221,7 +237,7 @@ pub(crate) extern "sysv64-unwind" fn mr<O: Binary, T: Word, A: Addr, P: Path>(
             cpu,
             at,
             P,
-            mr::<O, T, General, Slow>,
+            mr::<O, T, AnyAddress, SlowAccess>,
             cpu.modify::<T, P>(linear, |cpu, a| O::apply(cpu, a, b))
         );
     } else {
@@ -229,7 +245,7 @@ pub(crate) extern "sysv64-unwind" fn mr<O: Binary, T: Word, A: Addr, P: Path>(
             cpu,
             at,
             P,
-            mr::<O, T, General, Slow>,
+            mr::<O, T, AnyAddress, SlowAccess>,
             cpu.load::<T, P>(linear)
         );
         O::apply(cpu, a, b);
@@ -238,10 +254,15 @@ pub(crate) extern "sysv64-unwind" fn mr<O: Binary, T: Word, A: Addr, P: Path>(
 }
 
 /// `op mem, imm`.
-pub(crate) extern "sysv64-unwind" fn mi<O: Binary, T: Word, A: Addr, P: Path>(
+pub(crate) extern "sysv64-unwind" fn mi<
+    O: BinaryAlu,
+    T: OperandInt,
+    A: AddressMode,
+    P: AccessPath,
+>(
     cpu: &mut Cpu,
-    at: At,
-) -> Flow {
+    at: OpPtr,
+) -> BlockFlow {
     let linear = A::linear(cpu, at);
     let b = T::low(at.imm);
     if O::WRITES {
@@ -249,7 +270,7 @@ pub(crate) extern "sysv64-unwind" fn mi<O: Binary, T: Word, A: Addr, P: Path>(
             cpu,
             at,
             P,
-            mi::<O, T, General, Slow>,
+            mi::<O, T, AnyAddress, SlowAccess>,
             cpu.modify::<T, P>(linear, |cpu, a| O::apply(cpu, a, b))
         );
     } else {
@@ -257,7 +278,7 @@ pub(crate) extern "sysv64-unwind" fn mi<O: Binary, T: Word, A: Addr, P: Path>(
             cpu,
             at,
             P,
-            mi::<O, T, General, Slow>,
+            mi::<O, T, AnyAddress, SlowAccess>,
             cpu.load::<T, P>(linear)
         );
         O::apply(cpu, a, b);
@@ -266,7 +287,10 @@ pub(crate) extern "sysv64-unwind" fn mi<O: Binary, T: Word, A: Addr, P: Path>(
 }
 
 /// `op reg`.
-pub(crate) extern "sysv64-unwind" fn r<O: Unary, T: Word>(cpu: &mut Cpu, at: At) -> Flow {
+pub(crate) extern "sysv64-unwind" fn r<O: UnaryAlu, T: OperandInt>(
+    cpu: &mut Cpu,
+    at: OpPtr,
+) -> BlockFlow {
     let a = cpu.reg::<T>(at.dst);
     let r = O::apply(cpu, a);
     cpu.set_reg(at.dst, r);
@@ -274,24 +298,29 @@ pub(crate) extern "sysv64-unwind" fn r<O: Unary, T: Word>(cpu: &mut Cpu, at: At)
 }
 
 /// `op mem`.
-pub(crate) extern "sysv64-unwind" fn m<O: Unary, T: Word, A: Addr, P: Path>(
+pub(crate) extern "sysv64-unwind" fn m<
+    O: UnaryAlu,
+    T: OperandInt,
+    A: AddressMode,
+    P: AccessPath,
+>(
     cpu: &mut Cpu,
-    at: At,
-) -> Flow {
+    at: OpPtr,
+) -> BlockFlow {
     let linear = A::linear(cpu, at);
     access!(
         cpu,
         at,
         P,
-        m::<O, T, General, Slow>,
+        m::<O, T, AnyAddress, SlowAccess>,
         cpu.modify::<T, P>(linear, |cpu, a| O::apply(cpu, a))
     );
     next_after::<P>(cpu, at)
 }
 
 /// `xor reg, reg` with one register: the usual way to make a zero.
-pub(crate) extern "sysv64-unwind" fn zero(cpu: &mut Cpu, at: At) -> Flow {
-    cpu.lazy = Lazy::logic(0u64);
+pub(crate) extern "sysv64-unwind" fn zero(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
+    cpu.lazy = LazyFlags::logic(0u64);
     cpu.set_reg(at.dst, 0u64);
     next(cpu, at)
 }

@@ -2,18 +2,25 @@
 
 use crate::cpu::Cpu;
 use crate::memory::PAGE_SIZE;
-use crate::mmu::{Place, Res, is_canonical};
-use crate::tlb::Kind;
+use crate::mmu::{ExecResult, PhysicalTarget, is_canonical};
+use crate::tlb::AccessKind;
 
 impl Cpu {
     /// Reads bytes.
-    pub(super) fn load_bytes(&mut self, linear: u64, bytes: &mut [u8]) -> Res<()> {
+    pub(super) fn load_bytes(&mut self, linear: u64, bytes: &mut [u8]) -> ExecResult<()> {
         self.load_units(linear, bytes, 8)
     }
 
     /// Reads bytes in units that may each have to be aligned.
-    pub(super) fn load_units(&mut self, linear: u64, bytes: &mut [u8], unit: usize) -> Res<()> {
-        if let Some(offset) = self.in_one_piece(linear, bytes.len() as u64, Kind::Read)? {
+    pub(super) fn load_units(
+        &mut self,
+        linear: u64,
+        bytes: &mut [u8],
+        unit: usize,
+    ) -> ExecResult<()> {
+        if let Some(offset) =
+            self.contiguous_offset(linear, bytes.len() as u64, AccessKind::Read)?
+        {
             // SAFETY: the area lies in a page of the mapping, which nothing writes meanwhile.
             bytes.copy_from_slice(unsafe {
                 std::slice::from_raw_parts(self.ram.add(offset as usize), bytes.len())
@@ -29,13 +36,15 @@ impl Cpu {
     }
 
     /// Writes bytes; all of them or, if that faults, none.
-    pub(super) fn store_bytes(&mut self, linear: u64, bytes: &[u8]) -> Res<()> {
+    pub(super) fn store_bytes(&mut self, linear: u64, bytes: &[u8]) -> ExecResult<()> {
         self.store_units(linear, bytes, 8)
     }
 
     /// Writes bytes in units that may each have to be aligned; all of them or none.
-    pub(super) fn store_units(&mut self, linear: u64, bytes: &[u8], unit: usize) -> Res<()> {
-        if let Some(offset) = self.in_one_piece(linear, bytes.len() as u64, Kind::Write)? {
+    pub(super) fn store_units(&mut self, linear: u64, bytes: &[u8], unit: usize) -> ExecResult<()> {
+        if let Some(offset) =
+            self.contiguous_offset(linear, bytes.len() as u64, AccessKind::Write)?
+        {
             self.write_area(linear, offset, bytes);
             return Ok(());
         }
@@ -50,12 +59,15 @@ impl Cpu {
     }
 
     /// Checks that bytes can be written without writing them.
-    pub(super) fn probe_range(&mut self, linear: u64, length: u64) -> Res<()> {
+    pub(super) fn probe_range(&mut self, linear: u64, length: u64) -> ExecResult<()> {
         self.probe_units(linear, length, 8)
     }
 
-    pub(super) fn probe_units(&mut self, linear: u64, length: u64, unit: usize) -> Res<()> {
-        if self.in_one_piece(linear, length, Kind::Write)?.is_some() {
+    pub(super) fn probe_units(&mut self, linear: u64, length: u64, unit: usize) -> ExecResult<()> {
+        if self
+            .contiguous_offset(linear, length, AccessKind::Write)?
+            .is_some()
+        {
             return Ok(());
         }
         for start in (0..length).step_by(unit) {
@@ -67,7 +79,12 @@ impl Cpu {
 
     /// The offset of an area that lies in a page of RAM, if nobody looks at its addresses one by one. All
     /// units have the same translation then, and the first one's fault is the area's.
-    fn in_one_piece(&mut self, linear: u64, length: u64, kind: Kind) -> Res<Option<u64>> {
+    fn contiguous_offset(
+        &mut self,
+        linear: u64,
+        length: u64,
+        kind: AccessKind,
+    ) -> ExecResult<Option<u64>> {
         if linear % PAGE_SIZE + length > PAGE_SIZE
             || self.watches_data()
             || self.checks_alignment()
@@ -77,8 +94,8 @@ impl Cpu {
         }
         let user = self.cpl == 3;
         Ok(match self.translate(linear, kind, user)? {
-            Place::Ram(offset) => Some(offset),
-            Place::Device(_) => None,
+            PhysicalTarget::Ram(offset) => Some(offset),
+            PhysicalTarget::Device(_) => None,
         })
     }
 }

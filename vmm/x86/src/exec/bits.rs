@@ -1,14 +1,14 @@
 //! Bit tests, bit scans, byte swaps and the multiplications that compilers emit.
 
-use super::addr::{Addr, General};
+use super::addr::{AddressMode, AnyAddress};
 use crate::cpu::Cpu;
-use crate::flags::Lazy;
-use crate::mmu::Res;
-use crate::op::{At, Flow, Path, Slow, access, next, next_after};
-use crate::word::Word;
+use crate::flags::LazyFlags;
+use crate::mmu::ExecResult;
+use crate::op::{AccessPath, BlockFlow, OpPtr, SlowAccess, access, next, next_after};
+use crate::word::OperandInt;
 
 /// `bt reg, imm` and `bt reg, reg` (if `at.aux` is 255). Only CF is defined to change.
-pub(crate) extern "sysv64-unwind" fn bt_r<T: Word>(cpu: &mut Cpu, at: At) -> Flow {
+pub(crate) extern "sysv64-unwind" fn bt_r<T: OperandInt>(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     let index = if at.aux == 255 {
         cpu.reg::<T>(at.src).wide()
     } else {
@@ -37,7 +37,10 @@ fn change<const K: u8>(value: u64, bit: u64) -> u64 {
 }
 
 /// `bts` (1), `btr` (2), `btc` (3) `reg, reg/imm`.
-pub(crate) extern "sysv64-unwind" fn btx_r<const K: u8, T: Word>(cpu: &mut Cpu, at: At) -> Flow {
+pub(crate) extern "sysv64-unwind" fn btx_r<const K: u8, T: OperandInt>(
+    cpu: &mut Cpu,
+    at: OpPtr,
+) -> BlockFlow {
     let index = if at.aux == 255 {
         cpu.reg::<T>(at.src).wide()
     } else {
@@ -52,7 +55,11 @@ pub(crate) extern "sysv64-unwind" fn btx_r<const K: u8, T: Word>(cpu: &mut Cpu, 
 
 /// Tests and changes a bit in memory.
 #[inline(always)]
-fn bit_in_memory<const K: u8, T: Word, P: Path>(cpu: &mut Cpu, linear: u64, bit: u64) -> Res<()> {
+fn bit_in_memory<const K: u8, T: OperandInt, P: AccessPath>(
+    cpu: &mut Cpu,
+    linear: u64,
+    bit: u64,
+) -> ExecResult<()> {
     if K == 0 {
         let value = cpu.load::<T, P>(linear)?;
         set_carry(cpu, value.wide() & bit != 0);
@@ -65,17 +72,22 @@ fn bit_in_memory<const K: u8, T: Word, P: Path>(cpu: &mut Cpu, linear: u64, bit:
 }
 
 /// `bt`/`bts`/`btr`/`btc mem, imm`.
-pub(crate) extern "sysv64-unwind" fn btx_mi<const K: u8, T: Word, A: Addr, P: Path>(
+pub(crate) extern "sysv64-unwind" fn btx_mi<
+    const K: u8,
+    T: OperandInt,
+    A: AddressMode,
+    P: AccessPath,
+>(
     cpu: &mut Cpu,
-    at: At,
-) -> Flow {
+    at: OpPtr,
+) -> BlockFlow {
     let linear = A::linear(cpu, at);
     let bit = 1u64 << (u32::from(at.aux) & T::TOP);
     access!(
         cpu,
         at,
         P,
-        btx_mi::<K, T, General, Slow>,
+        btx_mi::<K, T, AnyAddress, SlowAccess>,
         bit_in_memory::<K, T, P>(cpu, linear, bit)
     );
     next_after::<P>(cpu, at)
@@ -83,10 +95,15 @@ pub(crate) extern "sysv64-unwind" fn btx_mi<const K: u8, T: Word, A: Addr, P: Pa
 
 /// `bt`/`bts`/`btr`/`btc mem, reg`: the index reaches beyond the operand (Intel SDM vol. 2, BT). In
 /// 64-bit addressing only.
-pub(crate) extern "sysv64-unwind" fn btx_mr<const K: u8, T: Word, A: Addr, P: Path>(
+pub(crate) extern "sysv64-unwind" fn btx_mr<
+    const K: u8,
+    T: OperandInt,
+    A: AddressMode,
+    P: AccessPath,
+>(
     cpu: &mut Cpu,
-    at: At,
-) -> Flow {
+    at: OpPtr,
+) -> BlockFlow {
     let index = cpu.reg::<T>(at.src).sign();
     let reach = (index >> T::TOP.count_ones()).wrapping_mul(T::SIZE as i64);
     let linear = cpu.wrap_linear(A::linear(cpu, at).wrapping_add(reach as u64));
@@ -95,14 +112,14 @@ pub(crate) extern "sysv64-unwind" fn btx_mr<const K: u8, T: Word, A: Addr, P: Pa
         cpu,
         at,
         P,
-        btx_mr::<K, T, General, Slow>,
+        btx_mr::<K, T, AnyAddress, SlowAccess>,
         bit_in_memory::<K, T, P>(cpu, linear, bit)
     );
     next_after::<P>(cpu, at)
 }
 
 /// `bswap reg` of 4 or 8 bytes.
-pub(crate) extern "sysv64-unwind" fn bswap<T: Word>(cpu: &mut Cpu, at: At) -> Flow {
+pub(crate) extern "sysv64-unwind" fn bswap<T: OperandInt>(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     let swapped = cpu.reg::<T>(at.dst).wide().swap_bytes() >> (64 - 8 * T::SIZE);
     cpu.set_reg(at.dst, T::low(swapped));
     next(cpu, at)
@@ -110,16 +127,16 @@ pub(crate) extern "sysv64-unwind" fn bswap<T: Word>(cpu: &mut Cpu, at: At) -> Fl
 
 /// The signed product; CF and OF say whether it was truncated.
 #[inline(always)]
-fn multiply<T: Word>(cpu: &mut Cpu, a: T, b: T) -> T {
+fn multiply<T: OperandInt>(cpu: &mut Cpu, a: T, b: T) -> T {
     let wide = i128::from(a.sign()) * i128::from(b.sign());
     let r = T::low(wide as u64);
     let lost = i128::from(r.sign()) != wide;
-    cpu.lazy = Lazy::with_carry(r, lost, lost);
+    cpu.lazy = LazyFlags::with_carry(r, lost, lost);
     r
 }
 
 /// `imul reg, reg`.
-pub(crate) extern "sysv64-unwind" fn imul_rr<T: Word>(cpu: &mut Cpu, at: At) -> Flow {
+pub(crate) extern "sysv64-unwind" fn imul_rr<T: OperandInt>(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     let (a, b) = (cpu.reg::<T>(at.dst), cpu.reg::<T>(at.src));
     let r = multiply(cpu, a, b);
     cpu.set_reg(at.dst, r);
@@ -127,16 +144,16 @@ pub(crate) extern "sysv64-unwind" fn imul_rr<T: Word>(cpu: &mut Cpu, at: At) -> 
 }
 
 /// `imul reg, mem`.
-pub(crate) extern "sysv64-unwind" fn imul_rm<T: Word, A: Addr, P: Path>(
+pub(crate) extern "sysv64-unwind" fn imul_rm<T: OperandInt, A: AddressMode, P: AccessPath>(
     cpu: &mut Cpu,
-    at: At,
-) -> Flow {
+    at: OpPtr,
+) -> BlockFlow {
     let linear = A::linear(cpu, at);
     let b: T = access!(
         cpu,
         at,
         P,
-        imul_rm::<T, General, Slow>,
+        imul_rm::<T, AnyAddress, SlowAccess>,
         cpu.load::<T, P>(linear)
     );
     let a = cpu.reg::<T>(at.dst);
@@ -146,7 +163,10 @@ pub(crate) extern "sysv64-unwind" fn imul_rm<T: Word, A: Addr, P: Path>(
 }
 
 /// `imul reg, reg, imm`.
-pub(crate) extern "sysv64-unwind" fn imul_rri<T: Word>(cpu: &mut Cpu, at: At) -> Flow {
+pub(crate) extern "sysv64-unwind" fn imul_rri<T: OperandInt>(
+    cpu: &mut Cpu,
+    at: OpPtr,
+) -> BlockFlow {
     let a = cpu.reg::<T>(at.src);
     let r = multiply(cpu, a, T::low(at.imm));
     cpu.set_reg(at.dst, r);
@@ -154,16 +174,16 @@ pub(crate) extern "sysv64-unwind" fn imul_rri<T: Word>(cpu: &mut Cpu, at: At) ->
 }
 
 /// `imul reg, mem, imm`.
-pub(crate) extern "sysv64-unwind" fn imul_rmi<T: Word, A: Addr, P: Path>(
+pub(crate) extern "sysv64-unwind" fn imul_rmi<T: OperandInt, A: AddressMode, P: AccessPath>(
     cpu: &mut Cpu,
-    at: At,
-) -> Flow {
+    at: OpPtr,
+) -> BlockFlow {
     let linear = A::linear(cpu, at);
     let a: T = access!(
         cpu,
         at,
         P,
-        imul_rmi::<T, General, Slow>,
+        imul_rmi::<T, AnyAddress, SlowAccess>,
         cpu.load::<T, P>(linear)
     );
     let r = multiply(cpu, a, T::low(at.imm));
@@ -172,10 +192,10 @@ pub(crate) extern "sysv64-unwind" fn imul_rmi<T: Word, A: Addr, P: Path>(
 }
 
 /// `cmpxchg mem, reg`. The memory is written in either case, as the architecture says.
-pub(crate) extern "sysv64-unwind" fn cmpxchg_mr<T: Word, A: Addr, P: Path>(
+pub(crate) extern "sysv64-unwind" fn cmpxchg_mr<T: OperandInt, A: AddressMode, P: AccessPath>(
     cpu: &mut Cpu,
-    at: At,
-) -> Flow {
+    at: OpPtr,
+) -> BlockFlow {
     let linear = A::linear(cpu, at);
     let new = cpu.reg::<T>(at.src);
     let expected = cpu.reg::<T>(0);
@@ -184,14 +204,14 @@ pub(crate) extern "sysv64-unwind" fn cmpxchg_mr<T: Word, A: Addr, P: Path>(
         cpu,
         at,
         P,
-        cmpxchg_mr::<T, General, Slow>,
+        cmpxchg_mr::<T, AnyAddress, SlowAccess>,
         cpu.modify::<T, P>(linear, |_, old| {
             found = old;
             if old == expected { new } else { old }
         })
     );
     let r = T::low(expected.wide().wrapping_sub(found.wide()));
-    cpu.lazy = Lazy::subtracted(r, found);
+    cpu.lazy = LazyFlags::subtracted(r, found);
     if found != expected {
         cpu.set_reg(0, found);
     }
@@ -199,10 +219,10 @@ pub(crate) extern "sysv64-unwind" fn cmpxchg_mr<T: Word, A: Addr, P: Path>(
 }
 
 /// `xadd mem, reg`.
-pub(crate) extern "sysv64-unwind" fn xadd_mr<T: Word, A: Addr, P: Path>(
+pub(crate) extern "sysv64-unwind" fn xadd_mr<T: OperandInt, A: AddressMode, P: AccessPath>(
     cpu: &mut Cpu,
-    at: At,
-) -> Flow {
+    at: OpPtr,
+) -> BlockFlow {
     let linear = A::linear(cpu, at);
     let b = cpu.reg::<T>(at.src);
     let mut old = b;
@@ -210,11 +230,11 @@ pub(crate) extern "sysv64-unwind" fn xadd_mr<T: Word, A: Addr, P: Path>(
         cpu,
         at,
         P,
-        xadd_mr::<T, General, Slow>,
+        xadd_mr::<T, AnyAddress, SlowAccess>,
         cpu.modify::<T, P>(linear, |cpu, a| {
             old = a;
             let r = T::low(a.wide().wrapping_add(b.wide()));
-            cpu.lazy = Lazy::added(r, b);
+            cpu.lazy = LazyFlags::added(r, b);
             r
         })
     );

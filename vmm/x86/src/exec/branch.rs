@@ -4,9 +4,9 @@ use iced_x86::{Instruction, Mnemonic, OpKind};
 
 use super::operand::mask;
 use super::stack::stack_size;
-use super::{Decoded, Done};
+use super::{DecodedInsn, InsnOutcome};
 use crate::cpu::{Cpu, gpr, slot};
-use crate::mmu::Res;
+use crate::mmu::ExecResult;
 
 impl Cpu {
     /// The target of a direct near branch.
@@ -20,18 +20,18 @@ impl Cpu {
     }
 
     /// The instruction pointer behind an instruction that is executed from its decoded form.
-    pub(crate) fn rip_behind(&self, ins: &Instruction) -> u64 {
+    pub(crate) fn next_rip(&self, ins: &Instruction) -> u64 {
         self.mode
             .wrap(self.regs[slot::RIP].wrapping_add(ins.next_ip()))
     }
 
     /// The target of an indirect near branch, checked.
-    fn indirect_target(&mut self, ins: &Instruction) -> Res<u64> {
+    fn indirect_target(&mut self, ins: &Instruction) -> ExecResult<u64> {
         let target = self.read_operand(ins, 0)?;
         self.check_near(target)
     }
 
-    fn check_near(&mut self, target: u64) -> Res<u64> {
+    fn check_near(&mut self, target: u64) -> ExecResult<u64> {
         if self.mode.bits == 64 && !crate::mmu::is_canonical(target) {
             return Err(self.raise_gp());
         }
@@ -40,38 +40,38 @@ impl Cpu {
 }
 
 /// Jcc outside of 64-bit mode.
-pub(crate) fn jcc(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn jcc(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     if cpu
         .lazy
         .condition(super::operand::condition(ins.condition_code()))
     {
-        return Ok(Done::Jump(cpu.branch_target(ins)));
+        return Ok(InsnOutcome::Jump(cpu.branch_target(ins)));
     }
-    Ok(Done::Sync)
+    Ok(InsnOutcome::Sync)
 }
 
 /// Near JMP outside of 64-bit mode.
-pub(crate) fn jmp(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn jmp(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     if ins.is_jmp_short_or_near() {
-        return Ok(Done::Jump(cpu.branch_target(ins)));
+        return Ok(InsnOutcome::Jump(cpu.branch_target(ins)));
     }
-    Ok(Done::Jump(cpu.indirect_target(ins)?))
+    Ok(InsnOutcome::Jump(cpu.indirect_target(ins)?))
 }
 
 /// Near CALL outside of 64-bit mode.
-pub(crate) fn call(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn call(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let target = if ins.is_call_near() {
         cpu.branch_target(ins)
     } else {
         cpu.indirect_target(ins)?
     };
-    let back = cpu.rip_behind(ins);
-    cpu.push(back, stack_size(ins))?;
-    Ok(Done::Jump(target))
+    let return_address = cpu.next_rip(ins);
+    cpu.push(return_address, stack_size(ins))?;
+    Ok(InsnOutcome::Jump(target))
 }
 
 /// Near RET outside of 64-bit mode, or with an operand size of 16 bits.
-pub(crate) fn ret(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn ret(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let size = match ins.code() {
         iced_x86::Code::Retnw | iced_x86::Code::Retnw_imm16 => 2,
         iced_x86::Code::Retnd | iced_x86::Code::Retnd_imm16 => 4,
@@ -85,11 +85,11 @@ pub(crate) fn ret(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
         0
     };
     cpu.set_stack_pointer(cpu.stack_pointer().wrapping_add(size + extra));
-    Ok(Done::Jump(target))
+    Ok(InsnOutcome::Jump(target))
 }
 
 /// LOOP, LOOPE, LOOPNE, JCXZ, JECXZ and JRCXZ.
-pub(crate) fn loop_(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn loop_(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     use iced_x86::Code::*;
     let width = match ins.code() {
         Jcxz_rel8_16 | Jcxz_rel8_32 | Loop_rel8_16_CX | Loop_rel8_32_CX | Loope_rel8_16_CX
@@ -119,8 +119,8 @@ pub(crate) fn loop_(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
         }
     };
     Ok(if taken {
-        Done::Jump(cpu.branch_target(ins))
+        InsnOutcome::Jump(cpu.branch_target(ins))
     } else {
-        Done::Sync
+        InsnOutcome::Sync
     })
 }

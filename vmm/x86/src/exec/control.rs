@@ -2,20 +2,20 @@
 
 use std::sync::atomic::Ordering;
 
-use super::addr::{Addr, General};
-use crate::block::Block;
-use crate::coverage::way;
+use super::addr::{AddressMode, AnyAddress};
+use crate::block::BasicBlock;
+use crate::coverage::edge_id;
 use crate::cpu::{Cpu, gpr, seg, slot};
-use crate::flags::Lazy;
+use crate::flags::LazyFlags;
 use crate::memory::PAGE_SIZE;
-use crate::op::{At, Flow, Path, Slow, access, dispatch};
-use crate::word::Word;
+use crate::op::{AccessPath, BlockFlow, OpPtr, SlowAccess, access, dispatch};
+use crate::word::OperandInt;
 
 const RSP: u8 = gpr::RSP as u8 * 8;
 
 /// Enters `block` at `rip` if the chunk's budget covers it.
 #[inline(always)]
-pub(crate) fn enter(cpu: &mut Cpu, block: *const Block, rip: u64) -> Flow {
+pub(crate) fn enter(cpu: &mut Cpu, block: *const BasicBlock, rip: u64) -> BlockFlow {
     // SAFETY: callers pass a block of the cache, which is not cleared while a chain runs.
     let next = unsafe { &*block };
     debug_assert!(
@@ -32,22 +32,22 @@ pub(crate) fn enter(cpu: &mut Cpu, block: *const Block, rip: u64) -> Flow {
     );
     if cpu.budget < i64::from(next.len) {
         cpu.rip = rip;
-        return Flow::Block;
+        return BlockFlow::Block;
     }
-    warm(cpu, block);
+    count_execution(cpu, block);
     cpu.budget -= i64::from(next.len);
     cpu.regs[slot::RIP] = rip;
     cpu.block = block;
-    next.fetch_ahead();
+    next.prefetch();
     // SAFETY: as above.
-    dispatch(cpu, unsafe { Block::start(block) })
+    dispatch(cpu, unsafe { BasicBlock::start(block) })
 }
 
 /// Counts an execution of `block`, and has it compiled when it was executed often enough.
 #[inline(always)]
-pub(crate) fn warm(cpu: &mut Cpu, block: *const Block) {
+pub(crate) fn count_execution(cpu: &mut Cpu, block: *const BasicBlock) {
     // SAFETY: callers pass a block of the cache.
-    let heat = unsafe { &(*block).heat };
+    let heat = unsafe { &(*block).jit_countdown };
     if heat.get() != 0 {
         heat.set(heat.get() - 1);
         if heat.get() == 0 {
@@ -58,7 +58,7 @@ pub(crate) fn warm(cpu: &mut Cpu, block: *const Block) {
 
 /// Goes on in the same page, `at.imm` bytes from the start of the block.
 #[inline(always)]
-pub(crate) fn follow(cpu: &mut Cpu, at: At, link: usize) -> Flow {
+pub(crate) fn follow(cpu: &mut Cpu, at: OpPtr, link: usize) -> BlockFlow {
     let rip = cpu.regs[slot::RIP].wrapping_add(at.imm);
     // SAFETY: `block` is the block being executed.
     let next = unsafe { (*cpu.block).links[link].get() };
@@ -68,17 +68,17 @@ pub(crate) fn follow(cpu: &mut Cpu, at: At, link: usize) -> Flow {
     }
     cpu.rip = cpu.mode.wrap(rip);
     cpu.link = Some(link);
-    Flow::Block
+    BlockFlow::Block
 }
 
 /// Goes on anywhere in 64-bit mode; `links[link]` of the block `from` says where that was the last time.
 #[inline(always)]
-fn transfer(cpu: &mut Cpu, rip: u64, from: *const Block, link: usize) -> Flow {
+fn transfer(cpu: &mut Cpu, rip: u64, from: *const BasicBlock, link: usize) -> BlockFlow {
     match destination(cpu, rip, from, link) {
         Some(block) => enter(cpu, block, rip),
         None => {
             cpu.rip = rip;
-            Flow::Block
+            BlockFlow::Block
         }
     }
 }
@@ -91,10 +91,10 @@ fn transfer(cpu: &mut Cpu, rip: u64, from: *const Block, link: usize) -> Flow {
 pub(crate) fn destination(
     cpu: &mut Cpu,
     rip: u64,
-    from: *const Block,
+    from: *const BasicBlock,
     link: usize,
-) -> Option<*const Block> {
-    let key = cpu.locate(rip)?;
+) -> Option<*const BasicBlock> {
+    let key = cpu.block_key_at(rip)?;
     // SAFETY: callers pass a block of the cache, which is not cleared while a chain runs.
     let last = unsafe { &(&(*from).links)[link] };
     let guess = last.get();
@@ -102,53 +102,57 @@ pub(crate) fn destination(
     if !guess.is_null() && unsafe { (*guess).key == key && (*guess).valid.get() } {
         return Some(guess);
     }
-    let block = cpu.code().blocks.fast(key)?;
+    let block = cpu.code().blocks.find_fast(key)?;
     last.set(block);
     Some(block)
 }
 
 /// Goes on at `rip`, where the block is if it is known.
-pub(crate) fn arrive(cpu: &mut Cpu, block: Option<*const Block>, rip: u64) -> Flow {
+pub(crate) fn enter_or_exit(
+    cpu: &mut Cpu,
+    block: Option<*const BasicBlock>,
+    rip: u64,
+) -> BlockFlow {
     match block {
         Some(block) => enter(cpu, block, rip),
         None => {
             cpu.rip = rip;
-            Flow::Block
+            BlockFlow::Block
         }
     }
 }
 
 /// A direct branch to another page in 64-bit mode.
 #[inline(always)]
-fn leave_page(cpu: &mut Cpu, at: At) -> Flow {
+fn leave_page(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     let rip = cpu.regs[slot::RIP].wrapping_add(at.imm);
     transfer(cpu, rip, cpu.block, 1)
 }
 
 /// Ends a block at the end of its page. In 64-bit mode the next page may be known.
-pub(crate) extern "sysv64-unwind" fn end_of_page(cpu: &mut Cpu, at: At) -> Flow {
+pub(crate) extern "sysv64-unwind" fn end_of_page(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     let rip = cpu.regs[slot::RIP].wrapping_add(at.imm);
     if cpu.mode.bits == 64 {
         return transfer(cpu, rip, cpu.block, 0);
     }
     cpu.rip = cpu.mode.wrap(rip);
-    Flow::Block
+    BlockFlow::Block
 }
 
 /// `jmp` within the page.
-pub(crate) extern "sysv64-unwind" fn jmp_near(cpu: &mut Cpu, at: At) -> Flow {
+pub(crate) extern "sysv64-unwind" fn jmp_near(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     follow(cpu, at, 1)
 }
 
 /// `jmp` to another page.
-pub(crate) extern "sysv64-unwind" fn jmp_far(cpu: &mut Cpu, at: At) -> Flow {
+pub(crate) extern "sysv64-unwind" fn jmp_far(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     leave_page(cpu, at)
 }
 
 /// Where a conditional branch goes when it is not taken: behind itself, which `at.disp` says
 /// relative to the block's start.
 #[inline(always)]
-fn fall_through(cpu: &mut Cpu, at: At) -> Flow {
+fn fall_through(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     let rip = cpu.regs[slot::RIP].wrapping_add(at.disp as u64);
     if rip & !(PAGE_SIZE - 1) != cpu.code_page {
         return transfer(cpu, rip, cpu.block, 0);
@@ -161,17 +165,17 @@ fn fall_through(cpu: &mut Cpu, at: At) -> Flow {
     }
     cpu.rip = rip;
     cpu.link = Some(0);
-    Flow::Block
+    BlockFlow::Block
 }
 
 /// Counts which way a branch went, if it is one of those that are looked at.
 #[cold]
-fn cover(cpu: &mut Cpu, at: At, taken: bool) {
+fn record_edge(cpu: &mut Cpu, at: OpPtr, taken: bool) {
     if cpu.code().jit.store().covered().counts(cpu.cpl == 3) {
-        let behind = cpu.regs[slot::RIP].wrapping_add(at.disp as u64);
-        let number = way(behind, at.imm.wrapping_sub(at.disp as u64), taken);
+        let next_rip = cpu.regs[slot::RIP].wrapping_add(at.disp as u64);
+        let number = edge_id(next_rip, at.imm.wrapping_sub(at.disp as u64), taken);
         // SAFETY: it has a counter for each number, and lives as long as the code that is being executed.
-        let counter = unsafe { &*cpu.covered.add(number) };
+        let counter = unsafe { &*cpu.coverage_counters.add(number) };
         counter.store(
             counter.load(Ordering::Relaxed).wrapping_add(1),
             Ordering::Relaxed,
@@ -180,9 +184,9 @@ fn cover(cpu: &mut Cpu, at: At, taken: bool) {
 }
 
 #[inline(always)]
-fn decide<const NEAR: bool>(cpu: &mut Cpu, at: At, taken: bool) -> Flow {
-    if !cpu.covered.is_null() {
-        cover(cpu, at, taken);
+fn take_branch<const NEAR: bool>(cpu: &mut Cpu, at: OpPtr, taken: bool) -> BlockFlow {
+    if !cpu.coverage_counters.is_null() {
+        record_edge(cpu, at, taken);
     }
     if !taken {
         fall_through(cpu, at)
@@ -196,14 +200,14 @@ fn decide<const NEAR: bool>(cpu: &mut Cpu, at: At, taken: bool) -> Flow {
 /// `jcc` with condition `C`.
 pub(crate) extern "sysv64-unwind" fn jcc<const C: u8, const NEAR: bool>(
     cpu: &mut Cpu,
-    at: At,
-) -> Flow {
+    at: OpPtr,
+) -> BlockFlow {
     let taken = cpu.lazy.condition(C);
-    decide::<NEAR>(cpu, at, taken)
+    take_branch::<NEAR>(cpu, at, taken)
 }
 
 #[inline(always)]
-fn compare<const C: u8, T: Word>(a: T, b: T, r: T) -> bool {
+fn compare<const C: u8, T: OperandInt>(a: T, b: T, r: T) -> bool {
     let base = match C >> 1 {
         0 => ((a ^ b) & (a ^ r)).wide() >> T::TOP & 1 != 0,
         1 => a < b,
@@ -218,35 +222,44 @@ fn compare<const C: u8, T: Word>(a: T, b: T, r: T) -> bool {
 }
 
 #[inline(always)]
-fn cmp_jcc<const C: u8, const NEAR: bool, T: Word>(cpu: &mut Cpu, at: At, a: T, b: T) -> Flow {
+fn cmp_jcc<const C: u8, const NEAR: bool, T: OperandInt>(
+    cpu: &mut Cpu,
+    at: OpPtr,
+    a: T,
+    b: T,
+) -> BlockFlow {
     let r = T::low(a.wide().wrapping_sub(b.wide()));
-    cpu.lazy = Lazy::subtracted(r, b);
-    decide::<NEAR>(cpu, at, compare::<C, T>(a, b, r))
+    cpu.lazy = LazyFlags::subtracted(r, b);
+    take_branch::<NEAR>(cpu, at, compare::<C, T>(a, b, r))
 }
 
 /// `cmp reg, reg` and `jcc`.
-pub(crate) extern "sysv64-unwind" fn cmp_rr_jcc<const C: u8, const NEAR: bool, T: Word>(
+pub(crate) extern "sysv64-unwind" fn cmp_rr_jcc<const C: u8, const NEAR: bool, T: OperandInt>(
     cpu: &mut Cpu,
-    at: At,
-) -> Flow {
+    at: OpPtr,
+) -> BlockFlow {
     let (a, b) = (cpu.reg::<T>(at.dst), cpu.reg::<T>(at.src));
     cmp_jcc::<C, NEAR, T>(cpu, at, a, b)
 }
 
 /// `cmp reg, imm` and `jcc`; the immediate is in the fields of the memory operand that a fused pair
 /// does not have.
-pub(crate) extern "sysv64-unwind" fn cmp_ri_jcc<const C: u8, const NEAR: bool, T: Word>(
+pub(crate) extern "sysv64-unwind" fn cmp_ri_jcc<const C: u8, const NEAR: bool, T: OperandInt>(
     cpu: &mut Cpu,
-    at: At,
-) -> Flow {
+    at: OpPtr,
+) -> BlockFlow {
     let a = cpu.reg::<T>(at.dst);
     let b = T::low(at.fused_imm() as u64);
     cmp_jcc::<C, NEAR, T>(cpu, at, a, b)
 }
 
 #[inline(always)]
-fn test_jcc<const C: u8, const NEAR: bool, T: Word>(cpu: &mut Cpu, at: At, r: T) -> Flow {
-    cpu.lazy = Lazy::logic(r);
+fn test_jcc<const C: u8, const NEAR: bool, T: OperandInt>(
+    cpu: &mut Cpu,
+    at: OpPtr,
+    r: T,
+) -> BlockFlow {
+    cpu.lazy = LazyFlags::logic(r);
     let base = match C >> 1 {
         0 | 1 => false,
         2 | 3 => r.wide() == 0,
@@ -254,23 +267,23 @@ fn test_jcc<const C: u8, const NEAR: bool, T: Word>(cpu: &mut Cpu, at: At, r: T)
         5 => (r.wide() as u8).count_ones().is_multiple_of(2),
         _ => r.sign() <= 0,
     };
-    decide::<NEAR>(cpu, at, base != (C & 1 != 0))
+    take_branch::<NEAR>(cpu, at, base != (C & 1 != 0))
 }
 
 /// `test reg, reg` and `jcc`.
-pub(crate) extern "sysv64-unwind" fn test_rr_jcc<const C: u8, const NEAR: bool, T: Word>(
+pub(crate) extern "sysv64-unwind" fn test_rr_jcc<const C: u8, const NEAR: bool, T: OperandInt>(
     cpu: &mut Cpu,
-    at: At,
-) -> Flow {
+    at: OpPtr,
+) -> BlockFlow {
     let r = cpu.reg::<T>(at.dst) & cpu.reg::<T>(at.src);
     test_jcc::<C, NEAR, T>(cpu, at, r)
 }
 
 /// `test reg, imm` and `jcc`.
-pub(crate) extern "sysv64-unwind" fn test_ri_jcc<const C: u8, const NEAR: bool, T: Word>(
+pub(crate) extern "sysv64-unwind" fn test_ri_jcc<const C: u8, const NEAR: bool, T: OperandInt>(
     cpu: &mut Cpu,
-    at: At,
-) -> Flow {
+    at: OpPtr,
+) -> BlockFlow {
     let r = cpu.reg::<T>(at.dst) & T::low(at.fused_imm() as u64);
     test_jcc::<C, NEAR, T>(cpu, at, r)
 }
@@ -294,26 +307,32 @@ macro_rules! push_return {
 /// Ends a branch whose slow path may want to stop.
 macro_rules! stop_if_asked {
     ($cpu:ident, $path:ident, $rip:expr) => {
-        if $path::SLOW && $cpu.leave {
-            $cpu.leave = false;
+        if $path::SLOW && $cpu.exit_block {
+            $cpu.exit_block = false;
             $cpu.rip = $rip;
             // As the branch does that does not stop: why it stops may depend on what is compiled.
-            $cpu.locate($rip);
-            return Flow::Block;
+            $cpu.block_key_at($rip);
+            return BlockFlow::Block;
         }
     };
 }
 
 /// `call` within the page, 64-bit mode.
-pub(crate) extern "sysv64-unwind" fn call_near<P: Path>(cpu: &mut Cpu, at: At) -> Flow {
-    push_return!(cpu, at, P, call_near::<Slow>);
+pub(crate) extern "sysv64-unwind" fn call_near<P: AccessPath>(
+    cpu: &mut Cpu,
+    at: OpPtr,
+) -> BlockFlow {
+    push_return!(cpu, at, P, call_near::<SlowAccess>);
     stop_if_asked!(cpu, P, cpu.regs[slot::RIP].wrapping_add(at.imm));
     follow(cpu, at, 1)
 }
 
 /// `call` to another page, 64-bit mode.
-pub(crate) extern "sysv64-unwind" fn call_far<P: Path>(cpu: &mut Cpu, at: At) -> Flow {
-    push_return!(cpu, at, P, call_far::<Slow>);
+pub(crate) extern "sysv64-unwind" fn call_far<P: AccessPath>(
+    cpu: &mut Cpu,
+    at: OpPtr,
+) -> BlockFlow {
+    push_return!(cpu, at, P, call_far::<SlowAccess>);
     stop_if_asked!(cpu, P, cpu.regs[slot::RIP].wrapping_add(at.imm));
     leave_page(cpu, at)
 }
@@ -331,20 +350,23 @@ macro_rules! check_target {
 }
 
 /// `jmp reg`, 64-bit mode.
-pub(crate) extern "sysv64-unwind" fn jmp_r(cpu: &mut Cpu, at: At) -> Flow {
+pub(crate) extern "sysv64-unwind" fn jmp_r(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     let rip = cpu.reg::<u64>(at.src);
     check_target!(cpu, at, rip);
     transfer(cpu, rip, cpu.block, 1)
 }
 
 /// `jmp mem`, 64-bit mode.
-pub(crate) extern "sysv64-unwind" fn jmp_m<A: Addr, P: Path>(cpu: &mut Cpu, at: At) -> Flow {
+pub(crate) extern "sysv64-unwind" fn jmp_m<A: AddressMode, P: AccessPath>(
+    cpu: &mut Cpu,
+    at: OpPtr,
+) -> BlockFlow {
     let linear = A::linear(cpu, at);
     let rip: u64 = access!(
         cpu,
         at,
         P,
-        jmp_m::<General, Slow>,
+        jmp_m::<AnyAddress, SlowAccess>,
         cpu.load::<u64, P>(linear)
     );
     check_target!(cpu, at, rip);
@@ -368,28 +390,31 @@ macro_rules! call_to {
 }
 
 /// `call reg`, 64-bit mode.
-pub(crate) extern "sysv64-unwind" fn call_r<P: Path>(cpu: &mut Cpu, at: At) -> Flow {
+pub(crate) extern "sysv64-unwind" fn call_r<P: AccessPath>(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     let rip = cpu.reg::<u64>(at.src);
-    call_to!(cpu, at, P, call_r::<Slow>, rip);
+    call_to!(cpu, at, P, call_r::<SlowAccess>, rip);
 }
 
 /// `call mem`, 64-bit mode.
-pub(crate) extern "sysv64-unwind" fn call_m<A: Addr, P: Path>(cpu: &mut Cpu, at: At) -> Flow {
+pub(crate) extern "sysv64-unwind" fn call_m<A: AddressMode, P: AccessPath>(
+    cpu: &mut Cpu,
+    at: OpPtr,
+) -> BlockFlow {
     let linear = A::linear(cpu, at);
     let rip: u64 = access!(
         cpu,
         at,
         P,
-        call_m::<General, Slow>,
+        call_m::<AnyAddress, SlowAccess>,
         cpu.load::<u64, P>(linear)
     );
-    call_to!(cpu, at, P, call_m::<General, Slow>, rip);
+    call_to!(cpu, at, P, call_m::<AnyAddress, SlowAccess>, rip);
 }
 
 /// `ret` and `ret imm16`, 64-bit mode.
-pub(crate) extern "sysv64-unwind" fn ret<P: Path>(cpu: &mut Cpu, at: At) -> Flow {
+pub(crate) extern "sysv64-unwind" fn ret<P: AccessPath>(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     let rsp = cpu.reg::<u64>(RSP);
-    let rip: u64 = access!(cpu, at, P, ret::<Slow>, cpu.load_stack::<P>(rsp));
+    let rip: u64 = access!(cpu, at, P, ret::<SlowAccess>, cpu.load_stack::<P>(rsp));
     check_target!(cpu, at, rip);
     cpu.set_reg(RSP, rsp.wrapping_add(8).wrapping_add(at.imm));
     stop_if_asked!(cpu, P, rip);

@@ -7,17 +7,17 @@ use super::DecodedFn;
 /// An instruction that is executed from its decoded form, because it is too rare for a handler of its own.
 ///
 /// It dereferences to the decoded instruction, whose IP is relative to the start of the block.
-pub(crate) struct Decoded {
+pub(crate) struct DecodedInsn {
     /// What executes it.
     pub func: DecodedFn,
     /// What else was found out when it was decoded.
-    pub extra: Extra,
+    pub extra: InsnData,
     instruction: Instruction,
 }
 
-impl Decoded {
+impl DecodedInsn {
     /// An instruction and what executes it.
-    pub(crate) fn new(func: DecodedFn, extra: Extra, instruction: Instruction) -> Self {
+    pub(crate) fn new(func: DecodedFn, extra: InsnData, instruction: Instruction) -> Self {
         Self {
             func,
             extra,
@@ -26,7 +26,7 @@ impl Decoded {
     }
 }
 
-impl std::ops::Deref for Decoded {
+impl std::ops::Deref for DecodedInsn {
     type Target = Instruction;
 
     fn deref(&self) -> &Instruction {
@@ -36,13 +36,13 @@ impl std::ops::Deref for Decoded {
 
 /// What a family of such instructions finds out when they are decoded.
 #[derive(Clone, Copy)]
-pub(crate) enum Extra {
+pub(crate) enum InsnData {
     /// Nothing.
     None,
     /// An x87 instruction.
     Fpu(crate::fpu::FpuOp),
     /// An MMX or SSE instruction.
-    Simd(crate::simd::Prim, crate::simd::Shape),
+    Simd(crate::simd::SimdPrim, crate::simd::SimdShape),
     /// An instruction that the host executes.
-    Hosted(crate::hosted::Hosted),
+    Native(crate::native::NativeInsn),
 }

@@ -3,18 +3,18 @@
 use iced_x86::{Code, Instruction, Mnemonic, OpKind, Register};
 
 use super::operand::{memory_size, operand_size};
-use super::{Decoded, Done};
+use super::{DecodedInsn, InsnOutcome};
 use crate::cpu::{Cpu, seg};
-use crate::flags::{self, Lazy, ZF};
+use crate::flags::{self, LazyFlags, ZF};
 use crate::interrupt::null_stack;
-use crate::mmu::{Raised, Res, vector};
+use crate::mmu::{ExecResult, FaultRaised, vector};
 use crate::mode::access;
-use crate::state::Segment;
+use crate::state::SegmentRegister;
 
 impl Cpu {
     /// Reads the descriptor of a selector: its linear address and its eight bytes. `None` if the
     /// selector is beyond its table.
-    pub(crate) fn read_descriptor(&mut self, selector: u16) -> Res<Option<(u64, u64)>> {
+    pub(crate) fn read_descriptor(&mut self, selector: u16) -> ExecResult<Option<(u64, u64)>> {
         let (base, limit) = if selector & 4 == 0 {
             (self.system.gdtr.base, u64::from(self.system.gdtr.limit))
         } else {
@@ -30,7 +30,7 @@ impl Cpu {
     }
 
     /// Sets the accessed bit of a descriptor.
-    fn mark_accessed(&mut self, linear: u64, descriptor: u64) -> Res<()> {
+    fn mark_accessed(&mut self, linear: u64, descriptor: u64) -> ExecResult<()> {
         if descriptor >> 40 & 1 == 0 {
             let kind = (descriptor >> 40 | 1) & 0xff;
             self.write_as(linear.wrapping_add(5), 1, kind, false)?;
@@ -39,7 +39,7 @@ impl Cpu {
     }
 
     /// Loads a segment register other than CS.
-    pub(crate) fn load_segment(&mut self, index: usize, selector: u16) -> Res<()> {
+    pub(crate) fn load_segment(&mut self, index: usize, selector: u16) -> ExecResult<()> {
         if !self.mode.protected {
             let segment = &mut self.system.segments[index];
             segment.selector = selector;
@@ -54,7 +54,7 @@ impl Cpu {
         let Some((linear, descriptor)) = self.read_descriptor(selector)? else {
             return Err(self.raise_error(vector::GP, code));
         };
-        let mut new = Segment::described(selector, descriptor);
+        let mut new = SegmentRegister::from_descriptor(selector, descriptor);
         let dpl = (new.access >> 5 & 3) as u8;
         let rpl = (selector & 3) as u8;
         let is_code = new.access & 8 != 0;
@@ -83,7 +83,7 @@ impl Cpu {
         Ok(())
     }
 
-    fn load_null(&mut self, index: usize, selector: u16) -> Res<()> {
+    fn load_null(&mut self, index: usize, selector: u16) -> ExecResult<()> {
         if index == seg::SS {
             if self.mode.bits != 64 || self.cpl == 3 || selector as u8 & 3 != self.cpl {
                 return Err(self.raise_gp());
@@ -92,9 +92,9 @@ impl Cpu {
             self.system.segments[index].selector = selector;
         } else {
             // Intel processors clear the base; the address space stays flat for the others.
-            self.system.segments[index] = Segment {
+            self.system.segments[index] = SegmentRegister {
                 selector,
-                ..Segment::default()
+                ..SegmentRegister::default()
             };
         }
         self.update_mode();
@@ -103,7 +103,11 @@ impl Cpu {
 
     /// Checks a far transfer within the privilege level to a code segment and returns it with its
     /// descriptor's address.
-    fn code_segment(&mut self, selector: u16, external: bool) -> Res<(Segment, u64, u64)> {
+    fn code_segment(
+        &mut self,
+        selector: u16,
+        external: bool,
+    ) -> ExecResult<(SegmentRegister, u64, u64)> {
         let code = u32::from(selector & 0xfffc) + u32::from(external);
         if selector & 0xfffc == 0 {
             return Err(self.raise_gp());
@@ -111,14 +115,18 @@ impl Cpu {
         let Some((linear, descriptor)) = self.read_descriptor(selector)? else {
             return Err(self.raise_error(vector::GP, code));
         };
-        Ok((Segment::described(selector, descriptor), linear, descriptor))
+        Ok((
+            SegmentRegister::from_descriptor(selector, descriptor),
+            linear,
+            descriptor,
+        ))
     }
 
     /// The code segment that a far jump or call to `selector:target` leads to, checked.
-    fn check_far(&mut self, selector: u16, target: u64) -> Res<Segment> {
+    fn check_far(&mut self, selector: u16, target: u64) -> ExecResult<SegmentRegister> {
         if !self.mode.protected {
             let old = self.system.segments[seg::CS];
-            return Ok(Segment {
+            return Ok(SegmentRegister {
                 selector,
                 base: u64::from(selector) << 4,
                 ..old
@@ -127,7 +135,7 @@ impl Cpu {
         let (mut cs, linear, descriptor) = self.code_segment(selector, false)?;
         let code = u32::from(selector & 0xfffc);
         if cs.access & access::SYSTEM == 0 {
-            return Err(self.refuse_gate(cs.access & 0xf, code));
+            return Err(self.reject_gate(cs.access & 0xf, code));
         }
         let dpl = (cs.access >> 5 & 3) as u8;
         let rpl = (selector & 3) as u8;
@@ -156,7 +164,7 @@ impl Cpu {
 
     /// A far transfer to a system descriptor: call gates and tasks are not implemented, everything
     /// else is a #GP.
-    fn refuse_gate(&mut self, kind: u16, code: u32) -> Raised {
+    fn reject_gate(&mut self, kind: u16, code: u32) -> FaultRaised {
         let transfers = if self.long_mode() {
             kind == 12
         } else {
@@ -169,7 +177,7 @@ impl Cpu {
     }
 
     /// A far jump or return to `selector:target`.
-    fn far_transfer(&mut self, selector: u16, target: u64) -> Res<()> {
+    fn far_transfer(&mut self, selector: u16, target: u64) -> ExecResult<()> {
         let cs = self.check_far(selector, target)?;
         self.system.segments[seg::CS] = cs;
         self.update_mode();
@@ -177,7 +185,7 @@ impl Cpu {
     }
 
     /// The selector and offset of a far pointer, an immediate or in memory.
-    fn far_pointer(&mut self, ins: &Instruction) -> Res<(u16, u64)> {
+    fn far_pointer(&mut self, ins: &Instruction) -> ExecResult<(u16, u64)> {
         match ins.op0_kind() {
             OpKind::FarBranch16 => Ok((ins.far_branch_selector(), u64::from(ins.far_branch16()))),
             OpKind::FarBranch32 => Ok((ins.far_branch_selector(), u64::from(ins.far_branch32()))),
@@ -185,7 +193,7 @@ impl Cpu {
         }
     }
 
-    fn pointer_in_memory(&mut self, ins: &Instruction) -> Res<(u16, u64)> {
+    fn pointer_in_memory(&mut self, ins: &Instruction) -> ExecResult<(u16, u64)> {
         let size = memory_size(ins) - 2;
         let linear = self.linear(ins);
         let offset = self.load_slow(linear, size)?;
@@ -199,7 +207,7 @@ fn register_index(register: Register) -> usize {
 }
 
 /// MOV to a segment register.
-pub(crate) fn load_segment(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn load_segment(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let index = register_index(ins.op0_register());
     if index == seg::CS {
         return Err(cpu.raise(vector::UD));
@@ -212,17 +220,17 @@ pub(crate) fn load_segment(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     if index == seg::SS {
         cpu.shadow(2);
     }
-    Ok(Done::Sync)
+    Ok(InsnOutcome::Sync)
 }
 
 /// MOV from a segment register.
-pub(crate) fn store_segment(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn store_segment(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let selector = u64::from(cpu.system.segments[register_index(ins.op1_register())].selector);
     match ins.op0_kind() {
         OpKind::Register => cpu.write_register(ins.op0_register(), selector),
         _ => cpu.store_slow(cpu.linear(ins), 2, selector)?,
     }
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 impl Cpu {
@@ -230,19 +238,19 @@ impl Cpu {
     pub(crate) fn shadow(&mut self, bit: u8) {
         if self.system.interrupt_shadow == 0 {
             self.system.interrupt_shadow = bit;
-            self.refresh_attention();
+            self.update_needs_checks();
         }
     }
 }
 
 /// PUSH and POP of segment registers.
-pub(crate) fn push_pop_segment(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn push_pop_segment(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let size = u64::from(ins.stack_pointer_increment().unsigned_abs());
     let index = register_index(ins.op0_register());
     if ins.mnemonic() == Mnemonic::Push {
         let selector = cpu.system.segments[index].selector;
         cpu.push_selector(selector, size)?;
-        return Ok(Done::Sync);
+        return Ok(InsnOutcome::Sync);
     }
     // Whatever the operand size is, no more than the selector is read.
     let selector = cpu.peek(0, 2)? as u16;
@@ -251,11 +259,11 @@ pub(crate) fn push_pop_segment(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     if index == seg::SS {
         cpu.shadow(2);
     }
-    Ok(Done::Sync)
+    Ok(InsnOutcome::Sync)
 }
 
 /// LDS, LES, LSS, LFS and LGS.
-pub(crate) fn load_pointer(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn load_pointer(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let index = match ins.mnemonic() {
         Mnemonic::Lds => seg::DS,
         Mnemonic::Les => seg::ES,
@@ -266,40 +274,40 @@ pub(crate) fn load_pointer(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     let (selector, offset) = cpu.pointer_in_memory(ins)?;
     cpu.load_segment(index, selector)?;
     cpu.write_register(ins.op0_register(), offset);
-    Ok(Done::Sync)
+    Ok(InsnOutcome::Sync)
 }
 
 /// Far JMP.
-pub(crate) fn jmp(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn jmp(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let (selector, target) = cpu.far_pointer(ins)?;
     cpu.far_transfer(selector, target)?;
-    Ok(Done::Jump(target))
+    Ok(InsnOutcome::Jump(target))
 }
 
 /// Far CALL.
-pub(crate) fn call(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn call(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let (selector, target) = cpu.far_pointer(ins)?;
     let size = match ins.code() {
         Code::Call_ptr1616 | Code::Call_m1616 => 2,
         Code::Call_ptr1632 | Code::Call_m1632 => 4,
         _ => 8,
     };
-    let back = cpu.rip_behind(ins);
+    let return_address = cpu.next_rip(ins);
     let old = cpu.system.segments[seg::CS].selector;
     let cs = cpu.check_far(selector, target)?;
     let before = cpu.regs[crate::cpu::gpr::RSP];
     cpu.push(u64::from(old), size)?;
-    if let Err(raised) = cpu.push(back, size) {
+    if let Err(raised) = cpu.push(return_address, size) {
         cpu.regs[crate::cpu::gpr::RSP] = before;
         return Err(raised);
     }
     cpu.system.segments[seg::CS] = cs;
     cpu.update_mode();
-    Ok(Done::Jump(target))
+    Ok(InsnOutcome::Jump(target))
 }
 
 /// Far RET.
-pub(crate) fn ret(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn ret(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let size = match ins.code() {
         Code::Retfw | Code::Retfw_imm16 => 2,
         Code::Retfd | Code::Retfd_imm16 => 4,
@@ -315,7 +323,7 @@ pub(crate) fn ret(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     if !cpu.mode.protected {
         cpu.far_transfer(selector, target)?;
         cpu.set_stack_pointer(cpu.stack_pointer().wrapping_add(2 * size + extra));
-        return Ok(Done::Jump(target));
+        return Ok(InsnOutcome::Jump(target));
     }
     let outward = selector as u8 & 3 > cpu.cpl;
     let stack = cpu.return_to(selector, target, |cpu| {
@@ -330,7 +338,7 @@ pub(crate) fn ret(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
         Some(pointer) => cpu.set_stack_pointer(pointer.wrapping_add(extra)),
         None => cpu.set_stack_pointer(cpu.stack_pointer().wrapping_add(2 * size + extra)),
     }
-    Ok(Done::Jump(target))
+    Ok(InsnOutcome::Jump(target))
 }
 
 impl Cpu {
@@ -340,8 +348,8 @@ impl Cpu {
         &mut self,
         selector: u16,
         target: u64,
-        stack: impl FnOnce(&mut Self) -> Res<Option<(u16, u64)>>,
-    ) -> Res<Option<u64>> {
+        stack: impl FnOnce(&mut Self) -> ExecResult<Option<(u16, u64)>>,
+    ) -> ExecResult<Option<u64>> {
         let (mut cs, linear, descriptor) = self.code_segment(selector, false)?;
         let code = u32::from(selector & 0xfffc);
         let rpl = (selector & 3) as u8;
@@ -380,13 +388,18 @@ impl Cpu {
     }
 
     /// The stack segment for a privilege level that is being returned to.
-    fn stack_segment(&mut self, selector: u16, level: u8, to_long: bool) -> Res<Segment> {
+    fn stack_segment(
+        &mut self,
+        selector: u16,
+        level: u8,
+        to_long: bool,
+    ) -> ExecResult<SegmentRegister> {
         let code = u32::from(selector & 0xfffc);
         if selector & 0xfffc == 0 {
             if !to_long || level == 3 {
                 return Err(self.raise_gp());
             }
-            return Ok(Segment {
+            return Ok(SegmentRegister {
                 selector,
                 ..null_stack(level)
             });
@@ -394,7 +407,7 @@ impl Cpu {
         let Some((linear, descriptor)) = self.read_descriptor(selector)? else {
             return Err(self.raise_error(vector::GP, code));
         };
-        let mut ss = Segment::described(selector, descriptor);
+        let mut ss = SegmentRegister::from_descriptor(selector, descriptor);
         let dpl = (ss.access >> 5 & 3) as u8;
         if selector as u8 & 3 != level || ss.access & 0x1a != 0x12 || dpl != level {
             return Err(self.raise_error(vector::GP, code));
@@ -414,7 +427,7 @@ impl Cpu {
             let conforming_code = segment.access & 0xc == 0xc;
             if ((segment.access >> 5 & 3) as u8) < level && !conforming_code {
                 let base = segment.base;
-                *segment = Segment::default();
+                *segment = SegmentRegister::default();
                 // The bases of FS and GS belong to the MSRs in 64-bit mode.
                 if index >= seg::FS {
                     segment.base = base;
@@ -426,8 +439,8 @@ impl Cpu {
 
 /// IRET, IRETD and IRETQ (Intel SDM vol. 2, IRET). Task returns and virtual-8086 mode are not
 /// implemented.
-pub(crate) fn iret(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
-    cpu.cover_again();
+pub(crate) fn iret(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
+    cpu.leave_interrupt_handler();
     let size = match ins.code() {
         Code::Iretw => 2,
         Code::Iretd => 4,
@@ -443,7 +456,7 @@ pub(crate) fn iret(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
         cpu.far_transfer(selector as u16, target)?;
         cpu.load_flags(flags, size);
         cpu.system.nmi_blocked = false;
-        return Ok(Done::Jump(target));
+        return Ok(InsnOutcome::Jump(target));
     }
     // An IRET that faults unblocks NMIs as well (Intel SDM vol. 3, 6.7.1).
     cpu.system.nmi_blocked = false;
@@ -481,13 +494,13 @@ pub(crate) fn iret(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
         None => cpu.set_stack_pointer(cpu.stack_pointer().wrapping_add(3 * size)),
     }
     cpu.load_return_flags(new_flags, size, level);
-    Ok(Done::Jump(target))
+    Ok(InsnOutcome::Jump(target))
 }
 
 impl Cpu {
     /// Reads the selector and the pointer of the stack that IRET returns to. AC is in force by then as IRET
     /// has popped it, so that a misaligned frame in user mode raises #AC, with the old flags.
-    fn returned_stack(&mut self, size: u64, new_flags: u64) -> Res<(u16, u64)> {
+    fn returned_stack(&mut self, size: u64, new_flags: u64) -> ExecResult<(u16, u64)> {
         let old = self.rflags & flags::AC;
         if size > 2 {
             self.rflags |= new_flags & flags::AC;
@@ -520,7 +533,7 @@ impl Cpu {
 }
 
 /// LAR, LSL, VERR and VERW.
-pub(crate) fn probe(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn probe(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     if !cpu.mode.protected {
         return Err(cpu.raise(vector::UD));
     }
@@ -535,20 +548,20 @@ pub(crate) fn probe(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
         let value = value & super::operand::mask(operand_size(ins, 0) as u8);
         cpu.write_register(ins.op0_register(), value);
     }
-    cpu.lazy = Lazy::from_bits(cpu.lazy.bits() & !ZF | if result.is_some() { ZF } else { 0 });
-    Ok(Done::Next)
+    cpu.lazy = LazyFlags::from_bits(cpu.lazy.bits() & !ZF | if result.is_some() { ZF } else { 0 });
+    Ok(InsnOutcome::Next)
 }
 
 impl Cpu {
     /// What LAR or LSL load, or some value if VERR or VERW succeed.
-    fn probe_selector(&mut self, mnemonic: Mnemonic, selector: u16) -> Res<Option<u64>> {
+    fn probe_selector(&mut self, mnemonic: Mnemonic, selector: u16) -> ExecResult<Option<u64>> {
         if selector & 0xfffc == 0 {
             return Ok(None);
         }
         let Some((_, descriptor)) = self.read_descriptor(selector)? else {
             return Ok(None);
         };
-        let found = Segment::described(selector, descriptor);
+        let found = SegmentRegister::from_descriptor(selector, descriptor);
         let kind = found.access & 0x1f;
         let is_segment = kind & access::SYSTEM != 0;
         let is_code = is_segment && kind & 8 != 0;

@@ -2,20 +2,20 @@
 
 use iced_x86::{Code, Instruction};
 
-use super::{Decoded, Done, Extra};
+use super::{DecodedInsn, InsnData, InsnOutcome};
 use crate::cpu::Cpu;
-use crate::flags::Lazy;
+use crate::flags::LazyFlags;
 use crate::fpu::{
-    self, Effect, EnvFormat, FXSAVE_SIZE, ImageFormat, Legacy, Operand, XSAVE_AVX_SIZE, XSAVE_SIZE,
-    XsaveKind,
+    self, EnvFormat, FXSAVE_SIZE, FpStateMut, FpuEffect, FpuMemOperand, FxsaveFormat,
+    XSAVE_AVX_SIZE, XSAVE_SIZE, XsaveKind,
 };
-use crate::mmu::{Res, vector};
+use crate::mmu::{ExecResult, vector};
 use crate::mode::{cr0, cr4};
 
 impl Cpu {
     /// Raises #MF if an unmasked exception is pending. CR0.NE is taken as set: the external
     /// interrupt of the 8087 is not implemented.
-    fn check_pending(&mut self) -> Res<()> {
+    fn check_pending(&mut self) -> ExecResult<()> {
         if fpu::pending_exception(&self.x87) {
             Err(self.raise(vector::MF))
         } else {
@@ -25,15 +25,15 @@ impl Cpu {
 }
 
 /// An x87 instruction with or without a memory operand.
-pub(crate) fn x87(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
-    let Extra::Fpu(op) = ins.extra else {
+pub(crate) fn x87(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
+    let InsnData::Fpu(op) = ins.extra else {
         unreachable!("lowering pairs them")
     };
     cpu.check_fpu()?;
     if op.waits {
         cpu.check_pending()?;
     }
-    let mut operand = Operand {
+    let mut operand = FpuMemOperand {
         bytes: [0; 16],
         address: 0,
     };
@@ -49,37 +49,37 @@ pub(crate) fn x87(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     // An unmasked exception keeps a store from happening, and so from faulting.
     let before = (!op.reads_mem && op.mem_size != 0).then_some(cpu.x87);
     let (ip, flags) = (
-        cpu.rip_behind(ins).wrapping_sub(ins.len() as u64),
+        cpu.next_rip(ins).wrapping_sub(ins.len() as u64),
         cpu.lazy.bits(),
     );
     match fpu::execute(&mut cpu.x87, &op, &mut operand, flags, ip) {
-        Effect::None => {}
-        Effect::StoreMem(size) => {
+        FpuEffect::None => {}
+        FpuEffect::StoreMem(size) => {
             let stored = cpu.store_bytes(linear, &operand.bytes[..usize::from(size)]);
             if let (Err(raised), Some(before)) = (stored, before) {
                 cpu.x87 = before;
                 return Err(raised);
             }
         }
-        Effect::SetAx(value) => cpu.set_reg(0, value),
-        Effect::SetFlags { mask, value } => {
-            cpu.lazy = Lazy::from_bits(flags & !mask | value & mask)
+        FpuEffect::SetAx(value) => cpu.set_reg(0, value),
+        FpuEffect::SetFlags { mask, value } => {
+            cpu.lazy = LazyFlags::from_bits(flags & !mask | value & mask)
         }
     }
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// FWAIT.
-pub(crate) fn fwait(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
+pub(crate) fn fwait(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     if cpu.system.cr0 & (cr0::MP | cr0::TS) == cr0::MP | cr0::TS {
         return Err(cpu.raise(vector::NM));
     }
     cpu.check_pending()?;
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// EMMS.
-pub(crate) fn emms(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
+pub(crate) fn emms(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     if cpu.system.cr0 & cr0::EM != 0 {
         return Err(cpu.raise(vector::UD));
     }
@@ -88,19 +88,19 @@ pub(crate) fn emms(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
     fpu::emms(&mut cpu.x87);
     // Processors also reset the top of the stack, which the SDM leaves open.
     cpu.x87.status &= !(7 << 11);
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
-fn format(cpu: &Cpu, wide: bool) -> ImageFormat {
-    ImageFormat {
+fn format(cpu: &Cpu, wide: bool) -> FxsaveFormat {
+    FxsaveFormat {
         long_mode: cpu.mode.bits == 64,
         wide_pointers: wide,
     }
 }
 
 impl Cpu {
-    fn legacy(&mut self) -> Legacy<'_> {
-        Legacy {
+    fn legacy(&mut self) -> FpStateMut<'_> {
+        FpStateMut {
             x87: &mut self.x87,
             xmm: &mut self.xmm,
             ymm_high: &mut self.ymm_high,
@@ -108,7 +108,7 @@ impl Cpu {
         }
     }
 
-    fn aligned_area(&mut self, ins: &Instruction, alignment: u64) -> Res<u64> {
+    fn aligned_area(&mut self, ins: &Instruction, alignment: u64) -> ExecResult<u64> {
         let linear = self.linear(ins);
         if linear.is_multiple_of(alignment) {
             Ok(linear)
@@ -119,7 +119,7 @@ impl Cpu {
 }
 
 /// FXSAVE.
-pub(crate) fn fxsave(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn fxsave(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_fpu()?;
     let linear = cpu.aligned_area(ins, 16)?;
     let mut area = [0; FXSAVE_SIZE];
@@ -129,11 +129,11 @@ pub(crate) fn fxsave(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     let sse = cpu.system.cr4 & cr4::OSFXSR != 0;
     fpu::fxsave(&cpu.legacy(), format, sse, &mut area);
     cpu.store_bytes(linear, &area)?;
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// FXRSTOR.
-pub(crate) fn fxrstor(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn fxrstor(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_fpu()?;
     let linear = cpu.aligned_area(ins, 16)?;
     let mut area = [0; FXSAVE_SIZE];
@@ -143,11 +143,11 @@ pub(crate) fn fxrstor(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     if fpu::fxrstor(&mut cpu.legacy(), format, sse, &area).is_err() {
         return Err(cpu.raise_gp());
     }
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 impl Cpu {
-    fn check_xsave(&mut self) -> Res<()> {
+    fn check_xsave(&mut self) -> ExecResult<()> {
         if self.system.cr4 & cr4::OSXSAVE == 0 {
             return Err(self.raise(vector::UD));
         }
@@ -167,7 +167,7 @@ fn size_of_area(components: u64) -> usize {
 }
 
 /// XSAVE, XSAVEOPT and XSAVEC.
-pub(crate) fn xsave(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn xsave(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_xsave()?;
     let linear = cpu.aligned_area(ins, 64)?;
     let kind = match ins.code() {
@@ -187,11 +187,11 @@ pub(crate) fn xsave(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     let format = format(cpu, wide);
     fpu::xsave(&cpu.legacy(), kind, format, request, area);
     cpu.store_bytes(linear, area)?;
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// XRSTOR.
-pub(crate) fn xrstor(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn xrstor(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_xsave()?;
     let linear = cpu.aligned_area(ins, 64)?;
     let (xcr0, requested) = (cpu.system.xcr0, cpu.read_edx_eax());
@@ -202,7 +202,7 @@ pub(crate) fn xrstor(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     if fpu::xrstor(&mut cpu.legacy(), format, xcr0, requested, area).is_err() {
         return Err(cpu.raise_gp());
     }
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 fn environment(cpu: &Cpu, ins: &Instruction) -> EnvFormat {
@@ -225,7 +225,7 @@ fn unit(format: EnvFormat) -> usize {
 }
 
 /// FNSTENV.
-pub(crate) fn fnstenv(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn fnstenv(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_fpu()?;
     let format = environment(cpu, ins);
     let linear = cpu.linear(ins);
@@ -234,11 +234,11 @@ pub(crate) fn fnstenv(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     cpu.probe_units(linear, image.len() as u64, unit(format))?;
     fpu::store_environment(&mut cpu.x87, format, image);
     cpu.store_units(linear, image, unit(format))?;
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// FLDENV.
-pub(crate) fn fldenv(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn fldenv(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_fpu()?;
     cpu.check_pending()?;
     let format = environment(cpu, ins);
@@ -246,11 +246,11 @@ pub(crate) fn fldenv(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     let image = &mut image[..format.size()];
     cpu.load_units(cpu.linear(ins), image, unit(format))?;
     fpu::load_environment(&mut cpu.x87, format, image);
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// FNSAVE.
-pub(crate) fn fnsave(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn fnsave(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_fpu()?;
     let format = environment(cpu, ins);
     let linear = cpu.linear(ins);
@@ -259,11 +259,11 @@ pub(crate) fn fnsave(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     cpu.probe_units(linear, image.len() as u64, unit(format))?;
     fpu::save(&mut cpu.x87, format, image);
     cpu.store_units(linear, image, unit(format))?;
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// FRSTOR.
-pub(crate) fn frstor(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn frstor(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_fpu()?;
     cpu.check_pending()?;
     let format = environment(cpu, ins);
@@ -271,5 +271,5 @@ pub(crate) fn frstor(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     let image = &mut image[..format.save_size()];
     cpu.load_units(cpu.linear(ins), image, unit(format))?;
     fpu::restore(&mut cpu.x87, format, image);
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }

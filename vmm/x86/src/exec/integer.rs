@@ -3,38 +3,38 @@
 
 use iced_x86::{Instruction, Mnemonic, OpKind, Register};
 
-use super::alu::{Add, Binary, Cmp};
+use super::alu::{Add, BinaryAlu, Cmp};
 use super::operand::{mask, memory_size, operand_size};
-use super::{Decoded, Done};
+use super::{DecodedInsn, InsnOutcome};
 use crate::cpu::{Cpu, gpr, slot};
-use crate::flags::{self, AF, CF, Lazy, OF, PF, SF, ZF};
-use crate::mmu::{Res, vector};
+use crate::flags::{self, AF, CF, LazyFlags, OF, PF, SF, ZF};
+use crate::mmu::{ExecResult, vector};
 
 /// An encoding that is undefined on this CPU.
-pub(crate) fn undefined(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
+pub(crate) fn undefined(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     Err(cpu.raise(vector::UD))
 }
 
 /// An encoding of more than 15 bytes.
-pub(crate) fn too_long(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
+pub(crate) fn too_long(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     Err(cpu.raise_gp())
 }
 
 /// A store through CS, which is never writable in protected mode outside of 64-bit mode.
-pub(crate) fn store_to_code(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
+pub(crate) fn store_to_code(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     Err(cpu.raise_gp())
 }
 
 /// Does nothing.
-pub(crate) fn nop(_: &mut Cpu, _: &Decoded) -> Res<Done> {
-    Ok(Done::Next)
+pub(crate) fn nop(_: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
+    Ok(InsnOutcome::Next)
 }
 
 /// CLFLUSH: there is no cache, but the address is checked as that of a load.
-pub(crate) fn clflush(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn clflush(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let linear = cpu.linear(ins);
     cpu.probe_read(linear)?;
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// Whether a MOV is between general registers, memory and immediates.
@@ -58,31 +58,31 @@ pub(crate) fn is_segment_stack(ins: &Instruction) -> bool {
 }
 
 /// MOV in forms whose address does not fit into an operation.
-pub(crate) fn mov(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn mov(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let value = cpu.read_operand(ins, 1)?;
     cpu.write_operand(ins, 0, value)?;
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// A shift or rotate by an immediate of zero: no flag changes.
-pub(crate) fn shift_by_zero(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn shift_by_zero(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let value = cpu.read_to_modify(ins, 0)?;
     cpu.write_operand(ins, 0, value)?;
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// The flags of a result with the given size.
-fn result_flags(size: u64, result: u64, cf: bool, of: bool) -> Lazy {
+fn result_flags(size: u64, result: u64, cf: bool, of: bool) -> LazyFlags {
     match size {
-        1 => Lazy::with_carry(result as u8, cf, of),
-        2 => Lazy::with_carry(result as u16, cf, of),
-        4 => Lazy::with_carry(result as u32, cf, of),
-        _ => Lazy::with_carry(result, cf, of),
+        1 => LazyFlags::with_carry(result as u8, cf, of),
+        2 => LazyFlags::with_carry(result as u16, cf, of),
+        4 => LazyFlags::with_carry(result as u32, cf, of),
+        _ => LazyFlags::with_carry(result, cf, of),
     }
 }
 
 /// SHLD and SHRD.
-pub(crate) fn shift_double(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn shift_double(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let size = operand_size(ins, 0);
     let bits = 8 * size as u32;
     let count = cpu.read_operand(ins, 2)? as u32 & if size == 8 { 63 } else { 31 };
@@ -90,7 +90,7 @@ pub(crate) fn shift_double(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     let b = cpu.read_operand(ins, 1)?;
     if count == 0 {
         cpu.write_operand(ins, 0, a)?;
-        return Ok(Done::Next);
+        return Ok(InsnOutcome::Next);
     }
     let (result, cf) = if ins.mnemonic() == Mnemonic::Shld {
         double_left(a, b, bits, count)
@@ -101,7 +101,7 @@ pub(crate) fn shift_double(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     let top = |value: u64| value >> (bits - 1) & 1 != 0;
     cpu.write_operand(ins, 0, result)?;
     cpu.lazy = result_flags(size, result, cf, top(a) != top(result));
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// The result of SHLD and the last bit shifted out. For 16-bit operands and counts above 16, which
@@ -132,7 +132,7 @@ fn double_right(a: u64, b: u64, bits: u32, count: u32) -> (u64, bool) {
 
 /// BSF and BSR. A source of zero leaves the destination. LZCNT and TZCNT, which the CPU model does
 /// not have, are these instructions with a prefix that is ignored.
-pub(crate) fn bit_scan(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn bit_scan(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let value = cpu.read_operand(ins, 1)?;
     let forward = matches!(ins.mnemonic(), Mnemonic::Bsf | Mnemonic::Tzcnt);
     cpu.lazy = cpu.lazy.replace_zero(value == 0);
@@ -144,11 +144,11 @@ pub(crate) fn bit_scan(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
         };
         cpu.write_operand(ins, 0, u64::from(index))?;
     }
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// BT, BTS, BTR and BTC in forms that have no handler of their own.
-pub(crate) fn bit_test(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn bit_test(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let size = operand_size(ins, 0);
     let bits = 8 * size as i64;
     let unused = 64 - bits as u32;
@@ -189,25 +189,25 @@ pub(crate) fn bit_test(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     }
     let of = cpu.lazy.of();
     cpu.lazy = cpu.lazy.replace_carry(value & bit != 0, of);
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// BSWAP of 16 bits, which is undefined; processors clear the register's low half.
-pub(crate) fn bswap16(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn bswap16(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.write_operand(ins, 0, 0)?;
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// POPCNT.
-pub(crate) fn popcnt(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn popcnt(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let value = cpu.read_operand(ins, 1)?;
     cpu.write_operand(ins, 0, u64::from(value.count_ones()))?;
-    cpu.lazy = Lazy::from_bits(if value == 0 { ZF } else { 0 });
-    Ok(Done::Next)
+    cpu.lazy = LazyFlags::from_bits(if value == 0 { ZF } else { 0 });
+    Ok(InsnOutcome::Next)
 }
 
 /// CRC32 with the polynomial 11EDC6F41 (bit-reflected 82F63B78).
-pub(crate) fn crc32(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn crc32(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let value = cpu.read_operand(ins, 1)?;
     let mut crc = cpu.read_operand(ins, 0)? as u32;
     for n in 0..operand_size(ins, 1) {
@@ -217,7 +217,7 @@ pub(crate) fn crc32(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
         }
     }
     cpu.write_operand(ins, 0, u64::from(crc))?;
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 fn compare(cpu: &mut Cpu, size: u64, a: u64, b: u64) {
@@ -230,7 +230,7 @@ fn compare(cpu: &mut Cpu, size: u64, a: u64, b: u64) {
 }
 
 /// CMPXCHG between registers.
-pub(crate) fn cmpxchg_register(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn cmpxchg_register(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let size = operand_size(ins, 0);
     let expected = cpu.regs[gpr::RAX] & mask(size as u8);
     let found = cpu.read_operand(ins, 0)?;
@@ -241,7 +241,7 @@ pub(crate) fn cmpxchg_register(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     } else {
         cpu.write_register(accumulator(size), found);
     }
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 fn accumulator(size: u64) -> Register {
@@ -254,7 +254,7 @@ fn accumulator(size: u64) -> Register {
 }
 
 /// XADD between registers.
-pub(crate) fn xadd_register(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn xadd_register(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let (a, b) = (cpu.read_operand(ins, 0)?, cpu.read_operand(ins, 1)?);
     let sum = match operand_size(ins, 0) {
         1 => u64::from(Add::apply(cpu, a as u8, b as u8)),
@@ -264,11 +264,11 @@ pub(crate) fn xadd_register(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     };
     cpu.write_operand(ins, 1, a)?;
     cpu.write_operand(ins, 0, sum)?;
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// CMPXCHG8B and CMPXCHG16B. The memory is written in either case.
-pub(crate) fn cmpxchg_wide(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn cmpxchg_wide(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let half = memory_size(ins) / 2;
     let linear = cpu.linear(ins);
     if half == 8 && !linear.is_multiple_of(16) {
@@ -303,11 +303,11 @@ pub(crate) fn cmpxchg_wide(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
         }
     }
     cpu.lazy = cpu.lazy.replace_zero(equal);
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// XLATB.
-pub(crate) fn xlat(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn xlat(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let address = match ins.memory_base() {
         Register::BX => 2,
         Register::EBX => 4,
@@ -317,25 +317,25 @@ pub(crate) fn xlat(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     let base = cpu.regs[slot::SEGMENTS + ins.memory_segment().number()];
     let value = cpu.load_slow(cpu.wrap_linear(effective.wrapping_add(base)), 1)?;
     cpu.set_reg(0, value as u8);
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// LAHF.
-pub(crate) fn lahf(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
+pub(crate) fn lahf(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let value = cpu.lazy.bits() as u8 | 2;
     cpu.set_reg(1, value);
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// SAHF.
-pub(crate) fn sahf(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
+pub(crate) fn sahf(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let low = u64::from(cpu.reg::<u8>(1)) & (CF | PF | AF | ZF | SF);
-    cpu.lazy = Lazy::from_bits(cpu.lazy.bits() & OF | low);
-    Ok(Done::Next)
+    cpu.lazy = LazyFlags::from_bits(cpu.lazy.bits() & OF | low);
+    Ok(InsnOutcome::Next)
 }
 
 /// CLC, STC, CMC, CLD and STD.
-pub(crate) fn flag(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn flag(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let of = cpu.lazy.of();
     match ins.mnemonic() {
         Mnemonic::Cld => cpu.rflags &= !flags::DF,
@@ -344,11 +344,11 @@ pub(crate) fn flag(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
         Mnemonic::Stc => cpu.lazy = cpu.lazy.replace_carry(true, of),
         _ => cpu.lazy = cpu.lazy.replace_carry(!cpu.lazy.cf(), of),
     }
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// AAA, AAS, AAM, AAD, DAA and DAS.
-pub(crate) fn decimal(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn decimal(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let ax = cpu.reg::<u16>(0);
     let al = ax as u8;
     let (af, cf) = (cpu.lazy.af(), cpu.lazy.cf());
@@ -363,7 +363,7 @@ pub(crate) fn decimal(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
             } & 0xff0f;
             cpu.set_reg(0, new);
             let base = result_flags(1, u64::from(new & 0xff), false, false).bits();
-            cpu.lazy = Lazy::from_bits(base | carry(adjust));
+            cpu.lazy = LazyFlags::from_bits(base | carry(adjust));
         }
         Mnemonic::Aam => {
             let base = ins.immediate8();
@@ -407,21 +407,21 @@ pub(crate) fn decimal(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
             }
             cpu.set_reg(0, new);
             let base = result_flags(1, u64::from(new), out, false).bits() & !(OF | AF);
-            cpu.lazy = Lazy::from_bits(base | if low { AF } else { 0 });
+            cpu.lazy = LazyFlags::from_bits(base | if low { AF } else { 0 });
         }
     }
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// SALC.
-pub(crate) fn salc(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
+pub(crate) fn salc(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let value = if cpu.lazy.cf() { 0xffu8 } else { 0 };
     cpu.set_reg(0, value);
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// BOUND.
-pub(crate) fn bound(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn bound(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let size = operand_size(ins, 0);
     let linear = cpu.linear(ins);
     let sign = |value: u64| {
@@ -441,11 +441,11 @@ pub(crate) fn bound(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     if index > high {
         return Err(cpu.raise(vector::BR));
     }
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// ARPL.
-pub(crate) fn arpl(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn arpl(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     if !cpu.mode.protected {
         return Err(cpu.raise(vector::UD));
     }
@@ -457,6 +457,6 @@ pub(crate) fn arpl(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
         }
         cpu.write_operand(ins, 0, a & !3 | b & 3)?;
     }
-    cpu.lazy = Lazy::from_bits(cpu.lazy.bits() & !ZF | if lower { ZF } else { 0 });
-    Ok(Done::Next)
+    cpu.lazy = LazyFlags::from_bits(cpu.lazy.bits() & !ZF | if lower { ZF } else { 0 });
+    Ok(InsnOutcome::Next)
 }

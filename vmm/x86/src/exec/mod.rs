@@ -14,11 +14,11 @@ pub(crate) mod data;
 mod decoded;
 pub(crate) mod far;
 pub(crate) mod fpu;
-pub(crate) mod guard;
-pub(crate) mod hosted;
 pub(crate) mod integer;
 pub(crate) mod muldiv;
 pub(crate) mod operand;
+pub(crate) mod segment_check;
+pub(crate) mod v3;
 
 pub(crate) mod pause;
 pub(crate) mod shift;
@@ -29,13 +29,13 @@ pub(crate) mod syscall;
 pub(crate) mod system;
 
 use crate::cpu::Cpu;
-use crate::mmu::Res;
-use crate::op::{At, Flow, fault, leave_after, next};
-pub(crate) use decoded::{Decoded, Extra};
+use crate::mmu::ExecResult;
+use crate::op::{BlockFlow, OpPtr, fault, leave_after, next};
+pub(crate) use decoded::{DecodedInsn, InsnData};
 
 /// How an instruction ends that is executed from its decoded form.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Done {
+pub(crate) enum InsnOutcome {
     /// Go on with the next instruction.
     Next,
     /// Go on with the next instruction, but not within this block: the mode, the privileges, the
@@ -44,7 +44,7 @@ pub(crate) enum Done {
     /// Go on at this instruction pointer.
     Jump(u64),
     /// Not finished: the same instruction goes on later. It has not retired.
-    Again,
+    Restart,
     /// Not finished, but what was done counts as an instruction: the same instruction goes on.
     Repeat,
     /// HLT.
@@ -52,41 +52,41 @@ pub(crate) enum Done {
 }
 
 /// What executes an instruction from its decoded form.
-pub(crate) type DecodedFn = fn(&mut Cpu, &Decoded) -> Res<Done>;
+pub(crate) type DecodedFn = fn(&mut Cpu, &DecodedInsn) -> ExecResult<InsnOutcome>;
 
 /// Executes an instruction from its decoded form.
-pub(crate) extern "sysv64-unwind" fn execute_decoded(cpu: &mut Cpu, at: At) -> Flow {
+pub(crate) extern "sysv64-unwind" fn execute_decoded(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     cpu.rest = at.rest;
-    cpu.next_is_plain = at.next_is_plain();
-    // SAFETY: lowering puts the address of a `Decoded` of the same block here, which lives as long.
-    let decoded = unsafe { &*(at.imm as *const Decoded) };
+    cpu.next_is_specialized = at.next_is_specialized();
+    // SAFETY: lowering puts the address of a `DecodedInsn` of the same block here, which lives as long.
+    let decoded = unsafe { &*(at.imm as *const DecodedInsn) };
     match (decoded.func)(cpu, decoded) {
-        Ok(Done::Next) if !cpu.leave => next(cpu, at),
-        Ok(Done::Next | Done::Sync) => leave_after(cpu, at),
-        Ok(Done::Jump(rip)) => {
+        Ok(InsnOutcome::Next) if !cpu.exit_block => next(cpu, at),
+        Ok(InsnOutcome::Next | InsnOutcome::Sync) => leave_after(cpu, at),
+        Ok(InsnOutcome::Jump(rip)) => {
             leave_after(cpu, at);
             cpu.rip = rip;
-            Flow::Block
+            BlockFlow::Block
         }
-        Ok(Done::Again) => {
-            cpu.leave = false;
+        Ok(InsnOutcome::Restart) => {
+            cpu.exit_block = false;
             cpu.interrupt_repetition();
             cpu.rip = cpu.rip_at(at);
             cpu.budget += i64::from(at.rest);
-            Flow::Block
+            BlockFlow::Block
         }
-        Ok(Done::Repeat) => {
-            cpu.leave = false;
+        Ok(InsnOutcome::Repeat) => {
+            cpu.exit_block = false;
             cpu.interrupt_repetition();
             cpu.rip = cpu.rip_at(at);
             cpu.budget += i64::from(at.rest) - 1;
-            Flow::Block
+            BlockFlow::Block
         }
-        Ok(Done::Halt) => {
+        Ok(InsnOutcome::Halt) => {
             leave_after(cpu, at);
-            Flow::Halt
+            BlockFlow::Halt
         }
-        Err(crate::mmu::Raised) => fault(cpu, at),
+        Err(crate::mmu::FaultRaised) => fault(cpu, at),
     }
 }
 
@@ -95,25 +95,25 @@ impl Cpu {
     /// set (Intel SDM vol. 3, 18.3.1.1).
     fn interrupt_repetition(&mut self) {
         self.rflags |= crate::flags::RF;
-        self.refresh_attention();
+        self.update_needs_checks();
     }
 }
 
 /// Ends a block that has no branch: the next one starts behind it.
-pub(crate) extern "sysv64-unwind" fn end(cpu: &mut Cpu, at: At) -> Flow {
+pub(crate) extern "sysv64-unwind" fn end(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     control::follow(cpu, at, 0)
 }
 
 /// Ends a block that was cut short to a given number of instructions; `rest` says how many of its
 /// instructions were not executed.
-pub(crate) extern "sysv64-unwind" fn cut(cpu: &mut Cpu, at: At) -> Flow {
+pub(crate) extern "sysv64-unwind" fn end_truncated(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     cpu.rip = cpu.rip_at(at);
     cpu.budget += i64::from(at.rest);
-    Flow::Block
+    BlockFlow::Block
 }
 
 /// An instruction that the CPU does not implement.
-pub(crate) extern "sysv64-unwind" fn unimplemented(cpu: &mut Cpu, at: At) -> Flow {
-    cpu.fault = crate::cpu::Fault::Unimplemented(String::new());
+pub(crate) extern "sysv64-unwind" fn unimplemented(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
+    cpu.fault = crate::cpu::PendingFault::Unimplemented(String::new());
     fault(cpu, at)
 }

@@ -1,11 +1,11 @@
 //! One-operand multiplication and division.
 
 use super::operand::operand_size;
-use super::{Decoded, Done};
+use super::{DecodedInsn, InsnOutcome};
 use crate::cpu::{Cpu, gpr};
-use crate::flags::Lazy;
-use crate::mmu::{Res, vector};
-use crate::word::Word;
+use crate::flags::LazyFlags;
+use crate::mmu::{ExecResult, vector};
+use crate::word::OperandInt;
 
 fn sign_extend(value: u64, size: u64) -> i64 {
     let unused = 64 - 8 * size as u32;
@@ -45,15 +45,15 @@ fn read_pair(cpu: &Cpu, size: u64) -> u128 {
 
 fn set_flags(cpu: &mut Cpu, size: u64, low: u64, lost: bool) {
     cpu.lazy = match size {
-        1 => Lazy::with_carry(u8::low(low), lost, lost),
-        2 => Lazy::with_carry(u16::low(low), lost, lost),
-        4 => Lazy::with_carry(u32::low(low), lost, lost),
-        _ => Lazy::with_carry(low, lost, lost),
+        1 => LazyFlags::with_carry(u8::low(low), lost, lost),
+        2 => LazyFlags::with_carry(u16::low(low), lost, lost),
+        4 => LazyFlags::with_carry(u32::low(low), lost, lost),
+        _ => LazyFlags::with_carry(low, lost, lost),
     };
 }
 
 /// MUL.
-pub(crate) fn mul(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn mul(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let size = operand_size(ins, 0);
     let b = cpu.read_operand(ins, 0)?;
     let a = cpu.regs[gpr::RAX] & super::operand::mask(size as u8);
@@ -61,11 +61,11 @@ pub(crate) fn mul(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     let high = (wide >> (8 * size)) as u64;
     write_pair(cpu, size, wide as u64, high);
     set_flags(cpu, size, wide as u64, high != 0);
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// IMUL with one operand.
-pub(crate) fn imul(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn imul(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let size = operand_size(ins, 0);
     let b = sign_extend(cpu.read_operand(ins, 0)?, size);
     let a = sign_extend(cpu.regs[gpr::RAX], size);
@@ -77,11 +77,11 @@ pub(crate) fn imul(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
         wide as u64,
         i128::from(sign_extend(wide as u64, size)) != wide,
     );
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// DIV. The flags, which are undefined, stay.
-pub(crate) fn div(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn div(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let size = operand_size(ins, 0);
     let b = u128::from(cpu.read_operand(ins, 0)?);
     let a = read_pair(cpu, size);
@@ -90,11 +90,11 @@ pub(crate) fn div(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
         return Err(cpu.raise(vector::DE));
     }
     write_pair(cpu, size, (a / b) as u64, (a % b) as u64);
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// IDIV. The flags, which are undefined, stay.
-pub(crate) fn idiv(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn idiv(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let size = operand_size(ins, 0);
     let b = i128::from(sign_extend(cpu.read_operand(ins, 0)?, size));
     let unused = 128 - 16 * size as u32;
@@ -103,7 +103,7 @@ pub(crate) fn idiv(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     match quotient {
         Some(q) if i128::from(sign_extend(q as u64, size)) == q => {
             write_pair(cpu, size, q as u64, (a % b) as u64);
-            Ok(Done::Next)
+            Ok(InsnOutcome::Next)
         }
         _ => Err(cpu.raise(vector::DE)),
     }

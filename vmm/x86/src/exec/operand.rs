@@ -3,8 +3,8 @@
 use iced_x86::{ConditionCode, Instruction, MemorySize, OpKind, Register};
 
 use crate::cpu::{Cpu, gpr, slot};
-use crate::mmu::Res;
-use crate::word::Word;
+use crate::mmu::ExecResult;
+use crate::word::OperandInt;
 
 /// The byte offset of a general register in `Cpu::regs`.
 pub(crate) fn offset(register: Register) -> u8 {
@@ -68,7 +68,7 @@ impl Cpu {
 
     /// Reads operand `n`, zero-extended: a general register, memory of up to 8 bytes, or an
     /// immediate, sign-extended as the encoding says.
-    pub(crate) fn read_operand(&mut self, ins: &Instruction, n: u32) -> Res<u64> {
+    pub(crate) fn read_operand(&mut self, ins: &Instruction, n: u32) -> ExecResult<u64> {
         match ins.op_kind(n) {
             OpKind::Register => Ok(self.read_register(ins.op_register(n))),
             OpKind::Memory => {
@@ -80,7 +80,7 @@ impl Cpu {
     }
 
     /// Reads operand `n`, which is going to be written: memory that is not writable faults as a write.
-    pub(crate) fn read_to_modify(&mut self, ins: &Instruction, n: u32) -> Res<u64> {
+    pub(crate) fn read_to_modify(&mut self, ins: &Instruction, n: u32) -> ExecResult<u64> {
         if ins.op_kind(n) != OpKind::Memory {
             return self.read_operand(ins, n);
         }
@@ -89,7 +89,12 @@ impl Cpu {
     }
 
     /// Writes operand `n`: a general register or memory of up to 8 bytes.
-    pub(crate) fn write_operand(&mut self, ins: &Instruction, n: u32, value: u64) -> Res<()> {
+    pub(crate) fn write_operand(
+        &mut self,
+        ins: &Instruction,
+        n: u32,
+        value: u64,
+    ) -> ExecResult<()> {
         match ins.op_kind(n) {
             OpKind::Register => {
                 self.write_register(ins.op_register(n), value);
@@ -123,11 +128,11 @@ impl Cpu {
     }
 
     /// Pushes `size` bytes; nothing changes on failure.
-    pub(crate) fn push(&mut self, value: u64, size: u64) -> Res<()> {
+    pub(crate) fn push(&mut self, value: u64, size: u64) -> ExecResult<()> {
         let pointer = self.stack_pointer().wrapping_sub(size);
         let linear = self.stack_linear(pointer);
         if let Err(raised) = self.store_slow(linear, size, value) {
-            self.blame_stack();
+            self.convert_to_stack_fault();
             return Err(raised);
         }
         self.set_stack_pointer(pointer);
@@ -136,12 +141,12 @@ impl Cpu {
 
     /// Pushes a selector as `size` bytes. Of 32 bits the upper half stays as it is in memory, since all
     /// processors of the last years write 16 bits only (Intel SDM vol. 2, PUSH); of 64 bits it is written.
-    pub(crate) fn push_selector(&mut self, selector: u16, size: u64) -> Res<()> {
+    pub(crate) fn push_selector(&mut self, selector: u16, size: u64) -> ExecResult<()> {
         let pointer = self.stack_pointer().wrapping_sub(size);
         let linear = self.stack_linear(pointer);
         let written = if size == 4 { 2 } else { size };
         if let Err(raised) = self.store_slow(linear, written, selector.into()) {
-            self.blame_stack();
+            self.convert_to_stack_fault();
             return Err(raised);
         }
         self.set_stack_pointer(pointer);
@@ -149,17 +154,17 @@ impl Cpu {
     }
 
     /// Reads `size` bytes `above` the top of the stack without popping them.
-    pub(crate) fn peek(&mut self, above: u64, size: u64) -> Res<u64> {
+    pub(crate) fn peek(&mut self, above: u64, size: u64) -> ExecResult<u64> {
         let linear = self.stack_linear(self.stack_pointer().wrapping_add(above));
         let result = self.load_slow(linear, size);
         if result.is_err() {
-            self.blame_stack();
+            self.convert_to_stack_fault();
         }
         result
     }
 
     /// Pops `size` bytes; nothing changes on failure.
-    pub(crate) fn pop(&mut self, size: u64) -> Res<u64> {
+    pub(crate) fn pop(&mut self, size: u64) -> ExecResult<u64> {
         let value = self.peek(0, size)?;
         self.set_stack_pointer(self.stack_pointer().wrapping_add(size));
         Ok(value)

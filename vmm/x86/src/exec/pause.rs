@@ -7,15 +7,15 @@
 use iced_x86::{Instruction, Mnemonic, OpKind};
 
 use crate::cpu::{Cpu, gpr};
-use crate::mode::Mode;
-use crate::op::{At, Flow, Op, next, plain};
+use crate::mode::CpuMode;
+use crate::op::{BlockFlow, Op, OpPtr, next, plain};
 
 /// The numbers of Linux's system calls `futex`, `futex_waitv`, `futex_wake`, `futex_wait` and
 /// `futex_requeue`.
 const FUTEX: [u32; 5] = [202, 449, 454, 455, 456];
 
 /// What stands in front of an instruction, if it may be such a one and pauses are wanted.
-pub(crate) fn of(ins: &Instruction, mode: Mode) -> Option<Op> {
+pub(crate) fn pause_op(ins: &Instruction, mode: CpuMode) -> Option<Op> {
     // XCHG with memory is locked without the prefix (Intel SDM vol. 3, 9.1.2.1).
     let exchanges = ins.mnemonic() == Mnemonic::Xchg
         && (0..2).any(|operand| ins.op_kind(operand) == OpKind::Memory);
@@ -30,7 +30,7 @@ pub(crate) fn of(ins: &Instruction, mode: Mode) -> Option<Op> {
     })
 }
 
-extern "sysv64-unwind" fn pause_if_futex(cpu: &mut Cpu, at: At) -> Flow {
+extern "sysv64-unwind" fn pause_if_futex(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     match FUTEX.contains(&(cpu.regs[gpr::RAX] as u32)) {
         true => pause(cpu, at),
         false => next(cpu, at),
@@ -38,12 +38,12 @@ extern "sysv64-unwind" fn pause_if_futex(cpu: &mut Cpu, at: At) -> Flow {
 }
 
 /// Leaves the block in front of the instruction, if the processor is to pause there.
-extern "sysv64-unwind" fn pause(cpu: &mut Cpu, at: At) -> Flow {
-    if !cpu.pauses || cpu.cpl != 3 {
+extern "sysv64-unwind" fn pause(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
+    if !cpu.pause_on_atomics || cpu.cpl != 3 {
         return next(cpu, at);
     }
-    cpu.leave = false;
+    cpu.exit_block = false;
     cpu.rip = cpu.rip_at(at);
     cpu.budget += i64::from(at.rest);
-    Flow::Pause
+    BlockFlow::Pause
 }

@@ -1,15 +1,15 @@
 //! Shifts and rotates.
 
-use super::addr::{Addr, General};
+use super::addr::{AddressMode, AnyAddress};
 use crate::cpu::{Cpu, gpr};
-use crate::flags::Lazy;
-use crate::op::{At, Flow, Path, Slow, access, next, next_after};
-use crate::word::Word;
+use crate::flags::LazyFlags;
+use crate::op::{AccessPath, BlockFlow, OpPtr, SlowAccess, access, next, next_after};
+use crate::word::OperandInt;
 
 /// A shift or rotate by a count that is already masked to 5 or 6 bits and not zero.
-pub(crate) trait Shift {
+pub(crate) trait ShiftAlu {
     /// The result; sets the flags.
-    fn apply<T: Word>(cpu: &mut Cpu, a: T, count: u32) -> T;
+    fn apply<T: OperandInt>(cpu: &mut Cpu, a: T, count: u32) -> T;
 }
 
 /// SHL.
@@ -27,40 +27,40 @@ pub(crate) struct Rcl;
 /// RCR.
 pub(crate) struct Rcr;
 
-impl Shift for Shl {
+impl ShiftAlu for Shl {
     #[inline(always)]
-    fn apply<T: Word>(cpu: &mut Cpu, a: T, count: u32) -> T {
+    fn apply<T: OperandInt>(cpu: &mut Cpu, a: T, count: u32) -> T {
         let wide = u128::from(a.wide()) << count;
         let r = T::low(wide as u64);
         let cf = wide >> (T::TOP + 1) & 1 != 0;
-        cpu.lazy = Lazy::with_carry(r, cf, cf != (r.sign() < 0));
+        cpu.lazy = LazyFlags::with_carry(r, cf, cf != (r.sign() < 0));
         r
     }
 }
 
-impl Shift for Shr {
+impl ShiftAlu for Shr {
     #[inline(always)]
-    fn apply<T: Word>(cpu: &mut Cpu, a: T, count: u32) -> T {
+    fn apply<T: OperandInt>(cpu: &mut Cpu, a: T, count: u32) -> T {
         let before = a.wide() >> (count - 1);
         let r = T::low(before >> 1);
-        cpu.lazy = Lazy::with_carry(r, before & 1 != 0, a.sign() < 0);
+        cpu.lazy = LazyFlags::with_carry(r, before & 1 != 0, a.sign() < 0);
         r
     }
 }
 
-impl Shift for Sar {
+impl ShiftAlu for Sar {
     #[inline(always)]
-    fn apply<T: Word>(cpu: &mut Cpu, a: T, count: u32) -> T {
+    fn apply<T: OperandInt>(cpu: &mut Cpu, a: T, count: u32) -> T {
         let before = a.sign() >> (count - 1);
         let r = T::low((before >> 1) as u64);
-        cpu.lazy = Lazy::with_carry(r, before & 1 != 0, false);
+        cpu.lazy = LazyFlags::with_carry(r, before & 1 != 0, false);
         r
     }
 }
 
-impl Shift for Rol {
+impl ShiftAlu for Rol {
     #[inline(always)]
-    fn apply<T: Word>(cpu: &mut Cpu, a: T, count: u32) -> T {
+    fn apply<T: OperandInt>(cpu: &mut Cpu, a: T, count: u32) -> T {
         let bits = T::TOP + 1;
         let count = count % bits;
         let wide = a.wide();
@@ -75,9 +75,9 @@ impl Shift for Rol {
     }
 }
 
-impl Shift for Ror {
+impl ShiftAlu for Ror {
     #[inline(always)]
-    fn apply<T: Word>(cpu: &mut Cpu, a: T, count: u32) -> T {
+    fn apply<T: OperandInt>(cpu: &mut Cpu, a: T, count: u32) -> T {
         let bits = T::TOP + 1;
         let count = count % bits;
         let wide = a.wide();
@@ -94,9 +94,9 @@ impl Shift for Ror {
     }
 }
 
-impl Shift for Rcl {
+impl ShiftAlu for Rcl {
     #[inline(always)]
-    fn apply<T: Word>(cpu: &mut Cpu, a: T, count: u32) -> T {
+    fn apply<T: OperandInt>(cpu: &mut Cpu, a: T, count: u32) -> T {
         let bits = T::TOP + 2;
         let count = count % bits;
         let cf = cpu.lazy.cf();
@@ -113,9 +113,9 @@ impl Shift for Rcl {
     }
 }
 
-impl Shift for Rcr {
+impl ShiftAlu for Rcr {
     #[inline(always)]
-    fn apply<T: Word>(cpu: &mut Cpu, a: T, count: u32) -> T {
+    fn apply<T: OperandInt>(cpu: &mut Cpu, a: T, count: u32) -> T {
         let bits = T::TOP + 2;
         let count = count % bits;
         let cf = cpu.lazy.cf();
@@ -137,21 +137,27 @@ impl Shift for Rcr {
 }
 
 #[inline(always)]
-fn mask<T: Word>(count: u64) -> u32 {
+fn mask<T: OperandInt>(count: u64) -> u32 {
     count as u32 & if T::SIZE == 8 { 63 } else { 31 }
 }
 
 /// `shift reg, imm` with a count that is not zero after masking.
-pub(crate) extern "sysv64-unwind" fn ri<O: Shift, T: Word>(cpu: &mut Cpu, at: At) -> Flow {
+pub(crate) extern "sysv64-unwind" fn ri<O: ShiftAlu, T: OperandInt>(
+    cpu: &mut Cpu,
+    at: OpPtr,
+) -> BlockFlow {
     let a = cpu.reg::<T>(at.dst);
-    cpu.shifted = a.wide();
+    cpu.shift_operand = a.wide();
     let r = O::apply(cpu, a, u32::from(at.aux));
     cpu.set_reg(at.dst, r);
     next(cpu, at)
 }
 
 /// `shift reg, cl`. A count of zero changes nothing but clears the upper half of a 32-bit register.
-pub(crate) extern "sysv64-unwind" fn rc<O: Shift, T: Word>(cpu: &mut Cpu, at: At) -> Flow {
+pub(crate) extern "sysv64-unwind" fn rc<O: ShiftAlu, T: OperandInt>(
+    cpu: &mut Cpu,
+    at: OpPtr,
+) -> BlockFlow {
     let count = mask::<T>(cpu.regs[gpr::RCX]);
     let a = cpu.reg::<T>(at.dst);
     let r = if count == 0 {
@@ -165,10 +171,15 @@ pub(crate) extern "sysv64-unwind" fn rc<O: Shift, T: Word>(cpu: &mut Cpu, at: At
 
 /// `shift mem, imm` and `shift mem, cl` (if `at.aux` is 255). With a count of zero the memory is
 /// read and written all the same.
-pub(crate) extern "sysv64-unwind" fn m<O: Shift, T: Word, A: Addr, P: Path>(
+pub(crate) extern "sysv64-unwind" fn m<
+    O: ShiftAlu,
+    T: OperandInt,
+    A: AddressMode,
+    P: AccessPath,
+>(
     cpu: &mut Cpu,
-    at: At,
-) -> Flow {
+    at: OpPtr,
+) -> BlockFlow {
     let linear = A::linear(cpu, at);
     let count = if at.aux == 255 {
         mask::<T>(cpu.regs[gpr::RCX])
@@ -179,7 +190,7 @@ pub(crate) extern "sysv64-unwind" fn m<O: Shift, T: Word, A: Addr, P: Path>(
         cpu,
         at,
         P,
-        m::<O, T, General, Slow>,
+        m::<O, T, AnyAddress, SlowAccess>,
         cpu.modify::<T, P>(linear, |cpu, a| if count == 0 {
             a
         } else {

@@ -2,14 +2,14 @@
 
 use iced_x86::{Instruction, OpKind};
 
-use super::addr::{Addr, General};
-use super::{Decoded, Done, Extra as FormExtra};
+use super::addr::{AddressMode, AnyAddress};
+use super::{DecodedInsn, InsnData as FormExtra, InsnOutcome};
 use crate::cpu::{Cpu, gpr};
-use crate::flags::Lazy;
-use crate::mmu::{Res, vector};
+use crate::flags::LazyFlags;
+use crate::mmu::{ExecResult, vector};
 use crate::mode::{cr0, cr4};
-use crate::op::{At, Flow, Path, Slow, access, next, next_after};
-use crate::simd::{Extra, Frame, Output, Place, Shape, SimdFault};
+use crate::op::{AccessPath, BlockFlow, OpPtr, SlowAccess, access, next, next_after};
+use crate::simd::{ImplicitSource, SimdFault, SimdFrame, SimdLocation, SimdOutput, SimdShape};
 
 /// The check that precedes every SSE instruction, as a cheap test.
 macro_rules! sse_on {
@@ -34,14 +34,17 @@ macro_rules! aligned {
 }
 
 /// MOVAPS and its kind between registers.
-pub(crate) extern "sysv64-unwind" fn mov_xx(cpu: &mut Cpu, at: At) -> Flow {
+pub(crate) extern "sysv64-unwind" fn mov_xx(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     sse_on!(cpu, at);
     cpu.xmm[usize::from(at.dst & 15)] = cpu.xmm[usize::from(at.src & 15)];
     next(cpu, at)
 }
 
 /// MOVAPS, MOVUPS and their kind from memory.
-pub(crate) extern "sysv64-unwind" fn load_x<A: Addr, P: Path>(cpu: &mut Cpu, at: At) -> Flow {
+pub(crate) extern "sysv64-unwind" fn load_x<A: AddressMode, P: AccessPath>(
+    cpu: &mut Cpu,
+    at: OpPtr,
+) -> BlockFlow {
     sse_on!(cpu, at);
     let linear = A::linear(cpu, at);
     aligned!(cpu, at, linear);
@@ -50,7 +53,7 @@ pub(crate) extern "sysv64-unwind" fn load_x<A: Addr, P: Path>(cpu: &mut Cpu, at:
             cpu,
             at,
             P,
-            load_x::<General, Slow>,
+            load_x::<AnyAddress, SlowAccess>,
             cpu.check_wide_alignment(linear)
         );
     }
@@ -59,14 +62,14 @@ pub(crate) extern "sysv64-unwind" fn load_x<A: Addr, P: Path>(cpu: &mut Cpu, at:
         cpu,
         at,
         P,
-        load_x::<General, Slow>,
+        load_x::<AnyAddress, SlowAccess>,
         cpu.load::<u64, P>(linear)
     );
     let high: u64 = access!(
         cpu,
         at,
         P,
-        load_x::<General, Slow>,
+        load_x::<AnyAddress, SlowAccess>,
         cpu.load::<u64, P>(upper)
     );
     cpu.xmm[usize::from(at.dst & 15)] = [low, high];
@@ -74,7 +77,10 @@ pub(crate) extern "sysv64-unwind" fn load_x<A: Addr, P: Path>(cpu: &mut Cpu, at:
 }
 
 /// MOVAPS, MOVUPS and their kind to memory.
-pub(crate) extern "sysv64-unwind" fn store_x<A: Addr, P: Path>(cpu: &mut Cpu, at: At) -> Flow {
+pub(crate) extern "sysv64-unwind" fn store_x<A: AddressMode, P: AccessPath>(
+    cpu: &mut Cpu,
+    at: OpPtr,
+) -> BlockFlow {
     sse_on!(cpu, at);
     let linear = A::linear(cpu, at);
     aligned!(cpu, at, linear);
@@ -85,7 +91,7 @@ pub(crate) extern "sysv64-unwind" fn store_x<A: Addr, P: Path>(cpu: &mut Cpu, at
             cpu,
             at,
             P,
-            store_x::<General, Slow>,
+            store_x::<AnyAddress, SlowAccess>,
             cpu.check_wide_alignment(linear)
         );
         // Both halves must be writable before either is written.
@@ -93,14 +99,14 @@ pub(crate) extern "sysv64-unwind" fn store_x<A: Addr, P: Path>(cpu: &mut Cpu, at
             cpu,
             at,
             P,
-            store_x::<General, Slow>,
+            store_x::<AnyAddress, SlowAccess>,
             cpu.probe_data(linear, 16)
         );
         access!(
             cpu,
             at,
             P,
-            store_x::<General, Slow>,
+            store_x::<AnyAddress, SlowAccess>,
             cpu.store::<u64, P>(linear, low)
         );
     }
@@ -108,14 +114,14 @@ pub(crate) extern "sysv64-unwind" fn store_x<A: Addr, P: Path>(cpu: &mut Cpu, at
     // slow body either writes both or finds that the lower one faults, in which case the upper half
     // must not have been written; so the lower half is tried first there.
     if !P::SLOW && linear & 0xfff > 0xff0 {
-        return crate::op::slow(cpu, at, store_x::<General, Slow>);
+        return crate::op::slow(cpu, at, store_x::<AnyAddress, SlowAccess>);
     }
     if !P::SLOW {
         access!(
             cpu,
             at,
             P,
-            store_x::<General, Slow>,
+            store_x::<AnyAddress, SlowAccess>,
             cpu.store::<u64, P>(linear, low)
         );
     }
@@ -123,21 +129,26 @@ pub(crate) extern "sysv64-unwind" fn store_x<A: Addr, P: Path>(cpu: &mut Cpu, at
         cpu,
         at,
         P,
-        store_x::<General, Slow>,
+        store_x::<AnyAddress, SlowAccess>,
         cpu.store::<u64, P>(upper, high)
     );
     next_after::<P>(cpu, at)
 }
 
 impl Cpu {
-    fn read_place_simd(&mut self, place: Place, shape: &Shape, linear: u64) -> Res<[u64; 2]> {
-        Ok(match place {
-            Place::None => [0; 2],
-            Place::Xmm(n) => self.xmm[usize::from(n)],
-            Place::Mm(n) => [crate::fpu::mmx_read(&self.x87, usize::from(n)), 0],
-            Place::Gpr32(n) => [u64::from(self.reg::<u32>(n * 8)), 0],
-            Place::Gpr64(n) => [self.reg::<u64>(n * 8), 0],
-            Place::Memory => {
+    fn read_simd_operand(
+        &mut self,
+        location: SimdLocation,
+        shape: &SimdShape,
+        linear: u64,
+    ) -> ExecResult<[u64; 2]> {
+        Ok(match location {
+            SimdLocation::None => [0; 2],
+            SimdLocation::Xmm(n) => self.xmm[usize::from(n)],
+            SimdLocation::Mm(n) => [crate::fpu::mmx_read(&self.x87, usize::from(n)), 0],
+            SimdLocation::Gpr32(n) => [u64::from(self.reg::<u32>(n * 8)), 0],
+            SimdLocation::Gpr64(n) => [self.reg::<u64>(n * 8), 0],
+            SimdLocation::Memory => {
                 let bytes = u64::from(shape.memory.map_or(0, |memory| memory.bytes));
                 let low = self.load_slow(linear, bytes.min(8))?;
                 let high = if bytes > 8 {
@@ -150,20 +161,20 @@ impl Cpu {
         })
     }
 
-    fn write_place_simd(
+    fn write_simd_operand(
         &mut self,
-        place: Place,
-        shape: &Shape,
+        location: SimdLocation,
+        shape: &SimdShape,
         linear: u64,
         value: [u64; 2],
-    ) -> Res<()> {
-        match place {
-            Place::None => {}
-            Place::Xmm(n) => self.xmm[usize::from(n)] = value,
-            Place::Mm(n) => crate::fpu::mmx_write(&mut self.x87, usize::from(n), value[0]),
-            Place::Gpr32(n) => self.set_reg(n * 8, value[0] as u32),
-            Place::Gpr64(n) => self.set_reg(n * 8, value[0]),
-            Place::Memory => {
+    ) -> ExecResult<()> {
+        match location {
+            SimdLocation::None => {}
+            SimdLocation::Xmm(n) => self.xmm[usize::from(n)] = value,
+            SimdLocation::Mm(n) => crate::fpu::mmx_write(&mut self.x87, usize::from(n), value[0]),
+            SimdLocation::Gpr32(n) => self.set_reg(n * 8, value[0] as u32),
+            SimdLocation::Gpr64(n) => self.set_reg(n * 8, value[0]),
+            SimdLocation::Memory => {
                 let bytes = u64::from(shape.memory.map_or(0, |memory| memory.bytes));
                 if bytes > 8 {
                     self.probe_data(linear, bytes)?;
@@ -182,7 +193,7 @@ impl Cpu {
     }
 
     /// Raises #AC for a misaligned 16-byte operand while alignment is checked.
-    fn check_wide_alignment(&mut self, linear: u64) -> Res<()> {
+    fn check_wide_alignment(&mut self, linear: u64) -> ExecResult<()> {
         if self.checks_alignment() && linear & 15 != 0 {
             return Err(self.raise_error(vector::AC, 0));
         }
@@ -190,11 +201,11 @@ impl Cpu {
     }
 
     /// Checks that up to 16 bytes can be written.
-    fn probe_data(&mut self, linear: u64, size: u64) -> Res<()> {
+    fn probe_data(&mut self, linear: u64, size: u64) -> ExecResult<()> {
         self.probe_write(linear, size)
     }
 
-    fn check_simd(&mut self, shape: &Shape) -> Res<()> {
+    fn check_simd(&mut self, shape: &SimdShape) -> ExecResult<()> {
         if shape.sse {
             self.check_sse()?;
         }
@@ -212,12 +223,12 @@ impl Cpu {
 }
 
 /// Any MMX or SSE instruction.
-pub(crate) fn execute(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn execute(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let FormExtra::Simd(prim, shape) = &ins.extra else {
         unreachable!("lowering pairs them")
     };
     cpu.check_simd(shape)?;
-    let masked = shape.output == Output::Masked;
+    let masked = shape.output == SimdOutput::Masked;
     let linear = match shape.memory {
         Some(_) if masked => cpu.masked_destination(ins),
         Some(memory) => {
@@ -229,19 +240,19 @@ pub(crate) fn execute(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
         }
         None => 0,
     };
-    let mut frame = Frame {
+    let mut frame = SimdFrame {
         mxcsr: cpu.mxcsr,
-        ..Frame::default()
+        ..SimdFrame::default()
     };
     frame.imm = immediate(ins);
-    if matches!(shape.dst, Place::Xmm(_) | Place::Mm(_)) {
-        frame.dst = cpu.read_place_simd(shape.dst, shape, linear)?;
+    if matches!(shape.dst, SimdLocation::Xmm(_) | SimdLocation::Mm(_)) {
+        frame.dst = cpu.read_simd_operand(shape.dst, shape, linear)?;
     }
-    frame.src = cpu.read_place_simd(shape.src, shape, linear)?;
+    frame.src = cpu.read_simd_operand(shape.src, shape, linear)?;
     match shape.extra {
-        Extra::None => {}
-        Extra::Xmm0 => frame.xmm0 = cpu.xmm[0],
-        Extra::Lengths => frame.gpr = [cpu.regs[gpr::RAX], cpu.regs[gpr::RDX]],
+        ImplicitSource::None => {}
+        ImplicitSource::Xmm0 => frame.xmm0 = cpu.xmm[0],
+        ImplicitSource::Lengths => frame.gpr = [cpu.regs[gpr::RAX], cpu.regs[gpr::RDX]],
     }
     let result = prim(&mut frame);
     if shape.mxcsr {
@@ -260,19 +271,19 @@ pub(crate) fn execute(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
         }
     }
     match shape.output {
-        Output::Dst => cpu.write_place_simd(shape.dst, shape, linear, frame.dst)?,
-        Output::Xmm0 => cpu.xmm[0] = frame.xmm0,
-        Output::Rcx => cpu.regs[gpr::RCX] = frame.rcx,
-        Output::Masked => cpu.store_masked(linear, &frame)?,
-        Output::Nothing => {}
+        SimdOutput::Dst => cpu.write_simd_operand(shape.dst, shape, linear, frame.dst)?,
+        SimdOutput::Xmm0 => cpu.xmm[0] = frame.xmm0,
+        SimdOutput::Rcx => cpu.regs[gpr::RCX] = frame.rcx,
+        SimdOutput::Masked => cpu.store_masked(linear, &frame)?,
+        SimdOutput::Nothing => {}
     }
     if shape.mmx {
         crate::fpu::mmx_enter(&mut cpu.x87);
     }
     if let Some(flags) = frame.flags {
-        cpu.lazy = Lazy::from_bits(u64::from(flags));
+        cpu.lazy = LazyFlags::from_bits(u64::from(flags));
     }
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 fn immediate(ins: &Instruction) -> u8 {
@@ -297,7 +308,7 @@ impl Cpu {
         self.wrap_linear(offset.wrapping_add(base))
     }
 
-    fn store_masked(&mut self, linear: u64, frame: &Frame) -> Res<()> {
+    fn store_masked(&mut self, linear: u64, frame: &SimdFrame) -> ExecResult<()> {
         if frame.rcx >> 8 != 0 || frame.rcx != 0 && frame.dst[1] != 0 {
             self.check_wide_alignment(linear)?;
         }

@@ -4,10 +4,10 @@
 use iced_x86::{Instruction, Mnemonic};
 
 use super::operand::mask;
-use super::{Decoded, Done};
+use super::{DecodedInsn, InsnOutcome};
 use crate::cpu::{Cpu, gpr, slot};
 use crate::flags;
-use crate::mmu::Res;
+use crate::mmu::ExecResult;
 
 /// The size of what a PUSH or POP moves.
 pub(super) fn stack_size(ins: &Instruction) -> u64 {
@@ -15,12 +15,12 @@ pub(super) fn stack_size(ins: &Instruction) -> u64 {
 }
 
 /// PUSH and POP of general registers, memory and immediates.
-pub(crate) fn push_pop(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn push_pop(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let size = stack_size(ins);
     if ins.mnemonic() == Mnemonic::Push {
         let value = cpu.read_operand(ins, 0)?;
         cpu.push(value, size)?;
-        return Ok(Done::Next);
+        return Ok(InsnOutcome::Next);
     }
     let before = cpu.regs[gpr::RSP];
     let value = cpu.pop(size)?;
@@ -29,11 +29,11 @@ pub(crate) fn push_pop(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
         cpu.regs[gpr::RSP] = before;
         return Err(raised);
     }
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// PUSHA and PUSHAD.
-pub(crate) fn push_all(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn push_all(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let size = if ins.mnemonic() == Mnemonic::Pusha {
         2
     } else {
@@ -51,11 +51,11 @@ pub(crate) fn push_all(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
             return Err(raised);
         }
     }
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// POPA and POPAD.
-pub(crate) fn pop_all(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn pop_all(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let size = if ins.mnemonic() == Mnemonic::Popa {
         2
     } else {
@@ -77,22 +77,22 @@ pub(crate) fn pop_all(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
         }
     }
     cpu.set_stack_pointer(cpu.stack_pointer().wrapping_add(8 * size));
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// PUSHF, PUSHFD and PUSHFQ.
-pub(crate) fn push_flags(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn push_flags(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let value = cpu.rflags() & !(flags::RF | flags::VM);
     cpu.push(value, stack_size(ins))?;
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// POPF, POPFD and POPFQ (Intel SDM vol. 2, POPF).
-pub(crate) fn pop_flags(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn pop_flags(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let size = stack_size(ins);
     let value = cpu.pop(size)?;
     cpu.load_flags(value, size);
-    Ok(Done::Sync)
+    Ok(InsnOutcome::Sync)
 }
 
 impl Cpu {
@@ -116,7 +116,7 @@ impl Cpu {
 }
 
 /// LEAVE outside of 64-bit mode.
-pub(crate) fn leave(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn leave(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let size = match ins.code() {
         iced_x86::Code::Leavew => 2,
         iced_x86::Code::Leaved => 4,
@@ -127,7 +127,7 @@ pub(crate) fn leave(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     match cpu.pop(size) {
         Ok(value) => {
             write_frame(cpu, value, size);
-            Ok(Done::Next)
+            Ok(InsnOutcome::Next)
         }
         Err(raised) => {
             cpu.regs[gpr::RSP] = before;
@@ -146,7 +146,7 @@ fn write_frame(cpu: &mut Cpu, value: u64, size: u64) {
 }
 
 /// ENTER.
-pub(crate) fn enter(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn enter(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let size = match ins.code() {
         iced_x86::Code::Enterw_imm16_imm8 => 2,
         iced_x86::Code::Enterd_imm16_imm8 => 4,
@@ -165,7 +165,7 @@ pub(crate) fn enter(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     result
 }
 
-fn enter_frame(cpu: &mut Cpu, size: u64, space: u64, level: u64) -> Res<Done> {
+fn enter_frame(cpu: &mut Cpu, size: u64, space: u64, level: u64) -> ExecResult<InsnOutcome> {
     let frame = cpu.regs[gpr::RBP];
     cpu.push(frame, size)?;
     let new_frame = cpu.stack_pointer();
@@ -185,5 +185,5 @@ fn enter_frame(cpu: &mut Cpu, size: u64, space: u64, level: u64) -> Res<Done> {
     cpu.probe_write(linear, size)?;
     cpu.set_stack_pointer(top);
     write_frame(cpu, new_frame, size);
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }

@@ -10,30 +10,30 @@
 use iced_x86::{Instruction, Mnemonic, Register};
 
 use super::operand::mask;
-use super::{Decoded, Done};
+use super::{DecodedInsn, InsnOutcome};
 use crate::cpu::{Cpu, gpr, seg, slot};
-use crate::flags::{DF, Lazy, TF, borrows};
+use crate::flags::{DF, LazyFlags, TF, borrows};
 use crate::memory::PAGE_SIZE;
-use crate::mmu::{Place, Res};
-use crate::tlb::Kind;
-use crate::word::Word;
+use crate::mmu::{ExecResult, PhysicalTarget};
+use crate::tlb::AccessKind;
+use crate::word::OperandInt;
 
 /// Bytes per charged instruction.
-const CHARGE: u64 = 64;
+const BYTES_PER_INSTRUCTION: u64 = 64;
 
 /// A string instruction, resolved.
 #[derive(Clone, Copy)]
-struct Shape {
+struct StringOp {
     size: u64,
     /// Bytes of the address, which is also the width of the count.
     address: u8,
     /// Slot of the source's segment base.
     segment: usize,
-    repeat: Repeat,
+    repeat: RepPrefix,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Repeat {
+enum RepPrefix {
     Once,
     /// REP and REPE.
     Equal,
@@ -41,7 +41,7 @@ enum Repeat {
     NotEqual,
 }
 
-fn shape(cpu: &Cpu, ins: &Instruction) -> Shape {
+fn string_op(cpu: &Cpu, ins: &Instruction) -> StringOp {
     let kinds = [ins.op0_kind(), ins.op1_kind()];
     let address = kinds
         .iter()
@@ -56,17 +56,17 @@ fn shape(cpu: &Cpu, ins: &Instruction) -> Shape {
         })
         .unwrap_or(cpu.mode.bits / 8);
     let repeat = if ins.has_repne_prefix() {
-        Repeat::NotEqual
+        RepPrefix::NotEqual
     } else if ins.has_rep_prefix() {
-        Repeat::Equal
+        RepPrefix::Equal
     } else {
-        Repeat::Once
+        RepPrefix::Once
     };
     let segment = match ins.memory_segment() {
         Register::None => seg::DS,
         other => other.number(),
     };
-    Shape {
+    StringOp {
         size: super::operand::memory_size(ins),
         address,
         segment: slot::SEGMENTS + segment,
@@ -75,11 +75,11 @@ fn shape(cpu: &Cpu, ins: &Instruction) -> Shape {
 }
 
 impl Cpu {
-    fn string_reg(&self, index: usize, shape: &Shape) -> u64 {
+    fn string_reg(&self, index: usize, shape: &StringOp) -> u64 {
         self.regs[index] & mask(shape.address)
     }
 
-    fn set_string_reg(&mut self, index: usize, shape: &Shape, value: u64) {
+    fn set_string_reg(&mut self, index: usize, shape: &StringOp, value: u64) {
         let offset = index as u8 * 8;
         match shape.address {
             2 => self.set_reg(offset, value as u16),
@@ -90,7 +90,7 @@ impl Cpu {
 
     /// In 64-bit mode with 32-bit addresses, a repeated instruction writes registers even if it is over
     /// before its first iteration, which clears their upper halves.
-    fn narrow_registers(&mut self, shape: &Shape, indices: &[usize]) {
+    fn narrow_registers(&mut self, shape: &StringOp, indices: &[usize]) {
         if shape.address != 4 || self.mode.bits != 64 {
             return;
         }
@@ -100,7 +100,7 @@ impl Cpu {
     }
 
     /// The signed step of the index registers.
-    fn string_step(&self, shape: &Shape) -> u64 {
+    fn string_step(&self, shape: &StringOp) -> u64 {
         if self.rflags & DF == 0 {
             shape.size
         } else {
@@ -108,30 +108,30 @@ impl Cpu {
         }
     }
 
-    fn source(&self, shape: &Shape) -> u64 {
+    fn source(&self, shape: &StringOp) -> u64 {
         self.wrap_linear(
             self.string_reg(gpr::RSI, shape)
                 .wrapping_add(self.regs[shape.segment]),
         )
     }
 
-    fn destination(&self, shape: &Shape) -> u64 {
+    fn destination(&self, shape: &StringOp) -> u64 {
         let base = self.regs[slot::SEGMENTS + seg::ES];
         self.wrap_linear(self.string_reg(gpr::RDI, shape).wrapping_add(base))
     }
 
     /// Checks an element at RSI in the source's segment.
-    fn check_source(&mut self, shape: &Shape) -> Res<()> {
+    fn check_source(&mut self, shape: &StringOp) -> ExecResult<()> {
         let segment = shape.segment - slot::SEGMENTS;
         self.check_segment(segment, self.string_reg(gpr::RSI, shape), shape.size, false)
     }
 
     /// Checks an element at RDI in ES.
-    fn check_destination(&mut self, shape: &Shape, write: bool) -> Res<()> {
+    fn check_destination(&mut self, shape: &StringOp, write: bool) -> ExecResult<()> {
         self.check_segment(seg::ES, self.string_reg(gpr::RDI, shape), shape.size, write)
     }
 
-    fn advance(&mut self, index: usize, shape: &Shape, count: u64) {
+    fn advance(&mut self, index: usize, shape: &StringOp, count: u64) {
         let step = self.string_step(shape).wrapping_mul(count);
         let value = self.string_reg(index, shape).wrapping_add(step);
         self.set_string_reg(index, shape, value);
@@ -141,31 +141,32 @@ impl Cpu {
     /// charged by iterations, so that a trap is never between an iteration and its charge. Not so if somebody
     /// outside of the machine waits for data, which must not change what a run costs.
     fn steps_iterations(&self) -> bool {
-        self.rflags & TF != 0 || self.watches_data() && self.watched.is_none()
+        self.rflags & TF != 0 || self.watches_data() && self.host_breakpoints.is_none()
     }
 
     /// The instructions that may still be charged, the one being executed included.
-    fn left(&self) -> i64 {
+    fn remaining_budget(&self) -> i64 {
         self.budget + self.reserve + 1
     }
 
     /// The iterations after which the budget is used up to the last instruction.
-    fn affordable(&self, shape: &Shape) -> u64 {
-        let bytes = (self.left() as u64).saturating_mul(CHARGE) - self.string_bytes;
+    fn iterations_in_budget(&self, shape: &StringOp) -> u64 {
+        let bytes = (self.remaining_budget() as u64).saturating_mul(BYTES_PER_INSTRUCTION)
+            - self.string_bytes;
         bytes.div_ceil(shape.size)
     }
 
     /// Charges bytes that iterations have processed.
     fn charge(&mut self, bytes: u64) {
         let bytes = self.string_bytes + bytes;
-        self.string_bytes = bytes % CHARGE;
-        self.budget -= (bytes / CHARGE) as i64;
+        self.string_bytes = bytes % BYTES_PER_INSTRUCTION;
+        self.budget -= (bytes / BYTES_PER_INSTRUCTION) as i64;
     }
 }
 
 /// The registers that a repeated instruction writes when its count is zero, as Intel's processors were seen
 /// to do.
-fn written_by_none(ins: &Instruction) -> &'static [usize] {
+fn written_on_zero_count(ins: &Instruction) -> &'static [usize] {
     use Mnemonic::*;
     match ins.mnemonic() {
         Movsb | Movsw | Movsd | Movsq => &[gpr::RCX, gpr::RSI, gpr::RDI],
@@ -175,7 +176,7 @@ fn written_by_none(ins: &Instruction) -> &'static [usize] {
 }
 
 /// The registers that a repeated instruction writes when its first access faults, likewise.
-fn written_by_fault(ins: &Instruction) -> &'static [usize] {
+fn written_on_fault(ins: &Instruction) -> &'static [usize] {
     use Mnemonic::*;
     match ins.mnemonic() {
         Lodsb | Lodsw | Lodsd | Lodsq | Scasb | Scasw | Scasd | Scasq => &[gpr::RCX],
@@ -186,54 +187,69 @@ fn written_by_fault(ins: &Instruction) -> &'static [usize] {
 }
 
 /// One iteration of an instruction. Returns whether the condition of REPE or REPNE still holds.
-type Iteration = fn(&mut Cpu, &Shape) -> Res<bool>;
+type Iteration = fn(&mut Cpu, &StringOp) -> ExecResult<bool>;
 
 /// Many iterations at once; returns how many, at least one, at most the given number; or zero if
 /// only single ones will do. Among those are stores to decoded code: the instruction may overwrite
 /// itself, and the iteration behind that must not depend on where a run was interrupted.
-type Bulk = fn(&mut Cpu, &Shape, u64) -> Res<u64>;
+type Bulk = fn(&mut Cpu, &StringOp, u64) -> ExecResult<u64>;
 
 /// MOVS and STOS, which only their count ends.
-fn run_counted(cpu: &mut Cpu, ins: &Decoded, one: Iteration, bulk: Bulk) -> Res<Done> {
-    let shape = shape(cpu, ins);
-    if shape.repeat == Repeat::Once {
+fn run_counted(
+    cpu: &mut Cpu,
+    ins: &DecodedInsn,
+    one: Iteration,
+    bulk: Bulk,
+) -> ExecResult<InsnOutcome> {
+    let shape = string_op(cpu, ins);
+    if shape.repeat == RepPrefix::Once {
         one(cpu, &shape)?;
-        return Ok(Done::Next);
+        return Ok(InsnOutcome::Next);
     }
     let result = if cpu.steps_iterations() {
         iterate(cpu, &shape, one)
     } else {
         repeat_in_bulk(cpu, &shape, one, bulk)
     };
-    ended(cpu, ins, &shape, result)
+    finish_repetition(cpu, ins, &shape, result)
 }
 
 /// What the end of a repeated instruction does besides.
-fn ended(cpu: &mut Cpu, ins: &Decoded, shape: &Shape, result: Res<Done>) -> Res<Done> {
+fn finish_repetition(
+    cpu: &mut Cpu,
+    ins: &DecodedInsn,
+    shape: &StringOp,
+    result: ExecResult<InsnOutcome>,
+) -> ExecResult<InsnOutcome> {
     match result {
-        Ok(Done::Sync) => {
-            cpu.narrow_registers(shape, written_by_none(ins));
+        Ok(InsnOutcome::Sync) => {
+            cpu.narrow_registers(shape, written_on_zero_count(ins));
             // It is alone in its block, and the next one looks by itself at what is left of the budget.
-            return Ok(Done::Next);
+            return Ok(InsnOutcome::Next);
         }
         Ok(_) => {}
-        Err(_) => cpu.narrow_registers(shape, written_by_fault(ins)),
+        Err(_) => cpu.narrow_registers(shape, written_on_fault(ins)),
     }
     result
 }
 
 /// Repeats with as many iterations at once as possible.
-fn repeat_in_bulk(cpu: &mut Cpu, shape: &Shape, one: Iteration, bulk: Bulk) -> Res<Done> {
+fn repeat_in_bulk(
+    cpu: &mut Cpu,
+    shape: &StringOp,
+    one: Iteration,
+    bulk: Bulk,
+) -> ExecResult<InsnOutcome> {
     loop {
-        if cpu.left() <= 0 || cpu.leave {
-            return Ok(Done::Again);
+        if cpu.remaining_budget() <= 0 || cpu.exit_block {
+            return Ok(InsnOutcome::Restart);
         }
         let count = cpu.string_reg(gpr::RCX, shape);
         if count == 0 {
-            return Ok(Done::Sync);
+            return Ok(InsnOutcome::Sync);
         }
         let calls = cpu.bus_calls;
-        let mut done = bulk(cpu, shape, cpu.affordable(shape).min(count))?;
+        let mut done = bulk(cpu, shape, cpu.iterations_in_budget(shape).min(count))?;
         if done == 0 {
             one(cpu, shape)?;
             done = 1;
@@ -251,11 +267,11 @@ fn repeat_in_bulk(cpu: &mut Cpu, shape: &Shape, one: Iteration, bulk: Bulk) -> R
 
 /// The others, which a comparison may end or which talk to devices: every iteration is charged as
 /// an instruction.
-fn run_single(cpu: &mut Cpu, ins: &Decoded, one: Iteration) -> Res<Done> {
-    let shape = shape(cpu, ins);
-    if shape.repeat == Repeat::Once {
+fn run_single(cpu: &mut Cpu, ins: &DecodedInsn, one: Iteration) -> ExecResult<InsnOutcome> {
+    let shape = string_op(cpu, ins);
+    if shape.repeat == RepPrefix::Once {
         one(cpu, &shape)?;
-        return Ok(Done::Next);
+        return Ok(InsnOutcome::Next);
     }
     if matches!(
         ins.mnemonic(),
@@ -270,34 +286,34 @@ fn run_single(cpu: &mut Cpu, ins: &Decoded, one: Iteration) -> Res<Done> {
         cpu.check_port(cpu.regs[gpr::RDX] as u16, shape.size as u8)?;
     }
     let result = iterate(cpu, &shape, one);
-    ended(cpu, ins, &shape, result)
+    finish_repetition(cpu, ins, &shape, result)
 }
 
 /// Iterates with a charge of one instruction each time. The flags of a comparison appear with the last
 /// iteration: whoever interrupts the instruction before sees those from before it, as the SDM says of a page
 /// fault (vol. 2, REP).
-fn iterate(cpu: &mut Cpu, shape: &Shape, one: Iteration) -> Res<Done> {
+fn iterate(cpu: &mut Cpu, shape: &StringOp, one: Iteration) -> ExecResult<InsnOutcome> {
     loop {
         let count = cpu.string_reg(gpr::RCX, shape);
         if count == 0 {
-            return Ok(Done::Sync);
+            return Ok(InsnOutcome::Sync);
         }
         let flags = cpu.lazy;
-        let go_on = one(cpu, shape)?;
+        let repeats = one(cpu, shape)?;
         cpu.set_string_reg(gpr::RCX, shape, count - 1);
-        if !go_on || count == 1 {
-            return Ok(Done::Sync);
+        if !repeats || count == 1 {
+            return Ok(InsnOutcome::Sync);
         }
         cpu.lazy = flags;
-        if cpu.left() <= 1 || cpu.leave || cpu.steps_iterations() {
-            return Ok(Done::Repeat);
+        if cpu.remaining_budget() <= 1 || cpu.exit_block || cpu.steps_iterations() {
+            return Ok(InsnOutcome::Repeat);
         }
         cpu.budget -= 1;
     }
 }
 
 /// How many elements lie between `linear` and the end of its page, in the direction of travel.
-fn in_page(cpu: &Cpu, shape: &Shape, linear: u64) -> u64 {
+fn in_page(cpu: &Cpu, shape: &StringOp, linear: u64) -> u64 {
     let position = linear % PAGE_SIZE;
     if cpu.rflags & DF == 0 {
         (PAGE_SIZE - position) / shape.size
@@ -309,7 +325,7 @@ fn in_page(cpu: &Cpu, shape: &Shape, linear: u64) -> u64 {
 }
 
 /// Whether the index register wraps around within `count` steps.
-fn wraps(cpu: &Cpu, shape: &Shape, index: usize, count: u64) -> bool {
+fn wraps(cpu: &Cpu, shape: &StringOp, index: usize, count: u64) -> bool {
     if shape.address == 8 {
         return false;
     }
@@ -322,7 +338,7 @@ fn wraps(cpu: &Cpu, shape: &Shape, index: usize, count: u64) -> bool {
     }
 }
 
-fn movs_one(cpu: &mut Cpu, shape: &Shape) -> Res<bool> {
+fn movs_one(cpu: &mut Cpu, shape: &StringOp) -> ExecResult<bool> {
     cpu.check_source(shape)?;
     cpu.check_destination(shape, true)?;
     let (from, to) = (cpu.source(shape), cpu.destination(shape));
@@ -333,9 +349,9 @@ fn movs_one(cpu: &mut Cpu, shape: &Shape) -> Res<bool> {
     Ok(true)
 }
 
-fn movs_bulk(cpu: &mut Cpu, shape: &Shape, most: u64) -> Res<u64> {
+fn movs_bulk(cpu: &mut Cpu, shape: &StringOp, max_count: u64) -> ExecResult<u64> {
     let (from, to) = (cpu.source(shape), cpu.destination(shape));
-    let count = most
+    let count = max_count
         .min(in_page(cpu, shape, from))
         .min(in_page(cpu, shape, to));
     if count < 2 || cpu.rflags & DF != 0 || !cpu.plain_access() {
@@ -347,10 +363,10 @@ fn movs_bulk(cpu: &mut Cpu, shape: &Shape, most: u64) -> Res<u64> {
     let user = cpu.cpl == 3;
     // The source's faults come first, as those of a single iteration do.
     cpu.check_string(from)?;
-    let source = cpu.translate(from, Kind::Read, user)?;
+    let source = cpu.translate(from, AccessKind::Read, user)?;
     cpu.check_string(to)?;
-    let target = cpu.translate(to, Kind::Write, user)?;
-    let (Place::Ram(source), Place::Ram(target)) = (source, target) else {
+    let target = cpu.translate(to, AccessKind::Write, user)?;
+    let (PhysicalTarget::Ram(source), PhysicalTarget::Ram(target)) = (source, target) else {
         return Ok(0);
     };
     let bytes = count * shape.size;
@@ -375,7 +391,7 @@ fn movs_bulk(cpu: &mut Cpu, shape: &Shape, most: u64) -> Res<u64> {
     Ok(count)
 }
 
-fn stos_one(cpu: &mut Cpu, shape: &Shape) -> Res<bool> {
+fn stos_one(cpu: &mut Cpu, shape: &StringOp) -> ExecResult<bool> {
     cpu.check_destination(shape, true)?;
     let to = cpu.destination(shape);
     cpu.store_slow(to, shape.size, cpu.regs[gpr::RAX])?;
@@ -383,9 +399,9 @@ fn stos_one(cpu: &mut Cpu, shape: &Shape) -> Res<bool> {
     Ok(true)
 }
 
-fn stos_bulk(cpu: &mut Cpu, shape: &Shape, most: u64) -> Res<u64> {
+fn stos_bulk(cpu: &mut Cpu, shape: &StringOp, max_count: u64) -> ExecResult<u64> {
     let to = cpu.destination(shape);
-    let count = most.min(in_page(cpu, shape, to));
+    let count = max_count.min(in_page(cpu, shape, to));
     if count < 2
         || cpu.rflags & DF != 0
         || !cpu.plain_access()
@@ -395,7 +411,7 @@ fn stos_bulk(cpu: &mut Cpu, shape: &Shape, most: u64) -> Res<u64> {
     }
     cpu.check_string(to)?;
     let user = cpu.cpl == 3;
-    let Place::Ram(target) = cpu.translate(to, Kind::Write, user)? else {
+    let PhysicalTarget::Ram(target) = cpu.translate(to, AccessKind::Write, user)? else {
         return Ok(0);
     };
     let bytes = count * shape.size;
@@ -422,7 +438,7 @@ fn fill(range: &mut [u8], value: u64, size: u64) {
     }
 }
 
-fn lods_one(cpu: &mut Cpu, shape: &Shape) -> Res<bool> {
+fn lods_one(cpu: &mut Cpu, shape: &StringOp) -> ExecResult<bool> {
     cpu.check_source(shape)?;
     let value = cpu.load_slow(cpu.source(shape), shape.size)?;
     match shape.size {
@@ -436,11 +452,11 @@ fn lods_one(cpu: &mut Cpu, shape: &Shape) -> Res<bool> {
 }
 
 /// Sets the flags of `a - b` and returns whether the repetition goes on.
-fn compare(cpu: &mut Cpu, shape: &Shape, a: u64, b: u64) -> bool {
-    fn flags<T: Word>(a: u64, b: u64) -> Lazy {
+fn compare(cpu: &mut Cpu, shape: &StringOp, a: u64, b: u64) -> bool {
+    fn flags<T: OperandInt>(a: u64, b: u64) -> LazyFlags {
         let (a, b) = (T::low(a), T::low(b));
         let r = T::low(a.wide().wrapping_sub(b.wide()));
-        Lazy::arith(r, borrows(a, b, r))
+        LazyFlags::arith(r, borrows(a, b, r))
     }
     cpu.lazy = match shape.size {
         1 => flags::<u8>(a, b),
@@ -448,29 +464,29 @@ fn compare(cpu: &mut Cpu, shape: &Shape, a: u64, b: u64) -> bool {
         4 => flags::<u32>(a, b),
         _ => flags::<u64>(a, b),
     };
-    cpu.lazy.zf() == (shape.repeat != Repeat::NotEqual)
+    cpu.lazy.zf() == (shape.repeat != RepPrefix::NotEqual)
 }
 
-fn cmps_one(cpu: &mut Cpu, shape: &Shape) -> Res<bool> {
+fn cmps_one(cpu: &mut Cpu, shape: &StringOp) -> ExecResult<bool> {
     cpu.check_source(shape)?;
     cpu.check_destination(shape, false)?;
     let a = cpu.load_slow(cpu.source(shape), shape.size)?;
     let b = cpu.load_slow(cpu.destination(shape), shape.size)?;
-    let go_on = compare(cpu, shape, a, b);
+    let repeats = compare(cpu, shape, a, b);
     cpu.advance(gpr::RSI, shape, 1);
     cpu.advance(gpr::RDI, shape, 1);
-    Ok(go_on)
+    Ok(repeats)
 }
 
-fn scas_one(cpu: &mut Cpu, shape: &Shape) -> Res<bool> {
+fn scas_one(cpu: &mut Cpu, shape: &StringOp) -> ExecResult<bool> {
     cpu.check_destination(shape, false)?;
     let b = cpu.load_slow(cpu.destination(shape), shape.size)?;
-    let go_on = compare(cpu, shape, cpu.regs[gpr::RAX], b);
+    let repeats = compare(cpu, shape, cpu.regs[gpr::RAX], b);
     cpu.advance(gpr::RDI, shape, 1);
-    Ok(go_on)
+    Ok(repeats)
 }
 
-fn ins_one(cpu: &mut Cpu, shape: &Shape) -> Res<bool> {
+fn ins_one(cpu: &mut Cpu, shape: &StringOp) -> ExecResult<bool> {
     let port = cpu.regs[gpr::RDX] as u16;
     let size = shape.size as u8;
     cpu.check_port(port, size)?;
@@ -478,21 +494,21 @@ fn ins_one(cpu: &mut Cpu, shape: &Shape) -> Res<bool> {
     let to = cpu.destination(shape);
     // The port must not be read if the store is going to fault.
     cpu.probe_write(to, shape.size)?;
-    cpu.note_port(port, size);
-    let value = cpu.on_bus(|bus, at| bus.read_port(at, port, size));
+    cpu.check_io_breakpoints(port, size);
+    let value = cpu.with_bus(|bus, at| bus.read_port(at, port, size));
     cpu.store_slow(to, shape.size, u64::from(value))?;
     cpu.advance(gpr::RDI, shape, 1);
     Ok(true)
 }
 
-fn outs_one(cpu: &mut Cpu, shape: &Shape) -> Res<bool> {
+fn outs_one(cpu: &mut Cpu, shape: &StringOp) -> ExecResult<bool> {
     let port = cpu.regs[gpr::RDX] as u16;
     let size = shape.size as u8;
     cpu.check_port(port, size)?;
     cpu.check_source(shape)?;
     let value = cpu.load_slow(cpu.source(shape), shape.size)?;
-    cpu.note_port(port, size);
-    cpu.on_bus(|bus, at| bus.write_port(at, port, size, value as u32));
+    cpu.check_io_breakpoints(port, size);
+    cpu.with_bus(|bus, at| bus.write_port(at, port, size, value as u32));
     cpu.advance(gpr::RSI, shape, 1);
     Ok(true)
 }
@@ -501,10 +517,11 @@ impl Cpu {
     /// All of REP MOVS or REP STOS with addresses of 64 bits and no segment, if it goes upwards within pages
     /// of data and the budget covers it. Else nothing is done but what the handler would begin with.
     #[inline]
-    pub(crate) fn repeat_at_once(&mut self, size: u64, copies: bool) -> Option<()> {
+    pub(crate) fn try_fast_rep(&mut self, size: u64, copies: bool) -> Option<()> {
         let bytes = self.regs[gpr::RCX].saturating_mul(size);
         let is_simple = bytes <= PAGE_SIZE && self.rflags & (DF | TF) == 0;
-        if !is_simple || ((self.string_bytes + bytes) / CHARGE) as i64 > self.budget {
+        if !is_simple || ((self.string_bytes + bytes) / BYTES_PER_INSTRUCTION) as i64 > self.budget
+        {
             return None;
         }
         if bytes == 0 {
@@ -512,8 +529,8 @@ impl Cpu {
         }
         let (from, to, len) = (self.regs[gpr::RSI], self.regs[gpr::RDI], bytes as usize);
         if copies {
-            let source = self.reach_soon(from, bytes, Kind::Read)?;
-            let target = self.reach_soon(to, bytes, Kind::Write)?;
+            let source = self.host_address_cached(from, bytes, AccessKind::Read)?;
+            let target = self.host_address_cached(to, bytes, AccessKind::Write)?;
             if target.addr().wrapping_sub(source.addr()) < len {
                 return None;
             }
@@ -521,7 +538,7 @@ impl Cpu {
             unsafe { std::ptr::copy(source, target, len) };
             self.regs[gpr::RSI] = from.wrapping_add(bytes);
         } else {
-            let target = self.reach_soon(to, bytes, Kind::Write)?;
+            let target = self.host_address_cached(to, bytes, AccessKind::Write)?;
             // SAFETY: the range lies within a page of the mapping, which nothing else refers to now.
             let range = unsafe { std::slice::from_raw_parts_mut(target, len) };
             fill(range, self.regs[gpr::RAX], size);
@@ -533,20 +550,20 @@ impl Cpu {
 
     /// Whether memory accesses need no checks beyond translation.
     fn plain_access(&self) -> bool {
-        !self.watches_data() && !self.checks_alignment() && self.rough_segments == 0
+        !self.watches_data() && !self.checks_alignment() && self.non_flat_segments == 0
     }
 
-    fn check_string(&mut self, linear: u64) -> Res<()> {
+    fn check_string(&mut self, linear: u64) -> ExecResult<()> {
         if self.mode.bits == 64 && !crate::mmu::is_canonical(linear) {
-            self.fault = crate::cpu::Fault::NotCanonical;
-            return Err(crate::mmu::Raised);
+            self.fault = crate::cpu::PendingFault::NotCanonical;
+            return Err(crate::mmu::FaultRaised);
         }
         Ok(())
     }
 }
 
 /// MOVS, STOS, LODS, CMPS, SCAS, INS and OUTS.
-pub(crate) fn string(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn string(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     match ins.mnemonic() {
         Mnemonic::Movsb | Mnemonic::Movsw | Mnemonic::Movsd | Mnemonic::Movsq => {
             run_counted(cpu, ins, movs_one, movs_bulk)

@@ -2,16 +2,16 @@
 
 use iced_x86::Mnemonic;
 
-use super::{Decoded, Done};
+use super::{DecodedInsn, InsnOutcome};
 use crate::cpu::{Cpu, gpr, seg};
 use crate::flags;
-use crate::mmu::{Res, vector};
+use crate::mmu::{ExecResult, vector};
 use crate::mode::{access, efer};
-use crate::state::Segment;
+use crate::state::SegmentRegister;
 
 /// Flat segments as SYSCALL, SYSRET, SYSENTER and SYSEXIT load them.
-fn flat(selector: u16, access: u16) -> Segment {
-    Segment {
+fn flat(selector: u16, access: u16) -> SegmentRegister {
+    SegmentRegister {
         selector,
         access,
         limit: u32::MAX,
@@ -39,12 +39,12 @@ impl Cpu {
 }
 
 /// SYSCALL.
-pub(crate) fn syscall(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn syscall(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     if cpu.mode.bits != 64 || cpu.system.msrs.efer & efer::SCE == 0 {
         return Err(cpu.raise(vector::UD));
     }
-    let behind = cpu.rip_behind(ins);
-    cpu.regs[gpr::RCX] = behind;
+    let next_rip = cpu.next_rip(ins);
+    cpu.regs[gpr::RCX] = next_rip;
     cpu.regs[11] = cpu.rflags() & !flags::RF;
     let masked = cpu.rflags() & !cpu.system.msrs.sfmask & !flags::RF;
     cpu.set_rflags(masked);
@@ -53,16 +53,16 @@ pub(crate) fn syscall(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     cpu.system.segments[seg::SS] = flat(selector.wrapping_add(8), rights(false, false, 0));
     cpu.update_mode();
     cpu.step_by_new_flags();
-    Ok(Done::Jump(cpu.system.msrs.lstar))
+    Ok(InsnOutcome::Jump(cpu.system.msrs.lstar))
 }
 
 /// SYSRET.
-pub(crate) fn sysret(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn sysret(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     if cpu.mode.bits != 64 || cpu.system.msrs.efer & efer::SCE == 0 {
         return Err(cpu.raise(vector::UD));
     }
     cpu.check_privilege()?;
-    cpu.cover_again();
+    cpu.leave_interrupt_handler();
     let long = ins.mnemonic() == Mnemonic::Sysretq;
     let target = cpu.regs[gpr::RCX];
     if long && !crate::mmu::is_canonical(target) {
@@ -76,11 +76,15 @@ pub(crate) fn sysret(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     cpu.set_rflags(value);
     cpu.update_mode();
     cpu.step_by_new_flags();
-    Ok(Done::Jump(if long { target } else { target & 0xffff_ffff }))
+    Ok(InsnOutcome::Jump(if long {
+        target
+    } else {
+        target & 0xffff_ffff
+    }))
 }
 
 /// SYSENTER.
-pub(crate) fn sysenter(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
+pub(crate) fn sysenter(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let selector = cpu.system.msrs.sysenter_cs as u16;
     if !cpu.mode.protected || selector & 0xfffc == 0 {
         return Err(cpu.raise_gp());
@@ -93,11 +97,11 @@ pub(crate) fn sysenter(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
     let narrow = if long { u64::MAX } else { 0xffff_ffff };
     cpu.regs[gpr::RSP] = rsp & narrow;
     cpu.update_mode();
-    Ok(Done::Jump(rip & narrow))
+    Ok(InsnOutcome::Jump(rip & narrow))
 }
 
 /// SYSEXIT.
-pub(crate) fn sysexit(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn sysexit(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let selector = cpu.system.msrs.sysenter_cs as u16;
     if !cpu.mode.protected || selector & 0xfffc == 0 {
         return Err(cpu.raise_gp());
@@ -115,5 +119,5 @@ pub(crate) fn sysexit(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     cpu.system.segments[seg::SS] = flat(code.wrapping_add(8) | 3, rights(false, false, 3));
     cpu.regs[gpr::RSP] = rsp & narrow;
     cpu.update_mode();
-    Ok(Done::Jump(rip & narrow))
+    Ok(InsnOutcome::Jump(rip & narrow))
 }

@@ -2,18 +2,18 @@
 
 use iced_x86::{Code, Instruction, Mnemonic, OpKind};
 
-use super::{Decoded, Done};
-use crate::coverage::TELLING_PORT;
+use super::{DecodedInsn, InsnOutcome};
+use crate::coverage::COVERAGE_PORT;
 use crate::cpu::{Cpu, gpr, seg};
 use crate::flags;
-use crate::interrupt::Source;
-use crate::mmu::{Res, vector};
+use crate::interrupt::InterruptSource;
+use crate::mmu::{ExecResult, vector};
 use crate::mode::{access, cr0, cr4, efer};
-use crate::state::{Segment, TableRegister};
+use crate::state::{SegmentRegister, TableRegister};
 
 impl Cpu {
     /// Raises #GP(0) unless the privilege level is 0.
-    pub(crate) fn check_privilege(&mut self) -> Res<()> {
+    pub(crate) fn check_privilege(&mut self) -> ExecResult<()> {
         if self.cpl != 0 {
             Err(self.raise_gp())
         } else {
@@ -22,12 +22,12 @@ impl Cpu {
     }
 
     /// Raises #GP(0) unless `size` bytes of I/O ports from `port` may be accessed.
-    pub(crate) fn check_port(&mut self, port: u16, size: u8) -> Res<()> {
+    pub(crate) fn check_port(&mut self, port: u16, size: u8) -> ExecResult<()> {
         if !self.mode.protected || u64::from(self.cpl) <= (self.rflags & flags::IOPL) >> 12 {
             return Ok(());
         }
         let open = &self.model.open_ports;
-        if open.as_ref().is_some_and(|open| open.cover(port, size)) {
+        if open.as_ref().is_some_and(|open| open.contains(port, size)) {
             return Ok(());
         }
         let tr = self.system.tr;
@@ -57,7 +57,7 @@ pub(crate) fn is_control_move(ins: &Instruction) -> bool {
 }
 
 /// MOV to and from control and debug registers.
-pub(crate) fn mov_control(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn mov_control(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_privilege()?;
     let (to, from) = (ins.op0_register(), ins.op1_register());
     if to.is_cr() {
@@ -73,22 +73,22 @@ pub(crate) fn mov_control(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
         let value = cpu.read_debug(from.number())?;
         cpu.write_register(to, value);
     }
-    Ok(Done::Sync)
+    Ok(InsnOutcome::Sync)
 }
 
 impl Cpu {
-    fn read_control(&mut self, number: usize) -> Res<u64> {
+    fn read_control(&mut self, number: usize) -> ExecResult<u64> {
         match number {
             0 => Ok(self.system.cr0),
             2 => Ok(self.system.cr2),
             3 => Ok(self.system.cr3),
             4 => Ok(self.system.cr4),
-            8 => Ok(self.on_bus(|bus, at| bus.read_cr8(at))),
+            8 => Ok(self.with_bus(|bus, at| bus.read_cr8(at))),
             _ => Err(self.raise(vector::UD)),
         }
     }
 
-    fn write_control(&mut self, number: usize, value: u64) -> Res<()> {
+    fn write_control(&mut self, number: usize, value: u64) -> ExecResult<()> {
         match number {
             0 => self.write_cr0(value)?,
             2 => self.system.cr2 = value,
@@ -104,14 +104,14 @@ impl Cpu {
                 if value >> 4 != 0 {
                     return Err(self.raise_gp());
                 }
-                self.on_bus(|bus, at| bus.write_cr8(at, value));
+                self.with_bus(|bus, at| bus.write_cr8(at, value));
             }
             _ => return Err(self.raise(vector::UD)),
         }
         Ok(())
     }
 
-    fn write_cr0(&mut self, value: u64) -> Res<()> {
+    fn write_cr0(&mut self, value: u64) -> ExecResult<()> {
         let known = cr0::PE
             | cr0::MP
             | cr0::EM
@@ -151,7 +151,7 @@ impl Cpu {
         Ok(())
     }
 
-    fn write_cr4(&mut self, value: u64) -> Res<()> {
+    fn write_cr4(&mut self, value: u64) -> ExecResult<()> {
         let leaves_pae = self.long_mode() && value & cr4::PAE == 0;
         if value & !cr4::ALLOWED != 0 || leaves_pae {
             return Err(self.raise_gp());
@@ -162,7 +162,7 @@ impl Cpu {
     }
 
     /// DR4 and DR5 are DR6 and DR7 unless CR4.DE makes them undefined.
-    fn debug_number(&mut self, number: usize) -> Res<usize> {
+    fn debug_number(&mut self, number: usize) -> ExecResult<usize> {
         if !matches!(number, 4 | 5) {
             return if number < 8 {
                 Ok(number)
@@ -178,7 +178,7 @@ impl Cpu {
     }
 
     /// With DR7.GD set an access raises #DB and says so in DR6.BD.
-    fn check_debug_access(&mut self) -> Res<()> {
+    fn check_debug_access(&mut self) -> ExecResult<()> {
         if self.system.dr[7] & 1 << 13 == 0 {
             return Ok(());
         }
@@ -187,7 +187,7 @@ impl Cpu {
         Err(self.raise(vector::DB))
     }
 
-    fn read_debug(&mut self, number: usize) -> Res<u64> {
+    fn read_debug(&mut self, number: usize) -> ExecResult<u64> {
         let number = self.debug_number(number)?;
         self.check_debug_access()?;
         Ok(match number {
@@ -197,7 +197,7 @@ impl Cpu {
         })
     }
 
-    fn write_debug(&mut self, number: usize, value: u64) -> Res<()> {
+    fn write_debug(&mut self, number: usize, value: u64) -> ExecResult<()> {
         let number = self.debug_number(number)?;
         self.check_debug_access()?;
         if number >= 6 && value >> 32 != 0 {
@@ -209,13 +209,13 @@ impl Cpu {
             _ => value,
         };
         self.update_tables();
-        self.refresh_attention();
+        self.update_needs_checks();
         Ok(())
     }
 }
 
 /// SLDT, STR and SMSW.
-pub(crate) fn store_system(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn store_system(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     if !cpu.mode.protected && ins.mnemonic() != Mnemonic::Smsw {
         return Err(cpu.raise(vector::UD));
     }
@@ -228,11 +228,11 @@ pub(crate) fn store_system(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
         OpKind::Register => cpu.write_register(ins.op0_register(), value),
         _ => cpu.store_slow(cpu.linear(ins), 2, value)?,
     }
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// SGDT and SIDT.
-pub(crate) fn store_table(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn store_table(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let table = if ins.mnemonic() == Mnemonic::Sgdt {
         cpu.system.gdtr
     } else {
@@ -242,11 +242,11 @@ pub(crate) fn store_table(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     cpu.store_slow(linear, 2, u64::from(table.limit))?;
     let size = if cpu.mode.bits == 64 { 8 } else { 4 };
     cpu.store_slow(cpu.wrap_linear(linear.wrapping_add(2)), size, table.base)?;
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// LGDT and LIDT.
-pub(crate) fn load_table(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn load_table(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_privilege()?;
     let linear = cpu.linear(ins);
     let limit = cpu.load_slow(linear, 2)? as u16;
@@ -264,11 +264,11 @@ pub(crate) fn load_table(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     } else {
         cpu.system.idtr = table
     }
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// LLDT and LTR.
-pub(crate) fn load_system(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn load_system(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     if !cpu.mode.protected {
         return Err(cpu.raise(vector::UD));
     }
@@ -283,11 +283,11 @@ pub(crate) fn load_system(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
         if is_task {
             return Err(cpu.raise_gp());
         }
-        cpu.system.ldtr = Segment {
+        cpu.system.ldtr = SegmentRegister {
             selector,
-            ..Segment::default()
+            ..SegmentRegister::default()
         };
-        return Ok(Done::Next);
+        return Ok(InsnOutcome::Next);
     }
     let descriptor = if selector & 4 == 0 {
         cpu.read_descriptor(selector)?
@@ -297,7 +297,7 @@ pub(crate) fn load_system(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     let Some((linear, descriptor)) = descriptor else {
         return Err(cpu.raise_error(vector::GP, code));
     };
-    let mut found = Segment::described(selector, descriptor);
+    let mut found = SegmentRegister::from_descriptor(selector, descriptor);
     let kind = found.access & 0x1f;
     // An available TSS, 32- or 64-bit; an LDT.
     if kind != if is_task { 9 } else { 2 } {
@@ -325,13 +325,13 @@ pub(crate) fn load_system(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     } else {
         cpu.system.ldtr = found;
     }
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 impl Cpu {
     /// The upper half of the base in a system descriptor of long mode, which has sixteen bytes: all of them
     /// have to be in the table, and the type of the second eight is zero (Intel SDM vol. 3, 9.2.3).
-    fn upper_base(&mut self, selector: u16, linear: u64) -> Res<u64> {
+    fn upper_base(&mut self, selector: u16, linear: u64) -> ExecResult<u64> {
         let code = u32::from(selector & 0xfffc);
         if u64::from(selector & 0xfff8) + 15 > u64::from(self.system.gdtr.limit) {
             return Err(self.raise_error(vector::GP, code));
@@ -345,7 +345,7 @@ impl Cpu {
 }
 
 /// LMSW: sets the low four bits of CR0 but cannot clear PE.
-pub(crate) fn lmsw(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn lmsw(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_privilege()?;
     let value = match ins.op0_kind() {
         OpKind::Register => cpu.read_register(ins.op0_register()),
@@ -353,33 +353,33 @@ pub(crate) fn lmsw(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
     };
     let old = cpu.system.cr0;
     cpu.write_cr0(old & !0xe | value & 0xf)?;
-    Ok(Done::Sync)
+    Ok(InsnOutcome::Sync)
 }
 
 /// CLTS.
-pub(crate) fn clts(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
+pub(crate) fn clts(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_privilege()?;
     cpu.system.cr0 &= !cr0::TS;
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// INVLPG.
-pub(crate) fn invlpg(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn invlpg(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_privilege()?;
     let linear = cpu.linear(ins);
     cpu.tlb.flush_page(linear);
     cpu.code_page = u64::MAX;
-    Ok(Done::Sync)
+    Ok(InsnOutcome::Sync)
 }
 
 /// INVD and WBINVD: there are no caches that a guest could see.
-pub(crate) fn cache_control(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
+pub(crate) fn cache_control(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_privilege()?;
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// SWAPGS.
-pub(crate) fn swapgs(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
+pub(crate) fn swapgs(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_privilege()?;
     let system = &mut cpu.system;
     std::mem::swap(
@@ -387,11 +387,11 @@ pub(crate) fn swapgs(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
         &mut system.msrs.kernel_gs_base,
     );
     cpu.regs[crate::cpu::slot::SEGMENTS + seg::GS] = cpu.system.segments[seg::GS].base;
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// XGETBV.
-pub(crate) fn xgetbv(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
+pub(crate) fn xgetbv(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     if cpu.system.cr4 & cr4::OSXSAVE == 0 {
         return Err(cpu.raise(vector::UD));
     }
@@ -400,26 +400,26 @@ pub(crate) fn xgetbv(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
     }
     let value = cpu.system.xcr0;
     cpu.write_edx_eax(value);
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// XSETBV: x87 always, SSE if wanted, and AVX with it if the processor has that.
-pub(crate) fn xsetbv(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
+pub(crate) fn xsetbv(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     if cpu.system.cr4 & cr4::OSXSAVE == 0 {
         return Err(cpu.raise(vector::UD));
     }
     cpu.check_privilege()?;
     let value = cpu.read_edx_eax();
-    if cpu.reg::<u32>(gpr::RCX as u8 * 8) != 0 || !cpu.is_state(value) {
+    if cpu.reg::<u32>(gpr::RCX as u8 * 8) != 0 || !cpu.is_valid_xcr0(value) {
         return Err(cpu.raise_gp());
     }
     cpu.system.xcr0 = value;
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 impl Cpu {
     /// Whether XCR0 can have this value.
-    fn is_state(&self, value: u64) -> bool {
+    fn is_valid_xcr0(&self, value: u64) -> bool {
         let known = if self.v3 { 7 } else { 3 };
         value & 1 != 0 && value & !known == 0 && value & 6 != 4
     }
@@ -435,30 +435,30 @@ impl Cpu {
 }
 
 /// CLI. That interrupts are off now is nothing that the run loop has to look at.
-pub(crate) fn clear_interrupt_flag(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
+pub(crate) fn clear_interrupt_flag(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_interrupt_flag()?;
     cpu.rflags &= !flags::IF;
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// STI. Interrupts are held off for one more instruction. If no interrupt waits and that instruction is
 /// executed for certain before anybody looks, nobody can tell, and nothing has to be done about it.
-pub(crate) fn set_interrupt_flag(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
+pub(crate) fn set_interrupt_flag(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_interrupt_flag()?;
     if cpu.rflags & flags::IF != 0 {
-        return Ok(Done::Next);
+        return Ok(InsnOutcome::Next);
     }
     cpu.rflags |= flags::IF;
-    if cpu.next_is_plain && !cpu.window_wanted {
-        return Ok(Done::Next);
+    if cpu.next_is_specialized && !cpu.window_wanted {
+        return Ok(InsnOutcome::Next);
     }
     cpu.shadow(1);
-    Ok(Done::Sync)
+    Ok(InsnOutcome::Sync)
 }
 
 impl Cpu {
     /// Raises #GP(0) if the interrupt flag must not be changed.
-    fn check_interrupt_flag(&mut self) -> Res<()> {
+    fn check_interrupt_flag(&mut self) -> ExecResult<()> {
         if self.mode.protected && u64::from(self.cpl) > (self.rflags & flags::IOPL) >> 12 {
             return Err(self.raise_gp());
         }
@@ -467,52 +467,52 @@ impl Cpu {
 }
 
 /// HLT.
-pub(crate) fn hlt(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
+pub(crate) fn hlt(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_privilege()?;
-    Ok(Done::Halt)
+    Ok(InsnOutcome::Halt)
 }
 
 /// IN and OUT.
-pub(crate) fn port(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn port(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let input = ins.mnemonic() == Mnemonic::In;
     let (data, port) = if input { (0, 1) } else { (1, 0) };
     let port = cpu.read_operand(ins, port)? as u16;
     let register = ins.op_register(data);
     let size = register.size() as u8;
     cpu.check_port(port, size)?;
-    cpu.note_port(port, size);
+    cpu.check_io_breakpoints(port, size);
     if input {
-        let value = cpu.on_bus(|bus, at| bus.read_port(at, port, size));
+        let value = cpu.with_bus(|bus, at| bus.read_port(at, port, size));
         cpu.write_register(register, u64::from(value));
     } else {
         let value = cpu.read_register(register) as u32;
         let open = cpu.model.open_ports.as_ref();
-        if open.is_some_and(|open| port.wrapping_sub(open.from) == TELLING_PORT) {
-            cpu.code().jit.store().coverage().hear(value);
+        if open.is_some_and(|open| port.wrapping_sub(open.from) == COVERAGE_PORT) {
+            cpu.code().jit.store().coverage().record_guest_edge(value);
         }
-        cpu.on_bus(|bus, at| bus.write_port(at, port, size, value));
+        cpu.with_bus(|bus, at| bus.write_port(at, port, size, value));
     }
-    Ok(Done::Sync)
+    Ok(InsnOutcome::Sync)
 }
 
 /// VMCALL and VMMCALL: where programs may use ports of whoever runs the machine, the same as EAX written to
 /// the first of them. On all other processors that run no machines they are undefined.
-pub(crate) fn hypercall(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
+pub(crate) fn hypercall(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let Some(port) = cpu.model.open_ports.as_ref().map(|open| open.from) else {
         return Err(cpu.raise(vector::UD));
     };
     let value = cpu.reg::<u32>(gpr::RAX as u8 * 8);
-    cpu.on_bus(|bus, at| bus.write_port(at, port, 4, value));
-    Ok(Done::Sync)
+    cpu.with_bus(|bus, at| bus.write_port(at, port, 4, value));
+    Ok(InsnOutcome::Sync)
 }
 
 /// CPUID.
-pub(crate) fn cpuid(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
+pub(crate) fn cpuid(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let leaf = cpu.reg::<u32>(gpr::RAX as u8 * 8);
     let subleaf = cpu.reg::<u32>(gpr::RCX as u8 * 8);
     let osxsave = cpu.system.cr4 & cr4::OSXSAVE != 0;
     let mut values = crate::cpuid::cpuid(&cpu.model, cpu.id, leaf, subleaf, osxsave);
-    if leaf == 1 && !cpu.on_bus(|bus, at| bus.apic_enabled(at)) {
+    if leaf == 1 && !cpu.with_bus(|bus, at| bus.apic_enabled(at)) {
         // A processor whose local APIC is off looks like one without (Intel SDM vol. 3, 11.4.3).
         values[3] &= !crate::cpuid::APIC;
     }
@@ -522,20 +522,20 @@ pub(crate) fn cpuid(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
     {
         cpu.set_reg(index as u8 * 8, value);
     }
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// RDTSC and RDTSCP.
-pub(crate) fn rdtsc(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
-    match cpu.read_time(ins.mnemonic() == Mnemonic::Rdtscp) {
-        true => Ok(Done::Next),
+pub(crate) fn rdtsc(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
+    match cpu.try_rdtsc(ins.mnemonic() == Mnemonic::Rdtscp) {
+        true => Ok(InsnOutcome::Next),
         false => Err(cpu.raise_gp()),
     }
 }
 
 impl Cpu {
     /// Does what RDTSC or RDTSCP does. Returns `false` if it is forbidden.
-    pub(crate) fn read_time(&mut self, with_aux: bool) -> bool {
+    pub(crate) fn try_rdtsc(&mut self, with_aux: bool) -> bool {
         if self.system.cr4 & cr4::TSD != 0 && self.cpl != 0 {
             return false;
         }
@@ -549,61 +549,61 @@ impl Cpu {
 
     /// The time stamp counter as this CPU sees it.
     pub(crate) fn read_tsc(&mut self) -> u64 {
-        let tsc = self.on_bus(|bus, at| bus.read_tsc(&mut { *at }));
+        let tsc = self.with_bus(|bus, at| bus.read_tsc(&mut { *at }));
         tsc.wrapping_add(self.system.msrs.tsc_adjust)
     }
 }
 
 /// RDPMC: the CPU model has no performance counters.
-pub(crate) fn rdpmc(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
+pub(crate) fn rdpmc(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     Err(cpu.raise_gp())
 }
 
 /// RDMSR.
-pub(crate) fn rdmsr(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
+pub(crate) fn rdmsr(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_privilege()?;
     let index = cpu.reg::<u32>(gpr::RCX as u8 * 8);
     let value = cpu.read_msr(index)?;
     cpu.write_edx_eax(value);
-    Ok(Done::Next)
+    Ok(InsnOutcome::Next)
 }
 
 /// WRMSR.
-pub(crate) fn wrmsr(cpu: &mut Cpu, _: &Decoded) -> Res<Done> {
+pub(crate) fn wrmsr(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_privilege()?;
     let index = cpu.reg::<u32>(gpr::RCX as u8 * 8);
     let value = cpu.read_edx_eax();
     cpu.write_msr(index, value)?;
-    Ok(Done::Sync)
+    Ok(InsnOutcome::Sync)
 }
 
 /// RDRAND and RDSEED, which CPUID does not report: answered from the tape all the same, always
 /// successfully.
-pub(crate) fn random(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
-    let value = cpu.on_bus(|bus, at| bus.random(at));
+pub(crate) fn random(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
+    let value = cpu.with_bus(|bus, at| bus.random(at));
     cpu.write_operand(ins, 0, value)?;
-    cpu.lazy = flags::Lazy::from_bits(flags::CF);
-    Ok(Done::Next)
+    cpu.lazy = flags::LazyFlags::from_bits(flags::CF);
+    Ok(InsnOutcome::Next)
 }
 
 /// INT n, INT3, INTO and INT1.
-pub(crate) fn software_interrupt(cpu: &mut Cpu, ins: &Decoded) -> Res<Done> {
+pub(crate) fn software_interrupt(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let (vector, source) = match ins.mnemonic() {
-        Mnemonic::Int3 => (vector::BP, Source::Software),
-        Mnemonic::Int1 => (vector::DB, Source::External),
-        Mnemonic::Into if !cpu.lazy.of() => return Ok(Done::Sync),
-        Mnemonic::Into => (vector::OF, Source::Software),
-        _ => (ins.immediate8(), Source::Software),
+        Mnemonic::Int3 => (vector::BP, InterruptSource::Software),
+        Mnemonic::Int1 => (vector::DB, InterruptSource::External),
+        Mnemonic::Into if !cpu.lazy.of() => return Ok(InsnOutcome::Sync),
+        Mnemonic::Into => (vector::OF, InterruptSource::Software),
+        _ => (ins.immediate8(), InterruptSource::Software),
     };
     let at = cpu.rip;
-    cpu.rip = cpu.rip_behind(ins);
+    cpu.rip = cpu.next_rip(ins);
     if let Err(raised) = cpu.deliver(vector, source) {
         cpu.rip = at;
         return Err(raised);
     }
     if ins.mnemonic() == Mnemonic::Int1 {
-        cpu.merge_held_traps();
+        cpu.merge_delayed_traps();
     }
     cpu.no_step_trap = true;
-    Ok(Done::Jump(cpu.rip))
+    Ok(InsnOutcome::Jump(cpu.rip))
 }

@@ -2,14 +2,15 @@
 //! the exact one rounded once, as IEEE 754 and the SDM want, so no host arithmetic is involved.
 
 use super::number::{
-    BIAS, Class, Finite, Out, both_normal, class, denormal_flag, flag, infinity, negative,
-    precision, round, round_any, shift_right_sticky, special_one, special_two, unpack, zero,
+    BIAS, FiniteF80, FloatClass, FpuResult, both_normal, class, denormal_flag, flag, infinity,
+    negative, precision, round, round_any, shift_right_sticky, special_one, special_two, unpack,
+    zero,
 };
 use crate::state::F80;
 
 /// The four operations with two operands; the reversed forms swap theirs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Arith {
+pub(super) enum FpuArith {
     Add,
     Mul,
     Sub,
@@ -20,57 +21,59 @@ pub(super) enum Arith {
 
 /// Computes `a op b` (or `b op a` for the reversed operations) with the precision and rounding of
 /// `control`.
-pub(super) fn binary(op: Arith, a: F80, b: F80, control: u16) -> Out {
+pub(super) fn binary(op: FpuArith, a: F80, b: F80, control: u16) -> FpuResult {
     if both_normal(a, b) {
         let (fa, fb) = (unpack(a), unpack(b));
         return match op {
-            Arith::Add => add_finite(fa, fb, control),
-            Arith::Sub => add_finite(fa, fb.negated(), control),
-            Arith::SubReversed => add_finite(fb, fa.negated(), control),
-            Arith::Mul => mul_finite(fa, fb, control),
-            Arith::Div => div_finite(fa, fb, control),
-            Arith::DivReversed => div_finite(fb, fa, control),
+            FpuArith::Add => add_finite(fa, fb, control),
+            FpuArith::Sub => add_finite(fa, fb.negated(), control),
+            FpuArith::SubReversed => add_finite(fb, fa.negated(), control),
+            FpuArith::Mul => mul_finite(fa, fb, control),
+            FpuArith::Div => div_finite(fa, fb, control),
+            FpuArith::DivReversed => div_finite(fb, fa, control),
         };
     }
     if let Some(out) = special_two(a, b) {
         return out;
     }
     match op {
-        Arith::Add => add(a, b, false, control),
-        Arith::Sub => add(a, b, true, control),
-        Arith::SubReversed => add(b, a, true, control),
-        Arith::Mul => mul(a, b, control),
-        Arith::Div => div(a, b, control),
-        Arith::DivReversed => div(b, a, control),
+        FpuArith::Add => add(a, b, false, control),
+        FpuArith::Sub => add(a, b, true, control),
+        FpuArith::SubReversed => add(b, a, true, control),
+        FpuArith::Mul => mul(a, b, control),
+        FpuArith::Div => div(a, b, control),
+        FpuArith::DivReversed => div(b, a, control),
     }
 }
 
-fn add(a: F80, b: F80, subtract: bool, control: u16) -> Out {
+fn add(a: F80, b: F80, subtract: bool, control: u16) -> FpuResult {
     let (na, nb) = (negative(a), negative(b) ^ subtract);
     let (ca, cb) = (class(a), class(b));
     let flags = denormal_flag(a, b);
     match (ca, cb) {
-        (Class::Infinity, Class::Infinity) if na != nb => return Out::invalid(),
-        (Class::Infinity, _) => return Out::exact(infinity(na)).with(flags),
-        (_, Class::Infinity) => return Out::exact(infinity(nb)).with(flags),
-        (Class::Zero, Class::Zero) => return Out::exact(zero(sum_sign(na, nb, control))),
+        (FloatClass::Infinity, FloatClass::Infinity) if na != nb => return FpuResult::invalid(),
+        (FloatClass::Infinity, _) => return FpuResult::exact(infinity(na)).with(flags),
+        (_, FloatClass::Infinity) => return FpuResult::exact(infinity(nb)).with(flags),
+        (FloatClass::Zero, FloatClass::Zero) => {
+            return FpuResult::exact(zero(sum_sign(na, nb, control)));
+        }
         _ => {}
     }
     let bits = precision(control);
     let fb = unpack(b);
     let fb = if subtract { fb.negated() } else { fb };
-    if ca == Class::Zero {
+    if ca == FloatClass::Zero {
         return round(nb, fb.exp, u128::from(fb.sig) << 64, bits, control).with(flags);
     }
     let fa = unpack(a);
-    if cb == Class::Zero {
+    if cb == FloatClass::Zero {
         return round(na, fa.exp, u128::from(fa.sig) << 64, bits, control).with(flags);
     }
     add_finite(fa, fb, control).with(flags)
 }
 
 /// The sum of two numbers that are not zero.
-fn add_finite(a: Finite, b: Finite, control: u16) -> Out {
+fn add_finite(a: FiniteF80, b: FiniteF80, control: u16) -> FpuResult {
     let (large, small) = if (a.exp, a.sig) >= (b.exp, b.sig) {
         (a, b)
     } else {
@@ -86,7 +89,7 @@ fn add_finite(a: Finite, b: Finite, control: u16) -> Out {
         high - low
     };
     if sum == 0 {
-        return Out::exact(zero(sum_sign(a.neg, b.neg, control)));
+        return FpuResult::exact(zero(sum_sign(a.neg, b.neg, control)));
     }
     round_any(large.neg, large.exp + 1, sum, precision(control), control)
 }
@@ -96,22 +99,26 @@ fn sum_sign(a: bool, b: bool, control: u16) -> bool {
     if a == b { a } else { control >> 10 & 3 == 1 }
 }
 
-fn mul(a: F80, b: F80, control: u16) -> Out {
+fn mul(a: F80, b: F80, control: u16) -> FpuResult {
     let neg = negative(a) ^ negative(b);
     let flags = denormal_flag(a, b);
     match (class(a), class(b)) {
-        (Class::Infinity, Class::Zero) | (Class::Zero, Class::Infinity) => return Out::invalid(),
-        (Class::Infinity, _) | (_, Class::Infinity) => {
-            return Out::exact(infinity(neg)).with(flags);
+        (FloatClass::Infinity, FloatClass::Zero) | (FloatClass::Zero, FloatClass::Infinity) => {
+            return FpuResult::invalid();
         }
-        (Class::Zero, _) | (_, Class::Zero) => return Out::exact(zero(neg)).with(flags),
+        (FloatClass::Infinity, _) | (_, FloatClass::Infinity) => {
+            return FpuResult::exact(infinity(neg)).with(flags);
+        }
+        (FloatClass::Zero, _) | (_, FloatClass::Zero) => {
+            return FpuResult::exact(zero(neg)).with(flags);
+        }
         _ => {}
     }
     mul_finite(unpack(a), unpack(b), control).with(flags)
 }
 
 /// The product of two numbers that are not zero.
-fn mul_finite(a: Finite, b: Finite, control: u16) -> Out {
+fn mul_finite(a: FiniteF80, b: FiniteF80, control: u16) -> FpuResult {
     let neg = a.neg ^ b.neg;
     let product = u128::from(a.sig) * u128::from(b.sig);
     round_any(
@@ -123,21 +130,25 @@ fn mul_finite(a: Finite, b: Finite, control: u16) -> Out {
     )
 }
 
-fn div(a: F80, b: F80, control: u16) -> Out {
+fn div(a: F80, b: F80, control: u16) -> FpuResult {
     let neg = negative(a) ^ negative(b);
     let flags = denormal_flag(a, b);
     match (class(a), class(b)) {
-        (Class::Infinity, Class::Infinity) | (Class::Zero, Class::Zero) => return Out::invalid(),
-        (Class::Infinity, _) => return Out::exact(infinity(neg)).with(flags),
-        (_, Class::Infinity) | (Class::Zero, _) => return Out::exact(zero(neg)).with(flags),
-        (_, Class::Zero) => return Out::exact(infinity(neg)).with(flag::ZERO_DIVIDE),
+        (FloatClass::Infinity, FloatClass::Infinity) | (FloatClass::Zero, FloatClass::Zero) => {
+            return FpuResult::invalid();
+        }
+        (FloatClass::Infinity, _) => return FpuResult::exact(infinity(neg)).with(flags),
+        (_, FloatClass::Infinity) | (FloatClass::Zero, _) => {
+            return FpuResult::exact(zero(neg)).with(flags);
+        }
+        (_, FloatClass::Zero) => return FpuResult::exact(infinity(neg)).with(flag::ZERO_DIVIDE),
         _ => {}
     }
     div_finite(unpack(a), unpack(b), control).with(flags)
 }
 
 /// The quotient of two numbers that are not zero.
-fn div_finite(a: Finite, b: Finite, control: u16) -> Out {
+fn div_finite(a: FiniteF80, b: FiniteF80, control: u16) -> FpuResult {
     let neg = a.neg ^ b.neg;
     let divisor = u128::from(b.sig);
     let dividend = u128::from(a.sig) << 63;
@@ -154,14 +165,14 @@ fn div_finite(a: Finite, b: Finite, control: u16) -> Out {
 }
 
 /// FSQRT.
-pub(super) fn sqrt(a: F80, control: u16) -> Out {
+pub(super) fn sqrt(a: F80, control: u16) -> FpuResult {
     if let Some(out) = special_one(a) {
         return out;
     }
     match class(a) {
-        Class::Zero => return Out::exact(a),
-        _ if negative(a) => return Out::invalid(),
-        Class::Infinity => return Out::exact(a),
+        FloatClass::Zero => return FpuResult::exact(a),
+        _ if negative(a) => return FpuResult::invalid(),
+        FloatClass::Infinity => return FpuResult::exact(a),
         _ => {}
     }
     let x = unpack(a);
@@ -187,7 +198,7 @@ pub(super) fn sqrt(a: F80, control: u16) -> Out {
 
 /// The relation of two operands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Relation {
+pub(super) enum FpuOrdering {
     Less,
     Equal,
     Greater,
@@ -195,16 +206,16 @@ pub(super) enum Relation {
 }
 
 /// Compares; `quiet` comparisons do not signal for quiet NaNs. The second value is the exceptions.
-pub(super) fn compare(a: F80, b: F80, quiet: bool) -> (Relation, u16) {
+pub(super) fn compare(a: F80, b: F80, quiet: bool) -> (FpuOrdering, u16) {
     if let Some(out) = special_two(a, b) {
         let flags = if quiet { out.flags } else { flag::INVALID };
-        return (Relation::Unordered, flags);
+        return (FpuOrdering::Unordered, flags);
     }
     let order = ordered(a).cmp(&ordered(b));
     let relation = match order {
-        std::cmp::Ordering::Less => Relation::Less,
-        std::cmp::Ordering::Equal => Relation::Equal,
-        std::cmp::Ordering::Greater => Relation::Greater,
+        std::cmp::Ordering::Less => FpuOrdering::Less,
+        std::cmp::Ordering::Equal => FpuOrdering::Equal,
+        std::cmp::Ordering::Greater => FpuOrdering::Greater,
     };
     (relation, denormal_flag(a, b))
 }
@@ -212,7 +223,7 @@ pub(super) fn compare(a: F80, b: F80, quiet: bool) -> (Relation, u16) {
 /// A key that orders all numbers; the exponent of a pseudo-denormal counts as one.
 fn ordered(x: F80) -> i128 {
     let exp = match class(x) {
-        Class::Denormal => 1,
+        FloatClass::Denormal => 1,
         _ => x.sign_exponent & 0x7fff,
     };
     let magnitude = i128::from(exp) << 64 | i128::from(x.mantissa);

@@ -1,22 +1,22 @@
 //! Conversions between the extended format of the registers and the formats of memory operands.
 
 use super::number::{
-    BIAS, Class, Format, INDEFINITE, Out, class, fit, flag, infinity, negative, pack, quiet,
-    round_at, shift_right_sticky, unpack, zero,
+    BIAS, DestFormat, FloatClass, FpuResult, INDEFINITE, class, flag, infinity, negative, pack,
+    quiet, round_at, round_to_format, shift_right_sticky, unpack, zero,
 };
 use crate::state::F80;
 
 /// A memory format narrower than a register: the width of its fraction and of its exponent.
-struct Narrow {
+struct NarrowFormat {
     fraction: u32,
     exponent: u32,
 }
 
-const SINGLE: Narrow = Narrow {
+const SINGLE: NarrowFormat = NarrowFormat {
     fraction: 23,
     exponent: 8,
 };
-const DOUBLE: Narrow = Narrow {
+const DOUBLE: NarrowFormat = NarrowFormat {
     fraction: 52,
     exponent: 11,
 };
@@ -37,56 +37,57 @@ pub(super) fn to_m80(value: F80, bytes: &mut [u8; 16]) {
 
 /// Widens a single. The value of a signaling NaN stays signaling; the flags say whether the source
 /// is a denormal, which the wider format no longer shows.
-pub(super) fn from_single(bits: u32) -> Out {
+pub(super) fn from_single(bits: u32) -> FpuResult {
     widen(u64::from(bits), &SINGLE)
 }
 
 /// Widens a double, with the same remarks.
-pub(super) fn from_double(bits: u64) -> Out {
+pub(super) fn from_double(bits: u64) -> FpuResult {
     widen(bits, &DOUBLE)
 }
 
-fn widen(bits: u64, format: &Narrow) -> Out {
+fn widen(bits: u64, format: &NarrowFormat) -> FpuResult {
     let neg = bits >> (format.fraction + format.exponent) & 1 != 0;
     let max = (1u64 << format.exponent) - 1;
     let exp = bits >> format.fraction & max;
     let fraction = bits << (64 - format.fraction) >> 1;
     let bias = (max >> 1) as i32;
     if exp == max {
-        return Out::exact(pack(neg, 0x7fff, fraction | 1 << 63));
+        return FpuResult::exact(pack(neg, 0x7fff, fraction | 1 << 63));
     }
     if exp != 0 {
-        return Out::exact(pack(neg, exp as i32 - bias + BIAS, fraction | 1 << 63));
+        return FpuResult::exact(pack(neg, exp as i32 - bias + BIAS, fraction | 1 << 63));
     }
     if fraction == 0 {
-        return Out::exact(zero(neg));
+        return FpuResult::exact(zero(neg));
     }
     let shift = fraction.leading_zeros();
-    Out::exact(pack(neg, 1 - bias + BIAS - shift as i32, fraction << shift)).with(flag::DENORMAL)
+    FpuResult::exact(pack(neg, 1 - bias + BIAS - shift as i32, fraction << shift))
+        .with(flag::DENORMAL)
 }
 
 /// A value rounded to a memory format, little-endian in the low bits.
-pub(super) struct Stored {
+pub(super) struct NarrowResult {
     pub bits: u64,
     pub flags: u16,
     pub up: bool,
 }
 
 /// Rounds to a single.
-pub(super) fn to_single(value: F80, control: u16) -> Stored {
+pub(super) fn to_single(value: F80, control: u16) -> NarrowResult {
     narrow(value, &SINGLE, control)
 }
 
 /// Rounds to a double.
-pub(super) fn to_double(value: F80, control: u16) -> Stored {
+pub(super) fn to_double(value: F80, control: u16) -> NarrowResult {
     narrow(value, &DOUBLE, control)
 }
 
-fn narrow(value: F80, format: &Narrow, control: u16) -> Stored {
+fn narrow(value: F80, format: &NarrowFormat, control: u16) -> NarrowResult {
     let max = (1u64 << format.exponent) - 1;
     let sign = u64::from(negative(value)) << (format.fraction + format.exponent);
     let fraction = |mantissa: u64| mantissa << 1 >> (64 - format.fraction);
-    let stored = |bits, flags| Stored {
+    let stored = |bits, flags| NarrowResult {
         bits,
         flags,
         up: false,
@@ -96,22 +97,22 @@ fn narrow(value: F80, format: &Narrow, control: u16) -> Stored {
         sign | max << format.fraction | fraction(quiet(x).mantissa)
     };
     match class(value) {
-        Class::Unsupported => return stored(nan(INDEFINITE), flag::INVALID),
-        Class::SignalingNan => return stored(nan(value), flag::INVALID),
-        Class::QuietNan => return stored(nan(value), 0),
-        Class::Infinity => return stored(sign | max << format.fraction, 0),
-        Class::Zero => return stored(sign, 0),
-        Class::Denormal | Class::Normal => {}
+        FloatClass::Unsupported => return stored(nan(INDEFINITE), flag::INVALID),
+        FloatClass::SignalingNan => return stored(nan(value), flag::INVALID),
+        FloatClass::QuietNan => return stored(nan(value), 0),
+        FloatClass::Infinity => return stored(sign | max << format.fraction, 0),
+        FloatClass::Zero => return stored(sign, 0),
+        FloatClass::Denormal | FloatClass::Normal => {}
     }
     let x = unpack(value);
     let bias = (max >> 1) as i32;
-    let limits = Format {
+    let limits = DestFormat {
         bits: format.fraction + 1,
         min: BIAS + 1 - bias,
         max: BIAS + bias,
     };
     let sig = u128::from(x.sig) << 64;
-    let fitted = fit(x.neg, x.exp, sig, &limits, control);
+    let fitted = round_to_format(x.neg, x.exp, sig, &limits, control);
     let mut flags = fitted.flags;
     // An unmasked underflow is signaled for every tiny result, even for an exact one.
     if fitted.sig >> 63 == 0 && control & flag::UNDERFLOW == 0 {
@@ -127,7 +128,7 @@ fn narrow(value: F80, format: &Narrow, control: u16) -> Stored {
         };
         sign | exp << format.fraction | fraction(fitted.sig)
     };
-    Stored {
+    NarrowResult {
         bits,
         flags,
         up: fitted.up,
@@ -145,15 +146,15 @@ pub(super) fn from_integer(value: i64) -> F80 {
 }
 
 /// A value rounded to an integer: its magnitude, or `None` if it is 2^64 or more.
-struct Integer {
+struct RoundedInteger {
     magnitude: Option<u64>,
     inexact: bool,
     up: bool,
 }
 
-fn round_to_integer(value: F80, control: u16) -> Integer {
-    if class(value) == Class::Zero {
-        return Integer {
+fn round_to_integer(value: F80, control: u16) -> RoundedInteger {
+    if class(value) == FloatClass::Zero {
+        return RoundedInteger {
             magnitude: Some(0),
             inexact: false,
             up: false,
@@ -162,7 +163,7 @@ fn round_to_integer(value: F80, control: u16) -> Integer {
     let x = unpack(value);
     let power = x.exp - BIAS;
     if power > 63 {
-        return Integer {
+        return RoundedInteger {
             magnitude: None,
             inexact: false,
             up: false,
@@ -172,7 +173,7 @@ fn round_to_integer(value: F80, control: u16) -> Integer {
     let fixed = shift_right_sticky(u128::from(x.sig) << 64, (63 - power) as u32);
     let rounded = round_at(x.neg, fixed, 64, control);
     let magnitude = (!rounded.carry).then_some((rounded.sig >> 64) as u64);
-    Integer {
+    RoundedInteger {
         magnitude,
         inexact: rounded.inexact,
         up: rounded.up,
@@ -181,9 +182,9 @@ fn round_to_integer(value: F80, control: u16) -> Integer {
 
 /// Rounds to a signed integer of `bits` (16, 32 or 64). Everything that does not fit is the
 /// integer indefinite, the most negative one.
-pub(super) fn to_integer(value: F80, bits: u32, control: u16) -> Stored {
+pub(super) fn to_integer(value: F80, bits: u32, control: u16) -> NarrowResult {
     let limit = 1u64 << (bits - 1);
-    let invalid = Stored {
+    let invalid = NarrowResult {
         bits: limit,
         flags: flag::INVALID,
         up: false,
@@ -194,7 +195,7 @@ pub(super) fn to_integer(value: F80, bits: u32, control: u16) -> Stored {
     let integer = round_to_integer(value, control);
     let neg = negative(value);
     match integer.magnitude {
-        Some(m) if m < limit || neg && m == limit => Stored {
+        Some(m) if m < limit || neg && m == limit => NarrowResult {
             bits: if neg { m.wrapping_neg() } else { m },
             flags: if integer.inexact { flag::PRECISION } else { 0 },
             up: integer.up,
@@ -220,7 +221,7 @@ pub(super) fn to_bcd(value: F80, bytes: &mut [u8; 16], control: u16) -> (u16, bo
     let integer = if class(value).is_finite() {
         round_to_integer(value, control)
     } else {
-        Integer {
+        RoundedInteger {
             magnitude: None,
             inexact: false,
             up: false,
@@ -243,18 +244,18 @@ pub(super) fn to_bcd(value: F80, bytes: &mut [u8; 16], control: u16) -> (u16, bo
 }
 
 /// FRNDINT.
-pub(super) fn round_integral(value: F80, control: u16) -> Out {
+pub(super) fn round_integral(value: F80, control: u16) -> FpuResult {
     if let Some(out) = super::number::special_one(value) {
         return out;
     }
     let class = class(value);
-    let flags = if class == Class::Denormal {
+    let flags = if class == FloatClass::Denormal {
         flag::DENORMAL
     } else {
         0
     };
-    if matches!(class, Class::Zero | Class::Infinity) || unpack(value).exp >= BIAS + 63 {
-        return Out::exact(value).with(flags);
+    if matches!(class, FloatClass::Zero | FloatClass::Infinity) || unpack(value).exp >= BIAS + 63 {
+        return FpuResult::exact(value).with(flags);
     }
     let integer = round_to_integer(value, control);
     let neg = negative(value);
@@ -268,7 +269,7 @@ pub(super) fn round_integral(value: F80, control: u16) -> Out {
         None => infinity(neg),
     };
     let flags = flags | if integer.inexact { flag::PRECISION } else { 0 };
-    Out {
+    FpuResult {
         value: rounded,
         flags,
         up: integer.up,

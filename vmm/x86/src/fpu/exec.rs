@@ -1,19 +1,22 @@
 //! The execution of one x87 instruction on the state.
 
-use super::arith::{Relation, binary, compare, sqrt};
+use super::arith::{FpuOrdering, binary, compare, sqrt};
 use super::convert::{
-    Stored, from_bcd, from_double, from_integer, from_m80, from_single, round_integral, to_bcd,
-    to_double, to_integer, to_m80, to_single,
+    NarrowResult, from_bcd, from_double, from_integer, from_m80, from_single, round_integral,
+    to_bcd, to_double, to_integer, to_m80, to_single,
 };
 use super::explog::{exp2_minus_1, y_log2_x, y_log2_x_plus_1};
-use super::forms::{Against, Condition, Constant, Mem, Op, Operands, Pair, Popping, Unary};
+use super::forms::{
+    ArithOperands, CompareWith, Constant, FcmovCondition, FpuOperation, MemFormat, Pair, Popping,
+    Unary,
+};
 use super::number::{
-    Class, INDEFINITE, ONE, Out, class, flag, negative, pack, quiet, round_at, zero,
+    FloatClass, FpuResult, INDEFINITE, ONE, class, flag, negative, pack, quiet, round_at, zero,
 };
 use super::remainder::{extract, remainder, scale};
-use super::stack::{BUSY, C0, C1, C2, C3, Destination, SUMMARY};
+use super::stack::{BUSY, C0, C1, C2, C3, ResultDestination, SUMMARY};
 use super::trig::{angle, sine_cosine, tangent};
-use super::{Effect, FpuOp, Operand};
+use super::{FpuEffect, FpuMemOperand, FpuOp};
 use crate::state::{F80, X87};
 
 const CARRY: u64 = 1;
@@ -29,12 +32,12 @@ const OVERFLOW: u64 = 1 << 11;
 pub(crate) fn execute(
     fpu: &mut X87,
     instr: &FpuOp,
-    mem: &mut Operand,
+    mem: &mut FpuMemOperand,
     rflags: u64,
     ip: u64,
-) -> Effect {
+) -> FpuEffect {
     if !instr.op.is_control() {
-        if !matches!(instr.op, Op::Compare { flags: true, .. }) {
+        if !matches!(instr.op, FpuOperation::Compare { flags: true, .. }) {
             fpu.opcode = instr.opcode;
         }
         fpu.ip = ip;
@@ -44,8 +47,8 @@ pub(crate) fn execute(
     }
     let sti = instr.sti;
     match instr.op {
-        Op::Arith(arith, operands) => arithmetic(fpu, arith, operands, sti, mem),
-        Op::Compare {
+        FpuOperation::Arith(arith, operands) => arithmetic(fpu, arith, operands, sti, mem),
+        FpuOperation::Compare {
             against,
             pops,
             quiet,
@@ -53,41 +56,43 @@ pub(crate) fn execute(
         } => {
             return comparison(fpu, against, pops, quiet, sti, mem, flags);
         }
-        Op::LoadMemory(format) => load_memory(fpu, format, mem),
-        Op::StoreMemory {
+        FpuOperation::LoadMemory(format) => load_memory(fpu, format, mem),
+        FpuOperation::StoreMemory {
             mem: format,
             pop,
             truncate,
         } => return store_memory(fpu, format, pop, truncate, mem),
-        Op::LoadRegister => load_register(fpu, sti),
-        Op::StoreRegister { pop, unchecked } => store_register(fpu, sti, pop, unchecked),
-        Op::LoadConstant(constant) => push(fpu, constant_value(constant, fpu.control)),
-        Op::Exchange => exchange(fpu, sti),
-        Op::Free(pop) => free(fpu, sti, pop),
-        Op::Move(condition, wanted) => {
+        FpuOperation::LoadRegister => load_register(fpu, sti),
+        FpuOperation::StoreRegister { pop, unchecked } => store_register(fpu, sti, pop, unchecked),
+        FpuOperation::LoadConstant(constant) => push(fpu, constant_value(constant, fpu.control)),
+        FpuOperation::Exchange => exchange(fpu, sti),
+        FpuOperation::Free(pop) => free(fpu, sti, pop),
+        FpuOperation::Move(condition, wanted) => {
             conditional_move(fpu, sti, holds(condition, rflags) == wanted)
         }
-        Op::Unary(function) => unary(fpu, function),
-        Op::Pair(function) => pair(fpu, function),
-        Op::Popping(function) => popping(fpu, function),
-        Op::Remainder(nearest) => partial_remainder(fpu, nearest),
-        Op::Scale => scale_top(fpu),
-        Op::ChangeSign => change_sign(fpu, |sign| sign ^ 0x8000),
-        Op::Absolute => change_sign(fpu, |sign| sign & 0x7fff),
-        Op::Examine => examine(fpu),
-        Op::Rotate(by) => {
+        FpuOperation::Unary(function) => unary(fpu, function),
+        FpuOperation::Pair(function) => pair(fpu, function),
+        FpuOperation::Popping(function) => popping(fpu, function),
+        FpuOperation::Remainder(nearest) => partial_remainder(fpu, nearest),
+        FpuOperation::Scale => scale_top(fpu),
+        FpuOperation::ChangeSign => change_sign(fpu, |sign| sign ^ 0x8000),
+        FpuOperation::Absolute => change_sign(fpu, |sign| sign & 0x7fff),
+        FpuOperation::Examine => examine(fpu),
+        FpuOperation::Rotate(by) => {
             fpu.set_top(fpu.top().wrapping_add_signed(by));
             fpu.set_conditions(C1, 0);
         }
-        Op::Initialize => initialize(fpu),
-        Op::ClearExceptions => fpu.status &= !(0x7f | SUMMARY | BUSY),
-        Op::LoadControl => fpu.load_control(u16::from_le_bytes([mem.bytes[0], mem.bytes[1]])),
-        Op::StoreControl => return store_word(fpu.control, mem),
-        Op::StoreStatus => return store_word(fpu.status, mem),
-        Op::StoreStatusAx => return Effect::SetAx(fpu.status),
-        Op::Nop | Op::Obsolete => {}
+        FpuOperation::Initialize => initialize(fpu),
+        FpuOperation::ClearExceptions => fpu.status &= !(0x7f | SUMMARY | BUSY),
+        FpuOperation::LoadControl => {
+            fpu.load_control(u16::from_le_bytes([mem.bytes[0], mem.bytes[1]]))
+        }
+        FpuOperation::StoreControl => return store_word(fpu.control, mem),
+        FpuOperation::StoreStatus => return store_word(fpu.status, mem),
+        FpuOperation::StoreStatusAx => return FpuEffect::SetAx(fpu.status),
+        FpuOperation::Nop | FpuOperation::Obsolete => {}
     }
-    Effect::None
+    FpuEffect::None
 }
 
 /// FNINIT: everything but the contents of the registers.
@@ -98,47 +103,51 @@ pub(super) fn initialize(fpu: &mut X87) {
     };
 }
 
-fn store_word(value: u16, mem: &mut Operand) -> Effect {
+fn store_word(value: u16, mem: &mut FpuMemOperand) -> FpuEffect {
     mem.bytes[..2].copy_from_slice(&value.to_le_bytes());
-    Effect::StoreMem(2)
+    FpuEffect::StoreMem(2)
 }
 
 /// The first so many bytes of an operand as an unsigned integer.
-fn low_bytes<const N: usize>(mem: &Operand) -> [u8; N] {
+fn low_bytes<const N: usize>(mem: &FpuMemOperand) -> [u8; N] {
     std::array::from_fn(|i| mem.bytes[i])
 }
 
 /// A memory operand as a register would hold it. Only denormal sources have a flag; a signaling NaN
 /// stays one.
-fn read(format: Mem, mem: &Operand) -> Out {
+fn read(format: MemFormat, mem: &FpuMemOperand) -> FpuResult {
     match format {
-        Mem::Single => from_single(u32::from_le_bytes(low_bytes(mem))),
-        Mem::Double => from_double(u64::from_le_bytes(low_bytes(mem))),
-        Mem::Extended => Out::exact(from_m80(&mem.bytes)),
-        Mem::Int16 => Out::exact(from_integer(i16::from_le_bytes(low_bytes(mem)).into())),
-        Mem::Int32 => Out::exact(from_integer(i32::from_le_bytes(low_bytes(mem)).into())),
-        Mem::Int64 => Out::exact(from_integer(i64::from_le_bytes(low_bytes(mem)))),
-        Mem::Bcd => Out::exact(from_bcd(&mem.bytes)),
+        MemFormat::Single => from_single(u32::from_le_bytes(low_bytes(mem))),
+        MemFormat::Double => from_double(u64::from_le_bytes(low_bytes(mem))),
+        MemFormat::Extended => FpuResult::exact(from_m80(&mem.bytes)),
+        MemFormat::Int16 => {
+            FpuResult::exact(from_integer(i16::from_le_bytes(low_bytes(mem)).into()))
+        }
+        MemFormat::Int32 => {
+            FpuResult::exact(from_integer(i32::from_le_bytes(low_bytes(mem)).into()))
+        }
+        MemFormat::Int64 => FpuResult::exact(from_integer(i64::from_le_bytes(low_bytes(mem)))),
+        MemFormat::Bcd => FpuResult::exact(from_bcd(&mem.bytes)),
     }
 }
 
 /// The denormal flag of a memory source counts only if nothing of a higher priority happened.
-fn source_flag(source: &Out, other: F80, flags: u16) -> u16 {
+fn source_flag(source: &FpuResult, other: F80, flags: u16) -> u16 {
     let preceded = flags & (flag::INVALID | flag::ZERO_DIVIDE) != 0 || class(other).is_nan();
     if preceded { 0 } else { source.flags }
 }
 
 fn arithmetic(
     fpu: &mut X87,
-    arith: super::arith::Arith,
-    operands: Operands,
+    arith: super::arith::FpuArith,
+    operands: ArithOperands,
     sti: u8,
-    mem: &Operand,
+    mem: &FpuMemOperand,
 ) {
     let (destination, other, pop) = match operands {
-        Operands::ToTop => (0, sti, false),
-        Operands::FromTop(pop) => (sti, 0, pop),
-        Operands::Memory(format) => {
+        ArithOperands::ToTop => (0, sti, false),
+        ArithOperands::FromTop(pop) => (sti, 0, pop),
+        ArithOperands::Memory(format) => {
             if fpu.is_empty(0) {
                 fpu.underflow_to(0);
                 return;
@@ -170,27 +179,30 @@ fn arithmetic(
 
 fn comparison(
     fpu: &mut X87,
-    against: Against,
+    against: CompareWith,
     pops: u8,
     quiet: bool,
     sti: u8,
-    mem: &Operand,
+    mem: &FpuMemOperand,
     to_flags: bool,
-) -> Effect {
-    let empty = fpu.is_empty(0) || against == Against::Sti && fpu.is_empty(sti);
+) -> FpuEffect {
+    let empty = fpu.is_empty(0) || against == CompareWith::Sti && fpu.is_empty(sti);
     let before = fpu.status & C1;
     let (relation, completes) = if empty {
-        (Relation::Unordered, fpu.stack_fault(false))
+        (FpuOrdering::Unordered, fpu.stack_fault(false))
     } else {
         let top = fpu.st(0);
         let source = match against {
-            Against::Sti => Out::exact(fpu.st(sti)),
-            Against::Zero => Out::exact(zero(false)),
-            Against::Memory(format) => read(format, mem),
+            CompareWith::Sti => FpuResult::exact(fpu.st(sti)),
+            CompareWith::Zero => FpuResult::exact(zero(false)),
+            CompareWith::Memory(format) => read(format, mem),
         };
         let (relation, mut flags) = compare(top, source.value, quiet);
         flags |= source_flag(&source, top, flags);
-        (relation, fpu.raise(flags, false, Destination::Register))
+        (
+            relation,
+            fpu.raise(flags, false, ResultDestination::Register),
+        )
     };
     let effect = if to_flags {
         // FCOMI and its kind write the status word only to record exceptions: C1 stays, unless it tells a
@@ -203,13 +215,13 @@ fn comparison(
     } else {
         // The condition codes tell the relation even if the comparison signals.
         let codes = match relation {
-            Relation::Greater => 0,
-            Relation::Less => C0,
-            Relation::Equal => C3,
-            Relation::Unordered => C0 | C2 | C3,
+            FpuOrdering::Greater => 0,
+            FpuOrdering::Less => C0,
+            FpuOrdering::Equal => C3,
+            FpuOrdering::Unordered => C0 | C2 | C3,
         };
         fpu.set_conditions(C0 | C2 | C3, codes);
-        Effect::None
+        FpuEffect::None
     };
     if completes {
         (0..pops).for_each(|_| fpu.pop());
@@ -219,21 +231,21 @@ fn comparison(
 
 /// The effect of FCOMI and FUCOMI. An unmasked invalid operation suppresses the relation, but the
 /// other three flags are cleared in any case (Intel SDM vol. 2, FCOMI).
-fn flags_effect(relation: Relation, tells: bool) -> Effect {
+fn flags_effect(relation: FpuOrdering, reports_relation: bool) -> FpuEffect {
     let cleared = OVERFLOW | SIGN | AUXILIARY;
-    if !tells {
-        return Effect::SetFlags {
+    if !reports_relation {
+        return FpuEffect::SetFlags {
             mask: cleared,
             value: 0,
         };
     }
     let value = match relation {
-        Relation::Greater => 0,
-        Relation::Less => CARRY,
-        Relation::Equal => ZERO,
-        Relation::Unordered => ZERO | PARITY | CARRY,
+        FpuOrdering::Greater => 0,
+        FpuOrdering::Less => CARRY,
+        FpuOrdering::Equal => ZERO,
+        FpuOrdering::Unordered => ZERO | PARITY | CARRY,
     };
-    Effect::SetFlags {
+    FpuEffect::SetFlags {
         mask: cleared | ZERO | PARITY | CARRY,
         value,
     }
@@ -241,11 +253,11 @@ fn flags_effect(relation: Relation, tells: bool) -> Effect {
 
 /// Pushes a value that cannot signal.
 fn push(fpu: &mut X87, value: F80) {
-    push_out(fpu, &Out::exact(value));
+    push_out(fpu, &FpuResult::exact(value));
 }
 
 /// Pushes with a check of the stack; without room, the masked response is a NaN.
-fn push_out(fpu: &mut X87, out: &Out) {
+fn push_out(fpu: &mut X87, out: &FpuResult) {
     if !fpu.is_empty(7) {
         if fpu.stack_fault(true) {
             fpu.push(INDEFINITE);
@@ -255,14 +267,14 @@ fn push_out(fpu: &mut X87, out: &Out) {
     }
 }
 
-fn load_memory(fpu: &mut X87, format: Mem, mem: &Operand) {
+fn load_memory(fpu: &mut X87, format: MemFormat, mem: &FpuMemOperand) {
     let mut out = read(format, mem);
-    if format != Mem::Extended && class(out.value) == Class::SignalingNan {
-        out = Out::exact(quiet(out.value)).with(flag::INVALID);
+    if format != MemFormat::Extended && class(out.value) == FloatClass::SignalingNan {
+        out = FpuResult::exact(quiet(out.value)).with(flag::INVALID);
     }
     // A denormal source is loaded even if that signals: its value is exact in a register.
     if out.flags == flag::DENORMAL && fpu.is_empty(7) {
-        fpu.raise(out.flags, false, Destination::Register);
+        fpu.raise(out.flags, false, ResultDestination::Register);
         fpu.push(out.value);
     } else {
         push_out(fpu, &out);
@@ -281,43 +293,49 @@ fn load_register(fpu: &mut X87, sti: u8) {
 
 fn store_memory(
     fpu: &mut X87,
-    format: Mem,
+    format: MemFormat,
     pop: bool,
     truncate: bool,
-    mem: &mut Operand,
-) -> Effect {
+    mem: &mut FpuMemOperand,
+) -> FpuEffect {
     let completes = if fpu.is_empty(0) {
         write(format, INDEFINITE, truncate, fpu.control, mem);
         fpu.stack_fault(false)
     } else {
         let (flags, up) = write(format, fpu.st(0), truncate, fpu.control, mem);
-        fpu.raise(flags, up, Destination::Memory)
+        fpu.raise(flags, up, ResultDestination::Memory)
     };
     if !completes {
-        return Effect::None;
+        return FpuEffect::None;
     }
     if pop {
         fpu.pop();
     }
-    Effect::StoreMem(format.size())
+    FpuEffect::StoreMem(format.size())
 }
 
 /// Converts into the operand's bytes; gives the exceptions and whether the magnitude grew.
-fn write(format: Mem, value: F80, truncate: bool, control: u16, mem: &mut Operand) -> (u16, bool) {
+fn write(
+    format: MemFormat,
+    value: F80,
+    truncate: bool,
+    control: u16,
+    mem: &mut FpuMemOperand,
+) -> (u16, bool) {
     let control = if truncate { control | 3 << 10 } else { control };
     let stored = match format {
-        Mem::Single => to_single(value, control),
-        Mem::Double => to_double(value, control),
-        Mem::Int16 => to_integer(value, 16, control),
-        Mem::Int32 => to_integer(value, 32, control),
-        Mem::Int64 => to_integer(value, 64, control),
-        Mem::Bcd => return to_bcd(value, &mut mem.bytes, control),
-        Mem::Extended => {
+        MemFormat::Single => to_single(value, control),
+        MemFormat::Double => to_double(value, control),
+        MemFormat::Int16 => to_integer(value, 16, control),
+        MemFormat::Int32 => to_integer(value, 32, control),
+        MemFormat::Int64 => to_integer(value, 64, control),
+        MemFormat::Bcd => return to_bcd(value, &mut mem.bytes, control),
+        MemFormat::Extended => {
             to_m80(value, &mut mem.bytes);
             return (0, false);
         }
     };
-    let Stored { bits, flags, up } = stored;
+    let NarrowResult { bits, flags, up } = stored;
     mem.bytes[..8].copy_from_slice(&bits.to_le_bytes());
     (flags, up)
 }
@@ -363,12 +381,12 @@ fn free(fpu: &mut X87, sti: u8, pop: bool) {
     }
 }
 
-fn holds(condition: Condition, rflags: u64) -> bool {
+fn holds(condition: FcmovCondition, rflags: u64) -> bool {
     let mask = match condition {
-        Condition::Below => CARRY,
-        Condition::Equal => ZERO,
-        Condition::BelowOrEqual => CARRY | ZERO,
-        Condition::Unordered => PARITY,
+        FcmovCondition::Below => CARRY,
+        FcmovCondition::Equal => ZERO,
+        FcmovCondition::BelowOrEqual => CARRY | ZERO,
+        FcmovCondition::Unordered => PARITY,
     };
     rflags & mask != 0
 }
@@ -531,12 +549,12 @@ fn examine(fpu: &mut X87) {
     let top = fpu.st(0);
     let codes = match class(top) {
         _ if fpu.is_empty(0) => C3 | C0,
-        Class::Unsupported => 0,
-        Class::QuietNan | Class::SignalingNan => C0,
-        Class::Normal => C2,
-        Class::Infinity => C2 | C0,
-        Class::Zero => C3,
-        Class::Denormal => C3 | C2,
+        FloatClass::Unsupported => 0,
+        FloatClass::QuietNan | FloatClass::SignalingNan => C0,
+        FloatClass::Normal => C2,
+        FloatClass::Infinity => C2 | C0,
+        FloatClass::Zero => C3,
+        FloatClass::Denormal => C3 | C2,
     };
     fpu.set_conditions(
         C0 | C1 | C2 | C3,

@@ -1,11 +1,11 @@
 //! Which instruction forms there are, and what each of them does.
 
-use super::arith::Arith;
+use super::arith::FpuArith;
 use iced_x86::Code;
 
 /// The format of a memory operand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mem {
+pub(super) enum MemFormat {
     Single,
     Double,
     Extended,
@@ -15,7 +15,7 @@ pub(super) enum Mem {
     Bcd,
 }
 
-impl Mem {
+impl MemFormat {
     pub(super) fn size(self) -> u8 {
         match self {
             Self::Int16 => 2,
@@ -28,26 +28,26 @@ impl Mem {
 
 /// The operands of an arithmetic instruction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Operands {
+pub(super) enum ArithOperands {
     /// `ST(0) = ST(0) op ST(i)`.
     ToTop,
     /// `ST(i) = ST(i) op ST(0)`, and a pop if true.
     FromTop(bool),
     /// `ST(0) = ST(0) op memory`.
-    Memory(Mem),
+    Memory(MemFormat),
 }
 
 /// What a comparison compares ST(0) with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Against {
+pub(super) enum CompareWith {
     Sti,
     Zero,
-    Memory(Mem),
+    Memory(MemFormat),
 }
 
 /// The conditions of FCMOVcc.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Condition {
+pub(super) enum FcmovCondition {
     Below,
     Equal,
     BelowOrEqual,
@@ -94,19 +94,19 @@ pub(super) enum Constant {
 
 /// The work of an instruction, with everything about its form but the register number resolved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Op {
-    Arith(Arith, Operands),
+pub(super) enum FpuOperation {
+    Arith(FpuArith, ArithOperands),
     /// `quiet` for the FUCOM family; `flags` if the result goes to RFLAGS.
     Compare {
-        against: Against,
+        against: CompareWith,
         pops: u8,
         quiet: bool,
         flags: bool,
     },
-    LoadMemory(Mem),
+    LoadMemory(MemFormat),
     /// `truncate` for FISTTP.
     StoreMemory {
-        mem: Mem,
+        mem: MemFormat,
         pop: bool,
         truncate: bool,
     },
@@ -121,7 +121,7 @@ pub(super) enum Op {
     /// FFREE, and FFREEP if true.
     Free(bool),
     /// Moves if the condition has this value.
-    Move(Condition, bool),
+    Move(FcmovCondition, bool),
     Unary(Unary),
     Pair(Pair),
     Popping(Popping),
@@ -143,16 +143,16 @@ pub(super) enum Op {
     Obsolete,
 }
 
-impl Op {
+impl FpuOperation {
     /// The memory operand's size in bytes and whether it is read or written: `None` for the forms
     /// without one.
     pub(super) fn memory(self) -> Option<(u8, bool)> {
         match self {
-            Self::Arith(_, Operands::Memory(mem)) | Self::LoadMemory(mem) => {
+            Self::Arith(_, ArithOperands::Memory(mem)) | Self::LoadMemory(mem) => {
                 Some((mem.size(), false))
             }
             Self::Compare {
-                against: Against::Memory(mem),
+                against: CompareWith::Memory(mem),
                 ..
             } => Some((mem.size(), false)),
             Self::StoreMemory { mem, .. } => Some((mem.size(), true)),
@@ -183,7 +183,7 @@ impl Op {
 }
 
 /// What the form does, for those that [`super::execute`] handles.
-pub(super) fn operation(code: Code) -> Option<Op> {
+pub(super) fn operation(code: Code) -> Option<FpuOperation> {
     arithmetic(code)
         .or_else(|| comparison(code))
         .or_else(|| transfer(code))
@@ -191,34 +191,34 @@ pub(super) fn operation(code: Code) -> Option<Op> {
         .or_else(|| control(code))
 }
 
-fn arithmetic(code: Code) -> Option<Op> {
-    use Arith::{Add, Div, DivReversed, Mul, Sub, SubReversed};
-    use Operands::{FromTop, Memory, ToTop};
+fn arithmetic(code: Code) -> Option<FpuOperation> {
+    use ArithOperands::{FromTop, Memory, ToTop};
+    use FpuArith::{Add, Div, DivReversed, Mul, Sub, SubReversed};
     let (arith, operands) = match code {
-        Code::Fadd_m32fp => (Add, Memory(Mem::Single)),
-        Code::Fmul_m32fp => (Mul, Memory(Mem::Single)),
-        Code::Fsub_m32fp => (Sub, Memory(Mem::Single)),
-        Code::Fsubr_m32fp => (SubReversed, Memory(Mem::Single)),
-        Code::Fdiv_m32fp => (Div, Memory(Mem::Single)),
-        Code::Fdivr_m32fp => (DivReversed, Memory(Mem::Single)),
-        Code::Fadd_m64fp => (Add, Memory(Mem::Double)),
-        Code::Fmul_m64fp => (Mul, Memory(Mem::Double)),
-        Code::Fsub_m64fp => (Sub, Memory(Mem::Double)),
-        Code::Fsubr_m64fp => (SubReversed, Memory(Mem::Double)),
-        Code::Fdiv_m64fp => (Div, Memory(Mem::Double)),
-        Code::Fdivr_m64fp => (DivReversed, Memory(Mem::Double)),
-        Code::Fiadd_m32int => (Add, Memory(Mem::Int32)),
-        Code::Fimul_m32int => (Mul, Memory(Mem::Int32)),
-        Code::Fisub_m32int => (Sub, Memory(Mem::Int32)),
-        Code::Fisubr_m32int => (SubReversed, Memory(Mem::Int32)),
-        Code::Fidiv_m32int => (Div, Memory(Mem::Int32)),
-        Code::Fidivr_m32int => (DivReversed, Memory(Mem::Int32)),
-        Code::Fiadd_m16int => (Add, Memory(Mem::Int16)),
-        Code::Fimul_m16int => (Mul, Memory(Mem::Int16)),
-        Code::Fisub_m16int => (Sub, Memory(Mem::Int16)),
-        Code::Fisubr_m16int => (SubReversed, Memory(Mem::Int16)),
-        Code::Fidiv_m16int => (Div, Memory(Mem::Int16)),
-        Code::Fidivr_m16int => (DivReversed, Memory(Mem::Int16)),
+        Code::Fadd_m32fp => (Add, Memory(MemFormat::Single)),
+        Code::Fmul_m32fp => (Mul, Memory(MemFormat::Single)),
+        Code::Fsub_m32fp => (Sub, Memory(MemFormat::Single)),
+        Code::Fsubr_m32fp => (SubReversed, Memory(MemFormat::Single)),
+        Code::Fdiv_m32fp => (Div, Memory(MemFormat::Single)),
+        Code::Fdivr_m32fp => (DivReversed, Memory(MemFormat::Single)),
+        Code::Fadd_m64fp => (Add, Memory(MemFormat::Double)),
+        Code::Fmul_m64fp => (Mul, Memory(MemFormat::Double)),
+        Code::Fsub_m64fp => (Sub, Memory(MemFormat::Double)),
+        Code::Fsubr_m64fp => (SubReversed, Memory(MemFormat::Double)),
+        Code::Fdiv_m64fp => (Div, Memory(MemFormat::Double)),
+        Code::Fdivr_m64fp => (DivReversed, Memory(MemFormat::Double)),
+        Code::Fiadd_m32int => (Add, Memory(MemFormat::Int32)),
+        Code::Fimul_m32int => (Mul, Memory(MemFormat::Int32)),
+        Code::Fisub_m32int => (Sub, Memory(MemFormat::Int32)),
+        Code::Fisubr_m32int => (SubReversed, Memory(MemFormat::Int32)),
+        Code::Fidiv_m32int => (Div, Memory(MemFormat::Int32)),
+        Code::Fidivr_m32int => (DivReversed, Memory(MemFormat::Int32)),
+        Code::Fiadd_m16int => (Add, Memory(MemFormat::Int16)),
+        Code::Fimul_m16int => (Mul, Memory(MemFormat::Int16)),
+        Code::Fisub_m16int => (Sub, Memory(MemFormat::Int16)),
+        Code::Fisubr_m16int => (SubReversed, Memory(MemFormat::Int16)),
+        Code::Fidiv_m16int => (Div, Memory(MemFormat::Int16)),
+        Code::Fidivr_m16int => (DivReversed, Memory(MemFormat::Int16)),
         Code::Fadd_st0_sti => (Add, ToTop),
         Code::Fmul_st0_sti => (Mul, ToTop),
         Code::Fsub_st0_sti => (Sub, ToTop),
@@ -239,20 +239,20 @@ fn arithmetic(code: Code) -> Option<Op> {
         Code::Fdivrp_sti_st0 => (DivReversed, FromTop(true)),
         _ => return None,
     };
-    Some(Op::Arith(arith, operands))
+    Some(FpuOperation::Arith(arith, operands))
 }
 
-fn comparison(code: Code) -> Option<Op> {
-    use Against::{Memory, Sti, Zero};
+fn comparison(code: Code) -> Option<FpuOperation> {
+    use CompareWith::{Memory, Sti, Zero};
     let (against, pops, quiet, flags) = match code {
-        Code::Fcom_m32fp => (Memory(Mem::Single), 0, false, false),
-        Code::Fcomp_m32fp => (Memory(Mem::Single), 1, false, false),
-        Code::Fcom_m64fp => (Memory(Mem::Double), 0, false, false),
-        Code::Fcomp_m64fp => (Memory(Mem::Double), 1, false, false),
-        Code::Ficom_m16int => (Memory(Mem::Int16), 0, false, false),
-        Code::Ficomp_m16int => (Memory(Mem::Int16), 1, false, false),
-        Code::Ficom_m32int => (Memory(Mem::Int32), 0, false, false),
-        Code::Ficomp_m32int => (Memory(Mem::Int32), 1, false, false),
+        Code::Fcom_m32fp => (Memory(MemFormat::Single), 0, false, false),
+        Code::Fcomp_m32fp => (Memory(MemFormat::Single), 1, false, false),
+        Code::Fcom_m64fp => (Memory(MemFormat::Double), 0, false, false),
+        Code::Fcomp_m64fp => (Memory(MemFormat::Double), 1, false, false),
+        Code::Ficom_m16int => (Memory(MemFormat::Int16), 0, false, false),
+        Code::Ficomp_m16int => (Memory(MemFormat::Int16), 1, false, false),
+        Code::Ficom_m32int => (Memory(MemFormat::Int32), 0, false, false),
+        Code::Ficomp_m32int => (Memory(MemFormat::Int32), 1, false, false),
         Code::Fcom_st0_sti | Code::Fcom_st0_sti_DCD0 => (Sti, 0, false, false),
         Code::Fcomp_st0_sti | Code::Fcomp_st0_sti_DCD8 | Code::Fcomp_st0_sti_DED0 => {
             (Sti, 1, false, false)
@@ -268,7 +268,7 @@ fn comparison(code: Code) -> Option<Op> {
         Code::Ftst => (Zero, 0, false, false),
         _ => return None,
     };
-    Some(Op::Compare {
+    Some(FpuOperation::Compare {
         against,
         pops,
         quiet,
@@ -276,100 +276,102 @@ fn comparison(code: Code) -> Option<Op> {
     })
 }
 
-fn transfer(code: Code) -> Option<Op> {
-    let store = |mem, pop, truncate| Op::StoreMemory { mem, pop, truncate };
+fn transfer(code: Code) -> Option<FpuOperation> {
+    let store = |mem, pop, truncate| FpuOperation::StoreMemory { mem, pop, truncate };
     Some(match code {
-        Code::Fld_m32fp => Op::LoadMemory(Mem::Single),
-        Code::Fld_m64fp => Op::LoadMemory(Mem::Double),
-        Code::Fld_m80fp => Op::LoadMemory(Mem::Extended),
-        Code::Fild_m16int => Op::LoadMemory(Mem::Int16),
-        Code::Fild_m32int => Op::LoadMemory(Mem::Int32),
-        Code::Fild_m64int => Op::LoadMemory(Mem::Int64),
-        Code::Fbld_m80bcd => Op::LoadMemory(Mem::Bcd),
-        Code::Fst_m32fp => store(Mem::Single, false, false),
-        Code::Fstp_m32fp => store(Mem::Single, true, false),
-        Code::Fst_m64fp => store(Mem::Double, false, false),
-        Code::Fstp_m64fp => store(Mem::Double, true, false),
-        Code::Fstp_m80fp => store(Mem::Extended, true, false),
-        Code::Fist_m16int => store(Mem::Int16, false, false),
-        Code::Fistp_m16int => store(Mem::Int16, true, false),
-        Code::Fisttp_m16int => store(Mem::Int16, true, true),
-        Code::Fist_m32int => store(Mem::Int32, false, false),
-        Code::Fistp_m32int => store(Mem::Int32, true, false),
-        Code::Fisttp_m32int => store(Mem::Int32, true, true),
-        Code::Fistp_m64int => store(Mem::Int64, true, false),
-        Code::Fisttp_m64int => store(Mem::Int64, true, true),
-        Code::Fbstp_m80bcd => store(Mem::Bcd, true, false),
-        Code::Fld_sti => Op::LoadRegister,
-        Code::Fst_sti => Op::StoreRegister {
+        Code::Fld_m32fp => FpuOperation::LoadMemory(MemFormat::Single),
+        Code::Fld_m64fp => FpuOperation::LoadMemory(MemFormat::Double),
+        Code::Fld_m80fp => FpuOperation::LoadMemory(MemFormat::Extended),
+        Code::Fild_m16int => FpuOperation::LoadMemory(MemFormat::Int16),
+        Code::Fild_m32int => FpuOperation::LoadMemory(MemFormat::Int32),
+        Code::Fild_m64int => FpuOperation::LoadMemory(MemFormat::Int64),
+        Code::Fbld_m80bcd => FpuOperation::LoadMemory(MemFormat::Bcd),
+        Code::Fst_m32fp => store(MemFormat::Single, false, false),
+        Code::Fstp_m32fp => store(MemFormat::Single, true, false),
+        Code::Fst_m64fp => store(MemFormat::Double, false, false),
+        Code::Fstp_m64fp => store(MemFormat::Double, true, false),
+        Code::Fstp_m80fp => store(MemFormat::Extended, true, false),
+        Code::Fist_m16int => store(MemFormat::Int16, false, false),
+        Code::Fistp_m16int => store(MemFormat::Int16, true, false),
+        Code::Fisttp_m16int => store(MemFormat::Int16, true, true),
+        Code::Fist_m32int => store(MemFormat::Int32, false, false),
+        Code::Fistp_m32int => store(MemFormat::Int32, true, false),
+        Code::Fisttp_m32int => store(MemFormat::Int32, true, true),
+        Code::Fistp_m64int => store(MemFormat::Int64, true, false),
+        Code::Fisttp_m64int => store(MemFormat::Int64, true, true),
+        Code::Fbstp_m80bcd => store(MemFormat::Bcd, true, false),
+        Code::Fld_sti => FpuOperation::LoadRegister,
+        Code::Fst_sti => FpuOperation::StoreRegister {
             pop: false,
             unchecked: false,
         },
-        Code::Fstp_sti | Code::Fstp_sti_DFD0 | Code::Fstp_sti_DFD8 => Op::StoreRegister {
+        Code::Fstp_sti | Code::Fstp_sti_DFD0 | Code::Fstp_sti_DFD8 => FpuOperation::StoreRegister {
             pop: true,
             unchecked: false,
         },
-        Code::Fstpnce_sti => Op::StoreRegister {
+        Code::Fstpnce_sti => FpuOperation::StoreRegister {
             pop: true,
             unchecked: true,
         },
-        Code::Fxch_st0_sti | Code::Fxch_st0_sti_DDC8 | Code::Fxch_st0_sti_DFC8 => Op::Exchange,
-        Code::Ffree_sti => Op::Free(false),
-        Code::Ffreep_sti => Op::Free(true),
-        Code::Fcmovb_st0_sti => Op::Move(Condition::Below, true),
-        Code::Fcmovnb_st0_sti => Op::Move(Condition::Below, false),
-        Code::Fcmove_st0_sti => Op::Move(Condition::Equal, true),
-        Code::Fcmovne_st0_sti => Op::Move(Condition::Equal, false),
-        Code::Fcmovbe_st0_sti => Op::Move(Condition::BelowOrEqual, true),
-        Code::Fcmovnbe_st0_sti => Op::Move(Condition::BelowOrEqual, false),
-        Code::Fcmovu_st0_sti => Op::Move(Condition::Unordered, true),
-        Code::Fcmovnu_st0_sti => Op::Move(Condition::Unordered, false),
+        Code::Fxch_st0_sti | Code::Fxch_st0_sti_DDC8 | Code::Fxch_st0_sti_DFC8 => {
+            FpuOperation::Exchange
+        }
+        Code::Ffree_sti => FpuOperation::Free(false),
+        Code::Ffreep_sti => FpuOperation::Free(true),
+        Code::Fcmovb_st0_sti => FpuOperation::Move(FcmovCondition::Below, true),
+        Code::Fcmovnb_st0_sti => FpuOperation::Move(FcmovCondition::Below, false),
+        Code::Fcmove_st0_sti => FpuOperation::Move(FcmovCondition::Equal, true),
+        Code::Fcmovne_st0_sti => FpuOperation::Move(FcmovCondition::Equal, false),
+        Code::Fcmovbe_st0_sti => FpuOperation::Move(FcmovCondition::BelowOrEqual, true),
+        Code::Fcmovnbe_st0_sti => FpuOperation::Move(FcmovCondition::BelowOrEqual, false),
+        Code::Fcmovu_st0_sti => FpuOperation::Move(FcmovCondition::Unordered, true),
+        Code::Fcmovnu_st0_sti => FpuOperation::Move(FcmovCondition::Unordered, false),
         _ => return None,
     })
 }
 
-fn function(code: Code) -> Option<Op> {
+fn function(code: Code) -> Option<FpuOperation> {
     Some(match code {
-        Code::Fld1 => Op::LoadConstant(Constant::One),
-        Code::Fldl2t => Op::LoadConstant(Constant::Log2Of10),
-        Code::Fldl2e => Op::LoadConstant(Constant::Log2OfE),
-        Code::Fldpi => Op::LoadConstant(Constant::Pi),
-        Code::Fldlg2 => Op::LoadConstant(Constant::Log10Of2),
-        Code::Fldln2 => Op::LoadConstant(Constant::LnOf2),
-        Code::Fldz => Op::LoadConstant(Constant::Zero),
-        Code::Fchs => Op::ChangeSign,
-        Code::Fabs => Op::Absolute,
-        Code::Fxam => Op::Examine,
-        Code::Fsqrt => Op::Unary(Unary::SquareRoot),
-        Code::Frndint => Op::Unary(Unary::RoundInteger),
-        Code::F2xm1 => Op::Unary(Unary::Exp2Minus1),
-        Code::Fsin => Op::Unary(Unary::Sine),
-        Code::Fcos => Op::Unary(Unary::Cosine),
-        Code::Fptan => Op::Pair(Pair::Tangent),
-        Code::Fsincos => Op::Pair(Pair::SineCosine),
-        Code::Fxtract => Op::Pair(Pair::Extract),
-        Code::Fpatan => Op::Popping(Popping::Angle),
-        Code::Fyl2x => Op::Popping(Popping::YLog2X),
-        Code::Fyl2xp1 => Op::Popping(Popping::YLog2XPlus1),
-        Code::Fprem => Op::Remainder(false),
-        Code::Fprem1 => Op::Remainder(true),
-        Code::Fscale => Op::Scale,
+        Code::Fld1 => FpuOperation::LoadConstant(Constant::One),
+        Code::Fldl2t => FpuOperation::LoadConstant(Constant::Log2Of10),
+        Code::Fldl2e => FpuOperation::LoadConstant(Constant::Log2OfE),
+        Code::Fldpi => FpuOperation::LoadConstant(Constant::Pi),
+        Code::Fldlg2 => FpuOperation::LoadConstant(Constant::Log10Of2),
+        Code::Fldln2 => FpuOperation::LoadConstant(Constant::LnOf2),
+        Code::Fldz => FpuOperation::LoadConstant(Constant::Zero),
+        Code::Fchs => FpuOperation::ChangeSign,
+        Code::Fabs => FpuOperation::Absolute,
+        Code::Fxam => FpuOperation::Examine,
+        Code::Fsqrt => FpuOperation::Unary(Unary::SquareRoot),
+        Code::Frndint => FpuOperation::Unary(Unary::RoundInteger),
+        Code::F2xm1 => FpuOperation::Unary(Unary::Exp2Minus1),
+        Code::Fsin => FpuOperation::Unary(Unary::Sine),
+        Code::Fcos => FpuOperation::Unary(Unary::Cosine),
+        Code::Fptan => FpuOperation::Pair(Pair::Tangent),
+        Code::Fsincos => FpuOperation::Pair(Pair::SineCosine),
+        Code::Fxtract => FpuOperation::Pair(Pair::Extract),
+        Code::Fpatan => FpuOperation::Popping(Popping::Angle),
+        Code::Fyl2x => FpuOperation::Popping(Popping::YLog2X),
+        Code::Fyl2xp1 => FpuOperation::Popping(Popping::YLog2XPlus1),
+        Code::Fprem => FpuOperation::Remainder(false),
+        Code::Fprem1 => FpuOperation::Remainder(true),
+        Code::Fscale => FpuOperation::Scale,
         _ => return None,
     })
 }
 
-fn control(code: Code) -> Option<Op> {
+fn control(code: Code) -> Option<FpuOperation> {
     Some(match code {
-        Code::Fnop => Op::Nop,
-        Code::Fincstp => Op::Rotate(1),
-        Code::Fdecstp => Op::Rotate(-1),
-        Code::Fninit => Op::Initialize,
-        Code::Fnclex => Op::ClearExceptions,
-        Code::Fldcw_m2byte => Op::LoadControl,
-        Code::Fnstcw_m2byte => Op::StoreControl,
-        Code::Fnstsw_m2byte => Op::StoreStatus,
-        Code::Fnstsw_AX => Op::StoreStatusAx,
-        Code::Fneni | Code::Fndisi | Code::Fnsetpm => Op::Obsolete,
+        Code::Fnop => FpuOperation::Nop,
+        Code::Fincstp => FpuOperation::Rotate(1),
+        Code::Fdecstp => FpuOperation::Rotate(-1),
+        Code::Fninit => FpuOperation::Initialize,
+        Code::Fnclex => FpuOperation::ClearExceptions,
+        Code::Fldcw_m2byte => FpuOperation::LoadControl,
+        Code::Fnstcw_m2byte => FpuOperation::StoreControl,
+        Code::Fnstsw_m2byte => FpuOperation::StoreStatus,
+        Code::Fnstsw_AX => FpuOperation::StoreStatusAx,
+        Code::Fneni | Code::Fndisi | Code::Fnsetpm => FpuOperation::Obsolete,
         _ => return None,
     })
 }

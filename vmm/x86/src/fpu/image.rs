@@ -18,14 +18,14 @@ const XMM_AT: usize = 160;
 
 /// The layout of an image, which follows from the mode and a prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ImageFormat {
+pub(crate) struct FxsaveFormat {
     /// REX.W: 64-bit pointers instead of 32-bit ones with selectors.
     pub wide_pointers: bool,
     /// 64-bit mode, where XMM8 to XMM15 exist.
     pub long_mode: bool,
 }
 
-impl ImageFormat {
+impl FxsaveFormat {
     fn xmm_count(self) -> usize {
         if self.long_mode { 16 } else { 8 }
     }
@@ -33,7 +33,7 @@ impl ImageFormat {
 
 /// The parts of a processor that the images hold.
 #[derive(Debug)]
-pub(crate) struct Legacy<'a> {
+pub(crate) struct FpStateMut<'a> {
     /// The x87 and MMX state.
     pub x87: &'a mut X87,
     /// XMM0 to XMM15 as low and high quadwords.
@@ -46,7 +46,7 @@ pub(crate) struct Legacy<'a> {
 
 /// Why an image is refused. Every cause is a #GP(0).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ImageError {
+pub(crate) enum FxrstorError {
     /// A reserved bit of MXCSR is set.
     #[error("the image sets reserved bits of MXCSR: {0:#x}")]
     Mxcsr(u32),
@@ -64,7 +64,7 @@ fn put(area: &mut [u8], at: usize, bytes: &[u8]) {
 }
 
 /// Bytes 0 to 23 and the eight registers.
-pub(super) fn store_x87(fpu: &X87, format: ImageFormat, area: &mut [u8]) {
+pub(super) fn store_x87(fpu: &X87, format: FxsaveFormat, area: &mut [u8]) {
     put(area, 0, &fpu.control.to_le_bytes());
     put(area, 2, &fpu.status.to_le_bytes());
     put(area, 4, &[fpu.full_registers(), 0]);
@@ -84,7 +84,7 @@ pub(super) fn store_x87(fpu: &X87, format: ImageFormat, area: &mut [u8]) {
 }
 
 /// The inverse of [`store_x87`].
-pub(super) fn load_x87(fpu: &mut X87, format: ImageFormat, area: &[u8]) {
+pub(super) fn load_x87(fpu: &mut X87, format: FxsaveFormat, area: &[u8]) {
     fpu.control = u16::from_le_bytes(get(area, 0));
     fpu.status = u16::from_le_bytes(get(area, 2));
     fpu.opcode = u16::from_le_bytes(get(area, 6)) & 0x7ff;
@@ -109,22 +109,22 @@ pub(super) fn store_mxcsr(mxcsr: u32, area: &mut [u8]) {
 }
 
 /// The MXCSR of an image, if it is a valid one.
-pub(super) fn checked_mxcsr(area: &[u8]) -> Result<u32, ImageError> {
+pub(super) fn checked_mxcsr(area: &[u8]) -> Result<u32, FxrstorError> {
     let mxcsr = u32::from_le_bytes(get(area, MXCSR_AT));
     if mxcsr & !MXCSR_MASK == 0 {
         Ok(mxcsr)
     } else {
-        Err(ImageError::Mxcsr(mxcsr))
+        Err(FxrstorError::Mxcsr(mxcsr))
     }
 }
 
 /// The XMM registers that the mode has.
-pub(super) fn store_xmm(xmm: &[[u64; 2]; 16], format: ImageFormat, area: &mut [u8]) {
+pub(super) fn store_xmm(xmm: &[[u64; 2]; 16], format: FxsaveFormat, area: &mut [u8]) {
     store_halves(xmm, format, &mut area[XMM_AT..]);
 }
 
 /// Halves of the vector registers that the mode has, one behind the other.
-pub(super) fn store_halves(halves: &[[u64; 2]; 16], format: ImageFormat, area: &mut [u8]) {
+pub(super) fn store_halves(halves: &[[u64; 2]; 16], format: FxsaveFormat, area: &mut [u8]) {
     for (i, [low, high]) in halves.iter().take(format.xmm_count()).enumerate() {
         put(area, 16 * i, &low.to_le_bytes());
         put(area, 16 * i + 8, &high.to_le_bytes());
@@ -132,12 +132,12 @@ pub(super) fn store_halves(halves: &[[u64; 2]; 16], format: ImageFormat, area: &
 }
 
 /// The inverse of [`store_xmm`]; `None` resets the registers.
-pub(super) fn load_xmm(xmm: &mut [[u64; 2]; 16], format: ImageFormat, area: Option<&[u8]>) {
+pub(super) fn load_xmm(xmm: &mut [[u64; 2]; 16], format: FxsaveFormat, area: Option<&[u8]>) {
     load_halves(xmm, format, area.map(|area| &area[XMM_AT..]));
 }
 
 /// The inverse of [`store_halves`]; `None` resets the registers.
-pub(super) fn load_halves(halves: &mut [[u64; 2]; 16], format: ImageFormat, area: Option<&[u8]>) {
+pub(super) fn load_halves(halves: &mut [[u64; 2]; 16], format: FxsaveFormat, area: Option<&[u8]>) {
     for (i, register) in halves.iter_mut().take(format.xmm_count()).enumerate() {
         *register = area.map_or([0; 2], |area| {
             let at = 16 * i;
@@ -152,7 +152,7 @@ pub(super) fn load_halves(halves: &mut [[u64; 2]; 16], format: ImageFormat, area
 /// FXSAVE into the first [`FXSAVE_SIZE`] bytes of `area`, which must hold what memory held before,
 /// because reserved bytes keep their values. `sse` is CR4.OSFXSR: without it XMM and MXCSR are left
 /// out.
-pub(crate) fn fxsave(state: &Legacy<'_>, format: ImageFormat, sse: bool, area: &mut [u8]) {
+pub(crate) fn fxsave(state: &FpStateMut<'_>, format: FxsaveFormat, sse: bool, area: &mut [u8]) {
     store_x87(state.x87, format, area);
     if sse {
         store_mxcsr(*state.mxcsr, area);
@@ -165,11 +165,11 @@ pub(crate) fn fxsave(state: &Legacy<'_>, format: ImageFormat, sse: bool, area: &
 /// # Errors
 /// A reserved bit of MXCSR, which is a #GP(0) and changes nothing.
 pub(crate) fn fxrstor(
-    state: &mut Legacy<'_>,
-    format: ImageFormat,
+    state: &mut FpStateMut<'_>,
+    format: FxsaveFormat,
     sse: bool,
     area: &[u8],
-) -> Result<(), ImageError> {
+) -> Result<(), FxrstorError> {
     let mxcsr = checked_mxcsr(area)?;
     load_x87(state.x87, format, area);
     if sse {

@@ -35,13 +35,13 @@ use iced_x86::{Code, Instruction};
 
 pub(crate) use env::{EnvFormat, load_environment, restore, save, store_environment};
 pub(crate) use exec::execute;
-pub(crate) use image::{FXSAVE_SIZE, ImageFormat, Legacy, fxrstor, fxsave};
+pub(crate) use image::{FXSAVE_SIZE, FpStateMut, FxsaveFormat, fxrstor, fxsave};
 pub(crate) use mmx::{emms, mmx_enter, mmx_read, mmx_write};
 pub(crate) use xsave::{AVX_COMPONENT, XSAVE_AVX_SIZE, XSAVE_SIZE, XsaveKind, xrstor, xsave};
 
 /// A memory operand that was read or is to be written, little-endian.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Operand {
+pub(crate) struct FpuMemOperand {
     /// The bytes, of which the instruction uses the first [`FpuOp::mem_size`].
     pub bytes: [u8; 16],
     /// The offset within its segment, for the last-data pointer.
@@ -50,7 +50,7 @@ pub(crate) struct Operand {
 
 /// What an instruction does outside of the x87 state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Effect {
+pub(crate) enum FpuEffect {
     /// Nothing; also when an unmasked exception suppresses a store.
     None,
     /// The first so many bytes of the operand are to be written to memory.
@@ -69,7 +69,7 @@ pub(crate) enum Effect {
 /// An instruction, resolved once at decode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FpuOp {
-    op: forms::Op,
+    op: forms::FpuOperation,
     /// The number of the register operand ST(i), if there is one.
     sti: u8,
     /// The size of the memory operand in bytes, or zero.

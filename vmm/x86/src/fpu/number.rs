@@ -34,7 +34,7 @@ pub(super) const ONE: F80 = F80 {
 
 /// The kinds of bit pattern, as exceptions distinguish them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Class {
+pub(super) enum FloatClass {
     Zero,
     /// Denormals and pseudo-denormals.
     Denormal,
@@ -48,13 +48,13 @@ pub(super) enum Class {
 
 /// A finite nonzero number: `sig / 2^63 * 2^(exp - BIAS)` with bit 63 of `sig` set.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Finite {
+pub(super) struct FiniteF80 {
     pub neg: bool,
     pub exp: i32,
     pub sig: u64,
 }
 
-impl Finite {
+impl FiniteF80 {
     pub(super) fn negated(self) -> Self {
         Self {
             neg: !self.neg,
@@ -66,13 +66,13 @@ impl Finite {
 /// The outcome of an operation: the value that goes to the destination if the exceptions in `flags`
 /// let it, and whether rounding made its magnitude larger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Out {
+pub(super) struct FpuResult {
     pub value: F80,
     pub flags: u16,
     pub up: bool,
 }
 
-impl Out {
+impl FpuResult {
     pub(super) fn exact(value: F80) -> Self {
         Self {
             value,
@@ -97,26 +97,29 @@ impl Out {
 }
 
 #[inline]
-pub(super) fn class(x: F80) -> Class {
+pub(super) fn class(x: F80) -> FloatClass {
     let integer = x.mantissa >> 63 != 0;
     match x.sign_exponent & 0x7fff {
-        0 if x.mantissa == 0 => Class::Zero,
-        0 => Class::Denormal,
-        _ if !integer => Class::Unsupported,
-        0x7fff if x.mantissa << 1 == 0 => Class::Infinity,
-        0x7fff if x.mantissa >> 62 & 1 != 0 => Class::QuietNan,
-        0x7fff => Class::SignalingNan,
-        _ => Class::Normal,
+        0 if x.mantissa == 0 => FloatClass::Zero,
+        0 => FloatClass::Denormal,
+        _ if !integer => FloatClass::Unsupported,
+        0x7fff if x.mantissa << 1 == 0 => FloatClass::Infinity,
+        0x7fff if x.mantissa >> 62 & 1 != 0 => FloatClass::QuietNan,
+        0x7fff => FloatClass::SignalingNan,
+        _ => FloatClass::Normal,
     }
 }
 
-impl Class {
+impl FloatClass {
     pub(super) fn is_nan(self) -> bool {
-        matches!(self, Class::QuietNan | Class::SignalingNan)
+        matches!(self, FloatClass::QuietNan | FloatClass::SignalingNan)
     }
 
     pub(super) fn is_finite(self) -> bool {
-        matches!(self, Class::Zero | Class::Denormal | Class::Normal)
+        matches!(
+            self,
+            FloatClass::Zero | FloatClass::Denormal | FloatClass::Normal
+        )
     }
 }
 
@@ -147,10 +150,10 @@ pub(super) fn pack(neg: bool, exp: i32, mantissa: u64) -> F80 {
 }
 
 /// Takes a denormal or normal number apart.
-pub(super) fn unpack(x: F80) -> Finite {
+pub(super) fn unpack(x: F80) -> FiniteF80 {
     let shift = x.mantissa.leading_zeros();
     let exp = i32::from(x.sign_exponent & 0x7fff).max(1) - shift as i32;
-    Finite {
+    FiniteF80 {
         neg: negative(x),
         exp,
         sig: x.mantissa << (shift & 63),
@@ -166,32 +169,32 @@ pub(super) fn quiet(x: F80) -> F80 {
 
 /// The exceptions of a lone operand that is not a number that the operation can compute with: an
 /// unsupported pattern or a NaN. `None` for everything else.
-pub(super) fn special_one(a: F80) -> Option<Out> {
+pub(super) fn special_one(a: F80) -> Option<FpuResult> {
     match class(a) {
-        Class::Unsupported => Some(Out::invalid()),
-        Class::SignalingNan => Some(Out::exact(quiet(a)).with(flag::INVALID)),
-        Class::QuietNan => Some(Out::exact(a)),
+        FloatClass::Unsupported => Some(FpuResult::invalid()),
+        FloatClass::SignalingNan => Some(FpuResult::exact(quiet(a)).with(flag::INVALID)),
+        FloatClass::QuietNan => Some(FpuResult::exact(a)),
         _ => None,
     }
 }
 
 /// The same for two operands, with the choice between two NaNs (Intel SDM vol. 1, table 4-7).
-pub(super) fn special_two(a: F80, b: F80) -> Option<Out> {
+pub(super) fn special_two(a: F80, b: F80) -> Option<FpuResult> {
     let (ca, cb) = (class(a), class(b));
-    if ca == Class::Unsupported || cb == Class::Unsupported {
-        return Some(Out::invalid());
+    if ca == FloatClass::Unsupported || cb == FloatClass::Unsupported {
+        return Some(FpuResult::invalid());
     }
     if !ca.is_nan() && !cb.is_nan() {
         return None;
     }
-    let signaling = ca == Class::SignalingNan || cb == Class::SignalingNan;
+    let signaling = ca == FloatClass::SignalingNan || cb == FloatClass::SignalingNan;
     let value = if !cb.is_nan() {
         a
     } else if !ca.is_nan() {
         b
     } else if ca != cb {
         // A quiet NaN is preferred to a signaling one.
-        if ca == Class::QuietNan { a } else { b }
+        if ca == FloatClass::QuietNan { a } else { b }
     } else if a.mantissa != b.mantissa {
         if a.mantissa > b.mantissa { a } else { b }
     } else if negative(a) {
@@ -199,12 +202,12 @@ pub(super) fn special_two(a: F80, b: F80) -> Option<Out> {
     } else {
         a
     };
-    Some(Out::exact(quiet(value)).with(if signaling { flag::INVALID } else { 0 }))
+    Some(FpuResult::exact(quiet(value)).with(if signaling { flag::INVALID } else { 0 }))
 }
 
 /// DENORMAL if one of the operands is a denormal.
 pub(super) fn denormal_flag(a: F80, b: F80) -> u16 {
-    if class(a) == Class::Denormal || class(b) == Class::Denormal {
+    if class(a) == FloatClass::Denormal || class(b) == FloatClass::Denormal {
         flag::DENORMAL
     } else {
         0
@@ -228,7 +231,7 @@ pub(super) fn shift_right_sticky(x: u128, by: u32) -> u128 {
 }
 
 /// A significand after rounding.
-pub(super) struct Rounded {
+pub(super) struct RoundedSignificand {
     /// The rounded significand in the high bits; after a carry, bit 127 alone.
     pub sig: u128,
     /// The significand overflowed, so that the exponent grows by one.
@@ -240,7 +243,7 @@ pub(super) struct Rounded {
 
 /// Rounds to the `bits` (1 to 127) high bits of `sig` by the rounding control of `control`.
 #[inline]
-pub(super) fn round_at(neg: bool, sig: u128, bits: u32, control: u16) -> Rounded {
+pub(super) fn round_at(neg: bool, sig: u128, bits: u32, control: u16) -> RoundedSignificand {
     let drop = 128 - bits;
     let unit = 1u128 << drop;
     let rest = sig & (unit - 1);
@@ -253,7 +256,7 @@ pub(super) fn round_at(neg: bool, sig: u128, bits: u32, control: u16) -> Rounded
         _ => false,
     };
     let (sum, carry) = kept.overflowing_add(if up { unit } else { 0 });
-    Rounded {
+    RoundedSignificand {
         sig: if carry { 1 << 127 } else { sum },
         carry,
         inexact: rest != 0,
@@ -272,14 +275,14 @@ pub(super) fn precision(control: u16) -> u32 {
 }
 
 /// A destination format: its precision and its exponent range, in terms of the extended bias.
-pub(super) struct Format {
+pub(super) struct DestFormat {
     pub bits: u32,
     pub min: i32,
     pub max: i32,
 }
 
 /// A rounded finite result in some format.
-pub(super) struct Fitted {
+pub(super) struct RoundedFinite {
     /// The biased extended exponent, meaningless when `infinite`.
     pub exp: i32,
     /// The significand, with bit 63 clear for a denormal of the format or a zero.
@@ -291,7 +294,13 @@ pub(super) struct Fitted {
 
 /// Rounds `sig / 2^127 * 2^(exp - BIAS)`, bit 127 set, into a format with the responses of masked
 /// overflow and underflow. Tininess is detected after rounding.
-pub(super) fn fit(neg: bool, exp: i32, sig: u128, format: &Format, control: u16) -> Fitted {
+pub(super) fn round_to_format(
+    neg: bool,
+    exp: i32,
+    sig: u128,
+    format: &DestFormat,
+    control: u16,
+) -> RoundedFinite {
     let free = round_at(neg, sig, format.bits, control);
     let after = exp.saturating_add(i32::from(free.carry));
     let inexact = if free.inexact { flag::PRECISION } else { 0 };
@@ -300,7 +309,7 @@ pub(super) fn fit(neg: bool, exp: i32, sig: u128, format: &Format, control: u16)
     }
     if after >= format.min {
         let sig = (free.sig >> 64) as u64;
-        return Fitted {
+        return RoundedFinite {
             exp: after,
             sig,
             infinite: false,
@@ -315,7 +324,7 @@ pub(super) fn fit(neg: bool, exp: i32, sig: u128, format: &Format, control: u16)
     } else {
         0
     };
-    Fitted {
+    RoundedFinite {
         exp: format.min,
         sig: (tiny.sig >> 64) as u64,
         infinite: false,
@@ -324,7 +333,7 @@ pub(super) fn fit(neg: bool, exp: i32, sig: u128, format: &Format, control: u16)
     }
 }
 
-fn overflowed(neg: bool, format: &Format, control: u16) -> Fitted {
+fn overflowed(neg: bool, format: &DestFormat, control: u16) -> RoundedFinite {
     let to_infinity = match control >> 10 & 3 {
         0 => true,
         1 => neg,
@@ -333,7 +342,7 @@ fn overflowed(neg: bool, format: &Format, control: u16) -> Fitted {
     };
     let largest = u64::MAX << (64 - format.bits);
     let flags = flag::OVERFLOW | flag::PRECISION;
-    Fitted {
+    RoundedFinite {
         exp: format.max,
         sig: largest,
         infinite: to_infinity,
@@ -345,12 +354,12 @@ fn overflowed(neg: bool, format: &Format, control: u16) -> Fitted {
 /// Rounds `sig / 2^127 * 2^(exp - BIAS)` to a register with `bits` of precision. Bit 127 of `sig`
 /// must be set; bit 0 may be a sticky bit. Unmasked overflow and underflow wrap the exponent
 /// (Intel SDM vol. 1, 8.5.4 and 8.5.5).
-pub(super) fn round(neg: bool, exp: i32, sig: u128, bits: u32, control: u16) -> Out {
+pub(super) fn round(neg: bool, exp: i32, sig: u128, bits: u32, control: u16) -> FpuResult {
     let free = round_at(neg, sig, bits, control);
     let after = exp.saturating_add(i32::from(free.carry));
     if (1..0x7fff).contains(&after) {
         let flags = if free.inexact { flag::PRECISION } else { 0 };
-        return Out {
+        return FpuResult {
             value: pack(neg, after, (free.sig >> 64) as u64),
             flags,
             up: free.up,
@@ -361,7 +370,7 @@ pub(super) fn round(neg: bool, exp: i32, sig: u128, bits: u32, control: u16) -> 
 
 /// [`round`] for results that overflow or underflow.
 #[cold]
-fn round_extreme(neg: bool, exp: i32, sig: u128, bits: u32, control: u16) -> Out {
+fn round_extreme(neg: bool, exp: i32, sig: u128, bits: u32, control: u16) -> FpuResult {
     let free = round_at(neg, sig, bits, control);
     let after = exp.saturating_add(i32::from(free.carry));
     let unmasked = !control & (flag::OVERFLOW | flag::UNDERFLOW);
@@ -375,11 +384,11 @@ fn round_extreme(neg: bool, exp: i32, sig: u128, bits: u32, control: u16) -> Out
     if let Some((exp, flags)) = wrapped {
         return round_wrapped(neg, exp, &free, flags);
     }
-    let fitted = fit(
+    let fitted = round_to_format(
         neg,
         exp,
         sig,
-        &Format {
+        &DestFormat {
             bits,
             min: 1,
             max: 0x7ffe,
@@ -395,7 +404,7 @@ fn round_extreme(neg: bool, exp: i32, sig: u128, bits: u32, control: u16) -> Out
             fitted.sig,
         )
     };
-    Out {
+    FpuResult {
         value,
         flags: fitted.flags,
         up: fitted.up,
@@ -404,23 +413,23 @@ fn round_extreme(neg: bool, exp: i32, sig: u128, bits: u32, control: u16) -> Out
 
 /// The register result of an unmasked overflow or underflow. FSCALE can go so far that even the
 /// wrapped exponent does not fit: then the result is an infinity or a zero.
-fn round_wrapped(neg: bool, exp: i32, free: &Rounded, flags: u16) -> Out {
+fn round_wrapped(neg: bool, exp: i32, free: &RoundedSignificand, flags: u16) -> FpuResult {
     if exp > 0x7ffe {
-        return Out {
+        return FpuResult {
             value: infinity(neg),
             flags: flags | flag::PRECISION,
             up: true,
         };
     }
     if exp < 1 {
-        return Out {
+        return FpuResult {
             value: zero(neg),
             flags: flags | flag::PRECISION,
             up: false,
         };
     }
     let inexact = if free.inexact { flag::PRECISION } else { 0 };
-    Out {
+    FpuResult {
         value: pack(neg, exp, (free.sig >> 64) as u64),
         flags: flags | inexact,
         up: free.up,
@@ -428,7 +437,7 @@ fn round_wrapped(neg: bool, exp: i32, free: &Rounded, flags: u16) -> Out {
 }
 
 /// As [`round`], for a significand whose leading bit may be anywhere. It must not be zero.
-pub(super) fn round_any(neg: bool, exp: i32, sig: u128, bits: u32, control: u16) -> Out {
+pub(super) fn round_any(neg: bool, exp: i32, sig: u128, bits: u32, control: u16) -> FpuResult {
     let shift = sig.leading_zeros();
     round(neg, exp - shift as i32, sig << (shift & 127), bits, control)
 }

@@ -2,22 +2,22 @@
 
 use super::convert::from_integer;
 use super::number::{
-    BIAS, Class, ONE, Out, class, denormal_flag, flag, infinity, negative, pack, round, round_any,
-    special_one, special_two, unpack, zero,
+    BIAS, FloatClass, FpuResult, ONE, class, denormal_flag, flag, infinity, negative, pack, round,
+    round_any, special_one, special_two, unpack, zero,
 };
 use crate::state::F80;
 
 /// A remainder and the part of the quotient that the condition codes tell.
-pub(super) struct Remainder {
-    pub out: Out,
+pub(super) struct PartialRemainder {
+    pub out: FpuResult,
     /// The reduction is incomplete (C2).
     pub partial: bool,
     /// The three low bits of the quotient.
     pub quotient: u8,
 }
 
-impl Remainder {
-    fn plain(out: Out) -> Self {
+impl PartialRemainder {
+    fn plain(out: FpuResult) -> Self {
         Self {
             out,
             partial: false,
@@ -29,21 +29,25 @@ impl Remainder {
 /// FPREM (`nearest` false: the quotient is truncated) and FPREM1 (`nearest` true: rounded to
 /// nearest even). When the exponents differ by 64 or more, one step reduces the difference D by
 /// N = (D mod 32) + 32, which is the processor's choice in the range that the SDM allows.
-pub(super) fn remainder(a: F80, b: F80, nearest: bool, control: u16) -> Remainder {
+pub(super) fn remainder(a: F80, b: F80, nearest: bool, control: u16) -> PartialRemainder {
     if let Some(out) = special_two(a, b) {
-        return Remainder::plain(out);
+        return PartialRemainder::plain(out);
     }
     let flags = denormal_flag(a, b);
     match (class(a), class(b)) {
-        (Class::Infinity, _) | (_, Class::Zero) => return Remainder::plain(Out::invalid()),
-        (Class::Zero, _) => return Remainder::plain(Out::exact(a).with(flags)),
-        (_, Class::Infinity) => return Remainder::plain(same(a, control).with(flags)),
+        (FloatClass::Infinity, _) | (_, FloatClass::Zero) => {
+            return PartialRemainder::plain(FpuResult::invalid());
+        }
+        (FloatClass::Zero, _) => return PartialRemainder::plain(FpuResult::exact(a).with(flags)),
+        (_, FloatClass::Infinity) => {
+            return PartialRemainder::plain(unchanged(a, control).with(flags));
+        }
         _ => {}
     }
     let (x, y) = (unpack(a), unpack(b));
     let difference = x.exp - y.exp;
     if difference < -1 || difference == -1 && !nearest {
-        return Remainder::plain(same(a, control).with(flags));
+        return PartialRemainder::plain(unchanged(a, control).with(flags));
     }
     let partial = difference >= 64;
     let steps = if partial {
@@ -68,12 +72,12 @@ pub(super) fn remainder(a: F80, b: F80, nearest: bool, control: u16) -> Remainde
         neg = !neg;
     }
     let out = if rest == 0 {
-        Out::exact(zero(x.neg))
+        FpuResult::exact(zero(x.neg))
     } else {
         round_any(neg, exp + 64, rest, 64, control)
     };
     let quotient = if partial { 0 } else { quotient as u8 & 7 };
-    Remainder {
+    PartialRemainder {
         out: out.with(flags),
         partial,
         quotient,
@@ -81,24 +85,24 @@ pub(super) fn remainder(a: F80, b: F80, nearest: bool, control: u16) -> Remainde
 }
 
 /// An unchanged operand as a result: it still signals an unmasked underflow if it is tiny.
-fn same(a: F80, control: u16) -> Out {
+fn unchanged(a: F80, control: u16) -> FpuResult {
     let x = unpack(a);
     round(x.neg, x.exp, u128::from(x.sig) << 64, 64, control)
 }
 
 /// FSCALE: `a * 2^trunc(b)`.
-pub(super) fn scale(a: F80, b: F80, control: u16) -> Out {
+pub(super) fn scale(a: F80, b: F80, control: u16) -> FpuResult {
     if let Some(out) = special_two(a, b) {
         return out;
     }
     let neg = negative(a);
     let flags = denormal_flag(a, b);
     match (class(a), class(b)) {
-        (Class::Zero, Class::Infinity) if !negative(b) => return Out::invalid(),
-        (Class::Infinity, Class::Infinity) if negative(b) => return Out::invalid(),
-        (_, Class::Infinity) if negative(b) => return Out::exact(zero(neg)).with(flags),
-        (_, Class::Infinity) => return Out::exact(infinity(neg)).with(flags),
-        (Class::Infinity | Class::Zero, _) => return Out::exact(a).with(flags),
+        (FloatClass::Zero, FloatClass::Infinity) if !negative(b) => return FpuResult::invalid(),
+        (FloatClass::Infinity, FloatClass::Infinity) if negative(b) => return FpuResult::invalid(),
+        (_, FloatClass::Infinity) if negative(b) => return FpuResult::exact(zero(neg)).with(flags),
+        (_, FloatClass::Infinity) => return FpuResult::exact(infinity(neg)).with(flags),
+        (FloatClass::Infinity | FloatClass::Zero, _) => return FpuResult::exact(a).with(flags),
         _ => {}
     }
     let x = unpack(a);
@@ -106,7 +110,7 @@ pub(super) fn scale(a: F80, b: F80, control: u16) -> Out {
     if power == 0 {
         // Nothing is computed, so that nothing underflows. Pseudo-denormals become what they stand for.
         let value = if x.exp == 1 { pack(x.neg, 1, x.sig) } else { a };
-        return Out::exact(value).with(flags);
+        return FpuResult::exact(value).with(flags);
     }
     let exp = x.exp + power;
     round(x.neg, exp, u128::from(x.sig) << 64, 64, control).with(flags)
@@ -116,7 +120,7 @@ pub(super) fn scale(a: F80, b: F80, control: u16) -> Out {
 /// beyond even a wrapped exponent.
 fn truncated(b: F80) -> i32 {
     const LIMIT: i32 = 0x1_0000;
-    if class(b) == Class::Zero {
+    if class(b) == FloatClass::Zero {
         return 0;
     }
     let y = unpack(b);
@@ -131,18 +135,18 @@ fn truncated(b: F80) -> i32 {
 
 /// FXTRACT: the exponent (which replaces the operand) and the significand (which is pushed). The
 /// flags are those of the first.
-pub(super) fn extract(a: F80) -> (Out, F80) {
+pub(super) fn extract(a: F80) -> (FpuResult, F80) {
     if let Some(out) = special_one(a) {
         return (out, out.value);
     }
     match class(a) {
-        Class::Infinity => (Out::exact(infinity(false)), a),
-        Class::Zero => (Out::exact(infinity(true)).with(flag::ZERO_DIVIDE), a),
+        FloatClass::Infinity => (FpuResult::exact(infinity(false)), a),
+        FloatClass::Zero => (FpuResult::exact(infinity(true)).with(flag::ZERO_DIVIDE), a),
         _ => {
             let x = unpack(a);
             let exponent = from_integer(i64::from(x.exp - BIAS));
             (
-                Out::exact(exponent).with(denormal_flag(a, a)),
+                FpuResult::exact(exponent).with(denormal_flag(a, a)),
                 pack(x.neg, i32::from(ONE.sign_exponent), x.sig),
             )
         }

@@ -2,11 +2,11 @@
 //! for the transcendental functions to be wrong only in their last rounding. All results are
 //! truncated, with relative errors of a few units of 2^-127.
 
-use super::number::{BIAS, Finite, Out, round, shift_right_sticky};
+use super::number::{BIAS, FiniteF80, FpuResult, round, shift_right_sticky};
 
 /// A nonzero number `sig / 2^127 * 2^exp`, with bit 127 of `sig` set.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Wide {
+pub(super) struct WideFloat {
     pub neg: bool,
     pub exp: i32,
     pub sig: u128,
@@ -42,7 +42,7 @@ pub(super) const fn ratio_127(a: u128, b: u128) -> u128 {
     quotient
 }
 
-impl Wide {
+impl WideFloat {
     pub(super) const ONE: Self = Self {
         neg: false,
         exp: 0,
@@ -50,7 +50,7 @@ impl Wide {
     };
 
     /// The same value, exactly.
-    pub(super) fn new(x: Finite) -> Self {
+    pub(super) fn new(x: FiniteF80) -> Self {
         Self {
             neg: x.neg,
             exp: x.exp - BIAS,
@@ -142,7 +142,7 @@ impl Wide {
     }
 
     /// Rounds an irrational result to a register: it is inexact whatever its bits look like.
-    pub(super) fn round_irrational(self, control: u16) -> Out {
+    pub(super) fn round_irrational(self, control: u16) -> FpuResult {
         round(
             self.neg,
             self.exp.saturating_add(BIAS),
@@ -153,7 +153,7 @@ impl Wide {
     }
 
     /// Rounds a result that is exact if the bits below the register's precision are zero.
-    pub(super) fn round(self, control: u16) -> Out {
+    pub(super) fn round(self, control: u16) -> FpuResult {
         round(
             self.neg,
             self.exp.saturating_add(BIAS),

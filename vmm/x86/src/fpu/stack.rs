@@ -1,6 +1,6 @@
 //! The register stack, its tags, the status word, and what an exception does to them.
 
-use super::number::{Class, INDEFINITE, Out, class, flag};
+use super::number::{FloatClass, FpuResult, INDEFINITE, class, flag};
 use crate::state::{F80, X87};
 
 /// The exception summary bit of the status word.
@@ -16,7 +16,7 @@ const MASKABLE: u16 = 0x3f;
 
 /// Where the result of an operation goes, which decides what an unmasked overflow or underflow does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Destination {
+pub(super) enum ResultDestination {
     Register,
     Memory,
 }
@@ -114,7 +114,7 @@ impl X87 {
 
     /// Records exceptions of a computation and sets C1 from `up`. True if the operation may write
     /// its result (Intel SDM vol. 1, 8.5, and vol. 1, 4.9.2 for the priorities).
-    pub(super) fn raise(&mut self, flags: u16, up: bool, destination: Destination) -> bool {
+    pub(super) fn raise(&mut self, flags: u16, up: bool, destination: ResultDestination) -> bool {
         let unmasked = !self.control & MASKABLE;
         self.status &= !C1;
         let before = flags & (flag::INVALID | flag::ZERO_DIVIDE | flag::STACK_FAULT);
@@ -124,7 +124,7 @@ impl X87 {
             (flag::DENORMAL, false)
         } else {
             let lost = flags & unmasked & (flag::OVERFLOW | flag::UNDERFLOW) != 0;
-            (flags, !(lost && destination == Destination::Memory))
+            (flags, !(lost && destination == ResultDestination::Memory))
         };
         if !completes {
             recorded &= !flag::PRECISION;
@@ -140,8 +140,8 @@ impl X87 {
     }
 
     /// [`Self::raise`] for a result that goes to a register.
-    pub(super) fn raise_out(&mut self, out: &Out) -> bool {
-        self.raise(out.flags, out.up, Destination::Register)
+    pub(super) fn raise_out(&mut self, out: &FpuResult) -> bool {
+        self.raise(out.flags, out.up, ResultDestination::Register)
     }
 
     /// A stack fault; C1 tells overflow from underflow. True if the response of the masked
@@ -150,7 +150,7 @@ impl X87 {
         let completes = self.raise(
             flag::INVALID | flag::STACK_FAULT,
             false,
-            Destination::Register,
+            ResultDestination::Register,
         );
         self.set_conditions(C1, if overflow { C1 } else { 0 });
         completes
@@ -169,8 +169,8 @@ impl X87 {
 /// The tag of a register with this content that is not empty.
 fn tag_of(value: F80) -> u16 {
     match class(value) {
-        Class::Normal => 0,
-        Class::Zero => 1,
+        FloatClass::Normal => 0,
+        FloatClass::Zero => 1,
         _ => 2,
     }
 }

@@ -5,10 +5,10 @@
 //! hardware close to multiples of pi/2, where the true function would differ.
 
 use super::number::{
-    Class, Finite, ONE, Out, class, denormal_flag, flag, negative, round, special_one, special_two,
-    unpack, zero,
+    FiniteF80, FloatClass, FpuResult, ONE, class, denormal_flag, flag, negative, round,
+    special_one, special_two, unpack, zero,
 };
-use super::significand::{ONE_127, Wide, mul_high, ratio_127};
+use super::significand::{ONE_127, WideFloat, mul_high, ratio_127};
 use crate::state::F80;
 
 /// The 66-bit pi/2, in units of 2^-65.
@@ -44,14 +44,14 @@ fn alternating(z: u128, steps: &[u128; TERMS]) -> u128 {
 }
 
 /// An angle within a quarter turn around the axis number `quadrant`.
-struct Reduced {
-    angle: Wide,
+struct ReducedAngle {
+    angle: WideFloat,
     quadrant: u8,
 }
 
-impl Reduced {
+impl ReducedAngle {
     /// `None` if the argument is 2^63 or more in magnitude.
-    fn new(x: Wide) -> Option<Self> {
+    fn new(x: WideFloat) -> Option<Self> {
         match x.exp {
             ..-2 => Some(Self {
                 angle: x,
@@ -72,7 +72,7 @@ impl Reduced {
                 let shift = angle.leading_zeros();
                 let exp = 62 - shift as i32;
                 Some(Self {
-                    angle: Wide {
+                    angle: WideFloat {
                         neg: x.neg ^ past,
                         exp,
                         sig: angle << (shift & 127),
@@ -84,10 +84,10 @@ impl Reduced {
         }
     }
 
-    fn sine_cosine(&self) -> (Wide, Wide) {
+    fn sine_cosine(&self) -> (WideFloat, WideFloat) {
         let z = self.angle.square_128();
         let sine = self.angle.mul_127(alternating(z, &SINE_STEPS));
-        let cosine = Wide::from_127(false, alternating(z, &COSINE_STEPS));
+        let cosine = WideFloat::from_127(false, alternating(z, &COSINE_STEPS));
         match self.quadrant {
             0 => (sine, cosine),
             1 => (cosine, sine.negate_if(true)),
@@ -102,27 +102,27 @@ impl Reduced {
 const TINY: i32 = -68;
 
 /// The sine or tangent of a tiny argument. It is inexact, and tiny itself if the argument is.
-fn itself(x: Finite, control: u16) -> Out {
+fn tiny_result(x: FiniteF80, control: u16) -> FpuResult {
     let out = round(x.neg, x.exp, u128::from(x.sig) << 64, 64, control);
     let underflow = if x.exp < 1 { flag::UNDERFLOW } else { 0 };
     out.with(flag::PRECISION | underflow)
 }
 
 /// Sine and cosine, or `None` if the argument is out of range.
-pub(super) fn sine_cosine(a: F80, control: u16) -> Option<(Out, Out)> {
+pub(super) fn sine_cosine(a: F80, control: u16) -> Option<(FpuResult, FpuResult)> {
     if let Some(out) = special_one(a) {
         return Some((out, out));
     }
     match class(a) {
-        Class::Infinity => return Some((Out::invalid(), Out::invalid())),
-        Class::Zero => return Some((Out::exact(a), Out::exact(ONE))),
+        FloatClass::Infinity => return Some((FpuResult::invalid(), FpuResult::invalid())),
+        FloatClass::Zero => return Some((FpuResult::exact(a), FpuResult::exact(ONE))),
         _ => {}
     }
-    let x = Wide::new(unpack(a));
-    let (sine, cosine) = Reduced::new(x)?.sine_cosine();
+    let x = WideFloat::new(unpack(a));
+    let (sine, cosine) = ReducedAngle::new(x)?.sine_cosine();
     let flags = denormal_flag(a, a);
     let sine = if x.exp < TINY {
-        itself(unpack(a), control)
+        tiny_result(unpack(a), control)
     } else {
         sine.round_irrational(control)
     };
@@ -133,20 +133,20 @@ pub(super) fn sine_cosine(a: F80, control: u16) -> Option<(Out, Out)> {
 }
 
 /// Tangent, or `None` if the argument is out of range.
-pub(super) fn tangent(a: F80, control: u16) -> Option<Out> {
+pub(super) fn tangent(a: F80, control: u16) -> Option<FpuResult> {
     if let Some(out) = special_one(a) {
         return Some(out);
     }
     match class(a) {
-        Class::Infinity => return Some(Out::invalid()),
-        Class::Zero => return Some(Out::exact(a)),
+        FloatClass::Infinity => return Some(FpuResult::invalid()),
+        FloatClass::Zero => return Some(FpuResult::exact(a)),
         _ => {}
     }
-    let x = Wide::new(unpack(a));
+    let x = WideFloat::new(unpack(a));
     if x.exp < TINY {
-        return Some(itself(unpack(a), control).with(denormal_flag(a, a)));
+        return Some(tiny_result(unpack(a), control).with(denormal_flag(a, a)));
     }
-    let (sine, cosine) = Reduced::new(x)?.sine_cosine();
+    let (sine, cosine) = ReducedAngle::new(x)?.sine_cosine();
     Some(
         sine.div(cosine)
             .round_irrational(control)
@@ -206,7 +206,7 @@ const fn wide_arc_series(z: u128) -> u128 {
 }
 
 /// The arctangent of a positive number that is at most one.
-fn arctangent(q: Wide) -> Wide {
+fn arctangent(q: WideFloat) -> WideFloat {
     if q.exp < -6 {
         return q.mul_127(arc_series(q.square_128()));
     }
@@ -225,14 +225,14 @@ fn arctangent(q: Wide) -> Wide {
     let z = mul_high(t << 1, t << 1);
     let arc = mul_high(t, arc_series(z)) << 1;
     let base = ARC_TABLE[k as usize];
-    Wide::from_127(false, if below { base - arc } else { base + arc })
+    WideFloat::from_127(false, if below { base - arc } else { base + arc })
 }
 
 /// A quarter turn multiple `quarters * pi / 4`.
-fn quarter_turns(quarters: u128) -> Wide {
+fn quarter_turns(quarters: u128) -> WideFloat {
     let sig = PI_126 / 4 * quarters;
     let shift = sig.leading_zeros();
-    Wide {
+    WideFloat {
         neg: false,
         exp: 1 - shift as i32,
         sig: sig << shift,
@@ -240,7 +240,7 @@ fn quarter_turns(quarters: u128) -> Wide {
 }
 
 /// FPATAN: the angle of the point (`x`, `y`).
-pub(super) fn angle(y: F80, x: F80, control: u16) -> Out {
+pub(super) fn angle(y: F80, x: F80, control: u16) -> FpuResult {
     if let Some(out) = special_two(y, x) {
         return out;
     }
@@ -253,16 +253,18 @@ pub(super) fn angle(y: F80, x: F80, control: u16) -> Out {
             .with(flags)
     };
     match (class(y), class(x)) {
-        (Class::Infinity, Class::Infinity) => return turns(if negative(x) { 3 } else { 1 }),
-        (Class::Infinity, _) => return turns(2),
-        (_, Class::Infinity) | (Class::Zero, _) if !negative(x) => {
-            return Out::exact(zero(neg)).with(flags);
+        (FloatClass::Infinity, FloatClass::Infinity) => {
+            return turns(if negative(x) { 3 } else { 1 });
         }
-        (_, Class::Infinity) | (Class::Zero, _) => return turns(4),
-        (_, Class::Zero) => return turns(2),
+        (FloatClass::Infinity, _) => return turns(2),
+        (_, FloatClass::Infinity) | (FloatClass::Zero, _) if !negative(x) => {
+            return FpuResult::exact(zero(neg)).with(flags);
+        }
+        (_, FloatClass::Infinity) | (FloatClass::Zero, _) => return turns(4),
+        (_, FloatClass::Zero) => return turns(2),
         _ => {}
     }
-    let (wy, wx) = (Wide::new(unpack(y)), Wide::new(unpack(x)));
+    let (wy, wx) = (WideFloat::new(unpack(y)), WideFloat::new(unpack(x)));
     let (ay, ax) = (wy.negate_if(wy.neg), wx.negate_if(wx.neg));
     let steep = (ay.exp, ay.sig) > (ax.exp, ax.sig);
     let small = if steep { ax.div(ay) } else { ay.div(ax) };

@@ -2,7 +2,7 @@
 //! region, and AVX behind the header (Intel SDM vol. 1, 13.4 to 13.10).
 
 use super::image::{
-    FXSAVE_SIZE, ImageError, ImageFormat, Legacy, MXCSR_INITIAL, checked_mxcsr, load_halves,
+    FXSAVE_SIZE, FpStateMut, FxrstorError, FxsaveFormat, MXCSR_INITIAL, checked_mxcsr, load_halves,
     load_x87, load_xmm, store_halves, store_mxcsr, store_x87, store_xmm,
 };
 use crate::state::X87;
@@ -42,7 +42,7 @@ fn set_header(area: &mut [u8], at: usize, value: u64) {
 }
 
 /// XINUSE: which components are not in their initial state.
-fn in_use(state: &Legacy<'_>) -> u64 {
+fn in_use(state: &FpStateMut<'_>) -> u64 {
     let used = |halves: &[[u64; 2]; 16]| halves.iter().any(|register| *register != [0; 2]);
     let sse = if used(state.xmm) { SSE_COMPONENT } else { 0 };
     let avx = if used(state.ymm_high) {
@@ -56,9 +56,9 @@ fn in_use(state: &Legacy<'_>) -> u64 {
 /// Saves the components in `request` (EDX:EAX and XCR0) into `area`, [`XSAVE_SIZE`] bytes or, with AVX,
 /// [`XSAVE_AVX_SIZE`], that must hold what memory held before. The caller has checked the alignment of 64.
 pub(crate) fn xsave(
-    state: &Legacy<'_>,
+    state: &FpStateMut<'_>,
     kind: XsaveKind,
-    format: ImageFormat,
+    format: FxsaveFormat,
     request: u64,
     area: &mut [u8],
 ) {
@@ -97,7 +97,7 @@ pub(crate) fn xsave(
 }
 
 /// Checks the header; gives XSTATE_BV and whether the format is the compacted one.
-fn checked_header(area: &[u8], xcr0: u64) -> Result<(u64, bool), ImageError> {
+fn checked_header(area: &[u8], xcr0: u64) -> Result<(u64, bool), FxrstorError> {
     let (present, layout) = (header(area, XSTATE_BV_AT), header(area, XCOMP_BV_AT));
     let compacted = layout & COMPACTED != 0;
     let reserved = if compacted {
@@ -110,7 +110,7 @@ fn checked_header(area: &[u8], xcr0: u64) -> Result<(u64, bool), ImageError> {
         || listed & !xcr0 != 0
         || present & !listed != 0;
     if invalid {
-        Err(ImageError::Header)
+        Err(FxrstorError::Header)
     } else {
         Ok((present, compacted))
     }
@@ -124,12 +124,12 @@ fn checked_header(area: &[u8], xcr0: u64) -> Result<(u64, bool), ImageError> {
 /// An invalid header, or an MXCSR with a reserved bit where MXCSR is loaded. Both are #GP(0) and
 /// change nothing.
 pub(crate) fn xrstor(
-    state: &mut Legacy<'_>,
-    format: ImageFormat,
+    state: &mut FpStateMut<'_>,
+    format: FxsaveFormat,
     xcr0: u64,
     requested: u64,
     area: &[u8],
-) -> Result<(), ImageError> {
+) -> Result<(), FxrstorError> {
     let (present, compacted) = checked_header(area, xcr0)?;
     let request = requested & xcr0;
     // The standard format carries MXCSR even for a component that it does not have.

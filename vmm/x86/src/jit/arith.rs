@@ -3,14 +3,14 @@
 use dynasmrt::{DynasmApi, DynasmLabelApi};
 
 use super::binary::top;
+use super::eflags::CARRY;
 use super::emit::{Emitter, R11, RAX, RCX, RDX, asm};
-use super::encode::Operand;
-use super::flagging::CARRY;
+use super::encode::HostOperand;
 use crate::flags::CF;
 
 /// A shift by a constant.
 #[derive(Clone, Copy)]
-pub(super) enum Shift {
+pub(super) enum ShiftKind {
     Left,
     Right,
     Arithmetic,
@@ -18,7 +18,7 @@ pub(super) enum Shift {
 
 /// What is done to a bit that is tested.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Bit {
+pub(super) enum BitOp {
     Test,
     Set,
     Reset,
@@ -27,22 +27,22 @@ pub(super) enum Bit {
 
 impl Emitter<'_> {
     /// RDX = RAX shifted by `count`, which is not zero and less than the operand is wide.
-    pub(super) fn shift(&mut self, shift: Shift, count: u8, size: u64, flags: bool) {
+    pub(super) fn shift(&mut self, shift: ShiftKind, count: u8, size: u64, flags: bool) {
         let count = count as i8;
         asm!(self, mov rdx, rax);
         match (shift, size) {
-            (Shift::Left, 1) => asm!(self, shl dl, BYTE count),
-            (Shift::Left, 2) => asm!(self, shl dx, BYTE count),
-            (Shift::Left, 4) => asm!(self, shl edx, BYTE count),
-            (Shift::Left, _) => asm!(self, shl rdx, BYTE count),
-            (Shift::Right, 1) => asm!(self, shr dl, BYTE count),
-            (Shift::Right, 2) => asm!(self, shr dx, BYTE count),
-            (Shift::Right, 4) => asm!(self, shr edx, BYTE count),
-            (Shift::Right, _) => asm!(self, shr rdx, BYTE count),
-            (Shift::Arithmetic, 1) => asm!(self, sar dl, BYTE count),
-            (Shift::Arithmetic, 2) => asm!(self, sar dx, BYTE count),
-            (Shift::Arithmetic, 4) => asm!(self, sar edx, BYTE count),
-            (Shift::Arithmetic, _) => asm!(self, sar rdx, BYTE count),
+            (ShiftKind::Left, 1) => asm!(self, shl dl, BYTE count),
+            (ShiftKind::Left, 2) => asm!(self, shl dx, BYTE count),
+            (ShiftKind::Left, 4) => asm!(self, shl edx, BYTE count),
+            (ShiftKind::Left, _) => asm!(self, shl rdx, BYTE count),
+            (ShiftKind::Right, 1) => asm!(self, shr dl, BYTE count),
+            (ShiftKind::Right, 2) => asm!(self, shr dx, BYTE count),
+            (ShiftKind::Right, 4) => asm!(self, shr edx, BYTE count),
+            (ShiftKind::Right, _) => asm!(self, shr rdx, BYTE count),
+            (ShiftKind::Arithmetic, 1) => asm!(self, sar dl, BYTE count),
+            (ShiftKind::Arithmetic, 2) => asm!(self, sar dx, BYTE count),
+            (ShiftKind::Arithmetic, 4) => asm!(self, sar edx, BYTE count),
+            (ShiftKind::Arithmetic, _) => asm!(self, sar rdx, BYTE count),
         }
         if flags {
             self.shift_flags(Some(shift), size);
@@ -50,28 +50,34 @@ impl Emitter<'_> {
     }
 
     /// An operand is shifted by a constant, without flags.
-    pub(super) fn shift_operand(&mut self, shift: Shift, count: u8, size: u64, operand: Operand) {
+    pub(super) fn shift_operand(
+        &mut self,
+        shift: ShiftKind,
+        count: u8,
+        size: u64,
+        operand: HostOperand,
+    ) {
         // The number of the host's instruction among the eight of its kind (Intel SDM vol. 2, table A-6).
         let number = match shift {
-            Shift::Left => 4,
-            Shift::Right => 5,
-            Shift::Arithmetic => 7,
+            ShiftKind::Left => 4,
+            ShiftKind::Right => 5,
+            ShiftKind::Arithmetic => 7,
         };
         self.instruction(size, &[0xc0 | u8::from(size > 1)], number, operand);
         self.asm.push(count);
     }
 
     /// RDX = RAX shifted by the low bits of CL; 4 or 8 bytes. A count of zero leaves the flags alone.
-    pub(super) fn shift_by_cl(&mut self, shift: Shift, size: u64, flags: bool) {
+    pub(super) fn shift_by_cl(&mut self, shift: ShiftKind, size: u64, flags: bool) {
         let done = self.asm.new_dynamic_label();
         asm!(self, mov rdx, rax; test cl, BYTE top(size) as i8; jz =>done);
         match (shift, size) {
-            (Shift::Left, 4) => asm!(self, shl edx, cl),
-            (Shift::Left, _) => asm!(self, shl rdx, cl),
-            (Shift::Right, 4) => asm!(self, shr edx, cl),
-            (Shift::Right, _) => asm!(self, shr rdx, cl),
-            (Shift::Arithmetic, 4) => asm!(self, sar edx, cl),
-            (Shift::Arithmetic, _) => asm!(self, sar rdx, cl),
+            (ShiftKind::Left, 4) => asm!(self, shl edx, cl),
+            (ShiftKind::Left, _) => asm!(self, shl rdx, cl),
+            (ShiftKind::Right, 4) => asm!(self, shr edx, cl),
+            (ShiftKind::Right, _) => asm!(self, shr rdx, cl),
+            (ShiftKind::Arithmetic, 4) => asm!(self, sar edx, cl),
+            (ShiftKind::Arithmetic, _) => asm!(self, sar rdx, cl),
         }
         if flags {
             self.shift_flags(Some(shift), size);
@@ -81,16 +87,16 @@ impl Emitter<'_> {
 
     /// A register of the host is rotated by a constant.
     pub(super) fn rotate(&mut self, left: bool, count: u8, size: u64, host: u8) {
-        self.instruction(size, &[0xc1], u8::from(!left), Operand::Host(host));
+        self.instruction(size, &[0xc1], u8::from(!left), HostOperand::Host(host));
         self.asm.push(count);
     }
 
     /// The flags of a rotation, whose result is in R11: CF and OF change as they do by its last step.
     pub(super) fn rotate_flags(&mut self, left: bool, size: u64) {
-        self.instruction(size, &[0xd1], u8::from(left), Operand::Host(R11));
-        self.give_flags();
-        self.instruction(size, &[0xd1], u8::from(!left), Operand::Host(R11));
-        self.take_flags();
+        self.instruction(size, &[0xd1], u8::from(left), HostOperand::Host(R11));
+        self.restore_flags();
+        self.instruction(size, &[0xd1], u8::from(!left), HostOperand::Host(R11));
+        self.capture_flags();
     }
 
     /// RDX:RAX = RAX * RCX; 4 or 8 bytes.
@@ -105,7 +111,7 @@ impl Emitter<'_> {
 
     /// A register of the guest becomes RAX * RCX, signed; 4 or 8 bytes.
     pub(super) fn multiply(&mut self, dst: u8, size: u64, flags: bool) {
-        self.instruction(size, &[0x0f, 0xaf], RAX, Operand::Host(RCX));
+        self.instruction(size, &[0x0f, 0xaf], RAX, HostOperand::Host(RCX));
         self.put(dst, RAX, size);
         if flags {
             self.product_flags(size);
@@ -123,19 +129,19 @@ impl Emitter<'_> {
     }
 
     /// RDX = RAX with the bit changed that the low bits of RCX say. Keeps RAX and RCX.
-    pub(super) fn change_bit(&mut self, change: Bit, size: u64) {
+    pub(super) fn change_bit(&mut self, change: BitOp, size: u64) {
         asm!(self, mov rdx, rax);
         match (change, size) {
-            (Bit::Test, _) => {}
-            (Bit::Set, 2) => asm!(self, bts dx, cx),
-            (Bit::Set, 4) => asm!(self, bts edx, ecx),
-            (Bit::Set, _) => asm!(self, bts rdx, rcx),
-            (Bit::Reset, 2) => asm!(self, btr dx, cx),
-            (Bit::Reset, 4) => asm!(self, btr edx, ecx),
-            (Bit::Reset, _) => asm!(self, btr rdx, rcx),
-            (Bit::Complement, 2) => asm!(self, btc dx, cx),
-            (Bit::Complement, 4) => asm!(self, btc edx, ecx),
-            (Bit::Complement, _) => asm!(self, btc rdx, rcx),
+            (BitOp::Test, _) => {}
+            (BitOp::Set, 2) => asm!(self, bts dx, cx),
+            (BitOp::Set, 4) => asm!(self, bts edx, ecx),
+            (BitOp::Set, _) => asm!(self, bts rdx, rcx),
+            (BitOp::Reset, 2) => asm!(self, btr dx, cx),
+            (BitOp::Reset, 4) => asm!(self, btr edx, ecx),
+            (BitOp::Reset, _) => asm!(self, btr rdx, rcx),
+            (BitOp::Complement, 2) => asm!(self, btc dx, cx),
+            (BitOp::Complement, 4) => asm!(self, btc edx, ecx),
+            (BitOp::Complement, _) => asm!(self, btc rdx, rcx),
         }
     }
 

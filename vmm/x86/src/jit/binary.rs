@@ -1,13 +1,13 @@
 //! Arithmetic and logic of two operands: the host's instruction, on where the guest's operands are.
 
-use super::access::Access;
-use super::emit::{Emitter, RCX, RDX, goal, whole};
-use super::encode::Operand;
-use crate::lower::Form;
+use super::access::MemAccess;
+use super::emit::{Emitter, RCX, RDX, dest_register, pinned_whole};
+use super::encode::HostOperand;
+use crate::lower::OperandForm;
 
 /// An operation on two operands.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Binary {
+pub(super) enum BinaryKind {
     Add,
     Sub,
     Cmp,
@@ -17,18 +17,18 @@ pub(super) enum Binary {
     Xor,
 }
 
-impl Binary {
+impl BinaryKind {
     /// Whether the result replaces the first operand.
     pub(super) fn writes(self) -> bool {
         !matches!(self, Self::Cmp | Self::Test)
     }
 
     /// What it does to its first operand.
-    pub(super) fn access(self) -> Access {
+    pub(super) fn access(self) -> MemAccess {
         if self.writes() {
-            Access::Write
+            MemAccess::Write
         } else {
-            Access::Read
+            MemAccess::Read
         }
     }
 
@@ -55,11 +55,11 @@ impl Binary {
 
 /// The second operand of an operation.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Second {
+pub(super) enum SecondOperand {
     /// The guest's register at this offset.
     Register(u8),
     /// Memory of the host.
-    Memory(Operand),
+    Memory(HostOperand),
     /// A constant that is sign-extended from 32 bits or from the operand's size.
     Constant(i32),
 }
@@ -74,19 +74,23 @@ impl Emitter<'_> {
     pub(super) fn two_operands(
         &mut self,
         index: usize,
-        kind: Binary,
-        form: Form,
+        kind: BinaryKind,
+        form: OperandForm,
         size: u64,
         flags: bool,
     ) {
         let op = self.ops[index];
         let second = match form {
-            Form::RR | Form::MR => Second::Register(op.src),
-            Form::RM => Second::Memory(self.own_operand(index, Access::Read, size)),
-            _ => Second::Constant(op.imm as i32),
+            OperandForm::RR | OperandForm::MR => SecondOperand::Register(op.src),
+            OperandForm::RM => {
+                SecondOperand::Memory(self.own_operand(index, MemAccess::Read, size))
+            }
+            _ => SecondOperand::Constant(op.imm as i32),
         };
         match form {
-            Form::RR | Form::RI | Form::RM => self.with_register(kind, op.dst, second, size, flags),
+            OperandForm::RR | OperandForm::RI | OperandForm::RM => {
+                self.with_register(kind, op.dst, second, size, flags)
+            }
             _ => self.with_memory(index, kind, second, size, flags),
         }
     }
@@ -94,9 +98,9 @@ impl Emitter<'_> {
     /// The first operand is a register.
     pub(super) fn with_register(
         &mut self,
-        kind: Binary,
+        kind: BinaryKind,
         dst: u8,
-        second: Second,
+        second: SecondOperand,
         size: u64,
         flags: bool,
     ) {
@@ -105,20 +109,27 @@ impl Emitter<'_> {
                 this.combine(kind, size, first, second)
             });
         } else if flags {
-            let first = self.place(dst);
+            let first = self.guest_operand(dst);
             self.combine(kind, size, first, second);
         }
         if flags {
-            self.take_flags();
+            self.capture_flags();
         }
     }
 
     /// The first operand is in memory.
-    fn with_memory(&mut self, index: usize, kind: Binary, second: Second, size: u64, flags: bool) {
+    fn with_memory(
+        &mut self,
+        index: usize,
+        kind: BinaryKind,
+        second: SecondOperand,
+        size: u64,
+        flags: bool,
+    ) {
         let first = self.own_operand(index, kind.access(), size);
         self.combine(kind, size, first, second);
         if flags {
-            self.take_flags();
+            self.capture_flags();
         }
     }
 
@@ -128,31 +139,35 @@ impl Emitter<'_> {
         &mut self,
         register: u8,
         size: u64,
-        change: impl FnOnce(&mut Self, Operand),
+        change: impl FnOnce(&mut Self, HostOperand),
     ) {
-        if let Some(home) = whole(register) {
-            return change(self, Operand::Host(home));
+        if let Some(home) = pinned_whole(register) {
+            return change(self, HostOperand::Host(home));
         }
         self.get(RDX, register, size);
-        change(self, Operand::Host(RDX));
+        change(self, HostOperand::Host(RDX));
         self.put(register, RDX, size);
     }
 
     /// The host's instruction. Changes RCX.
-    fn combine(&mut self, kind: Binary, size: u64, first: Operand, second: Second) {
+    fn combine(&mut self, kind: BinaryKind, size: u64, first: HostOperand, second: SecondOperand) {
         let ((by_register, by_constant), long) = (kind.opcodes(), u8::from(size > 1));
         let second = match second {
-            Second::Constant(value) => return self.with_constant(by_constant, size, first, value),
+            SecondOperand::Constant(value) => {
+                return self.with_constant(by_constant, size, first, value);
+            }
             // A plain load gets what was just stored at once on some hosts, and one within an operation does
             // not.
-            Second::Register(from) => Operand::Host(self.source(from, size, RCX)),
-            Second::Memory(place) => place,
+            SecondOperand::Register(from) => HostOperand::Host(self.source(from, size, RCX)),
+            SecondOperand::Memory(place) => place,
         };
         match (first, second) {
-            (_, Operand::Host(host)) => self.instruction(size, &[by_register | long], host, first),
-            (Operand::Host(host), _) => {
-                let turned = if kind == Binary::Test { 0 } else { 2 };
-                self.instruction(size, &[by_register | turned | long], host, second);
+            (_, HostOperand::Host(host)) => {
+                self.instruction(size, &[by_register | long], host, first)
+            }
+            (HostOperand::Host(host), _) => {
+                let reversed = if kind == BinaryKind::Test { 0 } else { 2 };
+                self.instruction(size, &[by_register | reversed | long], host, second);
             }
             _ => {
                 self.load(RCX, size, second);
@@ -166,7 +181,7 @@ impl Emitter<'_> {
         &mut self,
         (opcode, extension): (u8, u8),
         size: u64,
-        operand: Operand,
+        operand: HostOperand,
         value: i32,
     ) {
         let (opcode, bytes) = match size {
@@ -180,11 +195,11 @@ impl Emitter<'_> {
 
     /// A register of the guest becomes zero.
     pub(super) fn zero(&mut self, dst: u8, flags: bool) {
-        let host = goal(dst, 8, RDX);
-        self.instruction(4, &[0x31], host, Operand::Host(host));
+        let host = dest_register(dst, 8, RDX);
+        self.instruction(4, &[0x31], host, HostOperand::Host(host));
         self.put(dst, host, 8);
         if flags {
-            self.take_flags();
+            self.capture_flags();
         }
     }
 }

@@ -4,19 +4,21 @@ use std::mem::offset_of;
 
 use dynasmrt::{DynasmApi, DynasmLabelApi, dynasm};
 
-use super::access::Access;
-use super::binary::Second;
-use super::emit::{Asm, CALL, Emitter, JA, JE, JMP, JNE, Origin, Out, R10, RAX, RCX, Tail, asm};
-use super::encode::Operand;
-use super::homes::STACK;
-use super::select::Act;
-use super::site::{Check, Lead, Site, to_page_end};
-use super::{Landings, field};
-use crate::coverage::way;
-use crate::lower::Form;
+use super::access::MemAccess;
+use super::binary::SecondOperand;
+use super::emit::{
+    Asm, BlockExit, BlockOrigin, CALL, ColdPath, Emitter, JA, JE, JMP, JNE, R10, RAX, RCX, asm,
+};
+use super::encode::HostOperand;
+use super::patch::{PageCheck, PatchSite, StaticTarget, to_page_end};
+use super::pinned::STACK;
+use super::select::JitOp;
+use super::{JumpCache, field};
+use crate::coverage::edge_id;
+use crate::lower::OperandForm;
 use crate::memory::PAGE_SIZE;
 use crate::op::Op;
-use crate::tlb::{Heat, Shortcuts};
+use crate::tlb::{BlockCounters, FastTlb};
 
 /// LEA to RCX and to R11 relative to RIP, whose operands are those of jumps.
 const LEA_RCX: &[u8] = &[0x48, 0x8d, 0x0d];
@@ -24,58 +26,58 @@ const LEA_R11: &[u8] = &[0x4c, 0x8d, 0x1d];
 
 impl Emitter<'_> {
     /// Emits the code of the block's last operation.
-    pub(super) fn terminator(&mut self, index: usize, act: Act) {
+    pub(super) fn terminator(&mut self, index: usize, jit_op: JitOp) {
         let op = self.ops[index];
-        match act {
-            Act::End | Act::Jump => self.go(JMP, op.imm as i64),
-            Act::Branch { code } => {
+        match jit_op {
+            JitOp::End | JitOp::Jump => self.chain(JMP, op.imm as i64),
+            JitOp::Branch { code } => {
                 let code = self.condition(code);
-                self.decide(index, code);
+                self.conditional_branch(index, code);
             }
-            Act::CompareBranch {
+            JitOp::CompareBranch {
                 op: kind,
                 form,
                 size,
                 code,
             } => {
                 let second = match form {
-                    Form::RR => Second::Register(op.src),
-                    _ => Second::Constant(op.fused_imm()),
+                    OperandForm::RR => SecondOperand::Register(op.src),
+                    _ => SecondOperand::Constant(op.fused_imm()),
                 };
                 self.with_register(kind, op.dst, second, size, true);
-                self.decide(index, code);
+                self.conditional_branch(index, code);
             }
-            Act::Call => {
+            JitOp::Call => {
                 self.push_return(index);
                 landing_slot(&mut self.asm);
-                let landing = self.jump_somewhere(LEA_RCX);
-                asm!(self, mov QWORD [rdi + rdx + field::LANDINGS], rcx);
-                self.go(CALL, op.imm as i64);
+                let landing = self.jump_unresolved(LEA_RCX);
+                asm!(self, mov QWORD [rdi + rdx + field::RETURN_CACHE], rcx);
+                self.chain(CALL, op.imm as i64);
                 self.patches.push((landing, self.here()));
-                self.land(index);
+                self.return_landing(index);
             }
-            Act::Return if op.imm == 0 => {
-                self.jump(LEA_R11, Tail::Out(Out::Handler(index)));
+            JitOp::Return if op.imm == 0 => {
+                self.jump(LEA_R11, ColdPath::Exit(BlockExit::Handler(index)));
                 let ret = self.stubs.ret;
                 asm!(self, jmp extern ret);
             }
-            Act::JumpTo { memory } => {
+            JitOp::JumpTo { memory } => {
                 self.target(index, memory);
-                self.go_anywhere();
+                self.jump_indirect();
             }
-            Act::CallTo { memory } => {
+            JitOp::CallTo { memory } => {
                 self.target(index, memory);
                 asm!(self, mov r11, rax);
                 self.push_return(index);
                 landing_slot(&mut self.asm);
                 // The host hears of the call also if its target has to be looked for.
-                let call = self.jump_somewhere(CALL);
-                self.land(index);
+                let call = self.jump_unresolved(CALL);
+                self.return_landing(index);
                 self.patches.push((call, self.here()));
-                asm!(self, pop QWORD [rdi + rdx + field::LANDINGS]; mov rax, r11);
-                self.go_anywhere();
+                asm!(self, pop QWORD [rdi + rdx + field::RETURN_CACHE]; mov rax, r11);
+                self.jump_indirect();
             }
-            _ => self.leave_to_handler(index),
+            _ => self.fall_back(index),
         }
     }
 
@@ -83,109 +85,110 @@ impl Emitter<'_> {
     /// Changes RCX.
     fn target(&mut self, index: usize, memory: bool) {
         if memory {
-            self.locate(index, Access::Read, 8);
+            self.load_own_host_address(index, MemAccess::Read, 8);
             self.read(RAX, 8);
         } else {
             self.get(RAX, self.ops[index].src, 8);
         }
         compare_canonical(&mut self.asm);
-        self.jump(JA, Tail::Out(Out::Handler(index)));
+        self.jump(JA, ColdPath::Exit(BlockExit::Handler(index)));
     }
 
     /// Pushes the address behind the operation.
     pub(super) fn push_return(&mut self, index: usize) {
-        let room = self.push_room(index, 1);
-        self.rip(RCX, self.ops[index].behind());
+        let room = self.reserve_push_slots(index, 1);
+        self.rip(RCX, self.ops[index].end_offset());
         self.save(RCX, 8, room);
     }
 
     /// The landing to which the return from a call is to go, with RAX its target. It is behind a call of the
     /// host, so that the host foresees the return; nothing stays on its stack.
-    fn land(&mut self, index: usize) {
-        let position = self.origin.position(self.ops[index].behind());
+    fn return_landing(&mut self, index: usize) {
+        let position = self.origin.position(self.ops[index].end_offset());
         let start = self.here();
         asm!(self, lea rcx, [DWORD rax + to_page_end(position)]);
-        self.arrive(
+        self.jump_cross_page(
             JMP,
-            Lead::Position(position),
+            StaticTarget::Position(position),
             (start, None),
-            Tail::Link(self.exits.len()),
+            ColdPath::Link(self.exits.len()),
         );
     }
 
     /// Goes on at RAX: straight, if the block that the jump is aimed at is there.
-    fn go_anywhere(&mut self) {
-        let link = Tail::Link(self.exits.len());
+    fn jump_indirect(&mut self) {
+        let link = ColdPath::Link(self.exits.len());
         let start = self.here();
         asm!(self, mov ecx, DWORD 0);
         let distance = self.here();
         // Zero stands for a page that has no shortcut.
         asm!(self, add rcx, rax);
         self.jump(JE, link);
-        self.arrive(JMP, Lead::Anywhere, (start, Some(distance)), link);
+        self.jump_cross_page(JMP, StaticTarget::Anywhere, (start, Some(distance)), link);
     }
 
     /// Goes on in the page whose last byte is at RCX, if that is the one that the jump is aimed at, and else
     /// at `link`. Until it is aimed, it looks at page 0 of the store, which is nowhere.
-    fn arrive(
+    fn jump_cross_page(
         &mut self,
         jump: &[u8],
-        lead: Lead,
+        target: StaticTarget,
         (start, distance): (usize, Option<usize>),
-        link: Tail,
+        link: ColdPath,
     ) {
-        asm!(self, cmp rcx, QWORD [DWORD r10 + Shortcuts::CODE]);
-        let shortcut = self.here();
+        asm!(self, cmp rcx, QWORD [DWORD r10 + FastTlb::CODE]);
+        let tlb_operand = self.here();
         self.jump(JNE, link);
         asm!(self, mov QWORD [BYTE rdi + field::PAGE_END], rcx);
-        let behind = self.jump_somewhere(jump);
-        self.exits.push(Box::new(Site::new(
-            lead,
-            behind,
+        let after = self.jump_unresolved(jump);
+        self.exits.push(Box::new(PatchSite::new(
+            target,
+            after,
             jump[0],
-            Some(Check {
+            Some(PageCheck {
                 start: self.base + start,
                 distance,
-                shortcut,
+                tlb_operand,
             }),
         )));
     }
 
     /// Goes on at the operation's target if the host's condition `code` holds, else behind it.
-    fn decide(&mut self, index: usize, code: u8) {
+    fn conditional_branch(&mut self, index: usize, code: u8) {
         let op = self.ops[index];
-        let (taken, behind) = (op.imm as i64, i64::from(op.disp));
-        self.cover(index, code);
+        let (taken, after) = (op.imm as i64, i64::from(op.disp));
+        self.count_edge(index, code);
         let (code, first, last) = match self.origin.has_taken_last(&op) {
-            true => (code ^ 1, behind, taken),
-            false => (code, taken, behind),
+            true => (code ^ 1, after, taken),
+            false => (code, taken, after),
         };
-        self.go_if(code, first);
+        self.chain_if(code, first);
         if let Some((counter, step)) = self.counter {
             // ADD, in its short form.
-            let last_way = Operand::At(R10, counter + offset_of!(Heat, last_way) as i32);
+            let last_way =
+                HostOperand::At(R10, counter + offset_of!(BlockCounters, last_edge) as i32);
             self.with_constant((0x80, 0), 2, last_way, step.into());
         }
-        self.go(JMP, last);
+        self.chain(JMP, last);
     }
 
     /// Goes on at a distance from the block's start if the host's condition `code` holds.
-    pub(super) fn go_if(&mut self, code: u8, distance: i64) {
+    pub(super) fn chain_if(&mut self, code: u8, distance: i64) {
         if self.origin.in_page(distance) {
-            self.go(&jump_if(code), distance);
+            self.chain(&jump_if(code), distance);
         } else {
-            let over = self.jump_somewhere(&jump_if(code ^ 1));
-            self.go(JMP, distance);
+            let over = self.jump_unresolved(&jump_if(code ^ 1));
+            self.chain(JMP, distance);
             self.patches.push((over, self.here()));
         }
     }
 
     /// Notes which way the block's branch goes by the host's condition `code`, if that is noted. Flags stay.
-    pub(super) fn cover(&mut self, index: usize, code: u8) {
-        if self.origin.covers {
+    pub(super) fn count_edge(&mut self, index: usize, code: u8) {
+        if self.origin.counts_edges {
             let op = self.ops[index];
-            let behind = u64::from(self.origin.place).wrapping_add(op.disp as u64);
-            let not_taken = way(behind, op.imm.wrapping_sub(op.disp as u64), false) as i32;
+            let after = u64::from(self.origin.store_addr).wrapping_add(op.disp as u64);
+            let not_taken = edge_id(after, op.imm.wrapping_sub(op.disp as u64), false) as i32;
             self.in_rax = None;
             self.set(code);
             asm!(self, movzx eax, al; mov rcx, QWORD [rdi + field::COVERED]);
@@ -197,37 +200,37 @@ impl Emitter<'_> {
 
     /// Goes on at a distance from the block's start, by the instruction with the operation code `jump`, which
     /// may have a condition within the page only.
-    pub(super) fn go(&mut self, jump: &[u8], distance: i64) {
+    pub(super) fn chain(&mut self, jump: &[u8], distance: i64) {
         assert_eq!(
             self.origin.page, 0,
             "jumps are from the page that the CPU knows"
         );
         let exit = self.exits.len();
         if self.origin.in_page(distance) {
-            let lead = Lead::Near(self.origin.place.wrapping_add(distance as u32));
-            self.jump(jump, Tail::Link(exit));
+            let target = StaticTarget::Near(self.origin.store_addr.wrapping_add(distance as u32));
+            self.jump(jump, ColdPath::Link(exit));
             self.exits
-                .push(Box::new(Site::new(lead, self.here(), jump[0], None)));
+                .push(Box::new(PatchSite::new(target, self.here(), jump[0], None)));
         } else {
             let position = self.origin.position(distance);
             let start = self.here();
             self.rip(RCX, distance + i64::from(to_page_end(position)));
-            self.arrive(
+            self.jump_cross_page(
                 jump,
-                Lead::Position(position),
+                StaticTarget::Position(position),
                 (start, None),
-                Tail::LinkPage(exit),
+                ColdPath::LinkPage(exit),
             );
         }
     }
 
     /// Leaves it to the handler.
-    pub(super) fn leave_to_handler(&mut self, index: usize) {
-        self.jump(JMP, Tail::Out(Out::Handler(index)));
+    pub(super) fn fall_back(&mut self, index: usize) {
+        self.jump(JMP, ColdPath::Exit(BlockExit::Handler(index)));
     }
 }
 
-impl Origin {
+impl BlockOrigin {
     /// Whether a distance from the block's start is in the block's page.
     pub(super) fn in_page(&self, distance: i64) -> bool {
         u64::from(self.position(0)).wrapping_add_signed(distance) < PAGE_SIZE
@@ -235,7 +238,7 @@ impl Origin {
 
     /// The position in its page of what is at a distance from the block's start.
     pub(super) fn position(&self, distance: i64) -> u32 {
-        self.place.wrapping_add(distance as u32) % PAGE_SIZE as u32
+        self.store_addr.wrapping_add(distance as u32) % PAGE_SIZE as u32
     }
 
     /// Whether the code of the block's `branch` has the way last on which it is taken. That one may lead to
@@ -258,7 +261,7 @@ pub(super) fn landing_slot(asm: &mut Asm) {
         ; mov edx, Rd(STACK)
         ; shr edx, 4
         ; add edx, Rd(STACK)
-        ; and edx, (Landings::COUNT as i32 - 1) * 8
+        ; and edx, (JumpCache::COUNT as i32 - 1) * 8
     );
 }
 

@@ -2,28 +2,28 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::Target;
-use super::bind::{Binding, Jit};
-use super::counts::CodeCounts;
+use super::JumpTarget;
+use super::bind::{JitBindings, PageBinding};
+use super::stats::JitStats;
 use super::store::CodeStore;
-use crate::block::Block;
-use crate::code::{Blocks, DecodedBlock};
-use crate::memory::{Memory, PAGE_SIZE, PageBytes};
+use crate::block::BasicBlock;
+use crate::code::{BlockCache, DecodedBlock};
+use crate::memory::{CpuMemory, PAGE_SIZE, PageBytes};
 
 /// After how many executions at the latest a kernel's block is compiled once it has booted: what it executes
 /// then, other nodes and later lives will execute, too, and need not even decode.
-const KERNEL_AFTER: u8 = 1;
+const KERNEL_THRESHOLD: u8 = 1;
 
 /// What the CPUs of a machine have made of the code in its memory. They share it.
 ///
 /// It is no state of the machine: without it everything is decoded and compiled anew, and nothing changes but
-/// the time that things take. It belongs to one [`Memory`] at a time, which tells it what was overwritten. A
+/// the time that things take. It belongs to one [`CpuMemory`] at a time, which tells it what was overwritten. A
 /// CPU that is lent another one, or one whose code was forgotten, drops all that there is.
 pub struct CodeCache {
-    pub(crate) blocks: Blocks,
-    pub(crate) jit: Jit,
+    pub(crate) blocks: BlockCache,
+    pub(crate) jit: JitBindings,
     /// What memory knows it by.
-    number: u64,
+    id: u64,
     /// Whether a program was executed, so that the kernel has booted.
     has_booted: bool,
 }
@@ -51,9 +51,9 @@ impl CodeCache {
     /// One that has no code yet.
     pub fn new() -> Self {
         Self {
-            blocks: Blocks::new(),
-            jit: Jit::new(),
-            number: new_number(),
+            blocks: BlockCache::new(),
+            jit: JitBindings::new(),
+            id: next_cache_id(),
             has_booted: false,
         }
     }
@@ -61,7 +61,7 @@ impl CodeCache {
     /// Sets after how many executions a block of the guest's code is compiled to the host's; 0 for never.
     /// It holds for code that is decoded from now on. It changes nothing but the time that things take.
     pub fn compile_after(&mut self, executions: u8) {
-        self.jit.set_after(executions);
+        self.jit.set_threshold(executions);
     }
 
     /// Keeps the compiled code in `store`, which other machines may use, too. It changes nothing but the time
@@ -72,50 +72,50 @@ impl CodeCache {
             self.blocks.clear();
             self.jit.clear();
             // What memory has noted is about what was just dropped.
-            self.number = new_number();
+            self.id = next_cache_id();
         }
     }
 
     /// Whether its compiled code is what `store` has, so that nothing is dropped if it shares that.
-    pub fn is_of(&self, store: &CodeStore) -> bool {
+    pub fn is_backed_by(&self, store: &CodeStore) -> bool {
         self.jit.generation() == store.generation()
     }
 
     /// Tells that memory was put back to another moment. That changes code, but does not mean that the
     /// guest keeps doing so, for which pages would be compiled apart.
-    pub fn put_back(&mut self) {
-        self.jit.forgive();
+    pub fn note_restore(&mut self) {
+        self.jit.reset_unbind_counts();
     }
 
     /// What [`Self::compile_after`] has set.
     pub fn compiles_after(&self) -> u8 {
-        self.jit.after()
+        self.jit.threshold()
     }
 
     /// What was done with compiled code so far.
-    pub fn counts(&self) -> CodeCounts {
+    pub fn counts(&self) -> JitStats {
         self.jit.counts
     }
 
     /// Catches up with `memory`: drops what was overwritten since the last time, and everything if it was
     /// decoded of another memory.
-    pub(crate) fn follow(&mut self, memory: &mut Memory) {
-        if memory.decoder() == self.number {
+    pub(crate) fn sync(&mut self, memory: &mut CpuMemory) {
+        if memory.cache_id() == self.id {
             self.drop_overwritten(memory);
         } else {
             self.blocks.clear();
-            self.jit.fit(memory.pages());
-            memory.set_decoder(self.number);
+            self.jit.resize(memory.pages());
+            memory.set_cache_id(self.id);
         }
         debug_assert!(
-            memory.decoder() == self.number && !memory.has_overwritten(),
+            memory.cache_id() == self.id && !memory.has_overwritten(),
             "what is executed is what memory has"
         );
     }
 
     /// Drops what was decoded of pages that were overwritten. The blocks stay where they are, for one of them
     /// may be in the middle of being executed.
-    pub(crate) fn drop_overwritten(&mut self, memory: &mut Memory) {
+    pub(crate) fn drop_overwritten(&mut self, memory: &mut CpuMemory) {
         if memory.has_overwritten() {
             for page in memory.take_overwritten() {
                 self.invalidate_page(page);
@@ -132,53 +132,66 @@ impl CodeCache {
     }
 
     /// Drops everything. No pointer to a block may be used afterwards.
-    pub(crate) fn clear(&mut self, memory: &mut Memory) {
+    pub(crate) fn clear(&mut self, memory: &mut CpuMemory) {
         self.blocks.clear();
         self.jit.clear();
-        memory.set_decoder(self.number);
+        memory.set_cache_id(self.id);
     }
 
     /// Adds a block, and gives it the code that there is for it.
     pub(crate) fn insert(
         &mut self,
         block: DecodedBlock,
-        memory: &mut Memory,
-        is_program: bool,
-    ) -> *const Block {
+        memory: &mut CpuMemory,
+        is_user: bool,
+    ) -> *const BasicBlock {
         let offset = block.key >> 4;
         let in_page = PAGE_SIZE - offset % PAGE_SIZE;
-        let length = u64::from(block.seen);
+        let length = u64::from(block.examined);
         memory.mark_code(offset, length.min(in_page));
         if let Some(second) = block.second_page {
             memory.mark_code(second, length.saturating_sub(in_page).max(1));
         }
-        self.has_booted |= is_program;
-        let heat = match self.has_booted && !is_program {
-            true => self.jit.after().min(KERNEL_AFTER),
-            false => self.jit.after(),
+        self.has_booted |= is_user;
+        let jit_countdown = match self.has_booted && !is_user {
+            true => self.jit.threshold().min(KERNEL_THRESHOLD),
+            false => self.jit.threshold(),
         };
-        let block = self.blocks.insert(block, heat);
-        self.with_content(block, memory, Jit::welcome);
+        let block = self.blocks.insert(block, jit_countdown);
+        self.with_content(block, memory, JitBindings::attach_existing);
         block
     }
 
     /// Compiles a block of the cache, which is a program's or the kernel's.
-    pub(crate) fn compile(&mut self, block: *const Block, memory: &mut Memory, is_program: bool) {
+    pub(crate) fn compile(
+        &mut self,
+        block: *const BasicBlock,
+        memory: &mut CpuMemory,
+        is_user: bool,
+    ) {
         // Compiled code is shared by the content of its page, so that a stale block would spoil others' as
         // well. SAFETY: callers pass a block of the cache.
         let valid = unsafe { (*block).valid.get() };
         assert!(valid, "what is compiled is what memory has");
         self.with_content(block, memory, |jit, block, content| {
-            jit.compile(block, content, is_program)
+            jit.compile(block, content, is_user)
         });
     }
 
     /// The code for the block with `key`, if that spans two pages and was executed often enough.
-    pub(super) fn bridge(&mut self, key: u64, memory: &Memory, is_program: bool) -> Option<Target> {
+    pub(super) fn compile_cross_page(
+        &mut self,
+        key: u64,
+        memory: &CpuMemory,
+        is_user: bool,
+    ) -> Option<JumpTarget> {
         let block = self.blocks.find(key)?;
         // SAFETY: it is a block of the cache.
-        let (heat, bytes) = unsafe { (&(*block).heat, (*block).bytes) };
-        let second = self.blocks.second_page(block).filter(|_| heat.get() == 0)?;
+        let (jit_countdown, bytes) = unsafe { (&(*block).jit_countdown, (*block).bytes) };
+        let second = self
+            .blocks
+            .second_page(block)
+            .filter(|_| jit_countdown.get() == 0)?;
         let offset = key >> 4;
         let first = &memory.page(offset & !(PAGE_SIZE - 1))[(offset % PAGE_SIZE) as usize..];
         let code: Vec<u8> = first
@@ -189,29 +202,29 @@ impl CodeCache {
             .collect();
         let target = self
             .jit
-            .bridge(block, &code, second / PAGE_SIZE, is_program);
+            .compile_cross_page(block, &code, second / PAGE_SIZE, is_user);
         if target.is_none() {
-            heat.set(self.jit.after());
+            jit_countdown.set(self.jit.threshold());
         }
         target
     }
 
     fn with_content(
         &mut self,
-        block: *const Block,
-        memory: &mut Memory,
-        work: impl FnOnce(&mut Jit, *const Block, &PageBytes) -> Option<Binding>,
+        block: *const BasicBlock,
+        memory: &mut CpuMemory,
+        work: impl FnOnce(&mut JitBindings, *const BasicBlock, &PageBytes) -> Option<PageBinding>,
     ) {
         // SAFETY: callers pass a block of the cache.
         let page = unsafe { (*block).key } >> 4 & !(PAGE_SIZE - 1);
-        if work(&mut self.jit, block, memory.page(page)) == Some(Binding::Whole) {
+        if work(&mut self.jit, block, memory.page(page)) == Some(PageBinding::Whole) {
             memory.mark_code(page, PAGE_SIZE);
         }
     }
 }
 
 /// A number that no other code cache of this process has; it is never 0.
-fn new_number() -> u64 {
+fn next_cache_id() -> u64 {
     static LAST: AtomicU64 = AtomicU64::new(0);
     LAST.fetch_add(1, Ordering::Relaxed) + 1
 }

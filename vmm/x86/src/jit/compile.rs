@@ -3,102 +3,108 @@
 use dynasmrt::{DynasmApi, DynasmLabelApi};
 use iced_x86::{Decoder, DecoderOptions};
 
-use super::emit::{Emitter, JB, JNE, JS, Origin, Out, Tail, aside, asm};
-use super::link::Handed;
-use super::owed::{self, Fate};
-use super::row::Row;
-use super::running::Part;
-use super::select::{self, Act};
-use super::store::{Compiled, CompiledOp};
-use super::tails::Made;
-use super::trace::Habits;
-use super::{Target, field};
-use crate::block::Block;
+use super::cold::AssembledCode;
+use super::emit::{BlockExit, BlockOrigin, ColdPath, Emitter, JB, JNE, JS, aside, asm};
+use super::link::Fallback;
+use super::liveness::{self, FlagLiveness};
+use super::select::{self, JitOp};
+use super::stack_run::StackRun;
+use super::state::JitFeature;
+use super::store::{CompiledBlock, CompiledOp};
+use super::trace::BranchProfile;
+use super::{JumpTarget, field};
+use crate::block::BasicBlock;
 use crate::memory::PAGE_SIZE;
 use crate::op::{Op, OpFn};
-use crate::tlb::Shortcuts;
+use crate::tlb::FastTlb;
 
 /// A block that is to be compiled.
-pub(super) struct Subject<'a> {
+pub(super) struct CompileRequest<'a> {
     /// Its number in the store.
     pub number: u32,
-    pub origin: Origin,
-    pub block: &'a Block,
+    pub origin: BlockOrigin,
+    pub block: &'a BasicBlock,
     /// Its operations.
     pub ops: &'a [Op],
     /// Its instructions.
     pub code: &'a [u8],
     /// The page of the store in which its only instruction ends, if that is another one.
     pub second: Option<u32>,
-    /// What each execution adds to its [heat](crate::tlb::Heat).
+    /// What each execution adds to its [heat](crate::tlb::BlockCounters).
     pub step: i8,
 }
 
 /// Compiles a block for these places of its hot and its cold code. `None` if this host does not allow that,
 /// or the code is too long.
-pub(super) fn compile(subject: &Subject, places: (*mut u8, *mut u8)) -> Option<(Made, Compiled)> {
-    let Subject {
+pub(super) fn compile(
+    request: &CompileRequest,
+    buffers: (*mut u8, *mut u8),
+) -> Option<(AssembledCode, CompiledBlock)> {
+    let CompileRequest {
         ops,
         origin,
         second,
         ..
-    } = *subject;
-    let mut emitter = Emitter::new(ops, origin, places)?;
-    let target = Target {
-        place: origin.place,
-        len: subject.block.len.into(),
+    } = *request;
+    let mut emitter = Emitter::new(ops, origin, buffers)?;
+    let target = JumpTarget {
+        store_addr: origin.store_addr,
+        len: request.block.len.into(),
         entry: emitter.entry(),
     };
-    let acts = acts(ops, subject.code);
-    let fates = owed::fates(&acts, ops, &|_| false);
-    emitter.begin(subject);
-    let pieces = emitter.body(&acts, &fates, places.1);
-    let handed = (0..acts.len()).filter(|index| acts[*index].is_some_and(Act::may_hand_over));
-    let owed = handed.flat_map(|index| {
-        let owed = owed::before(index, &fates, &acts, ops);
-        owed.into_iter().map(move |owed| (index, owed))
+    let jit_ops = select_ops(ops, request.code);
+    let liveness = liveness::analyze(&jit_ops, ops, &|_| false);
+    emitter.begin(request);
+    let compiled_ops = emitter.body(&jit_ops, &liveness, buffers.1);
+    let fallback =
+        (0..jit_ops.len()).filter(|index| jit_ops[*index].is_some_and(JitOp::may_fall_back));
+    let deferred = fallback.flat_map(|index| {
+        let deferred = liveness::deferred_before(index, &liveness, &jit_ops, ops);
+        deferred.into_iter().map(move |deferred| (index, deferred))
     });
-    let owed: Box<[_]> = owed.collect();
+    let deferred: Box<[_]> = deferred.collect();
     let stubs = emitter.stubs;
-    let made = emitter.made(&mut |this, out| match out {
-        _ if second.is_some() => this.leave_with(
-            stubs.over,
-            Target {
+    let assembled = emitter.assemble(&mut |this, exit| match exit {
+        _ if second.is_some() => this.exit_with(
+            stubs.out_of_budget,
+            JumpTarget {
                 entry: std::ptr::null(),
                 ..target
             },
         ),
-        Out::Handler(index) => {
-            let handed = Handed {
-                number: subject.number,
+        BlockExit::Handler(index) => {
+            let fallback = Fallback {
+                number: request.number,
                 position: origin.position(0) as u16,
                 index: index as u8,
-                owes: owed.iter().any(|(at, _)| *at == index),
+                has_deferred_flags: deferred.iter().any(|(at, _)| *at == index),
             };
-            this.hand_over(handed, ops[index].func);
+            this.emit_fallback(fallback, ops[index].func);
         }
-        Out::Over(_) => this.leave_with(stubs.over, target),
-        Out::Hot => this.leave_with(stubs.hot, target),
-        Out::Astray(_) | Out::Straddles(_) => unreachable!("it is no trace"),
+        BlockExit::OutOfBudget(_) => this.exit_with(stubs.out_of_budget, target),
+        BlockExit::Hot => this.exit_with(stubs.hot, target),
+        BlockExit::GuardFailed(_) | BlockExit::CrossesPage(_) => unreachable!("it is no trace"),
     })?;
-    let compiled = Compiled {
+    let compiled = CompiledBlock {
         target,
-        shape: subject.block.shape(),
-        pieces: pieces.into(),
-        owed,
-        habits: second.is_none().then(|| Habits::new(origin, &acts, ops)),
-        aimed: Vec::new(),
+        shape: request.block.shape(),
+        ops: compiled_ops.into(),
+        deferred_flags: deferred,
+        profile: second
+            .is_none()
+            .then(|| BranchProfile::new(origin, &jit_ops, ops)),
+        incoming: Vec::new(),
     };
-    Some((made, compiled))
+    Some((assembled, compiled))
 }
 
 /// What the operations become; `None` for those that stay with their handlers.
-pub(super) fn acts(ops: &[Op], code: &[u8]) -> Vec<Option<Act>> {
+pub(super) fn select_ops(ops: &[Op], code: &[u8]) -> Vec<Option<JitOp>> {
     let mut decoder = Decoder::with_ip(64, code, 0, DecoderOptions::NONE);
     ops.iter()
         .map(|op| {
             if op.len == 0 {
-                return (usize::from(op.at) == code.len()).then_some(Act::End);
+                return (usize::from(op.at) == code.len()).then_some(JitOp::End);
             }
             decoder.set_position(op.at.into()).ok()?;
             decoder.set_ip(op.at.into());
@@ -111,70 +117,80 @@ pub(super) fn acts(ops: &[Op], code: &[u8]) -> Vec<Option<Act>> {
 
 impl Emitter<'_> {
     /// Takes so many instructions from the budget, in front of operation `index`.
-    pub(super) fn pay(&mut self, index: usize, len: u8) {
+    pub(super) fn charge(&mut self, index: usize, len: u8) {
         let len = i8::try_from(len).expect("blocks and traces are short");
         asm!(self, sub r9, BYTE len);
-        self.jump(JS, Tail::Out(Out::Over(index)));
+        self.jump(JS, ColdPath::Exit(BlockExit::OutOfBudget(index)));
     }
 
     /// Emits the cold code that leads to the handler of an operation.
-    pub(super) fn hand_over(&mut self, handed: Handed, handler: OpFn) {
-        aside!(self, mov r11, QWORD handed.bits(); mov rdx, QWORD handler as *const () as i64);
-        aside!(self, jmp extern self.stubs.hand_over);
+    pub(super) fn emit_fallback(&mut self, fallback: Fallback, handler: OpFn) {
+        aside!(self, mov r11, QWORD fallback.bits(); mov rdx, QWORD handler as *const () as i64);
+        aside!(self, jmp extern self.stubs.fallback);
     }
 
     /// Emits the entry from other blocks.
-    fn begin(&mut self, subject: &Subject) {
-        self.pay(0, subject.block.len);
-        if let Some(second) = subject.second {
+    fn begin(&mut self, request: &CompileRequest) {
+        self.charge(0, request.block.len);
+        if let Some(second) = request.second {
             asm!(self, mov eax, PAGE_SIZE as i32; add rax, QWORD [BYTE rdi + field::PAGE_END]);
-            asm!(self, cmp rax, QWORD [r10 + Shortcuts::CODE + 8 * second as i32]);
-            self.jump(JNE, Tail::Out(Out::Over(0)));
+            asm!(self, cmp rax, QWORD [r10 + FastTlb::CODE + 8 * second as i32]);
+            self.jump(JNE, ColdPath::Exit(BlockExit::OutOfBudget(0)));
         } else {
-            let counter = Shortcuts::heat_at(subject.number);
-            self.counter = Some((counter, subject.step));
-            asm!(self, add BYTE [r10 + counter], subject.step);
-            self.jump(JB, Tail::Out(Out::Hot));
+            let counter = FastTlb::counters_offset(request.number);
+            self.counter = Some((counter, request.step));
+            asm!(self, add BYTE [r10 + counter], request.step);
+            self.jump(JB, ColdPath::Exit(BlockExit::Hot));
         }
     }
 
     /// Emits the operations, and the entries from handlers in the code that will be at `cold`.
-    fn body(&mut self, acts: &[Option<Act>], fates: &[Fate], cold: *mut u8) -> Vec<CompiledOp> {
+    fn body(
+        &mut self,
+        jit_ops: &[Option<JitOp>],
+        liveness: &[FlagLiveness],
+        cold: *mut u8,
+    ) -> Vec<CompiledOp> {
         let piece = |op: &Op| CompiledOp {
             handler: op.func,
             entry: op.func,
             code: 0,
         };
-        let mut pieces: Vec<_> = self.ops.iter().map(piece).collect();
+        let mut compiled_ops: Vec<_> = self.ops.iter().map(piece).collect();
         // Handlers may come in at the first operation, and behind those that they may take over.
         let mut enterable = true;
         let mut index = 0;
-        while let Some(act) = acts.get(index) {
-            pieces[index].code = self.base + self.here();
+        while let Some(jit_op) = jit_ops.get(index) {
+            compiled_ops[index].code = self.base + self.here();
             // What depends on flags that are at hand cannot be entered, and stays with its handler for those
             // who come from one.
-            let depends = self.flags_at_hand && act.is_some_and(Act::takes_host_flags);
+            let depends = self.flags_in_host && jit_op.is_some_and(JitOp::uses_host_flags);
             if enterable && !depends {
-                pieces[index].entry = self.handler_entry(cold);
-                self.flags_at_hand = false;
+                compiled_ops[index].entry = self.handler_entry(cold);
+                self.flags_in_host = false;
             }
-            enterable = act.is_none_or(Act::may_hand_over);
-            index += self.emit(index, acts, fates[index]);
+            enterable = jit_op.is_none_or(JitOp::may_fall_back);
+            index += self.emit(index, jit_ops, liveness[index]);
         }
-        pieces
+        compiled_ops
     }
 
     /// Emits operation `index` and those that go with it, and tells how many they are.
-    pub(super) fn emit(&mut self, index: usize, acts: &[Option<Act>], fate: Fate) -> usize {
-        self.flags_at_hand &= acts[index].is_some_and(Act::keeps_host_flags);
-        if let Some(row) = Row::at_start(&acts[index..], &self.ops[index..]) {
-            self.row(index, row);
+    pub(super) fn emit(
+        &mut self,
+        index: usize,
+        jit_ops: &[Option<JitOp>],
+        flag_liveness: FlagLiveness,
+    ) -> usize {
+        self.flags_in_host &= jit_ops[index].is_some_and(JitOp::preserves_host_flags);
+        if let Some(row) = StackRun::at_start(&jit_ops[index..], &self.ops[index..]) {
+            self.stack_run(index, row);
             return row.len();
         }
-        match acts[index] {
-            None => self.leave_to_handler(index),
-            Some(act) if index + 1 == acts.len() => self.terminator(index, act),
-            Some(act) => self.operation(index, act, fate),
+        match jit_ops[index] {
+            None => self.fall_back(index),
+            Some(jit_op) if index + 1 == jit_ops.len() => self.terminator(index, jit_op),
+            Some(jit_op) => self.operation(index, jit_op, flag_liveness),
         }
         1
     }
@@ -182,8 +198,8 @@ impl Emitter<'_> {
     /// Emits what handlers call to get to the current position.
     fn handler_entry(&mut self, cold: *mut u8) -> OpFn {
         let start = cold.wrapping_add(self.cold.offset().0);
-        let has = |part: Part| usize::from(self.usable & part as u8 != 0);
-        let enter = self.stubs.enter[has(Part::Xmm) | has(Part::Ymm) << 1];
+        let has = |part: JitFeature| usize::from(self.usable & part as u8 != 0);
+        let enter = self.stubs.enter[has(JitFeature::Xmm) | has(JitFeature::Ymm) << 1];
         let here = self.base + self.here();
         aside!(self, mov rax, QWORD here as i64; jmp extern enter);
         // SAFETY: the code keeps to the calling convention of handlers, and nobody gets it before it is

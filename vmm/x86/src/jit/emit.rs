@@ -1,19 +1,19 @@
 //! The pieces that the code of an operation is put together from.
 //!
 //! Between two operations nothing is in the host's registers but RDI, the CPU, and what
-//! has a [home](super::homes) there. The host's flags may be the guest's: what goes by them has no entry for
+//! has a [home](super::pinned) there. The host's flags may be the guest's: what goes by them has no entry for
 //! handlers, and is left to its own by those who come from one.
 
 use dynasmrt::x64::X64Relocation;
 use dynasmrt::{DynasmApi, VecAssembler};
 
-use super::access::Access;
-use super::encode::{self, Operand};
-use super::homes::home;
-use super::running::Part;
-use super::stubs::Stubs;
-use super::trace::Share;
-use super::{Site, field};
+use super::access::MemAccess;
+use super::encode::{self, HostOperand};
+use super::pinned::pinned_register;
+use super::state::JitFeature;
+use super::stubs::SharedStubs;
+use super::trace::SharedLookup;
+use super::{PatchSite, field};
 use crate::cpu::{seg, slot};
 use crate::memory::PAGE_SIZE;
 use crate::op::Op;
@@ -56,7 +56,7 @@ pub(super) const JS: &[u8] = &[0x0f, 0x88];
 pub(super) const JMP: &[u8] = &[0xe9];
 
 /// Memory at RAX.
-pub(super) const AT_RAX: Operand = Operand::At(RAX, 0);
+pub(super) const AT_RAX: HostOperand = HostOperand::At(RAX, 0);
 
 const ZERO: u8 = slot::ZERO as u8 * 8;
 const RIP: u8 = slot::RIP as u8 * 8;
@@ -64,16 +64,16 @@ const SEGMENT_FS: u8 = (slot::SEGMENTS + seg::FS) as u8 * 8;
 
 /// Where a jump leads that is not taken usually, or not for long.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Tail {
-    Out(Out),
+pub(super) enum ColdPath {
+    Exit(BlockExit),
     /// To a stub and `back` to a position, or to the handler of operation `index` if the stub fails.
-    Slowly {
-        how: Slowly,
+    Slow {
+        slow_path: SlowPath,
         index: usize,
         back: usize,
     },
     /// `back` to the guard with an index if its page gets a shortcut, and else astray.
-    Unguarded {
+    PageGuardMiss {
         index: usize,
         back: usize,
     },
@@ -86,41 +86,41 @@ pub(super) enum Tail {
 
 /// Why compiled code is left, mostly with the index of an operation.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Out {
+pub(super) enum BlockExit {
     /// Its handler takes over.
     Handler(usize),
     /// The budget does not cover what begins there.
-    Over(usize),
+    OutOfBudget(usize),
     /// The block is worth a trace.
     Hot,
     /// A joint of a trace leads elsewhere than it used to.
-    Astray(usize),
+    GuardFailed(usize),
     /// What was to share its lookup is in two pages.
-    Straddles(usize),
+    CrossesPage(usize),
 }
 
 /// What a stub does that may fail.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Slowly {
+pub(super) enum SlowPath {
     /// It finds so many bytes that have no shortcut.
-    Reach(Access, u16),
+    TlbMiss(MemAccess, u16),
     /// The same, and fails unless they are aligned.
-    ReachAligned(Access, u16),
+    AlignedTlbMiss(MemAccess, u16),
     /// The same for several operations.
-    ReachAll(Access, u16),
-    /// The one at this address makes a [`Part`] usable.
-    Prepare(usize),
+    SharedTlbMiss(MemAccess, u16),
+    /// The one at this address makes a [`JitFeature`] usable.
+    Enable(usize),
 }
 
 /// The block that an operation is of.
 #[derive(Clone, Copy)]
-pub(super) struct Origin {
+pub(super) struct BlockOrigin {
     /// Its place in the store.
-    pub place: u32,
+    pub store_addr: u32,
     /// The distance to its page from the one that the CPU knows to be executed, in bytes.
     pub page: i64,
     /// Whether it is noted which ways its branch goes.
-    pub covers: bool,
+    pub counts_edges: bool,
     /// Whether the block that its branch leads to if it is taken is likely to be compiled next.
     pub taken_follows: bool,
 }
@@ -130,22 +130,22 @@ pub(super) struct Origin {
 pub(super) struct Emitter<'a> {
     pub asm: Asm,
     pub cold: Asm,
-    pub stubs: &'a Stubs,
+    pub stubs: &'a SharedStubs,
     /// Where the code of `asm` will be.
     pub base: usize,
-    pub origin: Origin,
+    pub origin: BlockOrigin,
     /// Where among the shortcuts the block counts its executions, and by how much; a trace does not.
     pub counter: Option<(i32, i8)>,
     /// For each operation of a trace, how it shares its lookup.
-    pub shares: &'a [Option<Share>],
+    pub lookups: &'a [Option<SharedLookup>],
     /// The number of the kept pointer that RAX has.
     pub in_rax: Option<u8>,
     /// Whether the operation's flags are only for a branch that takes them from the host.
-    pub spares_flags: bool,
+    pub skip_flag_store: bool,
     /// The operations.
     pub ops: &'a [Op],
     /// Jumps to the cold code, by the positions behind them.
-    pub jumps: Vec<(usize, Tail)>,
+    pub jumps: Vec<(usize, ColdPath)>,
     /// Jumps within the code that have no target yet, and their targets.
     pub patches: Vec<(usize, usize)>,
     /// Jumps to other blocks.
@@ -153,9 +153,9 @@ pub(super) struct Emitter<'a> {
         clippy::vec_box,
         reason = "code points to the elements, so they must not move"
     )]
-    pub exits: Vec<Box<Site>>,
+    pub exits: Vec<Box<PatchSite>>,
     /// Whether the host's flags are the guest's.
-    pub flags_at_hand: bool,
+    pub flags_in_host: bool,
     /// The parts of the processor that can be used if code gets here, a bit for each.
     pub usable: u8,
 }
@@ -164,7 +164,7 @@ impl<'a> Emitter<'a> {
     /// One for these places of hot and cold code, at the entry. `None` if this host does not allow code.
     pub(super) fn new(
         ops: &'a [Op],
-        origin: Origin,
+        origin: BlockOrigin,
         (hot, cold): (*mut u8, *mut u8),
     ) -> Option<Self> {
         let mut new = Self {
@@ -174,17 +174,17 @@ impl<'a> Emitter<'a> {
             base: hot as usize,
             origin,
             counter: None,
-            shares: &[],
+            lookups: &[],
             in_rax: None,
-            spares_flags: false,
+            skip_flag_store: false,
             ops,
             jumps: Vec::with_capacity(8 + ops.len()),
             patches: Vec::new(),
             exits: Vec::new(),
-            flags_at_hand: false,
+            flags_in_host: false,
             usable: 0,
         };
-        new.asm.push(super::site::DOORSTEP);
+        new.asm.push(super::patch::CALL_PROLOGUE);
         Some(new)
     }
 
@@ -194,10 +194,10 @@ impl<'a> Emitter<'a> {
     }
 
     /// Where the guest's register at a byte offset is, or the part of it that begins there.
-    pub(super) fn place(&mut self, from: u8) -> Operand {
-        match home(from) {
+    pub(super) fn guest_operand(&mut self, from: u8) -> HostOperand {
+        match pinned_register(from) {
             None => slot_of(from),
-            Some(host) if from.is_multiple_of(8) => Operand::Host(host),
+            Some(host) if from.is_multiple_of(8) => HostOperand::Host(host),
             Some(host) => {
                 // AH and the like, which are rare.
                 self.save(host, 8, slot_of(from & !7));
@@ -208,44 +208,44 @@ impl<'a> Emitter<'a> {
 
     /// Reads the guest's register at a byte offset, zero-extended from `size` bytes.
     pub(super) fn get(&mut self, host: u8, from: u8, size: u64) {
-        let place = self.place(from);
+        let place = self.guest_operand(from);
         self.load(host, size, place);
     }
 
     /// The same, sign-extended to 64 bits.
     pub(super) fn get_signed(&mut self, host: u8, from: u8, size: u64) {
-        let place = self.place(from);
+        let place = self.guest_operand(from);
         self.load_signed(host, 8, size, place);
     }
 
     /// A register of the host whose lowest `size` bytes are those of the guest's: its home, or `spare`.
-    pub(super) fn source(&mut self, from: u8, size: u64, spare: u8) -> u8 {
-        whole(from).unwrap_or_else(|| {
-            self.get(spare, from, size);
-            spare
+    pub(super) fn source(&mut self, from: u8, size: u64, scratch: u8) -> u8 {
+        pinned_whole(from).unwrap_or_else(|| {
+            self.get(scratch, from, size);
+            scratch
         })
     }
 
     /// Writes the guest's register. With 4 bytes the host's upper half is zero.
     pub(super) fn put(&mut self, to: u8, host: u8, size: u64) {
-        match home(to) {
+        match pinned_register(to) {
             None => self.save(host, if size == 4 { 8 } else { size }, slot_of(to)),
             Some(own) if !to.is_multiple_of(8) => {
-                let part = self.place(to);
-                self.save(host, 1, part);
+                let feature = self.guest_operand(to);
+                self.save(host, 1, feature);
                 self.load(own, 8, slot_of(to & !7));
             }
             // It was made there.
             Some(own) if own == host => assert!(size >= 4, "a part leaves the rest alone"),
             Some(own) => {
                 let opcode = 0x8a | u8::from(size > 1);
-                self.instruction(size, &[opcode], own, Operand::Host(host));
+                self.instruction(size, &[opcode], own, HostOperand::Host(host));
             }
         }
     }
 
     /// MOV or MOVZX to a register of the host.
-    pub(super) fn load(&mut self, host: u8, size: u64, from: Operand) {
+    pub(super) fn load(&mut self, host: u8, size: u64, from: HostOperand) {
         let opcode: &[u8] = match size {
             1 => &[0x0f, 0xb6],
             2 => &[0x0f, 0xb7],
@@ -255,7 +255,7 @@ impl<'a> Emitter<'a> {
     }
 
     /// MOV, MOVSX or MOVSXD to the lowest `to` bytes of a register of the host, 4 or 8.
-    pub(super) fn load_signed(&mut self, host: u8, to: u64, size: u64, from: Operand) {
+    pub(super) fn load_signed(&mut self, host: u8, to: u64, size: u64, from: HostOperand) {
         let opcode: &[u8] = match size {
             1 => &[0x0f, 0xbe],
             2 => &[0x0f, 0xbf],
@@ -266,13 +266,13 @@ impl<'a> Emitter<'a> {
     }
 
     /// MOV from a register of the host.
-    pub(super) fn save(&mut self, host: u8, size: u64, to: Operand) {
+    pub(super) fn save(&mut self, host: u8, size: u64, to: HostOperand) {
         let opcode = if size == 1 { 0x88 } else { 0x89 };
         self.instruction(size, &[opcode], host, to);
     }
 
     /// An instruction on a register and an operand of `size` bytes.
-    pub(super) fn instruction(&mut self, size: u64, opcode: &[u8], host: u8, operand: Operand) {
+    pub(super) fn instruction(&mut self, size: u64, opcode: &[u8], host: u8, operand: HostOperand) {
         encode::instruction(&mut self.asm, size, opcode, host, operand);
     }
 
@@ -311,7 +311,7 @@ impl<'a> Emitter<'a> {
             // The slot is not kept up by compiled code.
             self.rip(to, disp.into());
             if size == 4 {
-                self.load(to, 4, Operand::Host(to));
+                self.load(to, 4, HostOperand::Host(to));
             }
         } else if op.index != ZERO {
             let base = base.then(|| self.source(op.base, 8, RAX));
@@ -321,8 +321,8 @@ impl<'a> Emitter<'a> {
             let base = self.source(op.base, 8, RAX);
             match disp {
                 0 if (base, size) == (to, 8) => {}
-                0 => self.load(to, size, Operand::Host(base)),
-                _ => self.instruction(size, &[0x8d], to, Operand::At(base, disp)),
+                0 => self.load(to, size, HostOperand::Host(base)),
+                _ => self.instruction(size, &[0x8d], to, HostOperand::At(base, disp)),
             }
         } else {
             let address = disp as i64 as u64;
@@ -339,58 +339,58 @@ impl<'a> Emitter<'a> {
 
     /// A register of the host becomes the linear address so many bytes from the start of the block.
     pub(super) fn rip(&mut self, to: u8, distance: i64) {
-        let position = u64::from(self.origin.place) % PAGE_SIZE;
+        let position = u64::from(self.origin.store_addr) % PAGE_SIZE;
         let from_end = self.origin.page + distance + position as i64 - (PAGE_SIZE as i64 - 1);
         self.constant(to, from_end as u64);
         self.instruction(
             8,
             &[0x03],
             to,
-            Operand::At(field::CPU, field::PAGE_END.into()),
+            HostOperand::At(field::CPU, field::PAGE_END.into()),
         );
     }
 
     /// Has the handler of operation `index` take over if a part of the processor can't be used. Nothing
     /// within a block changes that, and whoever gets behind the first operation that asks has got an
     /// answer: so the others need not ask.
-    pub(super) fn need(&mut self, index: usize, part: Part) {
-        self.prefer(index, part);
-        self.usable |= part as u8;
+    pub(super) fn require(&mut self, index: usize, feature: JitFeature) {
+        self.require_or_retry(index, feature);
+        self.usable |= feature as u8;
     }
 
     /// The same for a part without which the handler may succeed, so that the next operation has to ask
     /// again if handlers lead back to it. Changes RDX.
-    pub(super) fn prefer(&mut self, index: usize, part: Part) {
-        if self.usable & part as u8 != 0 {
+    pub(super) fn require_or_retry(&mut self, index: usize, feature: JitFeature) {
+        if self.usable & feature as u8 != 0 {
             return;
         }
         if self.counter.is_none() {
-            self.usable |= part as u8;
+            self.usable |= feature as u8;
         }
-        asm!(self, test BYTE [BYTE rdi + field::USABLE], part as i8);
-        let back = self.jump_somewhere(JE);
-        let slowly = |stub| Tail::Slowly {
-            how: Slowly::Prepare(stub),
+        asm!(self, test BYTE [BYTE rdi + field::USABLE], feature as i8);
+        let back = self.jump_unresolved(JE);
+        let slow = |stub| ColdPath::Slow {
+            slow_path: SlowPath::Enable(stub),
             index,
             back,
         };
-        let tail = match part {
-            Part::Floats => slowly(self.stubs.floats),
-            Part::Xmm => slowly(self.stubs.vectors[0]),
-            Part::Ymm => slowly(self.stubs.vectors[1]),
-            _ => Tail::Out(Out::Handler(index)),
+        let cold_path = match feature {
+            JitFeature::Floats => slow(self.stubs.floats),
+            JitFeature::Xmm => slow(self.stubs.vectors[0]),
+            JitFeature::Ymm => slow(self.stubs.vectors[1]),
+            _ => ColdPath::Exit(BlockExit::Handler(index)),
         };
-        self.jumps.push((back, tail));
+        self.jumps.push((back, cold_path));
     }
 
     /// Jumps to cold code.
-    pub(super) fn jump(&mut self, opcode: &[u8], tail: Tail) {
-        let behind = self.jump_somewhere(opcode);
-        self.jumps.push((behind, tail));
+    pub(super) fn jump(&mut self, opcode: &[u8], cold_path: ColdPath) {
+        let jump_end = self.jump_unresolved(opcode);
+        self.jumps.push((jump_end, cold_path));
     }
 
     /// A jump that has no target yet. Returns the position behind it.
-    pub(super) fn jump_somewhere(&mut self, opcode: &[u8]) -> usize {
+    pub(super) fn jump_unresolved(&mut self, opcode: &[u8]) -> usize {
         self.asm.extend(opcode);
         self.asm.push_i32(0);
         self.here()
@@ -408,17 +408,17 @@ impl<'a> Emitter<'a> {
 }
 
 /// Where the CPU has a register or a part of it.
-fn slot_of(offset: u8) -> Operand {
-    Operand::At(field::CPU, field::register(offset).into())
+fn slot_of(offset: u8) -> HostOperand {
+    HostOperand::At(field::CPU, field::register(offset).into())
 }
 
 /// The host's register that has all of the guest's register at a byte offset, and not of a part of it.
-pub(super) fn whole(offset: u8) -> Option<u8> {
-    home(offset).filter(|_| offset.is_multiple_of(8))
+pub(super) fn pinned_whole(offset: u8) -> Option<u8> {
+    pinned_register(offset).filter(|_| offset.is_multiple_of(8))
 }
 
 /// The host's register in which `size` bytes for the guest's register are best made before they are put
 /// there.
-pub(super) fn goal(to: u8, size: u64, spare: u8) -> u8 {
-    whole(to).filter(|_| size >= 4).unwrap_or(spare)
+pub(super) fn dest_register(to: u8, size: u64, scratch: u8) -> u8 {
+    pinned_whole(to).filter(|_| size >= 4).unwrap_or(scratch)
 }

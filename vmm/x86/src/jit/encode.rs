@@ -7,14 +7,14 @@ use super::emit::Asm;
 
 /// What an instruction works on besides a register.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Operand {
+pub(super) enum HostOperand {
     /// A register of the host.
     Host(u8),
     /// Memory at a register of the host and a displacement.
     At(u8, i32),
 }
 
-impl Operand {
+impl HostOperand {
     /// The memory so many bytes behind this.
     pub(super) fn plus(self, bytes: usize) -> Self {
         match self {
@@ -32,18 +32,24 @@ const FRAME: u8 = 5;
 const FROM_BYTE: [&[u8]; 2] = [&[0x0f, 0xb6], &[0x0f, 0xbe]];
 
 /// An instruction on a register, or an extension of the opcode in its place, and an operand of `size` bytes.
-pub(super) fn instruction(asm: &mut Asm, size: u64, opcode: &[u8], register: u8, operand: Operand) {
+pub(super) fn instruction(
+    asm: &mut Asm,
+    size: u64,
+    opcode: &[u8],
+    register: u8,
+    operand: HostOperand,
+) {
     if size == 2 {
         asm.push(0x66);
     }
     let base = match operand {
-        Operand::Host(host) | Operand::At(host, _) => host,
+        HostOperand::Host(host) | HostOperand::At(host, _) => host,
     };
     let mut prefix = u8::from(size == 8) << 3 | (register >> 3) << 2 | base >> 3;
     // The low bytes of four registers need a prefix, and are high bytes of others without.
     let is_low = |host: u8| (4..8).contains(&host);
     let bytes = size == 1 || FROM_BYTE.contains(&opcode);
-    let of_operand = matches!(operand, Operand::Host(host) if is_low(host));
+    let of_operand = matches!(operand, HostOperand::Host(host) if is_low(host));
     if bytes && of_operand || size == 1 && is_low(register) {
         prefix |= 0x40;
     }
@@ -55,11 +61,11 @@ pub(super) fn instruction(asm: &mut Asm, size: u64, opcode: &[u8], register: u8,
 }
 
 /// The ModRM byte and what belongs to it.
-pub(super) fn address(asm: &mut Asm, register: u8, operand: Operand) {
+pub(super) fn address(asm: &mut Asm, register: u8, operand: HostOperand) {
     let register = (register & 7) << 3;
     match operand {
-        Operand::Host(host) => asm.push(0xc0 | register | host & 7),
-        Operand::At(base, displacement) => {
+        HostOperand::Host(host) => asm.push(0xc0 | register | host & 7),
+        HostOperand::At(base, displacement) => {
             asm.push(mode(base, displacement) | register | base & 7);
             if base & 7 == STACK {
                 asm.push(0x24);
@@ -122,7 +128,7 @@ mod tests {
         "r13", "r14", "r15",
     ];
 
-    fn shown(make: impl Fn(&mut Asm)) -> String {
+    fn disassemble(make: impl Fn(&mut Asm)) -> String {
         let mut asm: Asm = VecAssembler::new(0);
         make(&mut asm);
         let code = asm.finalize().unwrap();
@@ -134,41 +140,45 @@ mod tests {
     }
 
     #[test]
-    fn all_registers_are_what_they_are_called() {
+    fn every_register_encodes_correctly() {
         let all = 0..16_u8;
         for (one, other) in all
             .clone()
             .flat_map(|one| all.clone().map(move |other| (one, other)))
         {
             let [a, b] = [one, other].map(|host| NAMES[usize::from(host)]);
-            let text = shown(|asm| instruction(asm, 8, &[0x8b], one, Operand::Host(other)));
+            let text =
+                disassemble(|asm| instruction(asm, 8, &[0x8b], one, HostOperand::Host(other)));
             assert_eq!(text, format!("mov {a},{b}"));
             for (displacement, written) in [(0, ""), (8, "+8"), (-4096, "-1000h")] {
-                let at = Operand::At(other, displacement);
-                let text = shown(|asm| instruction(asm, 8, &[0x8b], one, at));
+                let at = HostOperand::At(other, displacement);
+                let text = disassemble(|asm| instruction(asm, 8, &[0x8b], one, at));
                 assert_eq!(text, format!("mov {a},[{b}{written}]"));
                 if other != STACK {
-                    let text = shown(|asm| lea(asm, 8, 0, Some(one), (other, 2), displacement));
+                    let text =
+                        disassemble(|asm| lea(asm, 8, 0, Some(one), (other, 2), displacement));
                     assert_eq!(text, format!("lea rax,[{a}+{b}*4{written}]"));
                 }
             }
         }
         assert_eq!(
-            shown(|asm| lea(asm, 4, 9, None, (13, 3), 5)),
+            disassemble(|asm| lea(asm, 4, 9, None, (13, 3), 5)),
             "lea r9d,[r13*8+5]"
         );
     }
 
     #[test]
-    fn bytes_are_the_lowest_ones() {
-        let byte =
-            |host, other| shown(|asm| instruction(asm, 1, &[0x8a], host, Operand::Host(other)));
+    fn byte_operands_use_low_byte_registers() {
+        let byte = |host, other| {
+            disassemble(|asm| instruction(asm, 1, &[0x8a], host, HostOperand::Host(other)))
+        };
         assert_eq!(
             [byte(0, 3), byte(6, 0), byte(0, 5), byte(14, 1)],
             ["mov al,bl", "mov sil,al", "mov al,bpl", "mov r14b,cl"]
         );
-        let extended =
-            |host| shown(|asm| instruction(asm, 4, &[0x0f, 0xb6], 6, Operand::Host(host)));
+        let extended = |host| {
+            disassemble(|asm| instruction(asm, 4, &[0x0f, 0xb6], 6, HostOperand::Host(host)))
+        };
         assert_eq!(
             [extended(3), extended(5)],
             ["movzx esi,bl", "movzx esi,bpl"]

@@ -3,9 +3,9 @@
 
 use std::mem::offset_of;
 
-use super::{Landings, Running};
-use crate::cpu::{Cpu, System, seg, slot as slots};
-use crate::state::{Msrs, Segment};
+use super::{JitState, JumpCache};
+use crate::cpu::{Cpu, SystemRegisters, seg, slot as slots};
+use crate::state::{Msrs, SegmentRegister};
 
 /// What compiled code adds to the address of the CPU.
 pub(super) const BIAS: i32 = 128;
@@ -34,22 +34,24 @@ pub(super) const fn register(offset: u8) -> i8 {
 
 const _: () = assert!(offset_of!(Cpu, regs) == 0);
 
-/// See [`Running::page_end`].
-pub(super) const PAGE_END: i8 = near(offset_of!(Cpu, running) + offset_of!(Running, page_end));
-/// See [`Running::flags`].
-pub(super) const FLAGS: i8 = near(offset_of!(Cpu, running) + offset_of!(Running, flags));
-/// See [`Running::usable`].
-pub(super) const USABLE: i8 = near(offset_of!(Cpu, running) + offset_of!(Running, usable));
+/// See [`JitState::page_end`].
+pub(super) const PAGE_END: i8 = near(offset_of!(Cpu, jit_state) + offset_of!(JitState, page_end));
+/// See [`JitState::flags`].
+pub(super) const FLAGS: i8 = near(offset_of!(Cpu, jit_state) + offset_of!(JitState, flags));
+/// See [`JitState::usable`].
+pub(super) const USABLE: i8 = near(offset_of!(Cpu, jit_state) + offset_of!(JitState, usable));
 /// The operand of the last shift by a constant.
-pub(super) const SHIFTED: i8 = near(offset_of!(Cpu, shifted));
+pub(super) const SHIFTED: i8 = near(offset_of!(Cpu, shift_operand));
 /// Instructions left.
 pub(super) const BUDGET: i8 = near(offset_of!(Cpu, budget));
 /// Where returns to compiled code arrive.
-pub(super) const LANDINGS: i32 = field(offset_of!(Cpu, landings) + offset_of!(Landings, places));
+pub(super) const RETURN_CACHE: i32 =
+    field(offset_of!(Cpu, jump_cache) + offset_of!(JumpCache, returns));
 /// Blocks by their places.
-pub(super) const TARGETS: i32 = field(offset_of!(Cpu, landings) + offset_of!(Landings, targets));
+pub(super) const JUMP_TARGETS: i32 =
+    field(offset_of!(Cpu, jump_cache) + offset_of!(JumpCache, targets));
 /// Where coverage is noted.
-pub(super) const COVERED: i32 = field(offset_of!(Cpu, covered));
+pub(super) const COVERED: i32 = field(offset_of!(Cpu, coverage_counters));
 /// RFLAGS but for the arithmetic flags.
 pub(super) const RFLAGS: i32 = field(offset_of!(Cpu, rflags));
 /// Whether the processor has what x86-64-v3 has.
@@ -57,21 +59,22 @@ pub(super) const V3: i32 = field(offset_of!(Cpu, v3));
 /// MXCSR.
 pub(super) const MXCSR: i32 = field(offset_of!(Cpu, mxcsr));
 /// The base of GS that SWAPGS swaps.
-pub(super) const GS_BASE: i32 = segment(seg::GS) + offset_of!(Segment, base) as i32;
+pub(super) const GS_BASE: i32 = segment(seg::GS) + offset_of!(SegmentRegister, base) as i32;
 /// What it swaps it with.
-pub(super) const KERNEL_GS_BASE: i32 =
-    field(offset_of!(Cpu, system) + offset_of!(System, msrs) + offset_of!(Msrs, kernel_gs_base));
+pub(super) const KERNEL_GS_BASE: i32 = field(
+    offset_of!(Cpu, system) + offset_of!(SystemRegisters, msrs) + offset_of!(Msrs, kernel_gs_base),
+);
 /// The base of GS that is added to addresses.
 pub(super) const GS: i8 = slot(slots::SEGMENTS + seg::GS);
 
 const fn segment(index: usize) -> i32 {
-    let first = field(offset_of!(Cpu, system) + offset_of!(System, segments));
-    first + (index * size_of::<Segment>()) as i32
+    let first = field(offset_of!(Cpu, system) + offset_of!(SystemRegisters, segments));
+    first + (index * size_of::<SegmentRegister>()) as i32
 }
 
 /// The selector of a segment register.
 pub(super) const fn selector(index: usize) -> i32 {
-    segment(index) + offset_of!(Segment, selector) as i32
+    segment(index) + offset_of!(SegmentRegister, selector) as i32
 }
 
 /// An XMM register.

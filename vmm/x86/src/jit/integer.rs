@@ -3,13 +3,13 @@
 
 use dynasmrt::{DynasmApi, DynasmLabelApi};
 
-use super::access::{Access, Touch};
-use super::decoded::Place;
-use super::emit::{Emitter, JAE, JBE, JNE, Out, R11, RAX, RCX, RDX, Tail, asm};
-use super::encode::Operand;
+use super::access::{MemAccess, MemOperand};
+use super::decoded::RegOrMem;
+use super::eflags::ZERO;
+use super::emit::{BlockExit, ColdPath, Emitter, JAE, JBE, JNE, R11, RAX, RCX, RDX, asm};
+use super::encode::HostOperand;
 use super::field;
-use super::flagging::ZERO;
-use super::running::Part;
+use super::state::JitFeature;
 use crate::cpu::gpr;
 use crate::flags::{CF, ZF};
 use crate::op::Op;
@@ -25,12 +25,12 @@ const LZCNT: u8 = 0xbd;
 
 impl Emitter<'_> {
     /// Reads an operand into a register of the host, zero-extended. Changes RAX, RCX and RDX.
-    pub(super) fn fetch(&mut self, index: usize, host: u8, from: Place, size: u64) {
+    pub(super) fn load_operand(&mut self, index: usize, host: u8, from: RegOrMem, size: u64) {
         match from {
-            Place::Register(register) => self.get(host, register, size),
-            Place::Memory(op) => {
+            RegOrMem::Register(register) => self.get(host, register, size),
+            RegOrMem::Memory(op) => {
                 self.address(&op, true);
-                self.translate(index, Access::Read, size);
+                self.translate(index, MemAccess::Read, size);
                 self.read(host, size);
             }
         }
@@ -40,11 +40,11 @@ impl Emitter<'_> {
         &mut self,
         index: usize,
         signed: bool,
-        by: Place,
+        by: RegOrMem,
         size: u64,
         flags: bool,
     ) {
-        self.fetch(index, RCX, by, size);
+        self.load_operand(index, RCX, by, size);
         self.get(RAX, LOW, size);
         self.multiply_pair(signed, size);
         self.put(LOW, RAX, size);
@@ -55,8 +55,8 @@ impl Emitter<'_> {
     }
 
     /// Divides, unless the quotient may not fit, which the handler finds out. The flags stay.
-    pub(super) fn quotient(&mut self, index: usize, signed: bool, by: Place, size: u64) {
-        self.fetch(index, RCX, by, size);
+    pub(super) fn quotient(&mut self, index: usize, signed: bool, by: RegOrMem, size: u64) {
+        self.load_operand(index, RCX, by, size);
         self.get(RAX, LOW, size);
         if signed {
             self.divide_signed(index, size);
@@ -67,7 +67,7 @@ impl Emitter<'_> {
                 _ => asm!(self, cmp rdx, rcx),
             }
             // That includes divisors of zero.
-            self.jump(JAE, Tail::Out(Out::Handler(index)));
+            self.jump(JAE, ColdPath::Exit(BlockExit::Handler(index)));
             match size {
                 4 => asm!(self, div ecx),
                 _ => asm!(self, div rcx),
@@ -85,12 +85,12 @@ impl Emitter<'_> {
             _ => asm!(self, cqo),
         }
         self.compare(RDX, HIGH, size);
-        self.jump(JNE, Tail::Out(Out::Handler(index)));
+        self.jump(JNE, ColdPath::Exit(BlockExit::Handler(index)));
         match size {
             4 => asm!(self, lea r11d, [rcx + 1]; cmp r11d, BYTE 1),
             _ => asm!(self, lea r11, [rcx + 1]; cmp r11, BYTE 1),
         }
-        self.jump(JBE, Tail::Out(Out::Handler(index)));
+        self.jump(JBE, ColdPath::Exit(BlockExit::Handler(index)));
         match size {
             4 => asm!(self, idiv ecx),
             _ => asm!(self, idiv rcx),
@@ -102,11 +102,11 @@ impl Emitter<'_> {
         &mut self,
         index: usize,
         forward: bool,
-        (dst, from): (u8, Place),
+        (dst, from): (u8, RegOrMem),
         size: u64,
         flags: bool,
     ) {
-        self.fetch(index, RAX, from, size);
+        self.load_operand(index, RAX, from, size);
         let zero = self.asm.new_dynamic_label();
         if forward {
             asm!(self, bsf rdx, rax);
@@ -126,7 +126,7 @@ impl Emitter<'_> {
         &mut self,
         index: usize,
         forward: bool,
-        (dst, from): (u8, Place),
+        (dst, from): (u8, RegOrMem),
         size: u64,
         flags: bool,
     ) {
@@ -144,45 +144,45 @@ impl Emitter<'_> {
         &mut self,
         index: usize,
         opcode: u8,
-        (dst, from): (u8, Place),
+        (dst, from): (u8, RegOrMem),
         size: u64,
         flags: bool,
     ) {
-        self.fetch(index, RAX, from, size);
+        self.load_operand(index, RAX, from, size);
         self.asm.push(0xf3);
-        self.instruction(size, &[0x0f, opcode], RAX, Operand::Host(RAX));
+        self.instruction(size, &[0x0f, opcode], RAX, HostOperand::Host(RAX));
         // That leaves the flags as they are.
         self.put(dst, RAX, 8);
         if flags {
-            self.take_only(CF | ZF);
+            self.capture_only(CF | ZF);
         }
     }
 
     /// CRC32, of an operand of `size` bytes.
-    pub(super) fn checksum(&mut self, index: usize, dst: u8, from: Place, size: u64) {
-        self.fetch(index, RCX, from, size);
+    pub(super) fn checksum(&mut self, index: usize, dst: u8, from: RegOrMem, size: u64) {
+        self.load_operand(index, RCX, from, size);
         let sum = self.source(dst, 4, RDX);
         self.asm.push(0xf2);
         self.instruction(
             size,
             &[0x0f, 0x38, 0xf0 | u8::from(size > 1)],
             sum,
-            Operand::Host(RCX),
+            HostOperand::Host(RCX),
         );
         self.put(dst, sum, 4);
     }
 
     /// ADOX or ADCX, by an ADC, so that the host need not have them. OF and CF are each the lowest bit of a
-    /// byte of their own where [flags](super::flagging) are kept, so that neither chain waits for the other.
+    /// byte of their own where [flags](super::eflags) are kept, so that neither chain waits for the other.
     pub(super) fn add_by_flag(
         &mut self,
         index: usize,
         overflow: bool,
-        (dst, from): (u8, Place),
+        (dst, from): (u8, RegOrMem),
         size: u64,
     ) {
-        self.need(index, Part::V3);
-        self.fetch(index, RCX, from, size);
+        self.require(index, JitFeature::V3);
+        self.load_operand(index, RCX, from, size);
         let flag = field::FLAGS + i8::from(!overflow);
         asm!(self, movzx eax, BYTE [BYTE rdi + flag]; shr eax, 1);
         self.change_register(dst, size, |this, first| {
@@ -192,11 +192,11 @@ impl Emitter<'_> {
     }
 
     pub(super) fn compare_exchange_pair(&mut self, index: usize, operand: &Op, flags: bool) {
-        self.point_at(
+        self.load_host_address(
             index,
-            Touch {
+            MemOperand {
                 is_aligned: true,
-                ..Touch::new(*operand, Access::Write, 16)
+                ..MemOperand::new(*operand, MemAccess::Write, 16)
             },
         );
         let (differ, done) = (self.asm.new_dynamic_label(), self.asm.new_dynamic_label());
@@ -207,7 +207,7 @@ impl Emitter<'_> {
         asm!(self, jne =>differ);
         for (position, register) in [gpr::RBX, gpr::RCX].into_iter().enumerate() {
             let from = self.source(register as u8 * 8, 8, RAX);
-            self.save(from, 8, Operand::At(R11, 8 * position as i32));
+            self.save(from, 8, HostOperand::At(R11, 8 * position as i32));
         }
         asm!(self, jmp =>done; =>differ);
         self.put(LOW, RCX, 8);
@@ -220,7 +220,7 @@ impl Emitter<'_> {
 
     /// CMP of a register of the host with a whole one of the guest.
     fn compare(&mut self, host: u8, with: u8, size: u64) {
-        let place = self.place(with);
+        let place = self.guest_operand(with);
         self.instruction(size, &[0x3b], host, place);
     }
 

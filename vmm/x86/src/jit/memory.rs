@@ -12,7 +12,7 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::sync::{Mutex, OnceLock};
 
 /// The size of a piece in bytes, which is that of a huge page of the host.
-pub(super) const PIECE: usize = 2 << 20;
+pub(super) const CHUNK_SIZE: usize = 2 << 20;
 
 /// The largest range that is reserved, in bytes. It costs addresses only; what machines do not take is not
 /// backed by memory.
@@ -22,7 +22,7 @@ const MAX_RANGE: usize = 1 << 30;
 /// leave most addresses to guest RAM.
 fn range_within(address_space: u64) -> usize {
     let share = (address_space / 16).min(MAX_RANGE as u64) as usize;
-    share.next_multiple_of(PIECE)
+    share.next_multiple_of(CHUNK_SIZE)
 }
 
 /// The limit on the address space of this process, in bytes.
@@ -37,36 +37,36 @@ fn address_space() -> u64 {
 }
 
 /// How far a relative jump reaches, less than it does so that the program's own size need not be known.
-const REACH: usize = (1 << 31) - (1 << 28);
+const JUMP_RANGE: usize = (1 << 31) - (1 << 28);
 
 /// The range, and the pieces of it that nobody has.
-struct Pool {
+struct ChunkPool {
     /// Where code is executed.
     start: usize,
     /// Where it is written.
-    written: usize,
+    writable: usize,
     free: Mutex<Vec<usize>>,
 }
 
-static POOL: OnceLock<Option<Pool>> = OnceLock::new();
+static POOL: OnceLock<Option<ChunkPool>> = OnceLock::new();
 
-/// A piece of memory of [`PIECE`] bytes for code.
-pub(super) struct Piece {
+/// A piece of memory of [`CHUNK_SIZE`] bytes for code.
+pub(super) struct CodeChunk {
     start: *mut u8,
     index: usize,
 }
 
 // SAFETY: the piece is its owner's alone.
-unsafe impl Send for Piece {}
+unsafe impl Send for CodeChunk {}
 // SAFETY: a shared piece gives out its address only.
-unsafe impl Sync for Piece {}
+unsafe impl Sync for CodeChunk {}
 
-impl Piece {
+impl CodeChunk {
     /// A piece, unless all are taken or the host has none to give.
     pub(super) fn take() -> Option<Self> {
-        let pool = POOL.get_or_init(Pool::reserve).as_ref()?;
+        let pool = POOL.get_or_init(ChunkPool::reserve).as_ref()?;
         let index = pool.free.lock().ok()?.pop()?;
-        let start = (pool.start + index * PIECE) as *mut u8;
+        let start = (pool.start + index * CHUNK_SIZE) as *mut u8;
         Some(Self { start, index })
     }
 
@@ -76,7 +76,7 @@ impl Piece {
         /// See madvise(2); not all C libraries name it.
         const MADV_COLLAPSE: i32 = 25;
         // SAFETY: the piece is ours, and its content stays.
-        unsafe { libc::madvise(self.start.cast(), PIECE, MADV_COLLAPSE) };
+        unsafe { libc::madvise(self.start.cast(), CHUNK_SIZE, MADV_COLLAPSE) };
     }
 
     /// Its first byte, where it is executed.
@@ -85,14 +85,14 @@ impl Piece {
     }
 }
 
-impl Drop for Piece {
+impl Drop for CodeChunk {
     fn drop(&mut self) {
         if let Some(Some(pool)) = POOL.get()
             && let Ok(mut free) = pool.free.lock()
         {
-            let written = pool.written + self.index * PIECE;
+            let written = pool.writable + self.index * CHUNK_SIZE;
             // SAFETY: the piece is ours; its content goes back to the host.
-            unsafe { libc::madvise(written as *mut _, PIECE, libc::MADV_REMOVE) };
+            unsafe { libc::madvise(written as *mut _, CHUNK_SIZE, libc::MADV_REMOVE) };
             free.push(self.index);
         }
     }
@@ -105,12 +105,12 @@ impl Drop for Piece {
 pub(super) unsafe fn write(at: *const u8, bytes: &[u8]) {
     let pool = POOL.get().and_then(Option::as_ref);
     let pool = pool.expect("a piece was taken");
-    let written = (at as usize - pool.start + pool.written) as *mut u8;
+    let written = (at as usize - pool.start + pool.writable) as *mut u8;
     // SAFETY: the caller's promise, for the other mapping of the same memory.
     unsafe { std::ptr::copy_nonoverlapping(bytes.as_ptr(), written, bytes.len()) };
 }
 
-impl Pool {
+impl ChunkPool {
     /// Reserves the range near the program. A hardened host may not give memory for code; the interpreter
     /// does without.
     fn reserve() -> Option<Self> {
@@ -128,9 +128,9 @@ impl Pool {
         // Below the program there is usually nothing, above it is the heap.
         let below = (1..8).map(|n| program.checked_sub(range + n * (1 << 27)));
         let above = (1..8).map(|n| program.checked_add(n * (1 << 27)));
-        let mut wishes = below.chain(above).flatten();
-        let found =
-            wishes.find_map(|wish| Self::reserve_at(wish & !(PIECE - 1), range, program, &file));
+        let mut hints = below.chain(above).flatten();
+        let found = hints
+            .find_map(|hint| Self::reserve_at(hint & !(CHUNK_SIZE - 1), range, program, &file));
         let Some(start) = found else {
             // SAFETY: the mapping was just made, and nobody knows of it.
             unsafe { libc::munmap(written as *mut _, range) };
@@ -138,19 +138,25 @@ impl Pool {
         };
         Some(Self {
             start,
-            written,
-            free: Mutex::new((0..range / PIECE).rev().collect()),
+            writable: written,
+            free: Mutex::new((0..range / CHUNK_SIZE).rev().collect()),
         })
     }
 
     /// Where the range is executed, if it can be near the program there.
-    fn reserve_at(wish: usize, range: usize, program: usize, file: &File) -> Option<usize> {
-        let can = libc::PROT_READ | libc::PROT_EXEC;
-        let first = map(file, range, wish as *mut _, can, libc::MAP_FIXED_NOREPLACE)?;
+    fn reserve_at(hint: usize, range: usize, program: usize, file: &File) -> Option<usize> {
+        let protection = libc::PROT_READ | libc::PROT_EXEC;
+        let first = map(
+            file,
+            range,
+            hint as *mut _,
+            protection,
+            libc::MAP_FIXED_NOREPLACE,
+        )?;
         let far = first
             .abs_diff(program)
             .max((first + range).abs_diff(program));
-        if far > REACH || !first.is_multiple_of(PIECE) {
+        if far > JUMP_RANGE || !first.is_multiple_of(CHUNK_SIZE) {
             // SAFETY: the mapping was just made, and nobody knows of it.
             unsafe { libc::munmap(first as *mut _, range) };
             return None;
@@ -160,10 +166,16 @@ impl Pool {
 }
 
 /// Maps all of the range.
-fn map(file: &File, range: usize, wish: *mut libc::c_void, can: i32, more: i32) -> Option<usize> {
+fn map(
+    file: &File,
+    range: usize,
+    hint: *mut libc::c_void,
+    protection: i32,
+    more: i32,
+) -> Option<usize> {
     let flags = libc::MAP_SHARED | libc::MAP_NORESERVE | more;
     // SAFETY: a new mapping at an address where there is none.
-    let start = unsafe { libc::mmap(wish, range, can, flags, file.as_raw_fd(), 0) };
+    let start = unsafe { libc::mmap(hint, range, protection, flags, file.as_raw_fd(), 0) };
     (start != libc::MAP_FAILED).then_some(start as usize)
 }
 
@@ -175,18 +187,18 @@ mod tests {
     fn the_range_shrinks_with_the_address_space() {
         assert_eq!(range_within(libc::RLIM_INFINITY), MAX_RANGE);
         assert_eq!(range_within(1 << 30), 64 << 20);
-        assert_eq!(range_within(1_000_000_000) % PIECE, 0);
+        assert_eq!(range_within(1_000_000_000) % CHUNK_SIZE, 0);
     }
 
     #[test]
-    fn code_is_executed_where_nobody_can_write() {
-        let piece = Piece::take().expect("this host gives memory for code");
+    fn executable_mapping_is_not_writable() {
+        let chunk = CodeChunk::take().expect("this host gives memory for code");
         // MOV EAX, 7 and RET.
         // SAFETY: the piece is new.
-        unsafe { write(piece.start(), &[0xb8, 7, 0, 0, 0, 0xc3]) };
+        unsafe { write(chunk.start(), &[0xb8, 7, 0, 0, 0, 0xc3]) };
         // SAFETY: a function of this type begins there.
         let seven =
-            unsafe { std::mem::transmute::<*mut u8, extern "sysv64" fn() -> i32>(piece.start()) };
+            unsafe { std::mem::transmute::<*mut u8, extern "sysv64" fn() -> i32>(chunk.start()) };
         assert_eq!(seven(), 7);
         let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
         let ours = maps.lines().filter(|line| line.contains("chaosrun-code"));

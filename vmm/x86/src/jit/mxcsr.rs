@@ -8,18 +8,18 @@ use dynasmrt::{DynasmApi, DynasmLabelApi, dynasm};
 
 use super::emit::Asm;
 use super::field;
-use super::running::Part;
+use super::state::JitFeature;
 
 /// The masks of all exceptions. With nothing else it is MXCSR as it is after power-on, and while Rust runs.
 const MASKS: i32 = 0x1f80;
 /// Flush to zero, rounding control, and denormals are zeros.
 const MODES: i32 = 0xe040;
 
-/// See [`Stubs::floats`](super::stubs::Stubs::floats).
-pub(super) fn take(asm: &mut Asm) {
+/// See [`SharedStubs::floats`](super::stubs::Stubs::floats).
+pub(super) fn load_guest(asm: &mut Asm) {
     dynasm!(asm
         ; .arch x64
-        ; test BYTE [BYTE rdi + field::USABLE], Part::Sse as i8
+        ; test BYTE [BYTE rdi + field::USABLE], JitFeature::Sse as i8
         ; jz >fail
         ; mov edx, DWORD [rdi + field::MXCSR]
         ; not edx
@@ -27,7 +27,7 @@ pub(super) fn take(asm: &mut Asm) {
         ; jnz >fail
         // With the guest's flags, since to raise one that is clear takes a host long.
         ; ldmxcsr DWORD [rdi + field::MXCSR]
-        ; or BYTE [BYTE rdi + field::USABLE], Part::Floats as i8
+        ; or BYTE [BYTE rdi + field::USABLE], JitFeature::Floats as i8
         ; ret
         ; fail:
         ; xor edx, edx
@@ -37,7 +37,7 @@ pub(super) fn take(asm: &mut Asm) {
 
 /// In front of a call of a function: modes that are not the usual ones go back to the CPU.
 pub(super) fn before_call(asm: &mut Asm) {
-    if_unusual(asm, |asm| {
+    if_non_default(asm, |asm| {
         dynasm!(asm
             ; .arch x64
             ; stmxcsr DWORD [rdi + field::MXCSR]
@@ -49,8 +49,8 @@ pub(super) fn before_call(asm: &mut Asm) {
 }
 
 /// Behind it: the host has them again.
-pub(super) fn behind_call(asm: &mut Asm) {
-    if_unusual(
+pub(super) fn after_call(asm: &mut Asm) {
+    if_non_default(
         asm,
         |asm| dynasm!(asm ; .arch x64 ; ldmxcsr DWORD [rdi + field::MXCSR]),
     );
@@ -61,7 +61,7 @@ pub(super) fn behind_call(asm: &mut Asm) {
 pub(super) fn leave(asm: &mut Asm) {
     dynasm!(asm
         ; .arch x64
-        ; test BYTE [BYTE rdi + field::USABLE], Part::Floats as i8
+        ; test BYTE [BYTE rdi + field::USABLE], JitFeature::Floats as i8
         ; jz >none
         ; push rax
         ; stmxcsr DWORD [rsp]
@@ -71,10 +71,10 @@ pub(super) fn leave(asm: &mut Asm) {
     );
 }
 
-fn if_unusual(asm: &mut Asm, then: impl FnOnce(&mut Asm)) {
+fn if_non_default(asm: &mut Asm, then: impl FnOnce(&mut Asm)) {
     dynasm!(asm
         ; .arch x64
-        ; test BYTE [BYTE rdi + field::USABLE], Part::Floats as i8
+        ; test BYTE [BYTE rdi + field::USABLE], JitFeature::Floats as i8
         ; jz >usual
         ; test DWORD [rdi + field::MXCSR], MODES
         ; jz >usual

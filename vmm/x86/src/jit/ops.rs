@@ -2,84 +2,88 @@
 
 use dynasmrt::{DynasmApi, DynasmLabelApi};
 
-use super::access::Access;
-use super::arith::Bit;
-use super::emit::{AT_RAX, Emitter, R11, RAX, RCX, RDX, asm, goal, whole};
-use super::encode::Operand;
+use super::access::MemAccess;
+use super::arith::BitOp;
+use super::emit::{AT_RAX, Emitter, R11, RAX, RCX, RDX, asm, dest_register, pinned_whole};
+use super::encode::HostOperand;
 use super::field;
 use super::integer::POPCNT;
-use super::owed::Fate;
-use super::running::Part;
-use super::select::Act;
+use super::liveness::FlagLiveness;
+use super::select::JitOp;
+use super::state::JitFeature;
 use crate::cpu::gpr;
 use crate::flags;
-use crate::lower::Form;
+use crate::lower::OperandForm;
 
 const RBP: u8 = gpr::RBP as u8 * 8;
 const RSP: u8 = gpr::RSP as u8 * 8;
 
 impl Emitter<'_> {
     /// Emits the code of operation `index`, which does not end the block.
-    pub(super) fn operation(&mut self, index: usize, act: Act, fate: Fate) {
-        if let (Act::Shift(_, size), Fate::Owed) = (act, fate) {
+    pub(super) fn operation(&mut self, index: usize, jit_op: JitOp, liveness: FlagLiveness) {
+        if let (JitOp::Shift(_, size), FlagLiveness::Deferred) = (jit_op, liveness) {
             // That is lost otherwise.
             let before = self.source(self.ops[index].dst, size, RAX);
-            self.save(before, 8, Operand::At(field::CPU, field::SHIFTED.into()));
+            self.save(
+                before,
+                8,
+                HostOperand::At(field::CPU, field::SHIFTED.into()),
+            );
         }
-        match act {
-            Act::Nop => {}
-            _ => self.moves(index, act, fate == Fate::Stored),
+        match jit_op {
+            JitOp::Nop => {}
+            _ => self.moves(index, jit_op, liveness == FlagLiveness::Live),
         }
     }
 
     /// Moves, extensions, addresses.
-    fn moves(&mut self, index: usize, act: Act, flags: bool) {
+    fn moves(&mut self, index: usize, jit_op: JitOp, flags: bool) {
         let op = self.ops[index];
-        match act {
-            Act::Move(form, size) => self.r#move(index, form, size),
-            Act::Extend {
+        match jit_op {
+            JitOp::Move(form, size) => self.r#move(index, form, size),
+            JitOp::Extend {
                 signed,
                 memory,
                 to,
                 from,
             } => self.extend(index, signed, memory, to, from),
-            Act::Address(size) => {
-                let to = goal(op.dst, size, RAX);
+            JitOp::Lea(size) => {
+                let to = dest_register(op.dst, size, RAX);
                 self.effective(&op, to, size);
                 self.put(op.dst, to, size);
             }
-            Act::Exchange(size) => {
+            JitOp::Exchange(size) => {
                 self.get(RAX, op.dst, size);
                 self.get(RCX, op.src, size);
                 self.put(op.dst, RCX, size);
                 self.put(op.src, RAX, size);
             }
-            Act::Choose { memory, size } => self.choose(index, memory, size),
-            Act::Set => {
+            JitOp::Cmov { memory, size } => self.cmov(index, memory, size),
+            JitOp::Set => {
                 let code = self.condition(op.aux);
                 if op.dst.is_multiple_of(8) {
-                    let place = self.place(op.dst);
-                    self.instruction(1, &[0x0f, 0x90 | code], 0, place);
+                    let operand = self.guest_operand(op.dst);
+                    self.instruction(1, &[0x0f, 0x90 | code], 0, operand);
                 } else {
                     self.set(code);
                     self.put(op.dst, RAX, 1);
                 }
             }
-            Act::SetMemory => {
-                self.locate(index, Access::Write, 1);
+            JitOp::SetMemory => {
+                self.load_own_host_address(index, MemAccess::Write, 1);
                 asm!(self, mov r11, rax);
                 let code = self.condition(op.aux);
                 self.set(code);
                 asm!(self, mov BYTE [r11], al);
             }
-            Act::WidenA { to } => {
+            JitOp::WidenA { to } => {
                 self.get_signed(RAX, 0, to / 2);
                 if to == 4 {
                     asm!(self, mov eax, eax);
                 }
                 self.put(0, RAX, to);
             }
-            Act::WidenD(size) => {
+            JitOp::WidenD(size) => {
                 self.get_signed(RDX, 0, size);
                 asm!(self, sar rdx, BYTE 63);
                 if size == 4 {
@@ -87,7 +91,7 @@ impl Emitter<'_> {
                 }
                 self.put(gpr::RDX as u8 * 8, RDX, size);
             }
-            Act::Swap(size) => {
+            JitOp::Swap(size) => {
                 self.get(RAX, op.dst, size);
                 match size {
                     4 => asm!(self, bswap eax),
@@ -95,31 +99,31 @@ impl Emitter<'_> {
                 }
                 self.put(op.dst, RAX, size);
             }
-            Act::Sse(op) => self.sse(index, &op, flags),
-            _ => self.arithmetic(index, act, flags),
+            JitOp::Sse(op) => self.sse(index, &op, flags),
+            _ => self.arithmetic(index, jit_op, flags),
         }
     }
 
     /// Arithmetic and logic.
-    fn arithmetic(&mut self, index: usize, act: Act, flags: bool) {
+    fn arithmetic(&mut self, index: usize, jit_op: JitOp, flags: bool) {
         let op = self.ops[index];
-        match act {
-            Act::Binary(kind, form, size) => self.two_operands(index, kind, form, size, flags),
-            Act::Zero => {
+        match jit_op {
+            JitOp::Binary(kind, form, size) => self.two_operands(index, kind, form, size, flags),
+            JitOp::Zero => {
                 self.zero(op.dst, flags);
             }
-            Act::Step { up, memory, size } => self.step_one(index, up, memory, size, flags),
-            Act::Negate(size) => {
+            JitOp::IncDec { up, memory, size } => self.inc_dec(index, up, memory, size, flags),
+            JitOp::Negate(size) => {
                 self.unary(op.dst, size, (0xf6, 3));
                 if flags {
-                    self.take_flags();
+                    self.capture_flags();
                 }
             }
-            Act::Not(size) => self.unary(op.dst, size, (0xf6, 2)),
-            Act::WithCarry { add, form, size } => self.add_with_carry(index, add, form, size),
-            Act::Multiply(form, size) => {
-                if form == Form::RM {
-                    self.locate(index, Access::Read, size);
+            JitOp::Not(size) => self.unary(op.dst, size, (0xf6, 2)),
+            JitOp::WithCarry { add, form, size } => self.add_with_carry(index, add, form, size),
+            JitOp::Multiply(form, size) => {
+                if form == OperandForm::RM {
+                    self.load_own_host_address(index, MemAccess::Read, size);
                     self.read(RCX, size);
                 } else {
                     self.get(RCX, op.src, size);
@@ -127,9 +131,9 @@ impl Emitter<'_> {
                 self.get(RAX, op.dst, size);
                 self.multiply(op.dst, size, flags);
             }
-            Act::MultiplyBy { memory, size } => {
+            JitOp::MultiplyBy { memory, size } => {
                 if memory {
-                    self.locate(index, Access::Read, size);
+                    self.load_own_host_address(index, MemAccess::Read, size);
                     self.read(RAX, size);
                 } else {
                     self.get(RAX, op.src, size);
@@ -137,38 +141,38 @@ impl Emitter<'_> {
                 self.constant(RCX, op.imm);
                 self.multiply(op.dst, size, flags);
             }
-            _ => self.shifts(index, act, flags),
+            _ => self.shifts(index, jit_op, flags),
         }
     }
 
     /// Shifts and rotations.
-    fn shifts(&mut self, index: usize, act: Act, flags: bool) {
+    fn shifts(&mut self, index: usize, jit_op: JitOp, flags: bool) {
         let op = self.ops[index];
-        match act {
-            Act::Shift(kind, size) if !flags => {
-                self.change_register(op.dst, size, |this, place| {
-                    this.shift_operand(kind, op.aux, size, place)
+        match jit_op {
+            JitOp::Shift(kind, size) if !flags => {
+                self.change_register(op.dst, size, |this, operand| {
+                    this.shift_operand(kind, op.aux, size, operand)
                 });
             }
-            Act::Shift(kind, size) => {
+            JitOp::Shift(kind, size) => {
                 self.get(RAX, op.dst, size);
                 self.shift(kind, op.aux, size, flags);
                 self.finish(op.dst, size);
             }
-            Act::ShiftMemory(kind, size) => {
-                self.locate(index, Access::Write, size);
+            JitOp::ShiftMemory(kind, size) => {
+                self.load_own_host_address(index, MemAccess::Write, size);
                 asm!(self, mov r11, rax);
                 self.read(RAX, size);
                 self.shift(kind, op.aux, size, flags);
-                self.save(RDX, size, Operand::At(R11, 0));
+                self.save(RDX, size, HostOperand::At(R11, 0));
             }
-            Act::ShiftByCl(kind, size) => {
+            JitOp::ShiftByCl(kind, size) => {
                 self.get(RAX, op.dst, size);
                 self.get(RCX, gpr::RCX as u8 * 8, 1);
                 self.shift_by_cl(kind, size, flags);
                 self.finish(op.dst, size);
             }
-            Act::ShiftDouble {
+            JitOp::ShiftDouble {
                 left,
                 dst,
                 src,
@@ -186,8 +190,12 @@ impl Emitter<'_> {
                 }
                 self.finish(dst, size);
             }
-            Act::Rotate { left, size } => {
-                let to = if flags { R11 } else { goal(op.dst, size, R11) };
+            JitOp::Rotate { left, size } => {
+                let to = if flags {
+                    R11
+                } else {
+                    dest_register(op.dst, size, R11)
+                };
                 if to == R11 {
                     self.get(R11, op.dst, size);
                 }
@@ -197,16 +205,18 @@ impl Emitter<'_> {
                 }
                 self.put(op.dst, to, size);
             }
-            _ => self.decoded_form(index, act, flags),
+            _ => self.decoded_form(index, jit_op, flags),
         }
     }
 
     /// What the interpreter executes from its decoded form.
-    fn decoded_form(&mut self, index: usize, act: Act, flags: bool) {
-        match act {
-            Act::MultiplyPair { signed, by, size } => self.product(index, signed, by, size, flags),
-            Act::Divide { signed, by, size } => self.quotient(index, signed, by, size),
-            Act::Scan {
+    fn decoded_form(&mut self, index: usize, jit_op: JitOp, flags: bool) {
+        match jit_op {
+            JitOp::MultiplyPair { signed, by, size } => {
+                self.product(index, signed, by, size, flags)
+            }
+            JitOp::Divide { signed, by, size } => self.quotient(index, signed, by, size),
+            JitOp::Scan {
                 forward,
                 may_count,
                 dst,
@@ -219,85 +229,85 @@ impl Emitter<'_> {
                     self.scan(index, forward, (dst, from), size, flags);
                 }
             }
-            Act::CountOnes { dst, from, size } => {
+            JitOp::CountOnes { dst, from, size } => {
                 self.count(index, POPCNT, (dst, from), size, flags);
             }
-            Act::Checksum { dst, from, size } => self.checksum(index, dst, from, size),
-            Act::AddByFlag {
+            JitOp::Crc32 { dst, from, size } => self.checksum(index, dst, from, size),
+            JitOp::AddByFlag {
                 overflow,
                 dst,
                 from,
                 size,
             } => self.add_by_flag(index, overflow, (dst, from), size),
-            Act::CompareExchangePair(op) => self.compare_exchange_pair(index, &op, flags),
-            Act::ReadSegment { dst, segment, size } => self.read_segment(dst, segment, size),
-            Act::Hosted(op) => self.hosted(index, &op, flags),
-            Act::ZeroUpper => {
-                self.need(index, Part::Ymm);
+            JitOp::CompareExchangePair(op) => self.compare_exchange_pair(index, &op, flags),
+            JitOp::ReadSegment { dst, segment, size } => self.read_segment(dst, segment, size),
+            JitOp::Native(op) => self.native(index, &op, flags),
+            JitOp::ZeroUpper => {
+                self.require(index, JitFeature::Ymm);
                 asm!(self, vzeroupper);
             }
-            Act::Errand(errand) => self.errand(index, errand),
-            Act::SwapGs => self.swap_gs(index),
-            Act::ClearDirection => asm!(self, and DWORD [rdi + field::RFLAGS], !flags::DF as i32),
-            _ => self.stack(index, act, flags),
+            JitOp::Helper(errand) => self.call_helper(index, errand),
+            JitOp::SwapGs => self.swap_gs(index),
+            JitOp::ClearDirection => asm!(self, and DWORD [rdi + field::RFLAGS], !flags::DF as i32),
+            _ => self.stack(index, jit_op, flags),
         }
     }
 
     /// The stack.
-    fn stack(&mut self, index: usize, act: Act, flags: bool) {
+    fn stack(&mut self, index: usize, jit_op: JitOp, flags: bool) {
         let op = self.ops[index];
-        match act {
+        match jit_op {
             // Other registers than RSP are pushed and popped in rows.
-            Act::PushRegister => {
+            JitOp::PushRegister => {
                 self.get(R11, op.src, 8);
-                let room = self.push_room(index, 1);
-                self.save(R11, 8, room);
+                let slots = self.reserve_push_slots(index, 1);
+                self.save(R11, 8, slots);
             }
-            Act::PushConstant => {
-                let room = self.push_room(index, 1);
+            JitOp::PushConstant => {
+                let slots = self.reserve_push_slots(index, 1);
                 self.constant(RCX, op.imm);
-                self.save(RCX, 8, room);
+                self.save(RCX, 8, slots);
             }
-            Act::PushMemory => {
-                self.locate(index, Access::Read, 8);
+            JitOp::PushMemory => {
+                self.load_own_host_address(index, MemAccess::Read, 8);
                 self.read(R11, 8);
-                let room = self.push_room(index, 1);
-                self.save(R11, 8, room);
+                let slots = self.reserve_push_slots(index, 1);
+                self.save(R11, 8, slots);
             }
-            Act::PushFlags => {
-                let room = self.push_room(index, 1);
+            JitOp::PushFlags => {
+                let slots = self.reserve_push_slots(index, 1);
                 self.pushed_flags();
-                self.save(RCX, 8, room);
+                self.save(RCX, 8, slots);
             }
-            Act::Pop => {
-                let room = self.pop_room(index, 1);
-                self.load(RCX, 8, room);
+            JitOp::Pop => {
+                let slots = self.release_pop_slots(index, 1);
+                self.load(RCX, 8, slots);
                 self.put(op.dst, RCX, 8);
             }
-            Act::Leave => {
+            JitOp::Leave => {
                 self.get(RAX, RBP, 8);
-                self.translate(index, Access::Read, 8);
+                self.translate(index, MemAccess::Read, 8);
                 self.read(RCX, 8);
                 self.get(RDX, RBP, 8);
                 asm!(self, add rdx, BYTE 8);
                 self.put(RSP, RDX, 8);
                 self.put(RBP, RCX, 8);
             }
-            _ => self.special(index, act, flags),
+            _ => self.special(index, jit_op, flags),
         }
     }
 
     /// Bits, atomic operations, the interrupt flag.
-    fn special(&mut self, index: usize, act: Act, flags: bool) {
+    fn special(&mut self, index: usize, jit_op: JitOp, flags: bool) {
         let op = self.ops[index];
-        match act {
-            Act::BitTest(_) if !flags => {}
-            Act::BitTest(size) => {
+        match jit_op {
+            JitOp::BitTest(_) if !flags => {}
+            JitOp::BitTest(size) => {
                 self.get(RAX, op.dst, size);
                 self.bit_index(index, op.aux == 255, size);
                 self.bit_test(size);
             }
-            Act::BitRegister(change, size) => {
+            JitOp::BitRegister(change, size) => {
                 self.get(RAX, op.dst, size);
                 self.bit_index(index, op.aux == 255, size);
                 self.change_bit(change, size);
@@ -306,55 +316,55 @@ impl Emitter<'_> {
                     self.bit_test(size);
                 }
             }
-            Act::BitMemory {
+            JitOp::BitMemory {
                 change,
                 by_register,
                 size,
             } => self.bit_in_memory(index, change, (by_register, size), flags),
-            Act::CompareExchange(size) => self.compare_exchange(index, size),
-            Act::ExchangeAdd(size) => {
-                self.locate(index, Access::Write, size);
+            JitOp::CompareExchange(size) => self.compare_exchange(index, size),
+            JitOp::ExchangeAdd(size) => {
+                self.load_own_host_address(index, MemAccess::Write, size);
                 self.read(RDX, size);
                 self.get(RCX, op.src, size);
                 self.put(op.src, RDX, size);
                 self.instruction(size, &[u8::from(size > 1)], RCX, AT_RAX);
-                self.take_flags();
+                self.capture_flags();
             }
-            Act::ExchangeMemory(size) => {
-                self.locate(index, Access::Write, size);
+            JitOp::ExchangeMemory(size) => {
+                self.load_own_host_address(index, MemAccess::Write, size);
                 self.read(RCX, size);
                 self.get(RDX, op.src, size);
                 self.write(RDX, size);
                 self.put(op.src, RCX, size);
             }
-            Act::ClearInterrupts => {
-                self.prefer(index, Part::Kernel);
+            JitOp::ClearInterrupts => {
+                self.require_or_retry(index, JitFeature::Kernel);
                 asm!(self, and QWORD [rdi + field::RFLAGS], !flags::IF as i32);
             }
-            Act::SetInterrupts if self.ops[index + 1].is_plain() => {
-                self.prefer(index, Part::Sti);
+            JitOp::SetInterrupts if self.ops[index + 1].is_specialized() => {
+                self.require_or_retry(index, JitFeature::Sti);
                 asm!(self, or QWORD [rdi + field::RFLAGS], flags::IF as i32);
             }
-            _ => self.leave_to_handler(index),
+            _ => self.fall_back(index),
         }
     }
 
-    fn add_with_carry(&mut self, index: usize, add: bool, form: Form, size: u64) {
+    fn add_with_carry(&mut self, index: usize, add: bool, form: OperandForm, size: u64) {
         let op = self.ops[index];
         match form {
-            Form::RM => {
-                self.locate(index, Access::Read, size);
+            OperandForm::RM => {
+                self.load_own_host_address(index, MemAccess::Read, size);
                 self.read(RCX, size);
             }
-            Form::RI => self.immediate(RCX, op.imm, size),
+            OperandForm::RI => self.immediate(RCX, op.imm, size),
             _ => self.get(RCX, op.src, size),
         }
-        self.give_carry();
+        self.restore_carry();
         let opcode = if add { 0x10 } else { 0x18 } | u8::from(size > 1);
         self.change_register(op.dst, size, |this, first| {
             this.instruction(size, &[opcode], RCX, first)
         });
-        self.take_flags();
+        self.capture_flags();
     }
 
     /// RCX becomes the index of a bit.
@@ -370,15 +380,15 @@ impl Emitter<'_> {
     fn bit_in_memory(
         &mut self,
         index: usize,
-        change: Bit,
+        change: BitOp,
         (by_register, size): (bool, u64),
         flags: bool,
     ) {
         let op = self.ops[index];
-        let access = if change == Bit::Test {
-            Access::Read
+        let access = if change == BitOp::Test {
+            MemAccess::Read
         } else {
-            Access::Write
+            MemAccess::Write
         };
         self.address(&op, true);
         if by_register {
@@ -391,7 +401,7 @@ impl Emitter<'_> {
         asm!(self, mov r11, rax);
         self.read(RAX, size);
         self.bit_index(index, by_register, size);
-        if change != Bit::Test {
+        if change != BitOp::Test {
             self.change_bit(change, size);
             match size {
                 2 => asm!(self, mov WORD [r11], dx),
@@ -406,10 +416,15 @@ impl Emitter<'_> {
 
     fn compare_exchange(&mut self, index: usize, size: u64) {
         let op = self.ops[index];
-        self.locate(index, Access::Write, size);
+        self.load_own_host_address(index, MemAccess::Write, size);
         self.read(RCX, size);
         self.get(RDX, 0, size);
-        self.instruction(size, &[0x38 | u8::from(size > 1)], RCX, Operand::Host(RDX));
+        self.instruction(
+            size,
+            &[0x38 | u8::from(size > 1)],
+            RCX,
+            HostOperand::Host(RDX),
+        );
         let (differ, done) = (self.asm.new_dynamic_label(), self.asm.new_dynamic_label());
         asm!(self, jne =>differ);
         self.get(RCX, op.src, size);
@@ -417,37 +432,37 @@ impl Emitter<'_> {
         asm!(self, jmp =>done; =>differ);
         self.put(0, RCX, size);
         asm!(self, =>done);
-        self.take_flags();
+        self.capture_flags();
     }
 
-    fn r#move(&mut self, index: usize, form: Form, size: u64) {
+    fn r#move(&mut self, index: usize, form: OperandForm, size: u64) {
         let op = self.ops[index];
-        let to = goal(op.dst, size, RCX);
+        let to = dest_register(op.dst, size, RCX);
         match form {
-            Form::RR => match whole(op.src) {
+            OperandForm::RR => match pinned_whole(op.src) {
                 Some(own) if size == 8 => self.put(op.dst, own, 8),
                 _ => {
                     self.get(to, op.src, size);
                     self.put(op.dst, to, size);
                 }
             },
-            Form::RI => {
+            OperandForm::RI => {
                 self.immediate(to, op.imm, size);
                 self.put(op.dst, to, size);
             }
-            Form::RM => {
-                let place = self.own_operand(index, Access::Read, size);
-                self.load(to, size, place);
+            OperandForm::RM => {
+                let operand = self.own_operand(index, MemAccess::Read, size);
+                self.load(to, size, operand);
                 self.put(op.dst, to, size);
             }
-            Form::MR => {
-                let place = self.own_operand(index, Access::Write, size);
+            OperandForm::MR => {
+                let operand = self.own_operand(index, MemAccess::Write, size);
                 let from = self.source(op.src, size, RCX);
-                self.save(from, size, place);
+                self.save(from, size, operand);
             }
             _ => {
-                let place = self.own_operand(index, Access::Write, size);
-                self.with_constant((0xc6, 0), size, place, op.imm as i32);
+                let operand = self.own_operand(index, MemAccess::Write, size);
+                self.with_constant((0xc6, 0), size, operand, op.imm as i32);
             }
         }
     }
@@ -459,35 +474,35 @@ impl Emitter<'_> {
 
     fn extend(&mut self, index: usize, signed: bool, memory: bool, to: u64, from: u64) {
         let op = self.ops[index];
-        let place = if memory {
-            self.own_operand(index, Access::Read, from)
+        let operand = if memory {
+            self.own_operand(index, MemAccess::Read, from)
         } else {
-            self.place(op.src)
+            self.guest_operand(op.src)
         };
-        let host = goal(op.dst, to, RCX);
+        let host = dest_register(op.dst, to, RCX);
         if signed {
-            self.load_signed(host, to.max(4), from, place);
+            self.load_signed(host, to.max(4), from, operand);
         } else {
-            self.load(host, from, place);
+            self.load(host, from, operand);
         }
         self.put(op.dst, host, to);
     }
 
     /// INC or DEC, which leave CF as it is.
-    fn step_one(&mut self, index: usize, up: bool, memory: bool, size: u64, flags: bool) {
+    fn inc_dec(&mut self, index: usize, up: bool, memory: bool, size: u64, flags: bool) {
         if memory {
-            self.locate(index, Access::Write, size);
+            self.load_own_host_address(index, MemAccess::Write, size);
         }
         if flags {
-            self.give_carry();
+            self.restore_carry();
         }
-        self.flags_at_hand = false;
+        self.flags_in_host = false;
         match memory {
             true => self.instruction(size, &[0xfe | u8::from(size > 1)], u8::from(!up), AT_RAX),
             false => self.unary(self.ops[index].dst, size, (0xfe, u8::from(!up))),
         }
         if flags {
-            self.take_flags();
+            self.capture_flags();
         }
     }
 
@@ -499,32 +514,32 @@ impl Emitter<'_> {
     }
 
     fn swap_gs(&mut self, index: usize) {
-        self.need(index, Part::Kernel);
+        self.require(index, JitFeature::Kernel);
         asm!(self, mov rax, QWORD [rdi + field::GS_BASE]; mov rcx, QWORD [rdi + field::KERNEL_GS_BASE]);
         asm!(self, mov QWORD [rdi + field::KERNEL_GS_BASE], rax; mov QWORD [rdi + field::GS_BASE], rcx);
         asm!(self, mov QWORD [BYTE rdi + field::GS], rcx);
     }
 
-    fn choose(&mut self, index: usize, memory: bool, size: u64) {
+    fn cmov(&mut self, index: usize, memory: bool, size: u64) {
         let op = self.ops[index];
-        let mut place = if memory {
-            self.locate(index, Access::Read, size);
+        let mut operand = if memory {
+            self.load_own_host_address(index, MemAccess::Read, size);
             AT_RAX
         } else {
-            self.place(op.src)
+            self.guest_operand(op.src)
         };
         if size == 2 {
             // The host's instruction is one of 4 bytes.
-            self.load(RAX, size, place);
-            place = Operand::Host(RAX);
+            self.load(RAX, size, operand);
+            operand = HostOperand::Host(RAX);
         }
         let code = self.condition(op.aux);
-        let to = goal(op.dst, size, RCX);
+        let to = dest_register(op.dst, size, RCX);
         if to == RCX {
             self.get(RCX, op.dst, size);
         }
         // CMOVcc, which clears the upper half of 64 bits also if the condition does not hold.
-        self.instruction(size.max(4), &[0x0f, 0x40 | code], to, place);
+        self.instruction(size.max(4), &[0x0f, 0x40 | code], to, operand);
         self.put(op.dst, to, size);
     }
 

@@ -1,53 +1,53 @@
 //! Room for code, piece by piece.
 
-use super::memory::{self, PIECE, Piece};
+use super::memory::{self, CHUNK_SIZE, CodeChunk};
 
 /// No code of a block or a trace is longer than that.
-pub(super) const LONGEST: usize = 16 << 10;
+pub(super) const MAX_CODE_SIZE: usize = 16 << 10;
 
 /// The most pieces of memory that a region of one machine takes.
-const PIECES: usize = 24;
+const MAX_CHUNKS: usize = 24;
 
 /// With so many bytes of code a piece is likely to be filled, and worth a huge page.
-const MUCH: usize = 256 << 10;
+const HUGE_PAGE_THRESHOLD: usize = 256 << 10;
 
 /// Where code is put.
 #[derive(Default)]
-pub(super) struct Region {
-    pieces: Vec<Piece>,
+pub(super) struct CodeRegion {
+    chunks: Vec<CodeChunk>,
     /// Bytes of the last piece that are in use.
     used: usize,
 }
 
-impl Region {
+impl CodeRegion {
     /// Whether there will be no more pieces.
-    pub(super) fn full(&self) -> bool {
-        self.pieces.len() >= PIECES
+    pub(super) fn is_full(&self) -> bool {
+        self.chunks.len() >= MAX_CHUNKS
     }
 
     /// Room for the longest code of a block.
-    pub(super) fn place(&mut self) -> Option<*mut u8> {
-        if self.pieces.is_empty() || self.used + LONGEST > PIECE {
-            if self.full() {
+    pub(super) fn reserve(&mut self) -> Option<*mut u8> {
+        if self.chunks.is_empty() || self.used + MAX_CODE_SIZE > CHUNK_SIZE {
+            if self.is_full() {
                 return None;
             }
-            self.pieces.push(Piece::take()?);
+            self.chunks.push(CodeChunk::take()?);
             self.used = 0;
         }
         // SAFETY: `used` is within the piece.
-        Some(unsafe { self.pieces.last()?.start().add(self.used) })
+        Some(unsafe { self.chunks.last()?.start().add(self.used) })
     }
 
-    /// Puts code where [`Self::place`] said.
+    /// Puts code where [`Self::reserve`] said.
     pub(super) fn fill(&mut self, code: &[u8]) {
-        let piece = self.pieces.last().expect("`place` was called");
-        assert!(code.len() <= LONGEST);
+        let chunk = self.chunks.last().expect("`place` was called");
+        assert!(code.len() <= MAX_CODE_SIZE);
         // SAFETY: `place` left room for the longest code, which nobody executes yet.
         unsafe {
-            memory::write(piece.start().add(self.used), code);
+            memory::write(chunk.start().add(self.used), code);
         }
-        if self.used < MUCH && self.used + code.len() >= MUCH {
-            piece.make_huge();
+        if self.used < HUGE_PAGE_THRESHOLD && self.used + code.len() >= HUGE_PAGE_THRESHOLD {
+            chunk.make_huge();
         }
         self.used += code.len();
     }

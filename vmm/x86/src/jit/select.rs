@@ -5,47 +5,47 @@
 
 use iced_x86::{Code, Instruction, Mnemonic, OpKind};
 
-use super::arith::{Bit, Shift};
-use super::binary::Binary;
-use super::decoded::{self, Place};
-use super::errand::Errand;
-use super::hosted::HostedOp;
+use super::arith::{BitOp, ShiftKind};
+use super::binary::BinaryKind;
+use super::decoded::{self, RegOrMem};
+use super::helper::HelperCall;
+use super::native::NativeOp;
 use super::sse::SseOp;
-use super::trace::Joint;
+use super::trace::TraceGuard;
 use crate::exec::operand::{condition, operand_size};
-use crate::lower::{self, Form};
+use crate::lower::{self, OperandForm};
 use crate::op::{DECODED, Op};
 
 /// An operation's code.
 #[derive(Clone, Copy)]
-pub(super) enum Act {
+pub(super) enum JitOp {
     Nop,
-    Move(Form, u64),
+    Move(OperandForm, u64),
     Extend {
         signed: bool,
         memory: bool,
         to: u64,
         from: u64,
     },
-    Address(u64),
-    Binary(Binary, Form, u64),
+    Lea(u64),
+    Binary(BinaryKind, OperandForm, u64),
     Zero,
-    Step {
+    IncDec {
         up: bool,
         memory: bool,
         size: u64,
     },
     Negate(u64),
     Not(u64),
-    Shift(Shift, u64),
-    ShiftMemory(Shift, u64),
+    Shift(ShiftKind, u64),
+    ShiftMemory(ShiftKind, u64),
     /// CRC32.
-    Checksum {
+    Crc32 {
         dst: u8,
-        from: Place,
+        from: RegOrMem,
         size: u64,
     },
-    Multiply(Form, u64),
+    Multiply(OperandForm, u64),
     MultiplyBy {
         memory: bool,
         size: u64,
@@ -53,12 +53,12 @@ pub(super) enum Act {
     BitTest(u64),
     /// BT, BTS, BTR or BTC of memory.
     BitMemory {
-        change: Bit,
+        change: BitOp,
         by_register: bool,
         size: u64,
     },
     /// BTS, BTR or BTC of a register.
-    BitRegister(Bit, u64),
+    BitRegister(BitOp, u64),
     /// SHLD or SHRD of registers by a constant, or else by CL.
     ShiftDouble {
         left: bool,
@@ -69,7 +69,7 @@ pub(super) enum Act {
     },
     /// SETcc of memory.
     SetMemory,
-    ShiftByCl(Shift, u64),
+    ShiftByCl(ShiftKind, u64),
     Rotate {
         left: bool,
         size: u64,
@@ -77,26 +77,26 @@ pub(super) enum Act {
     /// ADC or SBB.
     WithCarry {
         add: bool,
-        form: Form,
+        form: OperandForm,
         size: u64,
     },
     /// ADOX, or ADCX.
     AddByFlag {
         overflow: bool,
         dst: u8,
-        from: Place,
+        from: RegOrMem,
         size: u64,
     },
     /// MUL or IMUL with one operand.
     MultiplyPair {
         signed: bool,
-        by: Place,
+        by: RegOrMem,
         size: u64,
     },
     /// DIV or IDIV.
     Divide {
         signed: bool,
-        by: Place,
+        by: RegOrMem,
         size: u64,
     },
     /// BSF or BSR.
@@ -105,13 +105,13 @@ pub(super) enum Act {
         /// It is LZCNT or TZCNT on processors that have them.
         may_count: bool,
         dst: u8,
-        from: Place,
+        from: RegOrMem,
         size: u64,
     },
     /// POPCNT.
     CountOnes {
         dst: u8,
-        from: Place,
+        from: RegOrMem,
         size: u64,
     },
     CompareExchange(u64),
@@ -124,7 +124,7 @@ pub(super) enum Act {
     SetInterrupts,
     ClearDirection,
     SwapGs,
-    Errand(Errand),
+    Helper(HelperCall),
     /// MOV from a segment register to a general one.
     ReadSegment {
         dst: u8,
@@ -135,7 +135,7 @@ pub(super) enum Act {
     PushMemory,
     Sse(SseOp),
     /// What x86-64-v3 has beyond x86-64-v2.
-    Hosted(HostedOp),
+    Native(NativeOp),
     /// VZEROUPPER.
     ZeroUpper,
     PushRegister,
@@ -143,7 +143,7 @@ pub(super) enum Act {
     Pop,
     Leave,
     Set,
-    Choose {
+    Cmov {
         memory: bool,
         size: u64,
     },
@@ -153,15 +153,15 @@ pub(super) enum Act {
     WidenD(u64),
     Exchange(u64),
     /// What joins two blocks of a trace.
-    Joint(Joint),
+    Guard(TraceGuard),
     /// Ends the block in front of the next one.
     End,
     Branch {
         code: u8,
     },
     CompareBranch {
-        op: Binary,
-        form: Form,
+        op: BinaryKind,
+        form: OperandForm,
         size: u64,
         code: u8,
     },
@@ -176,7 +176,7 @@ pub(super) enum Act {
     },
 }
 
-impl Act {
+impl JitOp {
     /// Whether it sets all arithmetic flags, whatever they were.
     pub(super) fn sets_flags(self) -> bool {
         matches!(
@@ -195,31 +195,33 @@ impl Act {
                     sets_flags: true,
                     ..
                 })
-        ) || matches!(self, Self::Hosted(op) if op.sets_flags())
+        ) || matches!(self, Self::Native(op) if op.sets_flags())
     }
 
     /// Whether it can go by the host's flags.
-    pub(super) fn takes_host_flags(self) -> bool {
+    pub(super) fn uses_host_flags(self) -> bool {
         matches!(
             self,
             Self::Branch { .. }
-                | Self::Joint(Joint::Fork { .. })
+                | Self::Guard(TraceGuard::Branch { .. })
                 | Self::Set
-                | Self::Choose { memory: false, .. }
-                | Self::Step { memory: false, .. }
+                | Self::Cmov { memory: false, .. }
+                | Self::IncDec { memory: false, .. }
                 | Self::WithCarry {
-                    form: Form::RR | Form::RI,
+                    form: OperandForm::RR | OperandForm::RI,
                     ..
                 }
         )
     }
 
     /// Whether it is done with the host's flags as they were, or goes by them.
-    pub(super) fn keeps_host_flags(self) -> bool {
-        self.takes_host_flags()
+    pub(super) fn preserves_host_flags(self) -> bool {
+        self.uses_host_flags()
             || matches!(
                 self,
-                Self::Nop | Self::Move(Form::RR | Form::RI, _) | Self::Extend { memory: false, .. }
+                Self::Nop
+                    | Self::Move(OperandForm::RR | OperandForm::RI, _)
+                    | Self::Extend { memory: false, .. }
             )
     }
 
@@ -231,10 +233,16 @@ impl Act {
                 | Self::AddByFlag { .. }
                 | Self::Set
                 | Self::SetMemory
-                | Self::Choose { .. }
+                | Self::Cmov { .. }
                 | Self::PushFlags
                 | Self::Branch { .. }
-                | Self::Joint(Joint::Pay(_) | Joint::Fork { by_host: false, .. })
+                | Self::Guard(
+                    TraceGuard::Charge(_)
+                        | TraceGuard::Branch {
+                            host_flags: false,
+                            ..
+                        }
+                )
         )
     }
 
@@ -252,29 +260,29 @@ impl Act {
                 | Self::BitRegister(..)
                 | Self::BitMemory { .. }
                 | Self::BitTest(_)
-                | Self::Step { .. }
+                | Self::IncDec { .. }
         )
     }
 
     /// Whether its handler may have to take over.
-    pub(super) fn may_hand_over(self) -> bool {
+    pub(super) fn may_fall_back(self) -> bool {
         match self {
             Self::Move(form, _)
             | Self::Binary(_, form, _)
             | Self::Multiply(form, _)
-            | Self::WithCarry { form, .. } => !matches!(form, Form::RR | Form::RI),
+            | Self::WithCarry { form, .. } => !matches!(form, OperandForm::RR | OperandForm::RI),
             Self::Extend { memory, .. }
-            | Self::Step { memory, .. }
+            | Self::IncDec { memory, .. }
             | Self::MultiplyBy { memory, .. }
-            | Self::Choose { memory, .. } => memory,
+            | Self::Cmov { memory, .. } => memory,
             Self::MultiplyPair { by: place, .. } => place.in_memory(),
-            Self::Checksum { from, .. }
-            | Self::Scan { from, .. }
-            | Self::CountOnes { from, .. } => from.in_memory(),
+            Self::Crc32 { from, .. } | Self::Scan { from, .. } | Self::CountOnes { from, .. } => {
+                from.in_memory()
+            }
             Self::Nop
-            | Self::Joint(Joint::Pay(_) | Joint::Fork { .. })
+            | Self::Guard(TraceGuard::Charge(_) | TraceGuard::Branch { .. })
             | Self::CompareBranch { .. }
-            | Self::Address(_)
+            | Self::Lea(_)
             | Self::Zero
             | Self::Negate(_)
             | Self::Not(_)
@@ -298,12 +306,12 @@ impl Act {
 
 /// The code of an operation that is made of `first` and, if two instructions are one operation, `second`.
 /// `None` if its handler does it.
-pub(super) fn select(first: &Instruction, second: Option<&Instruction>, op: &Op) -> Option<Act> {
+pub(super) fn select(first: &Instruction, second: Option<&Instruction>, op: &Op) -> Option<JitOp> {
     if op.aux == DECODED {
         return decoded::select(first);
     }
     if let Some(branch) = second {
-        return Some(Act::CompareBranch {
+        return Some(JitOp::CompareBranch {
             op: binary(first)?,
             form: lower::form(first),
             size: operand_size(first, 0),
@@ -312,92 +320,103 @@ pub(super) fn select(first: &Instruction, second: Option<&Instruction>, op: &Op)
     }
     branch(first)
         .or_else(|| plain(first, op))
-        .or_else(|| SseOp::of(first).map(Act::Sse))
+        .or_else(|| SseOp::of(first).map(JitOp::Sse))
 }
 
-fn branch(ins: &Instruction) -> Option<Act> {
+fn branch(ins: &Instruction) -> Option<JitOp> {
     if ins.is_jcc_short_or_near() && ins.op0_kind() == OpKind::NearBranch64 {
         let code = condition(ins.condition_code());
-        return Some(Act::Branch { code });
+        return Some(JitOp::Branch { code });
     }
     let memory = || ins.op0_kind() == OpKind::Memory;
     match ins.code() {
-        Code::Jmp_rel8_64 | Code::Jmp_rel32_64 => Some(Act::Jump),
-        Code::Call_rel32_64 => Some(Act::Call),
-        Code::Retnq | Code::Retnq_imm16 => Some(Act::Return),
-        Code::Jmp_rm64 => Some(Act::JumpTo { memory: memory() }),
-        Code::Call_rm64 => Some(Act::CallTo { memory: memory() }),
+        Code::Jmp_rel8_64 | Code::Jmp_rel32_64 => Some(JitOp::Jump),
+        Code::Call_rel32_64 => Some(JitOp::Call),
+        Code::Retnq | Code::Retnq_imm16 => Some(JitOp::Return),
+        Code::Jmp_rm64 => Some(JitOp::JumpTo { memory: memory() }),
+        Code::Call_rm64 => Some(JitOp::CallTo { memory: memory() }),
         _ => None,
     }
 }
 
-fn binary(ins: &Instruction) -> Option<Binary> {
+fn binary(ins: &Instruction) -> Option<BinaryKind> {
     Some(match ins.mnemonic() {
-        Mnemonic::Add => Binary::Add,
-        Mnemonic::Sub => Binary::Sub,
-        Mnemonic::Cmp => Binary::Cmp,
-        Mnemonic::And => Binary::And,
-        Mnemonic::Test => Binary::Test,
-        Mnemonic::Or => Binary::Or,
-        Mnemonic::Xor => Binary::Xor,
+        Mnemonic::Add => BinaryKind::Add,
+        Mnemonic::Sub => BinaryKind::Sub,
+        Mnemonic::Cmp => BinaryKind::Cmp,
+        Mnemonic::And => BinaryKind::And,
+        Mnemonic::Test => BinaryKind::Test,
+        Mnemonic::Or => BinaryKind::Or,
+        Mnemonic::Xor => BinaryKind::Xor,
         _ => return None,
     })
 }
 
-fn plain(ins: &Instruction, op: &Op) -> Option<Act> {
+fn plain(ins: &Instruction, op: &Op) -> Option<JitOp> {
     let form = lower::form(ins);
-    let two = matches!(form, Form::RR | Form::RI | Form::RM | Form::MR | Form::MI);
+    let two = matches!(
+        form,
+        OperandForm::RR | OperandForm::RI | OperandForm::RM | OperandForm::MR | OperandForm::MI
+    );
     if lower::zeroes(ins) {
-        return Some(Act::Zero);
+        return Some(JitOp::Zero);
     }
     if let Some(kind) = binary(ins) {
-        return two.then(|| Act::Binary(kind, form, operand_size(ins, 0)));
+        return two.then(|| JitOp::Binary(kind, form, operand_size(ins, 0)));
     }
     match ins.mnemonic() {
-        Mnemonic::Mov => two.then(|| Act::Move(form, operand_size(ins, 0))),
+        Mnemonic::Mov => two.then(|| JitOp::Move(form, operand_size(ins, 0))),
         Mnemonic::Movzx => extend(ins, form, false),
         Mnemonic::Movsx | Mnemonic::Movsxd => extend(ins, form, true),
-        Mnemonic::Lea => Some(Act::Address(operand_size(ins, 0))),
+        Mnemonic::Lea => Some(JitOp::Lea(operand_size(ins, 0))),
         Mnemonic::Inc => step(ins, form, true),
         Mnemonic::Dec => step(ins, form, false),
-        Mnemonic::Neg if form == Form::R => Some(Act::Negate(operand_size(ins, 0))),
-        Mnemonic::Not if form == Form::R => Some(Act::Not(operand_size(ins, 0))),
-        Mnemonic::Shl | Mnemonic::Sal => shift(ins, op, form, Shift::Left),
-        Mnemonic::Shr => shift(ins, op, form, Shift::Right),
-        Mnemonic::Sar => shift(ins, op, form, Shift::Arithmetic),
-        Mnemonic::Rol | Mnemonic::Ror if form == Form::RI && operand_size(ins, 0) > 1 => {
-            Some(Act::Rotate {
+        Mnemonic::Neg if form == OperandForm::R => Some(JitOp::Negate(operand_size(ins, 0))),
+        Mnemonic::Not if form == OperandForm::R => Some(JitOp::Not(operand_size(ins, 0))),
+        Mnemonic::Shl | Mnemonic::Sal => shift(ins, op, form, ShiftKind::Left),
+        Mnemonic::Shr => shift(ins, op, form, ShiftKind::Right),
+        Mnemonic::Sar => shift(ins, op, form, ShiftKind::Arithmetic),
+        Mnemonic::Rol | Mnemonic::Ror if form == OperandForm::RI && operand_size(ins, 0) > 1 => {
+            Some(JitOp::Rotate {
                 left: ins.mnemonic() == Mnemonic::Rol,
                 size: operand_size(ins, 0),
             })
         }
-        Mnemonic::Adc | Mnemonic::Sbb if matches!(form, Form::RR | Form::RI | Form::RM) => {
-            Some(Act::WithCarry {
+        Mnemonic::Adc | Mnemonic::Sbb
+            if matches!(form, OperandForm::RR | OperandForm::RI | OperandForm::RM) =>
+        {
+            Some(JitOp::WithCarry {
                 add: ins.mnemonic() == Mnemonic::Adc,
                 form,
                 size: operand_size(ins, 0),
             })
         }
-        Mnemonic::Cmpxchg if form == Form::MR => Some(Act::CompareExchange(operand_size(ins, 0))),
-        Mnemonic::Xadd if form == Form::MR => Some(Act::ExchangeAdd(operand_size(ins, 0))),
-        Mnemonic::Xchg if form == Form::MR => Some(Act::ExchangeMemory(operand_size(ins, 0))),
-        Mnemonic::Bswap if operand_size(ins, 0) >= 4 => Some(Act::Swap(operand_size(ins, 0))),
-        Mnemonic::Bt if matches!(form, Form::MI | Form::MR) => bit(ins, op, form, Bit::Test),
-        Mnemonic::Bts => bit(ins, op, form, Bit::Set),
-        Mnemonic::Btr => bit(ins, op, form, Bit::Reset),
-        Mnemonic::Btc => bit(ins, op, form, Bit::Complement),
+        Mnemonic::Cmpxchg if form == OperandForm::MR => {
+            Some(JitOp::CompareExchange(operand_size(ins, 0)))
+        }
+        Mnemonic::Xadd if form == OperandForm::MR => Some(JitOp::ExchangeAdd(operand_size(ins, 0))),
+        Mnemonic::Xchg if form == OperandForm::MR => {
+            Some(JitOp::ExchangeMemory(operand_size(ins, 0)))
+        }
+        Mnemonic::Bswap if operand_size(ins, 0) >= 4 => Some(JitOp::Swap(operand_size(ins, 0))),
+        Mnemonic::Bt if matches!(form, OperandForm::MI | OperandForm::MR) => {
+            bit(ins, op, form, BitOp::Test)
+        }
+        Mnemonic::Bts => bit(ins, op, form, BitOp::Set),
+        Mnemonic::Btr => bit(ins, op, form, BitOp::Reset),
+        Mnemonic::Btc => bit(ins, op, form, BitOp::Complement),
         Mnemonic::Imul => multiply(ins, form),
-        Mnemonic::Bt if matches!(form, Form::RR | Form::RI) => {
-            Some(Act::BitTest(operand_size(ins, 0)))
+        Mnemonic::Bt if matches!(form, OperandForm::RR | OperandForm::RI) => {
+            Some(JitOp::BitTest(operand_size(ins, 0)))
         }
         Mnemonic::Push => match ins.code() {
-            Code::Push_r64 => Some(Act::PushRegister),
-            Code::Pushq_imm8 | Code::Pushq_imm32 => Some(Act::PushConstant),
-            Code::Push_rm64 if form == Form::M => Some(Act::PushMemory),
+            Code::Push_r64 => Some(JitOp::PushRegister),
+            Code::Pushq_imm8 | Code::Pushq_imm32 => Some(JitOp::PushConstant),
+            Code::Push_rm64 if form == OperandForm::M => Some(JitOp::PushMemory),
             _ => None,
         },
-        Mnemonic::Pop if ins.code() == Code::Pop_r64 => Some(Act::Pop),
-        Mnemonic::Leave if ins.code() == Code::Leaveq => Some(Act::Leave),
+        Mnemonic::Pop if ins.code() == Code::Pop_r64 => Some(JitOp::Pop),
+        Mnemonic::Leave if ins.code() == Code::Leaveq => Some(JitOp::Leave),
         Mnemonic::Nop
         | Mnemonic::Pause
         | Mnemonic::Endbr64
@@ -406,83 +425,85 @@ fn plain(ins: &Instruction, op: &Op) -> Option<Act> {
         | Mnemonic::Sfence
         | Mnemonic::Prefetchw
         | Mnemonic::Prefetchnta
-        | Mnemonic::Prefetcht0 => Some(Act::Nop),
-        Mnemonic::Cbw => Some(Act::WidenA { to: 2 }),
-        Mnemonic::Cwde => Some(Act::WidenA { to: 4 }),
-        Mnemonic::Cdqe => Some(Act::WidenA { to: 8 }),
-        Mnemonic::Cwd => Some(Act::WidenD(2)),
-        Mnemonic::Cdq => Some(Act::WidenD(4)),
-        Mnemonic::Cqo => Some(Act::WidenD(8)),
-        Mnemonic::Xchg if form == Form::RR => Some(Act::Exchange(operand_size(ins, 0))),
+        | Mnemonic::Prefetcht0 => Some(JitOp::Nop),
+        Mnemonic::Cbw => Some(JitOp::WidenA { to: 2 }),
+        Mnemonic::Cwde => Some(JitOp::WidenA { to: 4 }),
+        Mnemonic::Cdqe => Some(JitOp::WidenA { to: 8 }),
+        Mnemonic::Cwd => Some(JitOp::WidenD(2)),
+        Mnemonic::Cdq => Some(JitOp::WidenD(4)),
+        Mnemonic::Cqo => Some(JitOp::WidenD(8)),
+        Mnemonic::Xchg if form == OperandForm::RR => Some(JitOp::Exchange(operand_size(ins, 0))),
         _ => conditional(ins, form),
     }
 }
 
-fn extend(ins: &Instruction, form: Form, signed: bool) -> Option<Act> {
-    matches!(form, Form::RR | Form::RM).then(|| Act::Extend {
+fn extend(ins: &Instruction, form: OperandForm, signed: bool) -> Option<JitOp> {
+    matches!(form, OperandForm::RR | OperandForm::RM).then(|| JitOp::Extend {
         signed,
-        memory: form == Form::RM,
+        memory: form == OperandForm::RM,
         to: operand_size(ins, 0),
         from: operand_size(ins, 1),
     })
 }
 
-fn step(ins: &Instruction, form: Form, up: bool) -> Option<Act> {
-    matches!(form, Form::R | Form::M).then(|| Act::Step {
+fn step(ins: &Instruction, form: OperandForm, up: bool) -> Option<JitOp> {
+    matches!(form, OperandForm::R | OperandForm::M).then(|| JitOp::IncDec {
         up,
-        memory: form == Form::M,
+        memory: form == OperandForm::M,
         size: operand_size(ins, 0),
     })
 }
 
-fn shift(ins: &Instruction, op: &Op, form: Form, shift: Shift) -> Option<Act> {
+fn shift(ins: &Instruction, op: &Op, form: OperandForm, shift: ShiftKind) -> Option<JitOp> {
     let size = operand_size(ins, 0);
     match form {
         // More than the operand's width is possible if that is small, and not worth it.
-        Form::RI if u64::from(op.aux) < 8 * size => Some(Act::Shift(shift, size)),
-        Form::MI if (1..8 * size).contains(&op.aux.into()) => Some(Act::ShiftMemory(shift, size)),
-        Form::RR if size >= 4 => Some(Act::ShiftByCl(shift, size)),
+        OperandForm::RI if u64::from(op.aux) < 8 * size => Some(JitOp::Shift(shift, size)),
+        OperandForm::MI if (1..8 * size).contains(&op.aux.into()) => {
+            Some(JitOp::ShiftMemory(shift, size))
+        }
+        OperandForm::RR if size >= 4 => Some(JitOp::ShiftByCl(shift, size)),
         _ => None,
     }
 }
 
-fn bit(ins: &Instruction, op: &Op, form: Form, change: Bit) -> Option<Act> {
+fn bit(ins: &Instruction, op: &Op, form: OperandForm, change: BitOp) -> Option<JitOp> {
     let size = operand_size(ins, 0);
     match form {
-        Form::RR | Form::RI => Some(Act::BitRegister(change, size)),
+        OperandForm::RR | OperandForm::RI => Some(JitOp::BitRegister(change, size)),
         // With a register the index reaches beyond the operand, which only 64-bit addresses allow.
-        Form::MI | Form::MR if op.asize & 3 == 2 => Some(Act::BitMemory {
+        OperandForm::MI | OperandForm::MR if op.asize & 3 == 2 => Some(JitOp::BitMemory {
             change,
-            by_register: form == Form::MR,
+            by_register: form == OperandForm::MR,
             size,
         }),
         _ => None,
     }
 }
 
-fn multiply(ins: &Instruction, form: Form) -> Option<Act> {
+fn multiply(ins: &Instruction, form: OperandForm) -> Option<JitOp> {
     let size = operand_size(ins, 0);
     match (ins.op_count(), form) {
         _ if size < 4 => None,
-        (2, Form::RR | Form::RM) => Some(Act::Multiply(form, size)),
-        (3, Form::RR | Form::RM) => Some(Act::MultiplyBy {
-            memory: form == Form::RM,
+        (2, OperandForm::RR | OperandForm::RM) => Some(JitOp::Multiply(form, size)),
+        (3, OperandForm::RR | OperandForm::RM) => Some(JitOp::MultiplyBy {
+            memory: form == OperandForm::RM,
             size,
         }),
         _ => None,
     }
 }
 
-fn conditional(ins: &Instruction, form: Form) -> Option<Act> {
+fn conditional(ins: &Instruction, form: OperandForm) -> Option<JitOp> {
     let code = ins.condition_code();
     if code == iced_x86::ConditionCode::None {
         return None;
     }
     match (ins.op_count(), form) {
-        (1, Form::R) => Some(Act::Set),
-        (1, Form::M) => Some(Act::SetMemory),
-        (2, Form::RR | Form::RM) => Some(Act::Choose {
-            memory: form == Form::RM,
+        (1, OperandForm::R) => Some(JitOp::Set),
+        (1, OperandForm::M) => Some(JitOp::SetMemory),
+        (2, OperandForm::RR | OperandForm::RM) => Some(JitOp::Cmov {
+            memory: form == OperandForm::RM,
             size: operand_size(ins, 0),
         }),
         _ => None,

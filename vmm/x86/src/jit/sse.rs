@@ -1,6 +1,6 @@
 //! The code of SSE instructions: the host executes them as they are, on [the same registers](super::vectors).
 //!
-//! What they read and write is told by the [`Shape`] that the interpreter goes by, too. Those of floating
+//! What they read and write is told by the [`SimdShape`] that the interpreter goes by, too. Those of floating
 //! point are executed under [the guest's MXCSR](super::mxcsr).
 
 use dynasmrt::DynasmApi;
@@ -8,17 +8,17 @@ use iced_x86::{
     Instruction, MandatoryPrefix, Mnemonic, OpCodeOperandKind as Kind, OpCodeTableKind, OpKind,
 };
 
-use super::access::{Access, Touch};
-use super::emit::{Emitter, R11, RAX, RCX, RDX, goal};
-use super::encode::Operand;
-use super::running::Part;
+use super::access::{MemAccess, MemOperand};
+use super::emit::{Emitter, R11, RAX, RCX, RDX, dest_register};
+use super::encode::HostOperand;
+use super::state::JitFeature;
 use crate::cpu::gpr;
 use crate::exec::operand::offset;
 use crate::lower;
-use crate::simd::{self, Extra, Output, Shape};
+use crate::simd::{self, ImplicitSource, SimdOutput, SimdShape};
 
 /// What hosts of different makes compute differently (Intel SDM vol. 2, RCPPS and DPPS).
-const OURS: [Mnemonic; 6] = {
+const VENDOR_SPECIFIC: [Mnemonic; 6] = {
     use Mnemonic::*;
     [Rcpps, Rcpss, Rsqrtps, Rsqrtss, Dpps, Dppd]
 };
@@ -39,9 +39,9 @@ pub(super) struct SseOp {
     /// Whether it has REX.W.
     is_wide: bool,
     /// What the field `reg` of ModRM stands for.
-    register: Field,
+    register: ModRmField,
     /// What the field `r/m` does, if that is no memory.
-    other: Option<Field>,
+    other: Option<ModRmField>,
     immediate: Option<u8>,
     /// Whether MXCSR matters to it.
     floats: bool,
@@ -50,13 +50,13 @@ pub(super) struct SseOp {
     /// Whether it leaves a position in a string in RCX.
     gives_index: bool,
     /// Its operand in memory.
-    pub touch: Option<Touch>,
+    pub mem: Option<MemOperand>,
     /// Whether it replaces all arithmetic flags.
     pub sets_flags: bool,
 }
 
 #[derive(Clone, Copy)]
-enum Field {
+enum ModRmField {
     /// An XMM register, or a part of the opcode.
     Number(u8),
     /// The general register at this offset is read.
@@ -70,7 +70,7 @@ impl SseOp {
     pub(super) fn of(ins: &Instruction) -> Option<Self> {
         use Mnemonic::*;
         let (name, shape) = (ins.mnemonic(), simd::shape(ins)?);
-        let is_special = OURS.contains(&name) || SPECIAL.contains(&name);
+        let is_special = VENDOR_SPECIFIC.contains(&name) || SPECIAL.contains(&name);
         if !shape.sse || shape.mmx || is_special {
             return None;
         }
@@ -95,20 +95,20 @@ impl SseOp {
                 _ => code.op_code() as u8,
             },
             is_wide: code.operand_size() == 64,
-            register: Field::Number(code.group_index() as u8),
+            register: ModRmField::Number(code.group_index() as u8),
             other: None,
             immediate: None,
             floats: shape.mxcsr,
-            takes_lengths: shape.extra == Extra::Lengths,
-            gives_index: shape.output == Output::Rcx,
-            touch: None,
+            takes_lengths: shape.extra == ImplicitSource::Lengths,
+            gives_index: shape.output == SimdOutput::Rcx,
+            mem: None,
             // Comparisons, which alone have no result in their first operand.
-            sets_flags: shape.output != Output::Dst,
+            sets_flags: shape.output != SimdOutput::Dst,
         };
         for n in 0..ins.op_count() {
             match (ins.op_kind(n), code.op_kind(n)) {
                 (OpKind::Immediate8, _) => op.immediate = Some(ins.immediate8()),
-                (OpKind::Memory, _) => op.touch = Some(touch(ins, n, &shape)?),
+                (OpKind::Memory, _) => op.mem = Some(touch(ins, n, &shape)?),
                 (_, Kind::xmm_reg | Kind::r32_reg | Kind::r64_reg) => op.register = field(ins, n),
                 _ => op.other = Some(field(ins, n)),
             }
@@ -119,37 +119,41 @@ impl SseOp {
     /// The offset of the general register that it writes.
     pub(super) fn written(&self) -> Option<u8> {
         match (self.register, self.other) {
-            (Field::To(to), _) | (_, Some(Field::To(to))) => Some(to),
+            (ModRmField::To(to), _) | (_, Some(ModRmField::To(to))) => Some(to),
             _ => self.gives_index.then_some(gpr::RCX as u8 * 8),
         }
     }
 }
 
-fn field(ins: &Instruction, n: u32) -> Field {
+fn field(ins: &Instruction, n: u32) -> ModRmField {
     match ins.op_register(n) {
-        register if register.is_xmm() => Field::Number(register.number() as u8),
-        register if n == 0 => Field::To(offset(register)),
-        register => Field::From(offset(register)),
+        register if register.is_xmm() => ModRmField::Number(register.number() as u8),
+        register if n == 0 => ModRmField::To(offset(register)),
+        register => ModRmField::From(offset(register)),
     }
 }
 
-fn touch(ins: &Instruction, n: u32, shape: &Shape) -> Option<Touch> {
-    let access = if n == 0 { Access::Write } else { Access::Read };
+fn touch(ins: &Instruction, n: u32, shape: &SimdShape) -> Option<MemOperand> {
+    let access = if n == 0 {
+        MemAccess::Write
+    } else {
+        MemAccess::Read
+    };
     let memory = shape.memory?;
-    Some(Touch {
+    Some(MemOperand {
         is_aligned: memory.aligned,
-        ..Touch::new(lower::memory_operand(ins)?, access, memory.bytes.into())
+        ..MemOperand::new(lower::memory_operand(ins)?, access, memory.bytes.into())
     })
 }
 
 impl Emitter<'_> {
     pub(super) fn sse(&mut self, index: usize, op: &SseOp, flags: bool) {
-        self.need(index, Part::Xmm);
+        self.require(index, JitFeature::Xmm);
         if op.floats {
-            self.prefer(index, Part::Floats);
+            self.require_or_retry(index, JitFeature::Floats);
         }
-        let mut other = match (op.other, op.touch) {
-            (Some(field), _) => Operand::Host(self.host_for(field)),
+        let mut other = match (op.other, op.mem) {
+            (Some(field), _) => HostOperand::Host(self.host_for(field)),
             (None, touch) => self.operand(index, touch.expect("it has two operands")),
         };
         if op.takes_lengths {
@@ -169,19 +173,19 @@ impl Emitter<'_> {
             let made = if op.gives_index {
                 RCX
             } else {
-                goal(to, 8, RCX)
+                dest_register(to, 8, RCX)
             };
             self.put(to, made, 8);
         }
         if flags && op.sets_flags {
-            self.take_flags();
+            self.capture_flags();
         }
     }
 
     /// The host's RAX and RDX become the guest's. Returns where an operand is then.
-    fn load_lengths(&mut self, mut operand: Operand) -> Operand {
-        if let Operand::At(base, _) = &mut operand {
-            self.load(R11, 8, Operand::Host(*base));
+    fn load_lengths(&mut self, mut operand: HostOperand) -> HostOperand {
+        if let HostOperand::At(base, _) = &mut operand {
+            self.load(R11, 8, HostOperand::Host(*base));
             *base = R11;
         }
         self.get(RAX, gpr::RAX as u8 * 8, 8);
@@ -191,11 +195,11 @@ impl Emitter<'_> {
     }
 
     /// What the host's instruction has in a field. At most one of them is a general register.
-    fn host_for(&mut self, field: Field) -> u8 {
+    fn host_for(&mut self, field: ModRmField) -> u8 {
         match field {
-            Field::Number(number) => number,
-            Field::From(from) => self.source(from, 8, RCX),
-            Field::To(to) => goal(to, 8, RCX),
+            ModRmField::Number(number) => number,
+            ModRmField::From(from) => self.source(from, 8, RCX),
+            ModRmField::To(to) => dest_register(to, 8, RCX),
         }
     }
 }
@@ -224,7 +228,7 @@ mod tests {
             }
         }
         assert!(all.len() > 200, "{} were looked at", all.len());
-        let expected = OURS.into_iter().chain(SPECIAL);
+        let expected = VENDOR_SPECIFIC.into_iter().chain(SPECIAL);
         assert_eq!(left, expected.collect());
     }
 }

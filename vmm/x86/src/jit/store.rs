@@ -14,95 +14,95 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, TryLockError};
 
-use super::Target;
-use super::owed::Owed;
-use super::region::Region;
-use super::site::{Lead, Site, forward, set_jump};
-use super::tails::Made;
-use super::trace::{Bail, Habits};
-use crate::block::Shape;
-use crate::coverage::{Coverage, Covered, Gone};
+use super::JumpTarget;
+use super::cold::AssembledCode;
+use super::liveness::DeferredFlags;
+use super::patch::{PatchSite, StaticTarget, forward, set_jump};
+use super::region::CodeRegion;
+use super::trace::{BranchProfile, TraceBailout};
+use crate::block::BlockShape;
+use crate::coverage::{CoverageMap, CoverageScope, EdgeHit};
 use crate::memory::{PAGE_SIZE, PageBytes};
 use crate::op::OpFn;
 use crate::tlb::CODE_PAGES;
 
 /// How often changes are put off because others execute code, before these have to stop for them. With many
 /// threads there is always one that does.
-const PATIENCE: usize = 2048;
+const MAX_DEFERRALS: usize = 2048;
 
 /// Compiled code for all machines that it is given to, on any threads. Which machines share code, and when
 /// code is compiled, has no effect on what the machines do.
 #[derive(Clone, Default)]
 pub struct CodeStore {
-    shared: Arc<Shared>,
+    shared: Arc<SharedStore>,
     /// Where code notes which ways branches go. All that share code look at the same ones.
-    coverage: Coverage,
+    coverage: CoverageMap,
     /// Whether CPUs may pause in front of atomic instructions.
     pauses: bool,
 }
 
-struct Shared {
+struct SharedStore {
     /// Held for reading by whoever executes code, and for writing by whoever changes it.
-    gate: RwLock<()>,
+    exec_lock: RwLock<()>,
     /// Whether a change waits for nobody to execute code.
-    waiting: AtomicBool,
+    has_pending: AtomicBool,
     /// What no other code has had.
     generation: AtomicU64,
     /// How often the changes that wait were put off.
-    put_off: AtomicUsize,
-    inner: Mutex<Inner>,
+    deferrals: AtomicUsize,
+    inner: Mutex<StoreInner>,
 }
 
 /// See [`CodeStore`].
 #[derive(Default)]
-pub(super) struct Inner {
+pub(super) struct StoreInner {
     /// What blocks usually execute.
-    hot: Region,
+    hot: CodeRegion,
     /// What traces do, which is most of what is executed, and so has pages of its own.
-    traces: Region,
+    traces: CodeRegion,
     /// What both seldom do.
-    cold: Region,
+    cold: CodeRegion,
     #[expect(
         clippy::vec_box,
         reason = "code points to the elements, so they must not move"
     )]
-    sites: Vec<Box<Site>>,
+    sites: Vec<Box<PatchSite>>,
     /// Code points to these, too.
-    bails: Vec<Arc<Bail>>,
+    bailouts: Vec<Arc<TraceBailout>>,
     /// The pages that any machine may be bound to, by their content.
     contents: BTreeMap<Box<PageBytes>, u32>,
     /// The blocks by their numbers.
-    blocks: Vec<Compiled>,
+    blocks: Vec<CompiledBlock>,
     /// For each page from 1 on, the places of its blocks in ascending order, with their numbers.
     pages: Vec<Vec<(u32, u32)>>,
     /// Jumps that are to lead to the blocks at places.
-    aims: Vec<(*const Site, u32)>,
+    pending_chains: Vec<(*const PatchSite, u32)>,
     /// The numbers of blocks that have got a trace, and the entries that they had before.
-    traced: Vec<(u32, *const u8)>,
+    pending_traces: Vec<(u32, *const u8)>,
     /// All traces, in the order in which they were made.
-    pub news: Vec<Target>,
+    pub trace_log: Vec<JumpTarget>,
     /// Whether all is to be forgotten.
-    outlived: bool,
+    flush_requested: bool,
 }
 
 // SAFETY: the pointers lead to what this owns.
-unsafe impl Send for Inner {}
+unsafe impl Send for StoreInner {}
 
 /// What is known of a compiled block.
-pub(super) struct Compiled {
+pub(super) struct CompiledBlock {
     /// As jumps know it: its trace, once it has one.
-    pub target: Target,
+    pub target: JumpTarget,
     /// What the block is like that it was made from, and every block that has its code.
-    pub shape: Shape,
+    pub shape: BlockShape,
     /// One for each of its operations.
-    pub pieces: Arc<[CompiledOp]>,
+    pub ops: Arc<[CompiledOp]>,
     /// The flags that have to be computed before handlers take over, with their operations'
     /// indices.
-    pub owed: Box<[(usize, Owed)]>,
+    pub deferred_flags: Box<[(usize, DeferredFlags)]>,
     /// Where it usually leads, unless it spans two pages.
-    pub habits: Option<Habits>,
+    pub profile: Option<BranchProfile>,
     /// The jumps that were aimed at it.
-    pub aimed: Vec<*const Site>,
+    pub incoming: Vec<*const PatchSite>,
 }
 
 /// What has become of an operation.
@@ -122,13 +122,13 @@ pub(super) fn new_generation() -> u64 {
     LAST.fetch_add(1, Ordering::Relaxed) + 1
 }
 
-impl Default for Shared {
+impl Default for SharedStore {
     fn default() -> Self {
         Self {
-            gate: RwLock::new(()),
-            waiting: AtomicBool::new(false),
+            exec_lock: RwLock::new(()),
+            has_pending: AtomicBool::new(false),
             generation: AtomicU64::new(new_generation()),
-            put_off: AtomicUsize::new(0),
+            deferrals: AtomicUsize::new(0),
             inner: Mutex::default(),
         }
     }
@@ -143,19 +143,19 @@ impl std::fmt::Debug for CodeStore {
 impl CodeStore {
     /// A store for machines of whose code so much is `covered`, and
     /// which may [pause](crate::Cpu::pause_at_atomics).
-    pub fn new(covered: Covered, pauses: bool) -> Self {
+    pub fn new(covered: CoverageScope, pauses: bool) -> Self {
         Self {
             shared: Arc::default(),
-            coverage: Coverage::new(covered),
+            coverage: CoverageMap::new(covered),
             pauses,
         }
     }
 
     /// The same code for the machines of somebody else, whose coverage is noted apart.
-    pub fn for_others(&self) -> Self {
+    pub fn with_separate_coverage(&self) -> Self {
         Self {
             shared: Arc::clone(&self.shared),
-            coverage: Coverage::new(self.covered()),
+            coverage: CoverageMap::new(self.covered()),
             pauses: self.pauses,
         }
     }
@@ -166,80 +166,80 @@ impl CodeStore {
     }
 
     /// Of what coverage is noted.
-    pub fn covered(&self) -> Covered {
-        self.coverage.of
+    pub fn covered(&self) -> CoverageScope {
+        self.coverage.scope
     }
 
     /// The ways that were gone since the last time, ascending. The same programs that do the same have the
     /// same ones, wherever they are loaded. Counts are exact if machines ran one at a time; none runs
     /// meanwhile.
-    pub fn take_coverage(&self) -> Vec<Gone> {
+    pub fn take_coverage(&self) -> Vec<EdgeHit> {
         self.coverage.take()
     }
 
-    pub(crate) fn coverage(&self) -> &Coverage {
+    pub(crate) fn coverage(&self) -> &CoverageMap {
         &self.coverage
     }
 
     /// Code is executed only by whoever has what this returns.
     pub(crate) fn enter(&self) -> RwLockReadGuard<'_, ()> {
         self.shared
-            .gate
+            .exec_lock
             .read()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether [`Self::settle`] has something to do.
+    /// Whether [`Self::apply_pending`] has something to do.
     #[inline]
-    pub(crate) fn waiting(&self) -> bool {
-        self.shared.waiting.load(Ordering::Relaxed)
+    pub(crate) fn has_pending_patches(&self) -> bool {
+        self.shared.has_pending.load(Ordering::Relaxed)
     }
 
     /// Makes the changes that wait, unless others execute code. The caller does not.
     #[cold]
-    pub(crate) fn settle(&self) {
-        let _gate = match self.shared.gate.try_write() {
+    pub(crate) fn apply_pending(&self) {
+        let _gate = match self.shared.exec_lock.try_write() {
             Ok(gate) => gate,
             Err(TryLockError::Poisoned(gate)) => gate.into_inner(),
             Err(TryLockError::WouldBlock) => {
-                if self.shared.put_off.fetch_add(1, Ordering::Relaxed) != PATIENCE {
+                if self.shared.deferrals.fetch_add(1, Ordering::Relaxed) != MAX_DEFERRALS {
                     return;
                 }
                 // The others let go of it behind their chains of blocks, since they see that changes wait.
                 self.shared
-                    .gate
+                    .exec_lock
                     .write()
                     .unwrap_or_else(PoisonError::into_inner)
             }
         };
-        self.shared.put_off.store(0, Ordering::Relaxed);
-        self.shared.waiting.store(false, Ordering::Relaxed);
+        self.shared.deferrals.store(0, Ordering::Relaxed);
+        self.shared.has_pending.store(false, Ordering::Relaxed);
         let mut inner = self.inner();
-        if inner.outlived {
-            *inner = Inner::default();
+        if inner.flush_requested {
+            *inner = StoreInner::default();
             self.shared
                 .generation
                 .store(new_generation(), Ordering::Relaxed);
             return;
         }
         // SAFETY: nobody executes code without the gate.
-        unsafe { inner.change() };
+        unsafe { inner.apply_patches() };
     }
 
     /// Notes that changes wait.
-    pub(super) fn remind(&self) {
-        self.shared.waiting.store(true, Ordering::Relaxed);
+    pub(super) fn mark_pending(&self) {
+        self.shared.has_pending.store(true, Ordering::Relaxed);
     }
 
     /// Forgets all code as soon as nobody executes any, as it does by itself when it is full.
-    pub fn begin_afresh(&self) {
-        self.overflow(&mut self.inner());
+    pub fn flush(&self) {
+        self.request_flush(&mut self.inner());
     }
 
     /// Makes the changes that wait for nobody to execute code, if nobody does. The caller does not.
-    pub fn settle_waiting(&self) {
-        if self.waiting() {
-            self.settle();
+    pub fn flush_patches(&self) {
+        if self.has_pending_patches() {
+            self.apply_pending();
         }
     }
 
@@ -248,7 +248,7 @@ impl CodeStore {
         self.shared.generation.load(Ordering::Relaxed)
     }
 
-    pub(super) fn inner(&self) -> MutexGuard<'_, Inner> {
+    pub(super) fn inner(&self) -> MutexGuard<'_, StoreInner> {
         self.shared
             .inner
             .lock()
@@ -256,29 +256,29 @@ impl CodeStore {
     }
 
     /// Aims the jump at `site` straight at a block as soon as nobody executes code, if that is worth it.
-    pub(super) fn aim(&self, site: &Site, target: Target) {
-        if site.ask(target.place) {
-            self.inner().aims.push((site, target.place));
-            self.remind();
+    pub(super) fn chain(&self, site: &PatchSite, target: JumpTarget) {
+        if site.request_chain(target.store_addr) {
+            self.inner().pending_chains.push((site, target.store_addr));
+            self.mark_pending();
         }
     }
 
     /// Forgets everything as soon as nobody executes code: there may be no room for more.
-    pub(super) fn overflow(&self, inner: &mut Inner) {
-        inner.outlived = true;
-        self.remind();
+    pub(super) fn request_flush(&self, inner: &mut StoreInner) {
+        inner.flush_requested = true;
+        self.mark_pending();
     }
 }
 
-impl Inner {
+impl StoreInner {
     /// The page with this content, if there is one.
-    pub(super) fn known(&self, content: &PageBytes) -> Option<u32> {
+    pub(super) fn find_page(&self, content: &PageBytes) -> Option<u32> {
         self.contents.get(content).copied()
     }
 
     /// The page with this content.
     pub(super) fn page(&mut self, content: &PageBytes) -> Option<u32> {
-        if let Some(page) = self.known(content) {
+        if let Some(page) = self.find_page(content) {
             return Some(page);
         }
         let page = self.new_page()?;
@@ -295,26 +295,31 @@ impl Inner {
     }
 
     /// The number of the block at a place.
-    pub(super) fn number(&self, place: u32) -> Option<u32> {
+    pub(super) fn number(&self, store_addr: u32) -> Option<u32> {
         let blocks = self
             .pages
-            .get((place as usize / PAGE_SIZE as usize).checked_sub(1)?)?;
-        Some(blocks[blocks.binary_search_by_key(&place, |block| block.0).ok()?].1)
+            .get((store_addr as usize / PAGE_SIZE as usize).checked_sub(1)?)?;
+        Some(
+            blocks[blocks
+                .binary_search_by_key(&store_addr, |block| block.0)
+                .ok()?]
+            .1,
+        )
     }
 
     /// Where jumps to a place lead, if it has a block that is within its page.
-    pub(super) fn target(&self, place: u32) -> Option<Target> {
-        let block = self.block(self.number(place)?);
-        block.habits.is_some().then_some(block.target)
+    pub(super) fn target(&self, store_addr: u32) -> Option<JumpTarget> {
+        let block = self.block(self.number(store_addr)?);
+        block.profile.is_some().then_some(block.target)
     }
 
     /// Those of the block with a number.
-    pub(super) fn habits(&mut self, number: u32) -> Option<&mut Habits> {
-        self.blocks[number as usize].habits.as_mut()
+    pub(super) fn profile(&mut self, number: u32) -> Option<&mut BranchProfile> {
+        self.blocks[number as usize].profile.as_mut()
     }
 
     /// The block with a number.
-    pub(super) fn block(&self, number: u32) -> &Compiled {
+    pub(super) fn block(&self, number: u32) -> &CompiledBlock {
         &self.blocks[number as usize]
     }
 
@@ -324,66 +329,71 @@ impl Inner {
     }
 
     /// Room for the hot and the cold code of a block.
-    pub(super) fn room(&mut self) -> Option<(*mut u8, *mut u8)> {
-        Some((self.hot.place()?, self.cold.place()?))
+    pub(super) fn reserve_block(&mut self) -> Option<(*mut u8, *mut u8)> {
+        Some((self.hot.reserve()?, self.cold.reserve()?))
     }
 
     /// The same for a trace.
-    pub(super) fn room_for_trace(&mut self) -> Option<(*mut u8, *mut u8)> {
-        Some((self.traces.place()?, self.cold.place()?))
+    pub(super) fn reserve_trace(&mut self) -> Option<(*mut u8, *mut u8)> {
+        Some((self.traces.reserve()?, self.cold.reserve()?))
     }
 
     /// Puts the code of a block into the room that there is for it.
-    pub(super) fn add(&mut self, made: Made, room: (*mut u8, *mut u8), block: Compiled) {
-        let (place, number) = (block.target.place, self.next_number());
-        let others = &mut self.pages[place as usize / PAGE_SIZE as usize - 1];
-        let position = others.binary_search_by_key(&place, |block| block.0);
+    pub(super) fn add(
+        &mut self,
+        assembled: AssembledCode,
+        buffers: (*mut u8, *mut u8),
+        block: CompiledBlock,
+    ) {
+        let (store_addr, number) = (block.target.store_addr, self.next_number());
+        let others = &mut self.pages[store_addr as usize / PAGE_SIZE as usize - 1];
+        let position = others.binary_search_by_key(&store_addr, |block| block.0);
         others.insert(
             position.expect_err("a place has one block"),
-            (place, number),
+            (store_addr, number),
         );
         self.blocks.push(block);
-        self.hot.fill(&made.hot);
-        self.connect(made, room);
+        self.hot.fill(&assembled.hot);
+        self.connect(assembled, buffers);
     }
 
     /// The same for a trace, to which all that lead to its first block will lead as soon as code can be
     /// changed.
     pub(super) fn add_trace(
         &mut self,
-        made: Made,
-        room: (*mut u8, *mut u8),
-        target: Target,
-        bails: Vec<Arc<Bail>>,
+        assembled: AssembledCode,
+        buffers: (*mut u8, *mut u8),
+        target: JumpTarget,
+        bailouts: Vec<Arc<TraceBailout>>,
     ) {
         let number = self
-            .number(target.place)
+            .number(target.store_addr)
             .expect("a trace is made of blocks");
         let old = std::mem::replace(&mut self.blocks[number as usize].target, target);
-        self.traced.push((number, old.entry));
-        self.news.push(target);
-        self.bails.extend(bails);
-        self.traces.fill(&made.hot);
-        self.connect(made, room);
+        self.pending_traces.push((number, old.entry));
+        self.trace_log.push(target);
+        self.bailouts.extend(bailouts);
+        self.traces.fill(&assembled.hot);
+        self.connect(assembled, buffers);
     }
 
     /// Adds the cold code, and lets the jumps of the hot code lead where they can.
-    fn connect(&mut self, made: Made, (hot, cold): (*mut u8, *mut u8)) {
-        self.cold.fill(&made.cold);
-        for (behind, tail) in made.jumps {
+    fn connect(&mut self, assembled: AssembledCode, (hot, cold): (*mut u8, *mut u8)) {
+        self.cold.fill(&assembled.cold);
+        for (jump_end, cold_offset) in assembled.jumps {
             // SAFETY: the positions are in the code, behind jumps, and nobody executes it yet.
-            unsafe { set_jump(hot.add(behind), cold as usize + tail) };
+            unsafe { set_jump(hot.add(jump_end), cold as usize + cold_offset) };
         }
-        for mut site in made.exits {
+        for mut site in assembled.exits {
             site.code = hot;
-            let (lead, site) = (site.lead, &raw const **self.sites.push_mut(site));
-            if let Lead::Near(place) = lead
-                && self.number(place).is_some()
+            let (lead, site) = (site.target, &raw const **self.sites.push_mut(site));
+            if let StaticTarget::Near(store_addr) = lead
+                && self.number(store_addr).is_some()
             {
                 // SAFETY: the site is kept, and nobody executes the new code yet.
                 unsafe {
-                    (*site).ask(place);
-                    self.aim(site, place);
+                    (*site).request_chain(store_addr);
+                    self.chain(site, store_addr);
                 }
             }
         }
@@ -393,31 +403,35 @@ impl Inner {
     ///
     /// # Safety
     /// The site is one of these, and nobody executes its code.
-    unsafe fn aim(&mut self, site: *const Site, place: u32) {
-        let number = self.number(place).expect("jumps are aimed at blocks");
+    unsafe fn chain(&mut self, site: *const PatchSite, store_addr: u32) {
+        let number = self.number(store_addr).expect("jumps are aimed at blocks");
         let block = &mut self.blocks[number as usize];
-        block.aimed.push(site);
+        block.incoming.push(site);
         // SAFETY: the caller's promise.
-        unsafe { (*site).aim(place, block.target.entry) };
+        unsafe { (*site).chain(store_addr, block.target.entry) };
     }
 
     /// Makes the changes that wait.
     ///
     /// # Safety
     /// Nobody executes code.
-    unsafe fn change(&mut self) {
+    unsafe fn apply_patches(&mut self) {
         // SAFETY: the caller's promise; sites live as long as their code, and an entry begins with a payment.
         unsafe {
-            for (number, old) in self.traced.drain(..) {
-                let Compiled { target, aimed, .. } = &mut self.blocks[number as usize];
+            for (number, old) in self.pending_traces.drain(..) {
+                let CompiledBlock {
+                    target,
+                    incoming: aimed,
+                    ..
+                } = &mut self.blocks[number as usize];
                 forward(old, target.entry);
-                aimed.retain(|site| (**site).is_for(target.place));
+                aimed.retain(|site| (**site).is_chained_to(target.store_addr));
                 aimed
                     .iter()
-                    .for_each(|site| (**site).aim(target.place, target.entry));
+                    .for_each(|site| (**site).chain(target.store_addr, target.entry));
             }
-            for (site, place) in std::mem::take(&mut self.aims) {
-                self.aim(site, place);
+            for (site, store_addr) in std::mem::take(&mut self.pending_chains) {
+                self.chain(site, store_addr);
             }
         }
     }

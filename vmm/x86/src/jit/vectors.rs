@@ -6,38 +6,38 @@
 use dynasmrt::{DynasmApi, DynasmLabelApi, dynasm};
 
 use super::emit::Asm;
-use super::running::Part;
+use super::state::JitFeature;
 use super::{field, mxcsr};
 
 /// The parts with either of which the host has the lower halves.
-const HELD: i8 = Part::Xmm as i8 | Part::Ymm as i8;
+const LOADED: i8 = JitFeature::Xmm as i8 | JitFeature::Ymm as i8;
 
-/// The addresses of the stubs [`stow`] and [`fetch`], which change nothing else but flags.
+/// The addresses of the stubs [`spill`] and [`reload`], which change nothing else but flags.
 #[derive(Clone, Copy)]
-pub(super) struct Vectors {
-    pub stow: usize,
-    pub fetch: usize,
+pub(super) struct VectorStubs {
+    pub spill: usize,
+    pub reload: usize,
 }
 
-impl Vectors {
+impl VectorStubs {
     /// In front of a call of a function: the CPU gets those that the host has.
     pub(super) fn before_call(self, asm: &mut Asm) {
-        if_held(asm, self.stow);
+        if_loaded(asm, self.spill);
     }
 
     /// Behind it: the host has them again.
-    pub(super) fn behind_call(self, asm: &mut Asm) {
-        if_held(asm, self.fetch);
+    pub(super) fn after_call(self, asm: &mut Asm) {
+        if_loaded(asm, self.reload);
     }
 
     /// A stub that makes a `part` usable, and fails unless the one that it `needs` is.
-    pub(super) fn take(self, asm: &mut Asm, part: Part, needs: Part) {
+    pub(super) fn enable(self, asm: &mut Asm, feature: JitFeature, needs: JitFeature) {
         dynasm!(asm ; .arch x64 ; test BYTE [BYTE rdi + field::USABLE], needs as i8 ; jz >fail);
         self.before_call(asm);
         dynasm!(asm
             ; .arch x64
-            ; or BYTE [BYTE rdi + field::USABLE], part as i8
-            ; call extern self.fetch
+            ; or BYTE [BYTE rdi + field::USABLE], feature as i8
+            ; call extern self.reload
             ; test rdi, rdi
             ; fail:
             ; ret
@@ -45,10 +45,10 @@ impl Vectors {
     }
 }
 
-fn if_held(asm: &mut Asm, stub: usize) {
+fn if_loaded(asm: &mut Asm, stub: usize) {
     dynasm!(asm
         ; .arch x64
-        ; test BYTE [BYTE rdi + field::USABLE], HELD
+        ; test BYTE [BYTE rdi + field::USABLE], LOADED
         ; jz >not_held
         ; call extern stub
         ; not_held:
@@ -56,9 +56,9 @@ fn if_held(asm: &mut Asm, stub: usize) {
 }
 
 /// From the host to the CPU.
-pub(super) fn stow(asm: &mut Asm) {
+pub(super) fn spill(asm: &mut Asm) {
     mxcsr::before_call(asm);
-    dynasm!(asm ; .arch x64 ; test BYTE [BYTE rdi + field::USABLE], Part::Ymm as i8 ; jz >low);
+    dynasm!(asm ; .arch x64 ; test BYTE [BYTE rdi + field::USABLE], JitFeature::Ymm as i8 ; jz >low);
     for number in 0..16 {
         dynasm!(asm ; .arch x64 ; vextractf128 [rdi + field::ymm_high(number)], Ry(number), 1);
     }
@@ -71,9 +71,9 @@ pub(super) fn stow(asm: &mut Asm) {
 
 /// From the CPU to the host. Upper halves that are all zero are cleared instead of loaded, since SSE is slow
 /// on some hosts while they are in use (Intel optimization manual, 15.3).
-pub(super) fn fetch(asm: &mut Asm) {
-    mxcsr::behind_call(asm);
-    dynasm!(asm ; .arch x64 ; test BYTE [BYTE rdi + field::USABLE], Part::Ymm as i8 ; jz >low);
+pub(super) fn reload(asm: &mut Asm) {
+    mxcsr::after_call(asm);
+    dynasm!(asm ; .arch x64 ; test BYTE [BYTE rdi + field::USABLE], JitFeature::Ymm as i8 ; jz >low);
     dynasm!(asm ; .arch x64 ; vmovups ymm0, [rdi + field::ymm_high(0)]);
     for pair in 1..8 {
         dynasm!(asm ; .arch x64 ; vorps ymm0, ymm0, [rdi + field::ymm_high(2 * pair)]);

@@ -3,21 +3,21 @@
 use iced_x86::{Code, Instruction, Mnemonic, Register};
 
 use super::select::{by_kind, by_width, by_width_and_kind};
-use super::{Form, Kind, Operand, Width, form, plain, width};
-use crate::exec::addr::{Based, General, Indexed};
+use super::{AddressKind, MemoryFields, OperandForm, OperandWidth, form, plain, width};
+use crate::exec::addr::{AnyAddress, BaseDisp, BaseIndexDisp};
 use crate::exec::alu::{
-    self, Adc, Add, And, Binary, Cmp, Dec, Inc, Neg, Not, Or, Sbb, Sub, Test, Unary, Xor,
+    self, Adc, Add, And, BinaryAlu, Cmp, Dec, Inc, Neg, Not, Or, Sbb, Sub, Test, UnaryAlu, Xor,
 };
 use crate::exec::bits::{
     bswap, bt_r, btx_mi, btx_mr, btx_r, cmpxchg_mr, imul_rm, imul_rmi, imul_rr, imul_rri, xadd_mr,
 };
 use crate::exec::operand::{offset, operand_size};
-use crate::exec::shift::{self, Rcl, Rcr, Rol, Ror, Sar, Shift, Shl, Shr};
-use crate::mode::Mode;
-use crate::op::{Fast, Op, OpFn};
+use crate::exec::shift::{self, Rcl, Rcr, Rol, Ror, Sar, ShiftAlu, Shl, Shr};
+use crate::mode::CpuMode;
+use crate::op::{FastAccess, Op, OpFn};
 
 /// Lowers an instruction of this family, if it is one with handlers of its own.
-pub(super) fn lower(ins: &Instruction, mem: &Operand, mode: Mode) -> Option<Op> {
+pub(super) fn lower(ins: &Instruction, mem: &MemoryFields, mode: CpuMode) -> Option<Op> {
     match ins.mnemonic() {
         Mnemonic::Add => binary::<Add>(ins, mem),
         Mnemonic::Or => binary::<Or>(ins, mem),
@@ -60,7 +60,10 @@ fn registers(op: Op, ins: &Instruction) -> Op {
             0
         }
     };
-    let memory_first = matches!(form(ins), Form::MR | Form::MI | Form::M);
+    let memory_first = matches!(
+        form(ins),
+        OperandForm::MR | OperandForm::MI | OperandForm::M
+    );
     Op {
         dst: if memory_first { 0 } else { register(0) },
         src: register(1),
@@ -68,22 +71,22 @@ fn registers(op: Op, ins: &Instruction) -> Op {
     }
 }
 
-pub(super) fn op(func: OpFn, ins: &Instruction, mem: &Operand) -> Op {
+pub(super) fn op(func: OpFn, ins: &Instruction, mem: &MemoryFields) -> Op {
     registers(mem.put(plain(func)), ins)
 }
 
-fn binary<O: Binary>(ins: &Instruction, mem: &Operand) -> Option<Op> {
+fn binary<O: BinaryAlu>(ins: &Instruction, mem: &MemoryFields) -> Option<Op> {
     use alu::{mi, mr, ri, rm, rr};
     let w = width(operand_size(ins, 0))?;
     let func: OpFn = match form(ins) {
-        Form::RR => by_width!(w, rr, O),
-        Form::RI => by_width!(w, ri, O),
-        Form::RM => by_width_and_kind!(w, mem.kind, rm, O),
-        Form::MR => by_width_and_kind!(w, mem.kind, mr, O),
-        Form::MI => by_width_and_kind!(w, mem.kind, mi, O),
+        OperandForm::RR => by_width!(w, rr, O),
+        OperandForm::RI => by_width!(w, ri, O),
+        OperandForm::RM => by_width_and_kind!(w, mem.kind, rm, O),
+        OperandForm::MR => by_width_and_kind!(w, mem.kind, mr, O),
+        OperandForm::MI => by_width_and_kind!(w, mem.kind, mi, O),
         _ => return None,
     };
-    let imm = if matches!(form(ins), Form::RI | Form::MI) {
+    let imm = if matches!(form(ins), OperandForm::RI | OperandForm::MI) {
         ins.immediate(1)
     } else {
         0
@@ -97,23 +100,23 @@ fn binary<O: Binary>(ins: &Instruction, mem: &Operand) -> Option<Op> {
 /// Whether an instruction is an XOR that clears a whole register, whatever that held.
 pub(crate) fn zeroes(ins: &Instruction) -> bool {
     ins.mnemonic() == Mnemonic::Xor
-        && form(ins) == Form::RR
+        && form(ins) == OperandForm::RR
         && ins.op0_register() == ins.op1_register()
         && operand_size(ins, 0) >= 4
 }
 
-fn unary<O: Unary>(ins: &Instruction, mem: &Operand) -> Option<Op> {
+fn unary<O: UnaryAlu>(ins: &Instruction, mem: &MemoryFields) -> Option<Op> {
     use alu::{m, r};
     let w = width(operand_size(ins, 0))?;
     let func: OpFn = match form(ins) {
-        Form::R => by_width!(w, r, O),
-        Form::M => by_width_and_kind!(w, mem.kind, m, O),
+        OperandForm::R => by_width!(w, r, O),
+        OperandForm::M => by_width_and_kind!(w, mem.kind, m, O),
         _ => return None,
     };
     Some(op(func, ins, mem))
 }
 
-fn shift_op<O: Shift>(ins: &Instruction, mem: &Operand) -> Option<Op> {
+fn shift_op<O: ShiftAlu>(ins: &Instruction, mem: &MemoryFields) -> Option<Op> {
     use shift::{m, rc, ri};
     let size = operand_size(ins, 0);
     let w = width(size)?;
@@ -124,11 +127,11 @@ fn shift_op<O: Shift>(ins: &Instruction, mem: &Operand) -> Option<Op> {
         ins.immediate(1) as u8 & if size == 8 { 63 } else { 31 }
     };
     let func: OpFn = match form(ins) {
-        Form::RR => by_width!(w, rc, O),
+        OperandForm::RR => by_width!(w, rc, O),
         // A shift by nothing still clears the upper half of a 32-bit register, as `rc` does.
-        Form::RI if count == 0 => return None,
-        Form::RI => by_width!(w, ri, O),
-        Form::MR | Form::MI => by_width_and_kind!(w, mem.kind, m, O),
+        OperandForm::RI if count == 0 => return None,
+        OperandForm::RI => by_width!(w, ri, O),
+        OperandForm::MR | OperandForm::MI => by_width_and_kind!(w, mem.kind, m, O),
         _ => return None,
     };
     Some(Op {
@@ -137,13 +140,13 @@ fn shift_op<O: Shift>(ins: &Instruction, mem: &Operand) -> Option<Op> {
     })
 }
 
-fn imul(ins: &Instruction, mem: &Operand) -> Option<Op> {
+fn imul(ins: &Instruction, mem: &MemoryFields) -> Option<Op> {
     let w = width(operand_size(ins, 0))?;
     let (func, imm): (OpFn, u64) = match (ins.op_count(), form(ins)) {
-        (2, Form::RR) => (by_width!(w, imul_rr), 0),
-        (2, Form::RM) => (by_width_and_kind!(w, mem.kind, imul_rm), 0),
-        (3, Form::RR) => (by_width!(w, imul_rri), ins.immediate(2)),
-        (3, Form::RM) => (by_width_and_kind!(w, mem.kind, imul_rmi), ins.immediate(2)),
+        (2, OperandForm::RR) => (by_width!(w, imul_rr), 0),
+        (2, OperandForm::RM) => (by_width_and_kind!(w, mem.kind, imul_rm), 0),
+        (3, OperandForm::RR) => (by_width!(w, imul_rri), ins.immediate(2)),
+        (3, OperandForm::RM) => (by_width_and_kind!(w, mem.kind, imul_rmi), ins.immediate(2)),
         _ => return None,
     };
     Some(Op {
@@ -152,12 +155,12 @@ fn imul(ins: &Instruction, mem: &Operand) -> Option<Op> {
     })
 }
 
-fn bit_test<const K: u8>(ins: &Instruction, mem: &Operand, mode: Mode) -> Option<Op> {
+fn bit_test<const K: u8>(ins: &Instruction, mem: &MemoryFields, mode: CpuMode) -> Option<Op> {
     macro_rules! wide {
         ($func:ident, $w:expr) => {
             match $w {
-                Width::Word => $func::<K, u16>,
-                Width::Dword => $func::<K, u32>,
+                OperandWidth::Word => $func::<K, u16>,
+                OperandWidth::Dword => $func::<K, u32>,
                 _ => $func::<K, u64>,
             }
         };
@@ -165,14 +168,14 @@ fn bit_test<const K: u8>(ins: &Instruction, mem: &Operand, mode: Mode) -> Option
     macro_rules! by_bit_kind {
         ($func:ident, $w:expr, $kind:expr) => {
             match $w {
-                Width::Word => by_kind!($kind, $func, K, u16),
-                Width::Dword => by_kind!($kind, $func, K, u32),
+                OperandWidth::Word => by_kind!($kind, $func, K, u16),
+                OperandWidth::Dword => by_kind!($kind, $func, K, u32),
                 _ => by_kind!($kind, $func, K, u64),
             }
         };
     }
     let w = width(operand_size(ins, 0))?;
-    let by_register = matches!(form(ins), Form::RR | Form::MR);
+    let by_register = matches!(form(ins), OperandForm::RR | OperandForm::MR);
     let bits = 8 * operand_size(ins, 0) as u8;
     let aux = if by_register {
         255
@@ -180,15 +183,17 @@ fn bit_test<const K: u8>(ins: &Instruction, mem: &Operand, mode: Mode) -> Option
         ins.immediate(1) as u8 & (bits - 1)
     };
     let func: OpFn = match form(ins) {
-        Form::RR | Form::RI if K == 0 => match w {
-            Width::Word => bt_r::<u16>,
-            Width::Dword => bt_r::<u32>,
+        OperandForm::RR | OperandForm::RI if K == 0 => match w {
+            OperandWidth::Word => bt_r::<u16>,
+            OperandWidth::Dword => bt_r::<u32>,
             _ => bt_r::<u64>,
         },
-        Form::RR | Form::RI => wide!(btx_r, w),
-        Form::MI => by_bit_kind!(btx_mi, w, mem.kind),
+        OperandForm::RR | OperandForm::RI => wide!(btx_r, w),
+        OperandForm::MI => by_bit_kind!(btx_mi, w, mem.kind),
         // The bit index is added to the linear address, which only 64-bit addressing allows.
-        Form::MR if mode.bits == 64 && mem.asize & 3 == 2 => by_bit_kind!(btx_mr, w, mem.kind),
+        OperandForm::MR if mode.bits == 64 && mem.asize & 3 == 2 => {
+            by_bit_kind!(btx_mr, w, mem.kind)
+        }
         _ => return None,
     };
     Some(Op {
@@ -209,18 +214,18 @@ fn swap(ins: &Instruction) -> Option<Op> {
     })
 }
 
-fn exchange(ins: &Instruction, mem: &Operand) -> Option<Op> {
+fn exchange(ins: &Instruction, mem: &MemoryFields) -> Option<Op> {
     let w = width(operand_size(ins, 0))?;
     match form(ins) {
-        Form::MR => Some(op(by_width_and_kind!(w, mem.kind, cmpxchg_mr), ins, mem)),
+        OperandForm::MR => Some(op(by_width_and_kind!(w, mem.kind, cmpxchg_mr), ins, mem)),
         _ => None,
     }
 }
 
-fn add_exchange(ins: &Instruction, mem: &Operand) -> Option<Op> {
+fn add_exchange(ins: &Instruction, mem: &MemoryFields) -> Option<Op> {
     let w = width(operand_size(ins, 0))?;
     match form(ins) {
-        Form::MR => Some(op(by_width_and_kind!(w, mem.kind, xadd_mr), ins, mem)),
+        OperandForm::MR => Some(op(by_width_and_kind!(w, mem.kind, xadd_mr), ins, mem)),
         _ => None,
     }
 }

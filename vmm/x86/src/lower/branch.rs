@@ -2,15 +2,17 @@
 
 use iced_x86::{Code, Instruction, Mnemonic, OpKind, Register};
 
-use super::{End, Form, Fused, Kind, Lowered, Operand, form, plain};
-use crate::exec::addr::{Based, General, Indexed};
+use super::{
+    AddressKind, BlockEnd, FusedBranch, LoweredInsn, MemoryFields, OperandForm, form, plain,
+};
+use crate::exec::addr::{AnyAddress, BaseDisp, BaseIndexDisp};
 use crate::exec::control::*;
 use crate::exec::operand::{condition, offset, operand_size};
-use crate::mode::Mode;
-use crate::op::{Fast, Op, OpFn};
+use crate::mode::CpuMode;
+use crate::op::{FastAccess, Op, OpFn};
 
 /// Handlers for a target within the page and out of it, indexed by condition.
-type Table = [(OpFn, OpFn); 16];
+type ConditionTable = [(OpFn, OpFn); 16];
 
 macro_rules! table {
     ($func:ident $(, $t:ty)?) => {
@@ -24,10 +26,10 @@ macro_rules! table {
     };
 }
 
-static JCC: Table = table!(jcc);
+static JCC: ConditionTable = table!(jcc);
 
 /// What comparisons become when a branch follows, by the tag that `tag` gives.
-static FUSED: [Table; 16] = [
+static FUSED: [ConditionTable; 16] = [
     table!(cmp_rr_jcc, u8),
     table!(cmp_ri_jcc, u8),
     table!(test_rr_jcc, u8),
@@ -55,8 +57,8 @@ fn tag(ins: &Instruction) -> Option<usize> {
         _ => return None,
     };
     let immediate = match form(ins) {
-        Form::RR => 0,
-        Form::RI => 1,
+        OperandForm::RR => 0,
+        OperandForm::RI => 1,
         _ => return None,
     };
     let width = operand_size(ins, 0).trailing_zeros() as usize;
@@ -64,7 +66,7 @@ fn tag(ins: &Instruction) -> Option<usize> {
 }
 
 /// The fused form of the comparison `first` and the branch `second`, if there is one.
-pub(crate) fn fused(first: &Instruction, second: &Instruction) -> Option<Fused> {
+pub(crate) fn fused(first: &Instruction, second: &Instruction) -> Option<FusedBranch> {
     if !is_conditional(second) {
         return None;
     }
@@ -74,7 +76,7 @@ pub(crate) fn fused(first: &Instruction, second: &Instruction) -> Option<Fused> 
     } else {
         None
     };
-    Some(Fused {
+    Some(FusedBranch {
         near: FUSED[tag][usize::from(condition(second.condition_code()))],
         imm,
     })
@@ -85,7 +87,7 @@ fn is_conditional(ins: &Instruction) -> bool {
 }
 
 /// Lowers a branch, if it is one of the common forms.
-pub(super) fn lower(ins: &Instruction) -> Option<Lowered> {
+pub(super) fn lower(ins: &Instruction) -> Option<LoweredInsn> {
     if is_conditional(ins) {
         return Some(direct(
             ins,
@@ -94,68 +96,71 @@ pub(super) fn lower(ins: &Instruction) -> Option<Lowered> {
     }
     match ins.code() {
         Code::Jmp_rel8_64 | Code::Jmp_rel32_64 => Some(direct(ins, (jmp_near, jmp_far))),
-        Code::Call_rel32_64 => Some(direct(ins, (call_near::<Fast>, call_far::<Fast>))),
-        Code::Retnq => Some(terminator(plain(ret::<Fast>))),
+        Code::Call_rel32_64 => Some(direct(
+            ins,
+            (call_near::<FastAccess>, call_far::<FastAccess>),
+        )),
+        Code::Retnq => Some(terminator(plain(ret::<FastAccess>))),
         Code::Retnq_imm16 => Some(terminator(Op {
             imm: u64::from(ins.immediate16()),
-            ..plain(ret::<Fast>)
+            ..plain(ret::<FastAccess>)
         })),
         Code::Jmp_rm64 => indirect(
             ins,
             jmp_r,
             [
-                jmp_m::<Based, Fast>,
-                jmp_m::<Indexed, Fast>,
-                jmp_m::<General, Fast>,
+                jmp_m::<BaseDisp, FastAccess>,
+                jmp_m::<BaseIndexDisp, FastAccess>,
+                jmp_m::<AnyAddress, FastAccess>,
             ],
         ),
         Code::Call_rm64 => indirect(
             ins,
-            call_r::<Fast>,
+            call_r::<FastAccess>,
             [
-                call_m::<Based, Fast>,
-                call_m::<Indexed, Fast>,
-                call_m::<General, Fast>,
+                call_m::<BaseDisp, FastAccess>,
+                call_m::<BaseIndexDisp, FastAccess>,
+                call_m::<AnyAddress, FastAccess>,
             ],
         ),
         _ => None,
     }
 }
 
-fn terminator(op: Op) -> Lowered {
-    Lowered {
+fn terminator(op: Op) -> LoweredInsn {
+    LoweredInsn {
         op,
         decoded: None,
-        end: End::Branch,
+        end: BlockEnd::Branch,
         near: None,
     }
 }
 
-fn direct(ins: &Instruction, near: (OpFn, OpFn)) -> Lowered {
+fn direct(ins: &Instruction, near: (OpFn, OpFn)) -> LoweredInsn {
     let op = Op {
         imm: ins.near_branch64(),
         ..plain(near.0)
     };
-    Lowered {
+    LoweredInsn {
         op,
         decoded: None,
-        end: End::Branch,
+        end: BlockEnd::Branch,
         near: Some(near),
     }
 }
 
-fn indirect(ins: &Instruction, register: OpFn, memory: [OpFn; 3]) -> Option<Lowered> {
+fn indirect(ins: &Instruction, register: OpFn, memory: [OpFn; 3]) -> Option<LoweredInsn> {
     if ins.op0_register() != Register::None {
         return Some(terminator(Op {
             src: offset(ins.op0_register()),
             ..plain(register)
         }));
     }
-    let operand = Operand::of(ins, Mode::LONG)?;
+    let operand = MemoryFields::of(ins, CpuMode::LONG)?;
     let func = match operand.kind {
-        Kind::Based => memory[0],
-        Kind::Indexed => memory[1],
-        Kind::General => memory[2],
+        AddressKind::Based => memory[0],
+        AddressKind::Indexed => memory[1],
+        AddressKind::General => memory[2],
     };
     Some(terminator(operand.put(plain(func))))
 }

@@ -2,35 +2,35 @@
 
 use iced_x86::{Code, CpuidFeature, Instruction, Mnemonic};
 
-use super::{End, Lowered, Operand, plain};
+use super::{BlockEnd, LoweredInsn, MemoryFields, plain};
 use crate::exec::{
-    DecodedFn, branch, far, fpu, hosted, integer, muldiv, stack, string, syscall, system,
+    DecodedFn, branch, far, fpu, integer, muldiv, stack, string, syscall, system, v3,
 };
 
 /// Lowers anything: to its decoded form, to #UD, or to the end of the run.
-pub(super) fn lower(ins: &Instruction, bytes: &[u8], mem: Option<&Operand>) -> Lowered {
+pub(super) fn lower(ins: &Instruction, bytes: &[u8], mem: Option<&MemoryFields>) -> LoweredInsn {
     if let Some((func, end)) = find(ins) {
-        return Lowered::decoded(func, end);
+        return LoweredInsn::decoded(func, end);
     }
     if let Some(lowered) = super::fpu::lower(ins, bytes)
         .or_else(|| super::simd::lower(ins, mem))
-        .or_else(|| super::hosted::lower(ins))
+        .or_else(|| super::v3::lower(ins))
     {
         return lowered;
     }
-    if !belongs(ins) {
-        return Lowered::decoded(integer::undefined, End::Block);
+    if !is_in_cpu_model(ins) {
+        return LoweredInsn::decoded(integer::undefined, BlockEnd::Block);
     }
-    Lowered {
+    LoweredInsn {
         op: plain(crate::exec::unimplemented),
         decoded: None,
-        end: End::Block,
+        end: BlockEnd::Block,
         near: None,
     }
 }
 
 /// Whether an instruction belongs to the CPU model; if not, it raises #UD as on the real one.
-fn belongs(ins: &Instruction) -> bool {
+fn is_in_cpu_model(ins: &Instruction) -> bool {
     use CpuidFeature::*;
     ins.cpuid_features().iter().all(|feature| {
         matches!(
@@ -77,13 +77,13 @@ fn belongs(ins: &Instruction) -> bool {
 }
 
 /// What executes an instruction from its decoded form, and how it ends its block.
-fn find(ins: &Instruction) -> Option<(DecodedFn, End)> {
+fn find(ins: &Instruction) -> Option<(DecodedFn, BlockEnd)> {
     general(ins)
         .or_else(|| control(ins))
         .or_else(|| privileged(ins))
 }
 
-fn general(ins: &Instruction) -> Option<(DecodedFn, End)> {
+fn general(ins: &Instruction) -> Option<(DecodedFn, BlockEnd)> {
     use Mnemonic::*;
     let func: DecodedFn = match ins.mnemonic() {
         Mul => muldiv::mul,
@@ -98,9 +98,9 @@ fn general(ins: &Instruction) -> Option<(DecodedFn, End)> {
         Bt | Bts | Btr | Btc => integer::bit_test,
         Bswap => integer::bswap16,
         Popcnt => integer::popcnt,
-        Lzcnt | Tzcnt => hosted::count_zeros,
-        Adcx | Adox => hosted::add_by_flag,
-        Rdpid => hosted::read_processor_id,
+        Lzcnt | Tzcnt => v3::count_zeros,
+        Adcx | Adox => v3::add_by_flag,
+        Rdpid => v3::rdpid,
         Crc32 => integer::crc32,
         Cmpxchg => integer::cmpxchg_register,
         Xadd => integer::xadd_register,
@@ -129,7 +129,7 @@ fn general(ins: &Instruction) -> Option<(DecodedFn, End)> {
         Sldt | Str | Smsw => system::store_system,
         Sgdt | Sidt => system::store_table,
         Lar | Lsl | Verr | Verw => far::probe,
-        Lds | Les | Lss | Lfs | Lgs => return Some((far::load_pointer, End::Block)),
+        Lds | Les | Lss | Lfs | Lgs => return Some((far::load_pointer, BlockEnd::Block)),
         Movsb | Movsw | Movsd | Movsq | Stosb | Stosw | Stosd | Stosq | Lodsb | Lodsw | Lodsd
         | Lodsq | Cmpsb | Cmpsw | Cmpsd | Cmpsq | Scasb | Scasw | Scasd | Scasq | Insb | Insw
         | Insd | Outsb | Outsw | Outsd
@@ -137,15 +137,15 @@ fn general(ins: &Instruction) -> Option<(DecodedFn, End)> {
         {
             let repeats = ins.has_rep_prefix() || ins.has_repne_prefix();
             let end = if repeats || ins.mnemonic_is_io() {
-                End::Alone
+                BlockEnd::Alone
             } else {
-                End::No
+                BlockEnd::No
             };
             return Some((string::string, end));
         }
         _ => return None,
     };
-    Some((func, End::No))
+    Some((func, BlockEnd::No))
 }
 
 trait IoMnemonic {
@@ -162,7 +162,7 @@ impl IoMnemonic for Instruction {
     }
 }
 
-fn control(ins: &Instruction) -> Option<(DecodedFn, End)> {
+fn control(ins: &Instruction) -> Option<(DecodedFn, BlockEnd)> {
     use Mnemonic::*;
     let func: DecodedFn = match ins.mnemonic() {
         _ if ins.is_jcc_short_or_near() => branch::jcc,
@@ -182,10 +182,10 @@ fn control(ins: &Instruction) -> Option<(DecodedFn, End)> {
         Sysexit | Sysexitq => syscall::sysexit,
         _ => return None,
     };
-    Some((func, End::Block))
+    Some((func, BlockEnd::Block))
 }
 
-fn privileged(ins: &Instruction) -> Option<(DecodedFn, End)> {
+fn privileged(ins: &Instruction) -> Option<(DecodedFn, BlockEnd)> {
     use Mnemonic::*;
     let func: DecodedFn = match ins.mnemonic() {
         Mov if integer::loads_segment(ins) => far::load_segment,
@@ -217,10 +217,10 @@ fn privileged(ins: &Instruction) -> Option<(DecodedFn, End)> {
         Xrstor | Xrstor64 => fpu::xrstor,
         _ => return fpu_environment(ins),
     };
-    Some((func, End::Block))
+    Some((func, BlockEnd::Block))
 }
 
-fn fpu_environment(ins: &Instruction) -> Option<(DecodedFn, End)> {
+fn fpu_environment(ins: &Instruction) -> Option<(DecodedFn, BlockEnd)> {
     let func: DecodedFn = match ins.code() {
         Code::Fldenv_m14byte | Code::Fldenv_m28byte => fpu::fldenv,
         Code::Fnstenv_m14byte | Code::Fnstenv_m28byte => fpu::fnstenv,
@@ -228,5 +228,5 @@ fn fpu_environment(ins: &Instruction) -> Option<(DecodedFn, End)> {
         Code::Fnsave_m94byte | Code::Fnsave_m108byte => fpu::fnsave,
         _ => return None,
     };
-    Some((func, End::Block))
+    Some((func, BlockEnd::Block))
 }

@@ -2,11 +2,11 @@
 
 use iced_x86::Instruction;
 
-use super::{End, Lowered};
-use crate::exec::{Extra, fpu};
+use super::{BlockEnd, LoweredInsn};
+use crate::exec::{InsnData, fpu};
 
 /// Lowers an x87 instruction; `bytes` are its own.
-pub(super) fn lower(ins: &Instruction, bytes: &[u8]) -> Option<Lowered> {
-    let extra = Extra::Fpu(crate::fpu::lower(ins, bytes)?);
-    Some(Lowered::decoded_with(fpu::x87, extra, End::No))
+pub(super) fn lower(ins: &Instruction, bytes: &[u8]) -> Option<LoweredInsn> {
+    let extra = InsnData::Fpu(crate::fpu::lower(ins, bytes)?);
+    Some(LoweredInsn::decoded_with(fpu::x87, extra, BlockEnd::No))
 }

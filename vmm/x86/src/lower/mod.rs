@@ -4,17 +4,17 @@ mod arith;
 mod branch;
 mod decoded;
 mod fpu;
-mod hosted;
 mod moves;
 mod select;
 mod simd;
+mod v3;
 
 use iced_x86::{Code, Instruction, InstructionInfoFactory, Mnemonic, OpAccess, OpKind, Register};
 
 use crate::cpu::{seg, slot};
 use crate::exec::operand::{address_size, in_stack_segment, offset};
-use crate::exec::{DecodedFn, Extra};
-use crate::mode::Mode;
+use crate::exec::{DecodedFn, InsnData};
+use crate::mode::CpuMode;
 use crate::op::{Op, OpFn, plain};
 
 /// The most bytes that an instruction has. One that is longer raises #GP(0), not #UD.
@@ -22,7 +22,7 @@ const MAX_INSTRUCTION: usize = 15;
 
 /// How an instruction ends a block, if it does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum BlockEnd {
     /// It does not.
     No,
     /// It is a terminator itself.
@@ -35,41 +35,41 @@ pub(crate) enum End {
 
 /// A lowered instruction.
 #[derive(Clone, Copy)]
-pub(crate) struct Lowered {
+pub(crate) struct LoweredInsn {
     /// The operation, without its position.
     pub op: Op,
     /// What executes the instruction from its decoded form, which the operation's immediate is to point to;
     /// `None` if the operation is all there is to it.
-    pub decoded: Option<(DecodedFn, Extra)>,
+    pub decoded: Option<(DecodedFn, InsnData)>,
     /// How it ends the block.
-    pub end: End,
+    pub end: BlockEnd,
     /// The handlers of a direct branch within the page and out of it.
     pub near: Option<(OpFn, OpFn)>,
 }
 
 /// A comparison and a conditional branch as one operation.
-pub(crate) struct Fused {
+pub(crate) struct FusedBranch {
     /// The handlers for a target within the page and out of it.
     pub near: (OpFn, OpFn),
     /// The comparison's immediate.
     pub imm: Option<i32>,
 }
 
-impl Lowered {
+impl LoweredInsn {
     fn op(op: Op) -> Self {
         Self {
             op,
             decoded: None,
-            end: End::No,
+            end: BlockEnd::No,
             near: None,
         }
     }
 
-    fn decoded(func: DecodedFn, end: End) -> Self {
-        Self::decoded_with(func, Extra::None, end)
+    fn decoded(func: DecodedFn, end: BlockEnd) -> Self {
+        Self::decoded_with(func, InsnData::None, end)
     }
 
-    fn decoded_with(func: DecodedFn, extra: Extra, end: End) -> Self {
+    fn decoded_with(func: DecodedFn, extra: InsnData, end: BlockEnd) -> Self {
         Self {
             op: plain(crate::exec::execute_decoded),
             decoded: Some((func, extra)),
@@ -80,7 +80,7 @@ impl Lowered {
 }
 
 /// Lowers one instruction; `bytes` are its own.
-pub(crate) fn lower(ins: &Instruction, bytes: &[u8], mode: Mode) -> Lowered {
+pub(crate) fn lower(ins: &Instruction, bytes: &[u8], mode: CpuMode) -> LoweredInsn {
     if ins.code() == Code::INVALID {
         let too_long = bytes.len() >= MAX_INSTRUCTION;
         let func = if too_long {
@@ -88,7 +88,7 @@ pub(crate) fn lower(ins: &Instruction, bytes: &[u8], mode: Mode) -> Lowered {
         } else {
             crate::exec::integer::undefined
         };
-        return Lowered::decoded(func, End::Block);
+        return LoweredInsn::decoded(func, BlockEnd::Block);
     }
     if mode.bits == 64
         && let Some(lowered) = branch::lower(ins)
@@ -96,14 +96,14 @@ pub(crate) fn lower(ins: &Instruction, bytes: &[u8], mode: Mode) -> Lowered {
         return lowered;
     }
     if stores_through_code(ins, mode) {
-        return Lowered::decoded(crate::exec::integer::store_to_code, End::Block);
+        return LoweredInsn::decoded(crate::exec::integer::store_to_code, BlockEnd::Block);
     }
-    let operand = Operand::of(ins, mode);
+    let operand = MemoryFields::of(ins, mode);
     if let Some(operand) = &operand
         && let Some(op) =
             arith::lower(ins, operand, mode).or_else(|| moves::lower(ins, operand, mode))
     {
-        return Lowered::op(op);
+        return LoweredInsn::op(op);
     }
     let mut lowered = decoded::lower(ins, bytes, operand.as_ref());
     if in_stack_segment(ins, mode.bits) {
@@ -114,10 +114,10 @@ pub(crate) fn lower(ins: &Instruction, bytes: &[u8], mode: Mode) -> Lowered {
 
 pub(crate) use arith::zeroes;
 pub(crate) use branch::fused;
-pub(crate) use hosted::is_hosted;
+pub(crate) use v3::is_native;
 
 /// Whether an instruction writes memory through CS outside of 64-bit mode.
-fn stores_through_code(ins: &Instruction, mode: Mode) -> bool {
+fn stores_through_code(ins: &Instruction, mode: CpuMode) -> bool {
     if mode.bits == 64 || !mode.protected || ins.memory_segment() != Register::CS {
         return false;
     }
@@ -141,7 +141,7 @@ fn stores_through_code(ins: &Instruction, mode: Mode) -> bool {
 
 /// How the memory operand of an instruction is addressed; the kinds of `exec::addr`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum AddressKind {
     Based,
     Indexed,
     General,
@@ -149,8 +149,8 @@ pub(crate) enum Kind {
 
 /// The memory operand, ready to be put into an operation, if there is one.
 #[derive(Clone, Copy)]
-pub(crate) struct Operand {
-    kind: Kind,
+pub(crate) struct MemoryFields {
+    kind: AddressKind,
     base: u8,
     index: u8,
     scale: u8,
@@ -159,15 +159,15 @@ pub(crate) struct Operand {
     disp: i32,
 }
 
-impl Operand {
+impl MemoryFields {
     /// `None` if the operand cannot be expressed in an operation's fields, so that the instruction
     /// is executed from its decoded form.
-    fn of(ins: &Instruction, mode: Mode) -> Option<Self> {
+    fn of(ins: &Instruction, mode: CpuMode) -> Option<Self> {
         let none = slot::ZERO as u8 * 8;
         let has_memory = (0..ins.op_count()).any(|n| ins.op_kind(n) == OpKind::Memory);
         if !has_memory {
             return Some(Self {
-                kind: Kind::Based,
+                kind: AddressKind::Based,
                 base: none,
                 index: none,
                 scale: 0,
@@ -193,9 +193,9 @@ impl Operand {
             _ => displacement as u32 as i32,
         };
         let kind = match (flat && bytes == 8, index == none) {
-            (true, true) => Kind::Based,
-            (true, false) => Kind::Indexed,
-            _ => Kind::General,
+            (true, true) => AddressKind::Based,
+            (true, false) => AddressKind::Indexed,
+            _ => AddressKind::General,
         };
         let mut asize = match bytes {
             2 => 0,
@@ -218,7 +218,7 @@ impl Operand {
     }
 
     /// How the operand is addressed.
-    pub(crate) fn kind(&self) -> Kind {
+    pub(crate) fn kind(&self) -> AddressKind {
         self.kind
     }
 
@@ -238,31 +238,31 @@ impl Operand {
 
 /// An operation that has nothing but the memory operand of an instruction in 64-bit mode.
 pub(crate) fn memory_operand(ins: &Instruction) -> Option<Op> {
-    Some(Operand::of(ins, Mode::LONG)?.put(plain(crate::exec::unimplemented)))
+    Some(MemoryFields::of(ins, CpuMode::LONG)?.put(plain(crate::exec::unimplemented)))
 }
 
 /// The operand width of a register or memory operand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Width {
+pub(crate) enum OperandWidth {
     Byte,
     Word,
     Dword,
     Qword,
 }
 
-fn width(bytes: u64) -> Option<Width> {
+fn width(bytes: u64) -> Option<OperandWidth> {
     match bytes {
-        1 => Some(Width::Byte),
-        2 => Some(Width::Word),
-        4 => Some(Width::Dword),
-        8 => Some(Width::Qword),
+        1 => Some(OperandWidth::Byte),
+        2 => Some(OperandWidth::Word),
+        4 => Some(OperandWidth::Dword),
+        8 => Some(OperandWidth::Qword),
         _ => None,
     }
 }
 
 /// What the first two operands are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum OperandForm {
     R,
     M,
     RR,
@@ -277,7 +277,7 @@ fn is_gpr(register: Register) -> bool {
     register.is_gpr()
 }
 
-pub(crate) fn form(ins: &Instruction) -> Form {
+pub(crate) fn form(ins: &Instruction) -> OperandForm {
     let kind = |n: u32| match ins.op_kind(n) {
         OpKind::Register if is_gpr(ins.op_register(n)) => 'r',
         OpKind::Memory => 'm',
@@ -292,14 +292,14 @@ pub(crate) fn form(ins: &Instruction) -> Form {
         _ => '?',
     };
     match (ins.op_count(), kind(0), kind(1)) {
-        (1, 'r', _) => Form::R,
-        (1, 'm', _) => Form::M,
-        (_, 'r', 'r') => Form::RR,
-        (_, 'r', 'm') => Form::RM,
-        (_, 'm', 'r') => Form::MR,
-        (_, 'r', 'i') => Form::RI,
-        (_, 'm', 'i') => Form::MI,
-        _ => Form::Other,
+        (1, 'r', _) => OperandForm::R,
+        (1, 'm', _) => OperandForm::M,
+        (_, 'r', 'r') => OperandForm::RR,
+        (_, 'r', 'm') => OperandForm::RM,
+        (_, 'm', 'r') => OperandForm::MR,
+        (_, 'r', 'i') => OperandForm::RI,
+        (_, 'm', 'i') => OperandForm::MI,
+        _ => OperandForm::Other,
     }
 }
 
@@ -307,11 +307,11 @@ pub(crate) fn form(ins: &Instruction) -> Form {
 /// or 64). An encoding that is invalid, or that belongs to an extension that the CPU model does not
 /// have, is implemented in that it raises #UD.
 pub fn is_implemented(ins: &Instruction, bytes: &[u8], bits: u8) -> bool {
-    let mode = Mode {
+    let mode = CpuMode {
         bits,
         stack_bits: bits,
         protected: true,
-        ..Mode::default()
+        ..CpuMode::default()
     };
     let lowered = lower(ins, bytes, mode);
     !std::ptr::fn_addr_eq(lowered.op.func, crate::exec::unimplemented as OpFn)

@@ -4,15 +4,15 @@ use iced_x86::{Code, Instruction, Mnemonic, OpKind};
 
 use super::arith::op;
 use super::select::{by_kind, by_width, by_width_and_kind};
-use super::{Form, Kind, Operand, Width, form, plain, width};
-use crate::exec::addr::{Based, General, Indexed};
+use super::{AddressKind, MemoryFields, OperandForm, OperandWidth, form, plain, width};
+use crate::exec::addr::{AnyAddress, BaseDisp, BaseIndexDisp};
 use crate::exec::data::*;
 use crate::exec::operand::{condition, offset, operand_size};
-use crate::mode::Mode;
-use crate::op::{Fast, Op, OpFn};
+use crate::mode::CpuMode;
+use crate::op::{FastAccess, Op, OpFn};
 
 /// Lowers an instruction of this family, if it is one with handlers of its own.
-pub(super) fn lower(ins: &Instruction, mem: &Operand, mode: Mode) -> Option<Op> {
+pub(super) fn lower(ins: &Instruction, mem: &MemoryFields, mode: CpuMode) -> Option<Op> {
     match ins.mnemonic() {
         Mnemonic::Mov => mov(ins, mem),
         Mnemonic::Movzx => extend(ins, mem, false),
@@ -22,9 +22,9 @@ pub(super) fn lower(ins: &Instruction, mem: &Operand, mode: Mode) -> Option<Op> 
         Mnemonic::Push if mode.bits == 64 => push(ins, mem),
         Mnemonic::Pop if ins.code() == Code::Pop_r64 => Some(Op {
             dst: offset(ins.op0_register()),
-            ..plain(pop_r::<Fast>)
+            ..plain(pop_r::<FastAccess>)
         }),
-        Mnemonic::Leave if ins.code() == Code::Leaveq => Some(plain(leave::<Fast>)),
+        Mnemonic::Leave if ins.code() == Code::Leaveq => Some(plain(leave::<FastAccess>)),
         Mnemonic::Nop | Mnemonic::Pause | Mnemonic::Endbr64 | Mnemonic::Endbr32 => Some(plain(nop)),
         Mnemonic::Lfence | Mnemonic::Mfence | Mnemonic::Sfence => Some(plain(nop)),
         Mnemonic::Prefetch
@@ -43,17 +43,17 @@ pub(super) fn lower(ins: &Instruction, mem: &Operand, mode: Mode) -> Option<Op> 
     }
 }
 
-fn mov(ins: &Instruction, mem: &Operand) -> Option<Op> {
+fn mov(ins: &Instruction, mem: &MemoryFields) -> Option<Op> {
     let w = width(operand_size(ins, 0))?;
     let func: OpFn = match form(ins) {
-        Form::RR => by_width!(w, mov_rr),
-        Form::RI => by_width!(w, mov_ri),
-        Form::RM => by_width_and_kind!(w, mem.kind, mov_rm),
-        Form::MR => by_width_and_kind!(w, mem.kind, mov_mr),
-        Form::MI => by_width_and_kind!(w, mem.kind, mov_mi),
+        OperandForm::RR => by_width!(w, mov_rr),
+        OperandForm::RI => by_width!(w, mov_ri),
+        OperandForm::RM => by_width_and_kind!(w, mem.kind, mov_rm),
+        OperandForm::MR => by_width_and_kind!(w, mem.kind, mov_mr),
+        OperandForm::MI => by_width_and_kind!(w, mem.kind, mov_mi),
         _ => return None,
     };
-    let imm = if matches!(form(ins), Form::RI | Form::MI) {
+    let imm = if matches!(form(ins), OperandForm::RI | OperandForm::MI) {
         ins.immediate(1)
     } else {
         0
@@ -64,12 +64,12 @@ fn mov(ins: &Instruction, mem: &Operand) -> Option<Op> {
     })
 }
 
-fn extend(ins: &Instruction, mem: &Operand, signed: bool) -> Option<Op> {
+fn extend(ins: &Instruction, mem: &MemoryFields, signed: bool) -> Option<Op> {
     macro_rules! pick {
         ($rr:ident, $rm:ident, $t:tt, $s:tt) => {
             match form(ins) {
-                Form::RR => $rr::<$t, $s>,
-                Form::RM => by_kind!(mem.kind, $rm, $t, $s),
+                OperandForm::RR => $rr::<$t, $s>,
+                OperandForm::RM => by_kind!(mem.kind, $rm, $t, $s),
                 _ => return None,
             }
         };
@@ -77,14 +77,14 @@ fn extend(ins: &Instruction, mem: &Operand, signed: bool) -> Option<Op> {
     macro_rules! sized {
         ($rr:ident, $rm:ident) => {
             match (width(operand_size(ins, 0))?, width(operand_size(ins, 1))?) {
-                (Width::Word, Width::Byte) => pick!($rr, $rm, u16, u8),
-                (Width::Word, Width::Word) => pick!($rr, $rm, u16, u16),
-                (Width::Dword, Width::Byte) => pick!($rr, $rm, u32, u8),
-                (Width::Dword, Width::Word) => pick!($rr, $rm, u32, u16),
-                (Width::Dword, Width::Dword) => pick!($rr, $rm, u32, u32),
-                (Width::Qword, Width::Byte) => pick!($rr, $rm, u64, u8),
-                (Width::Qword, Width::Word) => pick!($rr, $rm, u64, u16),
-                (Width::Qword, Width::Dword) => pick!($rr, $rm, u64, u32),
+                (OperandWidth::Word, OperandWidth::Byte) => pick!($rr, $rm, u16, u8),
+                (OperandWidth::Word, OperandWidth::Word) => pick!($rr, $rm, u16, u16),
+                (OperandWidth::Dword, OperandWidth::Byte) => pick!($rr, $rm, u32, u8),
+                (OperandWidth::Dword, OperandWidth::Word) => pick!($rr, $rm, u32, u16),
+                (OperandWidth::Dword, OperandWidth::Dword) => pick!($rr, $rm, u32, u32),
+                (OperandWidth::Qword, OperandWidth::Byte) => pick!($rr, $rm, u64, u8),
+                (OperandWidth::Qword, OperandWidth::Word) => pick!($rr, $rm, u64, u16),
+                (OperandWidth::Qword, OperandWidth::Dword) => pick!($rr, $rm, u64, u32),
                 _ => return None,
             }
         };
@@ -97,13 +97,13 @@ fn extend(ins: &Instruction, mem: &Operand, signed: bool) -> Option<Op> {
     Some(op(func, ins, mem))
 }
 
-fn load_address(ins: &Instruction, mem: &Operand) -> Option<Op> {
+fn load_address(ins: &Instruction, mem: &MemoryFields) -> Option<Op> {
     macro_rules! pick {
         ($t:ty) => {
             match mem.kind {
-                Kind::Based => lea::<$t, Based>,
-                Kind::Indexed => lea::<$t, Indexed>,
-                Kind::General => lea::<$t, General>,
+                AddressKind::Based => lea::<$t, BaseDisp>,
+                AddressKind::Indexed => lea::<$t, BaseIndexDisp>,
+                AddressKind::General => lea::<$t, AnyAddress>,
             }
         };
     }
@@ -115,33 +115,33 @@ fn load_address(ins: &Instruction, mem: &Operand) -> Option<Op> {
     Some(op(func, ins, mem))
 }
 
-fn exchange(ins: &Instruction, mem: &Operand) -> Option<Op> {
+fn exchange(ins: &Instruction, mem: &MemoryFields) -> Option<Op> {
     let w = width(operand_size(ins, 0))?;
     match form(ins) {
-        Form::RR => Some(op(by_width!(w, xchg_rr), ins, mem)),
-        Form::MR => Some(op(by_width_and_kind!(w, mem.kind, xchg_mr), ins, mem)),
+        OperandForm::RR => Some(op(by_width!(w, xchg_rr), ins, mem)),
+        OperandForm::MR => Some(op(by_width_and_kind!(w, mem.kind, xchg_mr), ins, mem)),
         _ => None,
     }
 }
 
-fn push(ins: &Instruction, mem: &Operand) -> Option<Op> {
+fn push(ins: &Instruction, mem: &MemoryFields) -> Option<Op> {
     let plain = match ins.code() {
         Code::Push_r64 => Op {
             src: offset(ins.op0_register()),
-            ..plain(push_r::<Fast>)
+            ..plain(push_r::<FastAccess>)
         },
         Code::Pushq_imm8 | Code::Pushq_imm32 => Op {
             imm: ins.immediate(0),
-            ..plain(push_i::<Fast>)
+            ..plain(push_i::<FastAccess>)
         },
         Code::Push_rm64 if ins.op0_kind() == OpKind::Register => Op {
             src: offset(ins.op0_register()),
-            ..plain(push_r::<Fast>)
+            ..plain(push_r::<FastAccess>)
         },
         Code::Push_rm64 => match mem.kind {
-            Kind::Based => mem.put(plain(push_m::<Based, Fast>)),
-            Kind::Indexed => mem.put(plain(push_m::<Indexed, Fast>)),
-            Kind::General => mem.put(plain(push_m::<General, Fast>)),
+            AddressKind::Based => mem.put(plain(push_m::<BaseDisp, FastAccess>)),
+            AddressKind::Indexed => mem.put(plain(push_m::<BaseIndexDisp, FastAccess>)),
+            AddressKind::General => mem.put(plain(push_m::<AnyAddress, FastAccess>)),
         },
         _ => return None,
     };
@@ -149,23 +149,23 @@ fn push(ins: &Instruction, mem: &Operand) -> Option<Op> {
 }
 
 /// SETcc and CMOVcc.
-fn conditional(ins: &Instruction, mem: &Operand) -> Option<Op> {
+fn conditional(ins: &Instruction, mem: &MemoryFields) -> Option<Op> {
     let code = ins.condition_code();
     if code == iced_x86::ConditionCode::None {
         return None;
     }
     let aux = condition(code);
     let func: OpFn = match (ins.op_count(), form(ins), operand_size(ins, 0)) {
-        (1, Form::R, 1) => setcc_r,
-        (1, Form::M, 1) => by_kind!(mem.kind, setcc_m),
-        (2, Form::RR, size) => match width(size)? {
-            Width::Word => cmov_rr::<u16>,
-            Width::Dword => cmov_rr::<u32>,
+        (1, OperandForm::R, 1) => setcc_r,
+        (1, OperandForm::M, 1) => by_kind!(mem.kind, setcc_m),
+        (2, OperandForm::RR, size) => match width(size)? {
+            OperandWidth::Word => cmov_rr::<u16>,
+            OperandWidth::Dword => cmov_rr::<u32>,
             _ => cmov_rr::<u64>,
         },
-        (2, Form::RM, size) => match width(size)? {
-            Width::Word => by_kind!(mem.kind, cmov_rm, u16),
-            Width::Dword => by_kind!(mem.kind, cmov_rm, u32),
+        (2, OperandForm::RM, size) => match width(size)? {
+            OperandWidth::Word => by_kind!(mem.kind, cmov_rm, u16),
+            OperandWidth::Dword => by_kind!(mem.kind, cmov_rm, u32),
             _ => by_kind!(mem.kind, cmov_rm, u64),
         },
         _ => return None,

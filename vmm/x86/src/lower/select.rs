@@ -4,10 +4,10 @@
 macro_rules! by_width {
     ($width:expr, $func:ident $(, $g:ty)*) => {
         match $width {
-            Width::Byte => $func::<$($g,)* u8>,
-            Width::Word => $func::<$($g,)* u16>,
-            Width::Dword => $func::<$($g,)* u32>,
-            Width::Qword => $func::<$($g,)* u64>,
+            OperandWidth::Byte => $func::<$($g,)* u8>,
+            OperandWidth::Word => $func::<$($g,)* u16>,
+            OperandWidth::Dword => $func::<$($g,)* u32>,
+            OperandWidth::Qword => $func::<$($g,)* u64>,
         }
     };
 }
@@ -16,9 +16,9 @@ macro_rules! by_width {
 macro_rules! by_kind {
     ($kind:expr, $func:ident $(, $g:tt)*) => {
         match $kind {
-            Kind::Based => $func::<$($g,)* Based, Fast> as OpFn,
-            Kind::Indexed => $func::<$($g,)* Indexed, Fast> as OpFn,
-            Kind::General => $func::<$($g,)* General, Fast> as OpFn,
+            AddressKind::Based => $func::<$($g,)* BaseDisp, FastAccess> as OpFn,
+            AddressKind::Indexed => $func::<$($g,)* BaseIndexDisp, FastAccess> as OpFn,
+            AddressKind::General => $func::<$($g,)* AnyAddress, FastAccess> as OpFn,
         }
     };
 }
@@ -27,10 +27,10 @@ macro_rules! by_kind {
 macro_rules! by_width_and_kind {
     ($width:expr, $kind:expr, $func:ident $(, $g:tt)*) => {
         match $width {
-            Width::Byte => by_kind!($kind, $func $(, $g)*, u8),
-            Width::Word => by_kind!($kind, $func $(, $g)*, u16),
-            Width::Dword => by_kind!($kind, $func $(, $g)*, u32),
-            Width::Qword => by_kind!($kind, $func $(, $g)*, u64),
+            OperandWidth::Byte => by_kind!($kind, $func $(, $g)*, u8),
+            OperandWidth::Word => by_kind!($kind, $func $(, $g)*, u16),
+            OperandWidth::Dword => by_kind!($kind, $func $(, $g)*, u32),
+            OperandWidth::Qword => by_kind!($kind, $func $(, $g)*, u64),
         }
     };
 }

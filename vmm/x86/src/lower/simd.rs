@@ -2,24 +2,28 @@
 
 use iced_x86::{Code, Instruction, OpKind};
 
-use super::{End, Kind, Lowered, Operand, plain};
-use crate::exec::addr::{Based, General, Indexed};
-use crate::exec::{Extra, simd};
-use crate::op::{Fast, Op, OpFn};
+use super::{AddressKind, BlockEnd, LoweredInsn, MemoryFields, plain};
+use crate::exec::addr::{AnyAddress, BaseDisp, BaseIndexDisp};
+use crate::exec::{InsnData, simd};
+use crate::op::{FastAccess, Op, OpFn};
 
 /// Lowers an MMX or SSE instruction.
-pub(super) fn lower(ins: &Instruction, mem: Option<&Operand>) -> Option<Lowered> {
+pub(super) fn lower(ins: &Instruction, mem: Option<&MemoryFields>) -> Option<LoweredInsn> {
     let prim = crate::simd::prim(ins)?;
     let shape = crate::simd::shape(ins)?;
     if let Some(op) = mem.and_then(|mem| lower_move(ins, mem)) {
-        return Some(Lowered::op(op));
+        return Some(LoweredInsn::op(op));
     }
-    let extra = Extra::Simd(prim, shape);
-    Some(Lowered::decoded_with(simd::execute, extra, End::No))
+    let extra = InsnData::Simd(prim, shape);
+    Some(LoweredInsn::decoded_with(
+        simd::execute,
+        extra,
+        BlockEnd::No,
+    ))
 }
 
 /// The common moves of whole registers.
-fn lower_move(ins: &Instruction, mem: &Operand) -> Option<Op> {
+fn lower_move(ins: &Instruction, mem: &MemoryFields) -> Option<Op> {
     let (load, aligned) = match ins.code() {
         Code::Movups_xmm_xmmm128 | Code::Movupd_xmm_xmmm128 | Code::Movdqu_xmm_xmmm128 => {
             (true, false)
@@ -47,12 +51,12 @@ fn lower_move(ins: &Instruction, mem: &Operand) -> Option<Op> {
         });
     }
     let func: OpFn = match (load, mem.kind()) {
-        (true, Kind::Based) => simd::load_x::<Based, Fast>,
-        (true, Kind::Indexed) => simd::load_x::<Indexed, Fast>,
-        (true, Kind::General) => simd::load_x::<General, Fast>,
-        (false, Kind::Based) => simd::store_x::<Based, Fast>,
-        (false, Kind::Indexed) => simd::store_x::<Indexed, Fast>,
-        (false, Kind::General) => simd::store_x::<General, Fast>,
+        (true, AddressKind::Based) => simd::load_x::<BaseDisp, FastAccess>,
+        (true, AddressKind::Indexed) => simd::load_x::<BaseIndexDisp, FastAccess>,
+        (true, AddressKind::General) => simd::load_x::<AnyAddress, FastAccess>,
+        (false, AddressKind::Based) => simd::store_x::<BaseDisp, FastAccess>,
+        (false, AddressKind::Indexed) => simd::store_x::<BaseIndexDisp, FastAccess>,
+        (false, AddressKind::General) => simd::store_x::<AnyAddress, FastAccess>,
     };
     let register = if load { register(0) } else { register(1) };
     Some(Op {

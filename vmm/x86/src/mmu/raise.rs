@@ -1,14 +1,14 @@
 //! Exceptions: how an access or an instruction says that it did not happen.
 
-use crate::cpu::{Cpu, Fault};
+use crate::cpu::{Cpu, PendingFault};
 
 /// An access did not happen. In a fast body it has to be tried again in the slow body; in a slow
 /// body `Cpu::fault` says what is wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Raised;
+pub(crate) struct FaultRaised;
 
 /// The result of something that can raise an exception.
-pub(crate) type Res<T> = Result<T, Raised>;
+pub(crate) type ExecResult<T> = Result<T, FaultRaised>;
 
 /// Exception vectors (Intel SDM vol. 3, table 6-1).
 pub(crate) mod vector {
@@ -33,9 +33,9 @@ pub(crate) mod vector {
 impl Cpu {
     /// Says that a non-canonical address was the stack's.
     #[cold]
-    pub(crate) fn blame_stack(&mut self) {
-        if self.fault == Fault::NotCanonical {
-            self.fault = Fault::Exception {
+    pub(crate) fn convert_to_stack_fault(&mut self) {
+        if self.fault == PendingFault::NotCanonical {
+            self.fault = PendingFault::Exception {
                 vector: vector::SS,
                 error: Some(0),
             };
@@ -44,34 +44,34 @@ impl Cpu {
 
     /// Raises an exception without an error code.
     #[cold]
-    pub(crate) fn raise(&mut self, vector: u8) -> Raised {
-        self.fault = Fault::Exception {
+    pub(crate) fn raise(&mut self, vector: u8) -> FaultRaised {
+        self.fault = PendingFault::Exception {
             vector,
             error: None,
         };
-        Raised
+        FaultRaised
     }
 
     /// Raises an exception with an error code.
     #[cold]
-    pub(crate) fn raise_error(&mut self, vector: u8, error: u32) -> Raised {
-        self.fault = Fault::Exception {
+    pub(crate) fn raise_error(&mut self, vector: u8, error: u32) -> FaultRaised {
+        self.fault = PendingFault::Exception {
             vector,
             error: Some(error),
         };
-        Raised
+        FaultRaised
     }
 
     /// Raises #GP(0).
     #[cold]
-    pub(crate) fn raise_gp(&mut self) -> Raised {
+    pub(crate) fn raise_gp(&mut self) -> FaultRaised {
         self.raise_error(vector::GP, 0)
     }
 
     /// Ends the run because the CPU lacks something that the guest needs.
     #[cold]
-    pub(crate) fn raise_unimplemented(&mut self, what: impl Into<String>) -> Raised {
-        self.fault = Fault::Unimplemented(what.into());
-        Raised
+    pub(crate) fn raise_unimplemented(&mut self, what: impl Into<String>) -> FaultRaised {
+        self.fault = PendingFault::Unimplemented(what.into());
+        FaultRaised
     }
 }

@@ -1,10 +1,10 @@
 //! Page tables (Intel SDM vol. 3, chapter 4).
 
 use super::is_canonical;
-use super::raise::{Raised, Res, vector};
-use crate::cpu::{Cpu, Fault};
+use super::raise::{ExecResult, FaultRaised, vector};
+use crate::cpu::{Cpu, PendingFault};
 use crate::mode::{cr0, cr4, efer};
-use crate::tlb::{self, Kind};
+use crate::tlb::{self, AccessKind};
 
 /// Bits of a paging-structure entry.
 mod pte {
@@ -32,9 +32,9 @@ mod error {
 }
 
 /// A walk through the page tables.
-struct Walk {
+struct PageWalk {
     linear: u64,
-    kind: Kind,
+    kind: AccessKind,
     user: bool,
     /// The addresses and values of the entries passed.
     entries: [(u64, u64); 4],
@@ -45,8 +45,8 @@ struct Walk {
     nx: bool,
 }
 
-impl Walk {
-    fn new(linear: u64, kind: Kind, user: bool) -> Self {
+impl PageWalk {
+    fn new(linear: u64, kind: AccessKind, user: bool) -> Self {
         Self {
             linear,
             kind,
@@ -64,8 +64,13 @@ impl Cpu {
     /// The physical address and the binary logarithm of the page's size, with [`tlb::GLOBAL`] if that
     /// applies.
     #[inline]
-    pub(crate) fn walk(&mut self, linear: u64, kind: Kind, user: bool) -> Res<(u64, u8)> {
-        match self.walk_again(linear, kind, user) {
+    pub(crate) fn walk(
+        &mut self,
+        linear: u64,
+        kind: AccessKind,
+        user: bool,
+    ) -> ExecResult<(u64, u8)> {
+        match self.walk_read_only(linear, kind, user) {
             Some(found) => Ok(found),
             None => self.walk_fully(linear, kind, user),
         }
@@ -74,16 +79,16 @@ impl Cpu {
     /// The same in long mode if all entries allow it and have been used for it before, so that there is
     /// nothing to write or to raise. After each switch between processes, hundreds of walks are like that.
     #[inline]
-    fn walk_again(&mut self, linear: u64, kind: Kind, user: bool) -> Option<(u64, u8)> {
+    fn walk_read_only(&mut self, linear: u64, kind: AccessKind, user: bool) -> Option<(u64, u8)> {
         let paging = self.system.cr0 & cr0::PG != 0 && self.system.cr4 & cr4::PAE != 0;
         if !paging || !self.long_mode() || !is_canonical(linear) {
             return None;
         }
         let only_if = |condition: bool, bits: u64| if condition { bits } else { 0 };
-        let writes = kind == Kind::Write;
+        let writes = kind == AccessKind::Write;
         let needed =
             pte::PRESENT | pte::ACCESSED | only_if(user, pte::USER) | only_if(writes, pte::WRITE);
-        let without_nx = kind == Kind::Execute || self.system.msrs.efer & efer::NXE == 0;
+        let without_nx = kind == AccessKind::Execute || self.system.msrs.efer & efer::NXE == 0;
         let looked_at = needed | pte::RESERVED | only_if(without_nx, pte::NX);
         let mut entry = self.system.cr3;
         for shift in [39, 30, 21, 12] {
@@ -104,7 +109,7 @@ impl Cpu {
 
     /// The same in any mode, with all that can come of it.
     #[inline(never)]
-    fn walk_fully(&mut self, linear: u64, kind: Kind, user: bool) -> Res<(u64, u8)> {
+    fn walk_fully(&mut self, linear: u64, kind: AccessKind, user: bool) -> ExecResult<(u64, u8)> {
         if self.system.cr0 & cr0::PG == 0 {
             return Ok((linear & u64::from(u32::MAX), 12));
         }
@@ -113,10 +118,10 @@ impl Cpu {
         }
         let long = self.long_mode();
         if long && !is_canonical(linear) {
-            self.fault = Fault::NotCanonical;
-            return Err(Raised);
+            self.fault = PendingFault::NotCanonical;
+            return Err(FaultRaised);
         }
-        let mut walk = Walk::new(linear, kind, user);
+        let mut walk = PageWalk::new(linear, kind, user);
         let mut table = self.system.cr3 & if long { pte::ADDRESS } else { 0xffff_ffe0 };
         let mut level = if long { 4 } else { 3 };
         loop {
@@ -150,7 +155,7 @@ impl Cpu {
     }
 
     /// The byte at a linear address in long mode, of which neither the TLB nor the page tables learn.
-    pub(crate) fn read_unnoticed(&mut self, linear: u64) -> Option<u8> {
+    pub(crate) fn peek_linear(&mut self, linear: u64) -> Option<u8> {
         let mut entry = self.system.cr3;
         for shift in [39, 30, 21, 12] {
             entry = self
@@ -199,19 +204,19 @@ impl Cpu {
     }
 
     /// Checks the rights that a walk has collected and sets accessed and dirty bits.
-    fn finish_walk(&mut self, walk: &Walk) -> Res<()> {
+    fn finish_walk(&mut self, walk: &PageWalk) -> ExecResult<()> {
         debug_assert!(
             walk.entries[..walk.depth]
                 .iter()
                 .all(|(_, entry)| entry & pte::PRESENT != 0),
             "a walk goes by way of entries that are there"
         );
-        let write = walk.kind == Kind::Write;
+        let write = walk.kind == AccessKind::Write;
         let denied = walk.user && walk.rights & pte::USER == 0
             || write
                 && walk.rights & pte::WRITE == 0
                 && (walk.user || self.system.cr0 & cr0::WP != 0)
-            || walk.kind == Kind::Execute && walk.nx;
+            || walk.kind == AccessKind::Execute && walk.nx;
         if denied {
             return Err(self.page_fault(walk, error::PRESENT));
         }
@@ -221,8 +226,10 @@ impl Cpu {
             let wanted = entry | pte::ACCESSED | if dirty { pte::DIRTY } else { 0 };
             (wanted != entry).then_some((address, wanted))
         });
-        if self.spares_code && changes.clone().any(|(address, _)| self.is_code(address)) {
-            return Err(Raised);
+        if self.walk_must_not_write_code
+            && changes.clone().any(|(address, _)| self.is_code(address))
+        {
+            return Err(FaultRaised);
         }
         for (address, wanted) in changes {
             self.write_entry(address, &wanted.to_le_bytes());
@@ -246,8 +253,8 @@ impl Cpu {
     }
 
     /// 32-bit paging with 4 KiB and 4 MiB pages (Intel SDM vol. 3, 4.3).
-    fn walk_32(&mut self, linear: u64, kind: Kind, user: bool) -> Res<(u64, u8)> {
-        let mut walk = Walk::new(linear, kind, user);
+    fn walk_32(&mut self, linear: u64, kind: AccessKind, user: bool) -> ExecResult<(u64, u8)> {
+        let mut walk = PageWalk::new(linear, kind, user);
         let read = |cpu: &mut Self, address: u64| {
             let mut bytes = [0xff; 4];
             cpu.memory().read(address, &mut bytes);
@@ -274,7 +281,11 @@ impl Cpu {
         };
         walk.rights &= entry & last;
         self.finish_walk(&walk)?;
-        let dirty = if kind == Kind::Write { pte::DIRTY } else { 0 };
+        let dirty = if kind == AccessKind::Write {
+            pte::DIRTY
+        } else {
+            0
+        };
         if !large && entry & pte::ACCESSED == 0 {
             let entry = (entry | pte::ACCESSED) as u32;
             self.write_entry(directory, &entry.to_le_bytes());
@@ -292,9 +303,9 @@ impl Cpu {
     }
 
     #[cold]
-    fn page_fault(&mut self, walk: &Walk, cause: u32) -> Raised {
+    fn page_fault(&mut self, walk: &PageWalk, cause: u32) -> FaultRaised {
         let mut code = cause;
-        if walk.kind == Kind::Write {
+        if walk.kind == AccessKind::Write {
             code |= error::WRITE;
         }
         if walk.user {
@@ -302,7 +313,7 @@ impl Cpu {
         }
         // The fetch bit is reported only where fetches can be told apart from reads.
         let nx = self.system.msrs.efer & efer::NXE != 0 && self.system.cr4 & cr4::PAE != 0;
-        if walk.kind == Kind::Execute && nx {
+        if walk.kind == AccessKind::Execute && nx {
             code |= error::FETCH;
         }
         self.system.cr2 = walk.linear;
@@ -318,17 +329,17 @@ mod tests {
     use rand_chacha::rand_core::{Rng, SeedableRng};
 
     use super::*;
-    use crate::{CpuModel, Memory};
+    use crate::{CpuMemory, CpuModel};
 
     /// Four tables, of which each leads to the next.
     #[repr(align(4096))]
-    struct Tables([[u64; 512]; 4]);
+    struct PageTables([[u64; 512]; 4]);
 
     #[test]
-    fn a_short_walk_finds_what_the_full_one_does_without_writing() {
-        let mut tables = Box::new(Tables([[0; 512]; 4]));
+    fn read_only_walk_matches_the_full_walk() {
+        let mut tables = Box::new(PageTables([[0; 512]; 4]));
         // SAFETY: the tables outlive it, and are not used otherwise.
-        let mut memory = unsafe { Memory::new(tables.0.as_mut_ptr().cast(), 4 * 4096, 0) };
+        let mut memory = unsafe { CpuMemory::new(tables.0.as_mut_ptr().cast(), 4 * 4096, 0) };
         let mut cpu = Cpu::new(0, CpuModel::default());
         let (mut random, mut short) = (ChaCha8Rng::seed_from_u64(1), [0; 64]);
         let mut below = |bound: u64| random.next_u64() % bound;
@@ -348,9 +359,10 @@ mod tests {
             cpu.system.cr0 = cr0::PG | (below(2) * cr0::WP);
             cpu.system.cr4 = cr4::PAE | (below(2) * cr4::PGE);
             cpu.system.msrs.efer = efer::LMA | (below(2) * efer::NXE);
-            let kind = [Kind::Read, Kind::Write, Kind::Execute][below(3) as usize];
+            let kind =
+                [AccessKind::Read, AccessKind::Write, AccessKind::Execute][below(3) as usize];
             let (linear, user) = (below(4096), below(2) == 0);
-            if let Some(found) = cpu.walk_again(linear, kind, user) {
+            if let Some(found) = cpu.walk_read_only(linear, kind, user) {
                 assert_eq!(cpu.walk_fully(linear, kind, user).ok(), Some(found));
                 assert_eq!(memory.take_written(), [0; 0]);
                 short[usize::from(found.1 & !tlb::GLOBAL)] += 1;

@@ -12,7 +12,7 @@
 //! as zeros of their sign, tiny results become zeros of their sign.
 
 use super::shuffles::{doubles, from_doubles};
-use super::{Frame, Prim, SimdFault};
+use super::{SimdFault, SimdFrame, SimdPrim};
 use iced_x86::Code;
 
 const SIGN: u32 = 1 << 31;
@@ -22,7 +22,7 @@ const QUIET: u32 = 1 << 22;
 const DEFAULT_NAN: u32 = 0xffc0_0000;
 
 /// The primitive of an approximation.
-pub(super) fn prim(code: Code) -> Option<Prim> {
+pub(super) fn prim(code: Code) -> Option<SimdPrim> {
     Some(match code {
         Code::Rcpps_xmm_xmmm128 => |f| packed(f, reciprocal),
         Code::Rcpss_xmm_xmmm32 => |f| scalar(f, reciprocal),
@@ -32,12 +32,12 @@ pub(super) fn prim(code: Code) -> Option<Prim> {
     })
 }
 
-fn packed(f: &mut Frame, operation: fn(u32) -> u32) -> Result<(), SimdFault> {
+fn packed(f: &mut SimdFrame, operation: fn(u32) -> u32) -> Result<(), SimdFault> {
     f.dst = from_doubles(doubles(f.src).map(operation));
     Ok(())
 }
 
-fn scalar(f: &mut Frame, operation: fn(u32) -> u32) -> Result<(), SimdFault> {
+fn scalar(f: &mut SimdFrame, operation: fn(u32) -> u32) -> Result<(), SimdFault> {
     f.dst[0] = f.dst[0] & !0xffff_ffff | u64::from(operation(f.src[0] as u32));
     Ok(())
 }

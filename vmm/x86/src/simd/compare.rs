@@ -2,14 +2,14 @@
 
 use super::host::{FloatOp, apply, float, float_op, under_guest, under_host, vector};
 use super::rflags::{CF, PF, ZF};
-use super::unmasked::Kind;
-use super::{Frame, Prim, Quads, SimdFault};
+use super::unmasked::FloatKind;
+use super::{Quads, SimdFault, SimdFrame, SimdPrim};
 use iced_x86::Code;
 
-float_op!(Cmpps<I> "cmpps" Kind::BOUNDED);
-float_op!(Cmppd<I> "cmppd" Kind::BOUNDED);
-float_op!(Cmpss<I> "cmpss" Kind::BOUNDED);
-float_op!(Cmpsd<I> "cmpsd" Kind::BOUNDED);
+float_op!(Cmpps<I> "cmpps" FloatKind::BOUNDED);
+float_op!(Cmppd<I> "cmppd" FloatKind::BOUNDED);
+float_op!(Cmpss<I> "cmpss" FloatKind::BOUNDED);
+float_op!(Cmpsd<I> "cmpsd" FloatKind::BOUNDED);
 
 /// The instance of a generic comparison for a predicate; the legacy encodings use three bits.
 macro_rules! predicate {
@@ -33,7 +33,7 @@ macro_rules! flag_comparison {
         $(
             struct $name;
             impl FloatOp for $name {
-                const KIND: Kind = Kind::BOUNDED;
+                const KIND: FloatKind = FloatKind::BOUNDED;
                 #[inline(always)]
                 fn under_host(dst: Quads, src: Quads) -> (Quads, u32) {
                     let flags: u64;
@@ -76,7 +76,7 @@ flag_comparison! {
 }
 
 /// The primitive of a comparison.
-pub(super) fn prim(code: Code, imm: u8) -> Option<Prim> {
+pub(super) fn prim(code: Code, imm: u8) -> Option<SimdPrim> {
     Some(match code {
         Code::Cmpps_xmm_xmmm128_imm8 => predicate!(Cmpps, imm),
         Code::Cmppd_xmm_xmmm128_imm8 => predicate!(Cmppd, imm),
@@ -92,14 +92,14 @@ pub(super) fn prim(code: Code, imm: u8) -> Option<Prim> {
 }
 
 /// COMIS and UCOMIS: ZF, PF and CF tell the result; OF, AF and SF become 0.
-fn to_flags<O: FloatOp>(f: &mut Frame) -> Result<(), SimdFault> {
+fn to_flags<O: FloatOp>(f: &mut SimdFrame) -> Result<(), SimdFault> {
     let flags = apply::<O>(f.dst, f.src, &mut f.mxcsr)?[0] as u32;
     f.flags = Some(flags & (ZF | PF | CF));
     Ok(())
 }
 
 /// PTEST: ZF if `dst & src` is zero, CF if `!dst & src` is.
-fn ptest(f: &mut Frame) -> Result<(), SimdFault> {
+fn ptest(f: &mut SimdFrame) -> Result<(), SimdFault> {
     let all_zero = |value: [u64; 2]| value[0] | value[1] == 0;
     let both = [f.dst[0] & f.src[0], f.dst[1] & f.src[1]];
     let only_source = [!f.dst[0] & f.src[0], !f.dst[1] & f.src[1]];

@@ -3,8 +3,8 @@
 use super::host::{
     FloatOp, apply, float, float_op, int_ops, plain, quads, under_guest, under_host, vector,
 };
-use super::unmasked::{Arithmetic, Kind};
-use super::{Frame, Prim, Quads, SimdFault};
+use super::unmasked::{FloatKind, LaneArithmetic};
+use super::{Quads, SimdFault, SimdFrame, SimdPrim};
 use iced_x86::Code;
 
 int_ops! {
@@ -12,15 +12,15 @@ int_ops! {
     Cvtdq2pd "cvtdq2pd" { Cvtdq2pd_xmm_xmmm64: plain, Cvtpi2pd_xmm_mmm64: plain }
 }
 
-float_op!(Cvtdq2ps "cvtdq2ps" Kind::BOUNDED);
-float_op!(Cvtps2dq "cvtps2dq" Kind::BOUNDED);
-float_op!(Cvttps2dq "cvttps2dq" Kind::BOUNDED);
-float_op!(Cvtpd2dq "cvtpd2dq" Kind::BOUNDED);
-float_op!(Cvttpd2dq "cvttpd2dq" Kind::BOUNDED);
-float_op!(Cvtps2pd "cvtps2pd" Kind::BOUNDED);
-float_op!(Cvtss2sd "cvtss2sd" Kind::BOUNDED);
-float_op!(Cvtpd2ps "cvtpd2ps" Kind::pd(Arithmetic::Narrow));
-float_op!(Cvtsd2ss "cvtsd2ss" Kind::sd(Arithmetic::Narrow));
+float_op!(Cvtdq2ps "cvtdq2ps" FloatKind::BOUNDED);
+float_op!(Cvtps2dq "cvtps2dq" FloatKind::BOUNDED);
+float_op!(Cvttps2dq "cvttps2dq" FloatKind::BOUNDED);
+float_op!(Cvtpd2dq "cvtpd2dq" FloatKind::BOUNDED);
+float_op!(Cvttpd2dq "cvttpd2dq" FloatKind::BOUNDED);
+float_op!(Cvtps2pd "cvtps2pd" FloatKind::BOUNDED);
+float_op!(Cvtss2sd "cvtss2sd" FloatKind::BOUNDED);
+float_op!(Cvtpd2ps "cvtpd2ps" FloatKind::pd(LaneArithmetic::Narrow));
+float_op!(Cvtsd2ss "cvtsd2ss" FloatKind::sd(LaneArithmetic::Narrow));
 
 /// Declares conversions from the general register in `src`'s low quadword.
 macro_rules! from_gpr {
@@ -28,7 +28,7 @@ macro_rules! from_gpr {
         $(
             struct $name;
             impl FloatOp for $name {
-                const KIND: Kind = Kind::BOUNDED;
+                const KIND: FloatKind = FloatKind::BOUNDED;
                 #[inline(always)]
                 fn under_host(dst: Quads, src: Quads) -> (Quads, u32) {
                     let mut d = vector(dst);
@@ -67,7 +67,7 @@ macro_rules! to_gpr {
         $(
             struct $name;
             impl FloatOp for $name {
-                const KIND: Kind = Kind::BOUNDED;
+                const KIND: FloatKind = FloatKind::BOUNDED;
                 #[inline(always)]
                 fn under_host(_: Quads, src: Quads) -> (Quads, u32) {
                     let result: u64;
@@ -105,12 +105,12 @@ to_gpr! {
 }
 
 /// The primitive of a conversion.
-pub(super) fn prim(code: Code) -> Option<Prim> {
+pub(super) fn prim(code: Code) -> Option<SimdPrim> {
     packed(code).or_else(|| scalar(code))
 }
 
 /// Conversions of packed values.
-fn packed(code: Code) -> Option<Prim> {
+fn packed(code: Code) -> Option<SimdPrim> {
     Some(match code {
         Code::Cvtdq2ps_xmm_xmmm128 => float::<Cvtdq2ps>,
         Code::Cvtps2dq_xmm_xmmm128 => float::<Cvtps2dq>,
@@ -129,7 +129,7 @@ fn packed(code: Code) -> Option<Prim> {
 }
 
 /// Conversions of one value.
-fn scalar(code: Code) -> Option<Prim> {
+fn scalar(code: Code) -> Option<SimdPrim> {
     Some(match code {
         Code::Cvtss2sd_xmm_xmmm32 => float::<Cvtss2sd>,
         Code::Cvtsd2ss_xmm_xmmm64 => float::<Cvtsd2ss>,
@@ -150,14 +150,14 @@ fn scalar(code: Code) -> Option<Prim> {
 }
 
 /// CVTPI2PS: CVTDQ2PS on the low half; the high half of the destination stays.
-fn cvtpi2ps(f: &mut Frame) -> Result<(), SimdFault> {
+fn cvtpi2ps(f: &mut SimdFrame) -> Result<(), SimdFault> {
     f.dst[0] = apply::<Cvtdq2ps>(f.dst, [f.src[0], 0], &mut f.mxcsr)?[0];
     Ok(())
 }
 
 /// The forms that convert the low half of an XMM register to an MM register. The high half is made
 /// zero, which raises nothing.
-fn low_half<O: FloatOp>(f: &mut Frame) -> Result<(), SimdFault> {
+fn low_half<O: FloatOp>(f: &mut SimdFrame) -> Result<(), SimdFault> {
     f.dst = [apply::<O>(f.dst, [f.src[0], 0], &mut f.mxcsr)?[0], 0];
     Ok(())
 }

@@ -10,11 +10,11 @@
 use super::float::{Addpd, Addps, Mulpd, Mulps};
 use super::host::apply;
 use super::shuffles::{doubles, from_doubles};
-use super::{Frame, Prim, Quads, SimdFault};
+use super::{Quads, SimdFault, SimdFrame, SimdPrim};
 use iced_x86::Code;
 
 /// The primitive of a dot product.
-pub(super) fn prim(code: Code) -> Option<Prim> {
+pub(super) fn prim(code: Code) -> Option<SimdPrim> {
     match code {
         Code::Dpps_xmm_xmmm128_imm8 => Some(dpps),
         Code::Dppd_xmm_xmmm128_imm8 => Some(dppd),
@@ -22,7 +22,7 @@ pub(super) fn prim(code: Code) -> Option<Prim> {
     }
 }
 
-fn dpps(f: &mut Frame) -> Result<(), SimdFault> {
+fn dpps(f: &mut SimdFrame) -> Result<(), SimdFault> {
     let lanes = |bits: u8, value: Quads| {
         let value = doubles(value);
         from_doubles(core::array::from_fn(|i| {
@@ -45,7 +45,7 @@ fn dpps(f: &mut Frame) -> Result<(), SimdFault> {
     Ok(())
 }
 
-fn dppd(f: &mut Frame) -> Result<(), SimdFault> {
+fn dppd(f: &mut SimdFrame) -> Result<(), SimdFault> {
     let lanes = |bits: u8, value: Quads| -> Quads {
         core::array::from_fn(|i| if bits >> i & 1 != 0 { value[i] } else { 0 })
     };

@@ -2,8 +2,8 @@
 //!
 //! The host is x86-64-v2 or better. `asm!` needs no target feature for the instructions it contains.
 
-use super::unmasked::{self, Kind};
-use super::{Frame, Quads, SimdFault};
+use super::unmasked::{self, FloatKind};
+use super::{Quads, SimdFault, SimdFrame};
 use core::arch::asm;
 use core::arch::x86_64::__m128i;
 
@@ -68,7 +68,7 @@ macro_rules! int_ops {
         )+
 
         /// The primitive of an instruction form that is one host instruction.
-        fn hosted(code: iced_x86::Code) -> Option<$crate::simd::Prim> {
+        fn hosted(code: iced_x86::Code) -> Option<$crate::simd::SimdPrim> {
             Some(match code {
                 $($(iced_x86::Code::$code => $form::<$name>,)+)+
                 _ => return None,
@@ -80,14 +80,14 @@ pub(super) use int_ops;
 
 /// `dst = op(dst, src)`. It serves MM forms too if the low quadword of the result depends only on the
 /// low quadwords of the operands.
-pub(super) fn plain<O: IntOp>(f: &mut Frame) -> Result<(), SimdFault> {
+pub(super) fn plain<O: IntOp>(f: &mut SimdFrame) -> Result<(), SimdFault> {
     f.dst = O::run(f.dst, f.src);
     Ok(())
 }
 
 /// For MM forms of operations that put a result made from `dst` below one made from `src` (packs and
 /// horizontal operations): the low half of the XMM form on both operands concatenated.
-pub(super) fn concatenated<O: IntOp>(f: &mut Frame) -> Result<(), SimdFault> {
+pub(super) fn concatenated<O: IntOp>(f: &mut SimdFrame) -> Result<(), SimdFault> {
     let both = [f.dst[0], f.src[0]];
     f.dst = [O::run(both, both)[0], 0];
     Ok(())
@@ -96,7 +96,7 @@ pub(super) fn concatenated<O: IntOp>(f: &mut Frame) -> Result<(), SimdFault> {
 /// An operation that works under MXCSR.
 pub(super) trait FloatOp {
     /// What decides its flags when an exception is unmasked.
-    const KIND: Kind;
+    const KIND: FloatKind;
     /// Executes under the host's MXCSR; the second result is MXCSR after it.
     fn under_host(dst: Quads, src: Quads) -> (Quads, u32);
     /// Executes under `mxcsr`, all of whose exceptions must be masked; the second result is MXCSR
@@ -149,7 +149,7 @@ macro_rules! float_op {
     (@ $name:ident [$($i:ident)?] $kind:expr, $op:expr, [$($extra:tt)*]) => {
         pub(super) struct $name$(<const $i: u8>)?;
         impl$(<const $i: u8>)? $crate::simd::host::FloatOp for $name$(<$i>)? {
-            const KIND: $crate::simd::unmasked::Kind = $kind;
+            const KIND: $crate::simd::unmasked::FloatKind = $kind;
             #[inline(always)]
             fn under_host(dst: $crate::simd::Quads, src: $crate::simd::Quads) -> ($crate::simd::Quads, u32) {
                 let mut d = $crate::simd::host::vector(dst);
@@ -263,7 +263,7 @@ fn apply_under_guest<O: FloatOp>(
 }
 
 /// The primitive of a float operation from XMM to XMM.
-pub(super) fn float<O: FloatOp>(f: &mut Frame) -> Result<(), SimdFault> {
+pub(super) fn float<O: FloatOp>(f: &mut SimdFrame) -> Result<(), SimdFault> {
     f.dst = apply::<O>(f.dst, f.src, &mut f.mxcsr)?;
     Ok(())
 }

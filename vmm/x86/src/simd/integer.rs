@@ -1,11 +1,11 @@
 //! Packed integer arithmetic, comparison, logic and packing, and the logic of floats.
 
 use super::host::{concatenated, int_ops, plain};
-use super::{Frame, Prim, SimdFault};
+use super::{SimdFault, SimdFrame, SimdPrim};
 use iced_x86::Code;
 
 /// The primitive of a packed integer instruction.
-pub(super) fn prim(code: Code) -> Option<Prim> {
+pub(super) fn prim(code: Code) -> Option<SimdPrim> {
     match code {
         Code::Packsswb_mm_mmm64 => Some(concatenated::<Packsswb>),
         Code::Packuswb_mm_mmm64 => Some(concatenated::<Packuswb>),
@@ -121,7 +121,7 @@ int_ops! {
 
 /// MPSADBW: eight sums of absolute differences between one group of four bytes of the source and the
 /// groups of four bytes that start at eight successive positions of the destination.
-fn mpsadbw(f: &mut Frame) -> Result<(), SimdFault> {
+fn mpsadbw(f: &mut SimdFrame) -> Result<(), SimdFault> {
     let dst = super::shuffles::bytes(f.dst);
     let src = super::shuffles::bytes(f.src);
     let block = usize::from(f.imm & 3) * 4;

@@ -1,7 +1,7 @@
 //! MMX, SSE, SSE2, SSE3, SSSE3, SSE4.1 and SSE4.2 in their legacy encodings.
 //!
-//! A *primitive* ([`Prim`]) is the arithmetic of one instruction form on a [`Frame`] of operand
-//! values; a [`Shape`] says where these values come from and where the result goes. Both are looked
+//! A *primitive* ([`SimdPrim`]) is the arithmetic of one instruction form on a [`SimdFrame`] of operand
+//! values; a [`SimdShape`] says where these values come from and where the result goes. Both are looked
 //! up once, when an instruction is decoded. The executor reads the operands, calls the primitive and
 //! writes the result back; all memory accesses and all faults but those of the arithmetic are its.
 //!
@@ -29,7 +29,7 @@ mod tests;
 
 use iced_x86::{Code, Instruction, OpKind};
 
-pub(crate) use shape::{Extra, Output, Place, Shape, shape};
+pub(crate) use shape::{ImplicitSource, SimdLocation, SimdOutput, SimdShape, shape};
 
 /// A 128-bit value as its low and high quadwords.
 pub(crate) type Quads = [u64; 2];
@@ -53,7 +53,7 @@ pub(crate) mod rflags {
 
 /// The operands of one instruction, then its results.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Frame {
+pub(crate) struct SimdFrame {
     /// In: the old value of the destination, if that is an XMM or MM register (an MM register in
     /// the low quadword, the high one zero). Out: the whole new value of the destination. A memory
     /// destination takes its low bytes; a general register takes the low quadword, which is already
@@ -61,9 +61,9 @@ pub(crate) struct Frame {
     pub dst: Quads,
     /// In: the source, zero-extended from a memory operand, an MM register or a general register.
     pub src: Quads,
-    /// In: XMM0, for [`Extra::Xmm0`]. Out: its new value, for [`Output::Xmm0`].
+    /// In: XMM0, for [`ImplicitSource::Xmm0`]. Out: its new value, for [`SimdOutput::Xmm0`].
     pub xmm0: Quads,
-    /// In: RAX and RDX, for [`Extra::Lengths`].
+    /// In: RAX and RDX, for [`ImplicitSource::Lengths`].
     pub gpr: [u64; 2],
     /// In: the immediate byte, or zero.
     pub imm: u8,
@@ -72,7 +72,7 @@ pub(crate) struct Frame {
     pub mxcsr: u32,
     /// Out: the new values of CF, PF, AF, ZF, SF and OF, for instructions that write them.
     pub flags: Option<u32>,
-    /// Out: the new value of RCX, for [`Output::Rcx`]; for [`Output::Masked`] the bytes to be
+    /// Out: the new value of RCX, for [`SimdOutput::Rcx`]; for [`SimdOutput::Masked`] the bytes to be
     /// stored, one bit each.
     pub rcx: u64,
 }
@@ -88,11 +88,11 @@ pub(crate) enum SimdFault {
 }
 
 /// The arithmetic of one instruction form.
-pub(crate) type Prim = fn(&mut Frame) -> Result<(), SimdFault>;
+pub(crate) type SimdPrim = fn(&mut SimdFrame) -> Result<(), SimdFault>;
 
 /// The primitive of `instr`, or `None` if it is not an instruction of this module. Primitives can be
 /// specific to an immediate or to a memory operand.
-pub(crate) fn prim(instr: &Instruction) -> Option<Prim> {
+pub(crate) fn prim(instr: &Instruction) -> Option<SimdPrim> {
     let count = instr.op_count();
     let imm = match count.checked_sub(1).map(|last| instr.op_kind(last)) {
         Some(OpKind::Immediate8) => instr.immediate8(),
@@ -103,7 +103,7 @@ pub(crate) fn prim(instr: &Instruction) -> Option<Prim> {
 }
 
 /// The primitive of an instruction form with an immediate, whose source operand is in memory or not.
-fn select(code: Code, imm: u8, from_memory: bool) -> Option<Prim> {
+fn select(code: Code, imm: u8, from_memory: bool) -> Option<SimdPrim> {
     moves::prim(code, from_memory)
         .or_else(|| integer::prim(code))
         .or_else(|| shifts::prim(code))

@@ -1,10 +1,10 @@
 //! Moves: whole registers, parts of registers, masks, and MXCSR itself.
 
-use super::{Frame, MXCSR_MASK, Prim, Quads, SimdFault};
+use super::{MXCSR_MASK, Quads, SimdFault, SimdFrame, SimdPrim};
 use iced_x86::Code;
 
 /// The primitive of a move.
-pub(super) fn prim(code: Code, from_memory: bool) -> Option<Prim> {
+pub(super) fn prim(code: Code, from_memory: bool) -> Option<SimdPrim> {
     whole(code)
         .or_else(|| scalar(code, from_memory))
         .or_else(|| half(code))
@@ -13,7 +13,7 @@ pub(super) fn prim(code: Code, from_memory: bool) -> Option<Prim> {
 }
 
 /// Moves of 16 bytes.
-fn whole(code: Code) -> Option<Prim> {
+fn whole(code: Code) -> Option<SimdPrim> {
     match code {
         Code::Movups_xmm_xmmm128
         | Code::Movupd_xmm_xmmm128
@@ -37,7 +37,7 @@ fn whole(code: Code) -> Option<Prim> {
 }
 
 /// MOVSS and MOVSD: a load clears the rest of the register, a move between registers keeps it.
-fn scalar(code: Code, from_memory: bool) -> Option<Prim> {
+fn scalar(code: Code, from_memory: bool) -> Option<SimdPrim> {
     Some(match code {
         Code::Movss_xmm_xmmm32 | Code::Movsd_xmm_xmmm64 if from_memory => copy,
         Code::Movss_xmm_xmmm32 | Code::Movss_xmmm32_xmm => merge_double,
@@ -47,7 +47,7 @@ fn scalar(code: Code, from_memory: bool) -> Option<Prim> {
 }
 
 /// Moves between halves of XMM registers, and between a half and memory.
-fn half(code: Code) -> Option<Prim> {
+fn half(code: Code) -> Option<SimdPrim> {
     Some(match code {
         Code::Movlps_xmm_m64 | Code::Movlpd_xmm_m64 => merge_quad,
         Code::Movlps_m64_xmm | Code::Movlpd_m64_xmm => quad,
@@ -59,7 +59,7 @@ fn half(code: Code) -> Option<Prim> {
 }
 
 /// Moves of a quadword or a doubleword that clear the rest.
-fn quad_or_double(code: Code) -> Option<Prim> {
+fn quad_or_double(code: Code) -> Option<SimdPrim> {
     Some(match code {
         Code::Movq_mm_rm64
         | Code::Movq_xmm_rm64
@@ -83,7 +83,7 @@ fn quad_or_double(code: Code) -> Option<Prim> {
 }
 
 /// Masks and MXCSR.
-fn special(code: Code) -> Option<Prim> {
+fn special(code: Code) -> Option<SimdPrim> {
     Some(match code {
         Code::Movmskps_r32_xmm | Code::Movmskps_r64_xmm => movmskps,
         Code::Movmskpd_r32_xmm | Code::Movmskpd_r64_xmm => movmskpd,
@@ -98,42 +98,42 @@ fn special(code: Code) -> Option<Prim> {
     })
 }
 
-fn copy(f: &mut Frame) -> Result<(), SimdFault> {
+fn copy(f: &mut SimdFrame) -> Result<(), SimdFault> {
     f.dst = f.src;
     Ok(())
 }
 
-fn quad(f: &mut Frame) -> Result<(), SimdFault> {
+fn quad(f: &mut SimdFrame) -> Result<(), SimdFault> {
     f.dst = [f.src[0], 0];
     Ok(())
 }
 
-fn double(f: &mut Frame) -> Result<(), SimdFault> {
+fn double(f: &mut SimdFrame) -> Result<(), SimdFault> {
     f.dst = [u64::from(f.src[0] as u32), 0];
     Ok(())
 }
 
-fn merge_quad(f: &mut Frame) -> Result<(), SimdFault> {
+fn merge_quad(f: &mut SimdFrame) -> Result<(), SimdFault> {
     f.dst[0] = f.src[0];
     Ok(())
 }
 
-fn merge_double(f: &mut Frame) -> Result<(), SimdFault> {
+fn merge_double(f: &mut SimdFrame) -> Result<(), SimdFault> {
     f.dst[0] = f.dst[0] & !0xffff_ffff | f.src[0] & 0xffff_ffff;
     Ok(())
 }
 
-fn to_high(f: &mut Frame) -> Result<(), SimdFault> {
+fn to_high(f: &mut SimdFrame) -> Result<(), SimdFault> {
     f.dst[1] = f.src[0];
     Ok(())
 }
 
-fn high(f: &mut Frame) -> Result<(), SimdFault> {
+fn high(f: &mut SimdFrame) -> Result<(), SimdFault> {
     f.dst = [f.src[1], 0];
     Ok(())
 }
 
-fn high_to_low(f: &mut Frame) -> Result<(), SimdFault> {
+fn high_to_low(f: &mut SimdFrame) -> Result<(), SimdFault> {
     f.dst[0] = f.src[1];
     Ok(())
 }
@@ -145,29 +145,29 @@ pub(super) fn byte_signs(value: Quads) -> u64 {
     signs(value[0]) | signs(value[1]) << 8
 }
 
-fn pmovmskb(f: &mut Frame) -> Result<(), SimdFault> {
+fn pmovmskb(f: &mut SimdFrame) -> Result<(), SimdFault> {
     f.dst = [byte_signs(f.src), 0];
     Ok(())
 }
 
-fn movmskps(f: &mut Frame) -> Result<(), SimdFault> {
+fn movmskps(f: &mut SimdFrame) -> Result<(), SimdFault> {
     let signs = |quad: u64| quad >> 31 & 1 | quad >> 63 << 1;
     f.dst = [signs(f.src[0]) | signs(f.src[1]) << 2, 0];
     Ok(())
 }
 
-fn movmskpd(f: &mut Frame) -> Result<(), SimdFault> {
+fn movmskpd(f: &mut SimdFrame) -> Result<(), SimdFault> {
     f.dst = [f.src[0] >> 63 | f.src[1] >> 63 << 1, 0];
     Ok(())
 }
 
 /// MASKMOVQ and MASKMOVDQU: the value of operand 1 stays in `dst`, the mask is in `src`.
-fn maskmov(f: &mut Frame) -> Result<(), SimdFault> {
+fn maskmov(f: &mut SimdFrame) -> Result<(), SimdFault> {
     f.rcx = byte_signs(f.src);
     Ok(())
 }
 
-fn ldmxcsr(f: &mut Frame) -> Result<(), SimdFault> {
+fn ldmxcsr(f: &mut SimdFrame) -> Result<(), SimdFault> {
     let value = f.src[0] as u32;
     if value & !MXCSR_MASK != 0 {
         return Err(SimdFault::GeneralProtection);
@@ -176,7 +176,7 @@ fn ldmxcsr(f: &mut Frame) -> Result<(), SimdFault> {
     Ok(())
 }
 
-fn stmxcsr(f: &mut Frame) -> Result<(), SimdFault> {
+fn stmxcsr(f: &mut SimdFrame) -> Result<(), SimdFault> {
     f.dst = [u64::from(f.mxcsr), 0];
     Ok(())
 }

@@ -4,7 +4,7 @@ use iced_x86::{Code, Instruction, Mnemonic, OpKind, Register};
 
 /// A place of an operand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum SimdLocation {
     /// There is no such operand, or it is an immediate.
     None,
     /// An XMM register, by number.
@@ -15,13 +15,13 @@ pub(crate) enum Place {
     Gpr32(u8),
     /// A general register of 64 bits, by the number of the encoding.
     Gpr64(u8),
-    /// The memory operand, [`Shape::memory`].
+    /// The memory operand, [`SimdShape::memory`].
     Memory,
 }
 
 /// The memory operand of an instruction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct MemoryOperand {
+pub(crate) struct SimdMemory {
     /// How many bytes are read or written.
     pub bytes: u8,
     /// A misaligned address is a #GP(0). Only 16-byte operands demand alignment.
@@ -30,7 +30,7 @@ pub(crate) struct MemoryOperand {
 
 /// An implicit source operand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Extra {
+pub(crate) enum ImplicitSource {
     /// There is none.
     None,
     /// XMM0, into `Frame::xmm0`.
@@ -41,15 +41,15 @@ pub(crate) enum Extra {
 
 /// Where the result goes, apart from flags (`Frame::flags`) and MXCSR.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Output {
-    /// `Frame::dst` goes to [`Shape::dst`].
+pub(crate) enum SimdOutput {
+    /// `Frame::dst` goes to [`SimdShape::dst`].
     Dst,
     /// `Frame::xmm0` goes to XMM0.
     Xmm0,
     /// `Frame::rcx` goes to RCX.
     Rcx,
     /// MASKMOVQ and MASKMOVDQU: byte `i` of `Frame::dst` goes to memory at DS:rDI + `i` if bit `i` of
-    /// `Frame::rcx` is set. [`Shape::memory`] has the number of bytes.
+    /// `Frame::rcx` is set. [`SimdShape::memory`] has the number of bytes.
     Masked,
     /// Only flags or MXCSR are written.
     Nothing,
@@ -57,18 +57,18 @@ pub(crate) enum Output {
 
 /// How an instruction gets its operands and gives its results.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Shape {
+pub(crate) struct SimdShape {
     /// The destination. A register of it is always loaded into `Frame::dst`, unless it is a general
     /// register, and is written back whole. Memory is not read and takes the low bytes.
-    pub dst: Place,
+    pub dst: SimdLocation,
     /// The source, which is zero-extended into `Frame::src`.
-    pub src: Place,
+    pub src: SimdLocation,
     /// The memory operand, if there is one.
-    pub memory: Option<MemoryOperand>,
+    pub memory: Option<SimdMemory>,
     /// The implicit source operand.
-    pub extra: Extra,
+    pub extra: ImplicitSource,
     /// Where the result goes.
-    pub output: Output,
+    pub output: SimdOutput,
     /// The instruction belongs to SSE: #UD if CR0.EM or not CR4.OSFXSR, #NM if CR0.TS. (An
     /// instruction that is neither this nor `mmx` is MOVNTI, which has no such conditions.)
     pub sse: bool,
@@ -81,23 +81,23 @@ pub(crate) struct Shape {
 }
 
 /// The shape of `instr`, or `None` if [`super::prim`] has no primitive for it.
-pub(crate) fn shape(instr: &Instruction) -> Option<Shape> {
+pub(crate) fn shape(instr: &Instruction) -> Option<SimdShape> {
     super::prim(instr)?;
     let masked = matches!(
         instr.code(),
         Code::Maskmovq_rDI_mm_mm | Code::Maskmovdqu_rDI_xmm_xmm
     );
     let (dst, src) = match instr.code() {
-        Code::Ldmxcsr_m32 => (Place::None, Place::Memory),
-        _ if masked => (place(instr, 1), place(instr, 2)),
-        _ => (place(instr, 0), place(instr, 1)),
+        Code::Ldmxcsr_m32 => (SimdLocation::None, SimdLocation::Memory),
+        _ if masked => (location(instr, 1), location(instr, 2)),
+        _ => (location(instr, 0), location(instr, 1)),
     };
-    let in_memory = dst == Place::Memory || src == Place::Memory || masked;
-    let memory = in_memory.then(|| MemoryOperand {
+    let in_memory = dst == SimdLocation::Memory || src == SimdLocation::Memory || masked;
+    let memory = in_memory.then(|| SimdMemory {
         bytes: instr.code().op_code().memory_size().size() as u8,
         aligned: !masked && needs_alignment(instr),
     });
-    Some(Shape {
+    Some(SimdShape {
         dst,
         src,
         memory,
@@ -110,24 +110,24 @@ pub(crate) fn shape(instr: &Instruction) -> Option<Shape> {
 }
 
 /// The place of one operand.
-fn place(instr: &Instruction, operand: u32) -> Place {
+fn location(instr: &Instruction, operand: u32) -> SimdLocation {
     if operand >= instr.op_count() {
-        return Place::None;
+        return SimdLocation::None;
     }
     match instr.op_kind(operand) {
-        OpKind::Memory => Place::Memory,
+        OpKind::Memory => SimdLocation::Memory,
         OpKind::Register => {
             let register = instr.op_register(operand);
             let number = register.number() as u8;
             match register {
-                _ if register.is_xmm() => Place::Xmm(number),
-                _ if register.is_mm() => Place::Mm(number),
-                _ if register.is_gpr64() => Place::Gpr64(number),
-                _ if register.is_gpr32() => Place::Gpr32(number),
-                _ => Place::None,
+                _ if register.is_xmm() => SimdLocation::Xmm(number),
+                _ if register.is_mm() => SimdLocation::Mm(number),
+                _ if register.is_gpr64() => SimdLocation::Gpr64(number),
+                _ if register.is_gpr32() => SimdLocation::Gpr32(number),
+                _ => SimdLocation::None,
             }
         }
-        _ => Place::None,
+        _ => SimdLocation::None,
     }
 }
 
@@ -151,30 +151,30 @@ fn needs_alignment(instr: &Instruction) -> bool {
 }
 
 /// The implicit source operand.
-fn extra(instr: &Instruction) -> Extra {
+fn extra(instr: &Instruction) -> ImplicitSource {
     match instr.mnemonic() {
-        Mnemonic::Pblendvb | Mnemonic::Blendvps | Mnemonic::Blendvpd => Extra::Xmm0,
+        Mnemonic::Pblendvb | Mnemonic::Blendvps | Mnemonic::Blendvpd => ImplicitSource::Xmm0,
         Mnemonic::Pcmpestri
         | Mnemonic::Pcmpestri64
         | Mnemonic::Pcmpestrm
-        | Mnemonic::Pcmpestrm64 => Extra::Lengths,
-        _ => Extra::None,
+        | Mnemonic::Pcmpestrm64 => ImplicitSource::Lengths,
+        _ => ImplicitSource::None,
     }
 }
 
 /// Where the result goes.
-fn output(instr: &Instruction) -> Output {
+fn output(instr: &Instruction) -> SimdOutput {
     match instr.mnemonic() {
-        Mnemonic::Pcmpestri | Mnemonic::Pcmpestri64 | Mnemonic::Pcmpistri => Output::Rcx,
-        Mnemonic::Pcmpestrm | Mnemonic::Pcmpestrm64 | Mnemonic::Pcmpistrm => Output::Xmm0,
-        Mnemonic::Maskmovq | Mnemonic::Maskmovdqu => Output::Masked,
+        Mnemonic::Pcmpestri | Mnemonic::Pcmpestri64 | Mnemonic::Pcmpistri => SimdOutput::Rcx,
+        Mnemonic::Pcmpestrm | Mnemonic::Pcmpestrm64 | Mnemonic::Pcmpistrm => SimdOutput::Xmm0,
+        Mnemonic::Maskmovq | Mnemonic::Maskmovdqu => SimdOutput::Masked,
         Mnemonic::Comiss
         | Mnemonic::Comisd
         | Mnemonic::Ucomiss
         | Mnemonic::Ucomisd
         | Mnemonic::Ptest
-        | Mnemonic::Ldmxcsr => Output::Nothing,
-        _ => Output::Dst,
+        | Mnemonic::Ldmxcsr => SimdOutput::Nothing,
+        _ => SimdOutput::Dst,
     }
 }
 

@@ -1,11 +1,11 @@
 //! Packed shifts.
 
 use super::host::{IntOp, int_ops, plain};
-use super::{Frame, Prim, SimdFault};
+use super::{SimdFault, SimdFrame, SimdPrim};
 use iced_x86::Code;
 
 /// The primitive of a shift.
-pub(super) fn prim(code: Code) -> Option<Prim> {
+pub(super) fn prim(code: Code) -> Option<SimdPrim> {
     match code {
         Code::Pslldq_xmm_imm8 => Some(pslldq),
         Code::Psrldq_xmm_imm8 => Some(psrldq),
@@ -49,7 +49,7 @@ int_ops! {
 }
 
 /// A shift whose count is the immediate: the form with the count in a register.
-fn by_immediate<O: IntOp>(f: &mut Frame) -> Result<(), SimdFault> {
+fn by_immediate<O: IntOp>(f: &mut SimdFrame) -> Result<(), SimdFault> {
     f.dst = O::run(f.dst, [u64::from(f.imm), 0]);
     Ok(())
 }
@@ -59,13 +59,13 @@ fn byte_shift(imm: u8) -> u32 {
     u32::from(imm) * 8
 }
 
-fn pslldq(f: &mut Frame) -> Result<(), SimdFault> {
+fn pslldq(f: &mut SimdFrame) -> Result<(), SimdFault> {
     let value = super::shuffles::wide(f.dst);
     f.dst = super::shuffles::from_wide(value.checked_shl(byte_shift(f.imm)).unwrap_or(0));
     Ok(())
 }
 
-fn psrldq(f: &mut Frame) -> Result<(), SimdFault> {
+fn psrldq(f: &mut SimdFrame) -> Result<(), SimdFault> {
     let value = super::shuffles::wide(f.dst);
     f.dst = super::shuffles::from_wide(value.checked_shr(byte_shift(f.imm)).unwrap_or(0));
     Ok(())

@@ -1,11 +1,11 @@
 //! Shuffles, blends, unpacks, alignments, inserts and extracts.
 
 use super::host::{IntOp, int_ops, plain};
-use super::{Frame, Prim, Quads, SimdFault};
+use super::{Quads, SimdFault, SimdFrame, SimdPrim};
 use iced_x86::Code;
 
 /// The primitive of a shuffle.
-pub(super) fn prim(code: Code, imm: u8, from_memory: bool) -> Option<Prim> {
+pub(super) fn prim(code: Code, imm: u8, from_memory: bool) -> Option<SimdPrim> {
     hosted(code)
         .or_else(|| shuffle(code))
         .or_else(|| blend(code))
@@ -36,13 +36,13 @@ int_ops! {
 
 /// MM forms of PUNPCKH: the high quadword of PUNPCKL on XMM interleaves the high halves of the low
 /// quadwords.
-fn upper<O: IntOp>(f: &mut Frame) -> Result<(), SimdFault> {
+fn upper<O: IntOp>(f: &mut SimdFrame) -> Result<(), SimdFault> {
     f.dst = [O::run(f.dst, f.src)[1], 0];
     Ok(())
 }
 
 /// PSHUFB on MM registers ignores bit 3 of each index, which would select from the high quadword.
-fn pshufb_mm<O: IntOp>(f: &mut Frame) -> Result<(), SimdFault> {
+fn pshufb_mm<O: IntOp>(f: &mut SimdFrame) -> Result<(), SimdFault> {
     f.dst = [O::run(f.dst, [f.src[0] & 0x8787_8787_8787_8787, 0])[0], 0];
     Ok(())
 }
@@ -96,7 +96,7 @@ fn selector(imm: u8, i: usize) -> usize {
 }
 
 /// Shuffles and alignments by an immediate.
-fn shuffle(code: Code) -> Option<Prim> {
+fn shuffle(code: Code) -> Option<SimdPrim> {
     Some(match code {
         Code::Pshufd_xmm_xmmm128_imm8 => pshufd,
         Code::Pshuflw_xmm_xmmm128_imm8 => pshuflw,
@@ -110,7 +110,7 @@ fn shuffle(code: Code) -> Option<Prim> {
     })
 }
 
-fn pshufd(f: &mut Frame) -> Result<(), SimdFault> {
+fn pshufd(f: &mut SimdFrame) -> Result<(), SimdFault> {
     let src = doubles(f.src);
     f.dst = from_doubles(core::array::from_fn(|i| src[selector(f.imm, i)]));
     Ok(())
@@ -123,22 +123,22 @@ fn shuffle_words(quad: u64, imm: u8) -> u64 {
     })
 }
 
-fn pshuflw(f: &mut Frame) -> Result<(), SimdFault> {
+fn pshuflw(f: &mut SimdFrame) -> Result<(), SimdFault> {
     f.dst = [shuffle_words(f.src[0], f.imm), f.src[1]];
     Ok(())
 }
 
-fn pshufhw(f: &mut Frame) -> Result<(), SimdFault> {
+fn pshufhw(f: &mut SimdFrame) -> Result<(), SimdFault> {
     f.dst = [f.src[0], shuffle_words(f.src[1], f.imm)];
     Ok(())
 }
 
-fn pshufw(f: &mut Frame) -> Result<(), SimdFault> {
+fn pshufw(f: &mut SimdFrame) -> Result<(), SimdFault> {
     f.dst = [shuffle_words(f.src[0], f.imm), 0];
     Ok(())
 }
 
-fn shufps(f: &mut Frame) -> Result<(), SimdFault> {
+fn shufps(f: &mut SimdFrame) -> Result<(), SimdFault> {
     let (dst, src) = (doubles(f.dst), doubles(f.src));
     f.dst = from_doubles(core::array::from_fn(
         |i| if i < 2 { &dst } else { &src }[selector(f.imm, i)],
@@ -146,7 +146,7 @@ fn shufps(f: &mut Frame) -> Result<(), SimdFault> {
     Ok(())
 }
 
-fn shufpd(f: &mut Frame) -> Result<(), SimdFault> {
+fn shufpd(f: &mut SimdFrame) -> Result<(), SimdFault> {
     f.dst = [
         f.dst[usize::from(f.imm & 1)],
         f.src[usize::from(f.imm >> 1 & 1)],
@@ -154,7 +154,7 @@ fn shufpd(f: &mut Frame) -> Result<(), SimdFault> {
     Ok(())
 }
 
-fn palignr(f: &mut Frame) -> Result<(), SimdFault> {
+fn palignr(f: &mut SimdFrame) -> Result<(), SimdFault> {
     let (high, low) = (wide(f.dst), wide(f.src));
     let shift = u32::from(f.imm) * 8;
     f.dst = from_wide(match shift {
@@ -165,7 +165,7 @@ fn palignr(f: &mut Frame) -> Result<(), SimdFault> {
     Ok(())
 }
 
-fn palignr_mm(f: &mut Frame) -> Result<(), SimdFault> {
+fn palignr_mm(f: &mut SimdFrame) -> Result<(), SimdFault> {
     let both = u128::from(f.src[0]) | u128::from(f.dst[0]) << 64;
     f.dst = [
         both.checked_shr(u32::from(f.imm) * 8).unwrap_or(0) as u64,
@@ -175,7 +175,7 @@ fn palignr_mm(f: &mut Frame) -> Result<(), SimdFault> {
 }
 
 /// Blends, which take each element from the source or leave the destination's.
-fn blend(code: Code) -> Option<Prim> {
+fn blend(code: Code) -> Option<SimdPrim> {
     Some(match code {
         Code::Blendps_xmm_xmmm128_imm8 => blendps,
         Code::Blendpd_xmm_xmmm128_imm8 => blendpd,
@@ -188,13 +188,13 @@ fn blend(code: Code) -> Option<Prim> {
 }
 
 /// The bits that are set in `mask` from the source, the others from the destination.
-fn select(f: &mut Frame, mask: Quads) {
+fn select(f: &mut SimdFrame, mask: Quads) {
     for (dst, (src, mask)) in f.dst.iter_mut().zip(f.src.iter().zip(mask)) {
         *dst = *dst & !mask | src & mask;
     }
 }
 
-fn blendps(f: &mut Frame) -> Result<(), SimdFault> {
+fn blendps(f: &mut SimdFrame) -> Result<(), SimdFault> {
     select(
         f,
         from_doubles(core::array::from_fn(|i| {
@@ -204,7 +204,7 @@ fn blendps(f: &mut Frame) -> Result<(), SimdFault> {
     Ok(())
 }
 
-fn blendpd(f: &mut Frame) -> Result<(), SimdFault> {
+fn blendpd(f: &mut SimdFrame) -> Result<(), SimdFault> {
     select(
         f,
         core::array::from_fn(|i| u64::from(f.imm >> i & 1).wrapping_neg()),
@@ -212,7 +212,7 @@ fn blendpd(f: &mut Frame) -> Result<(), SimdFault> {
     Ok(())
 }
 
-fn pblendw(f: &mut Frame) -> Result<(), SimdFault> {
+fn pblendw(f: &mut SimdFrame) -> Result<(), SimdFault> {
     select(
         f,
         from_words(core::array::from_fn(|i| {
@@ -222,7 +222,7 @@ fn pblendw(f: &mut Frame) -> Result<(), SimdFault> {
     Ok(())
 }
 
-fn pblendvb(f: &mut Frame) -> Result<(), SimdFault> {
+fn pblendvb(f: &mut SimdFrame) -> Result<(), SimdFault> {
     select(
         f,
         f.xmm0
@@ -231,7 +231,7 @@ fn pblendvb(f: &mut Frame) -> Result<(), SimdFault> {
     Ok(())
 }
 
-fn blendvps(f: &mut Frame) -> Result<(), SimdFault> {
+fn blendvps(f: &mut SimdFrame) -> Result<(), SimdFault> {
     select(
         f,
         f.xmm0
@@ -240,13 +240,13 @@ fn blendvps(f: &mut Frame) -> Result<(), SimdFault> {
     Ok(())
 }
 
-fn blendvpd(f: &mut Frame) -> Result<(), SimdFault> {
+fn blendvpd(f: &mut SimdFrame) -> Result<(), SimdFault> {
     select(f, f.xmm0.map(|quad| (quad >> 63).wrapping_neg()));
     Ok(())
 }
 
 /// Inserts and extracts of one element.
-fn element(code: Code, imm: u8, from_memory: bool) -> Option<Prim> {
+fn element(code: Code, imm: u8, from_memory: bool) -> Option<SimdPrim> {
     Some(match code {
         Code::Pinsrb_xmm_r32m8_imm8 | Code::Pinsrb_xmm_r64m8_imm8 => insert::<8>,
         Code::Pinsrw_xmm_r32m16_imm8 | Code::Pinsrw_xmm_r64m16_imm8 => insert::<16>,
@@ -286,30 +286,30 @@ fn position<const BITS: u32>(imm: u8) -> (usize, u32) {
     ((index / per_quad) as usize, index % per_quad * BITS)
 }
 
-fn insert<const BITS: u32>(f: &mut Frame) -> Result<(), SimdFault> {
+fn insert<const BITS: u32>(f: &mut SimdFrame) -> Result<(), SimdFault> {
     let (quad, shift) = position::<BITS>(f.imm);
     f.dst[quad] = f.dst[quad] & !(ones::<BITS>() << shift) | (f.src[0] & ones::<BITS>()) << shift;
     Ok(())
 }
 
-fn extract<const BITS: u32>(f: &mut Frame) -> Result<(), SimdFault> {
+fn extract<const BITS: u32>(f: &mut SimdFrame) -> Result<(), SimdFault> {
     let (quad, shift) = position::<BITS>(f.imm);
     f.dst = [f.src[quad] >> shift & ones::<BITS>(), 0];
     Ok(())
 }
 
-fn pinsrw_mm(f: &mut Frame) -> Result<(), SimdFault> {
+fn pinsrw_mm(f: &mut SimdFrame) -> Result<(), SimdFault> {
     f.imm &= 3;
     insert::<16>(f)
 }
 
-fn pextrw_mm(f: &mut Frame) -> Result<(), SimdFault> {
+fn pextrw_mm(f: &mut SimdFrame) -> Result<(), SimdFault> {
     f.imm &= 3;
     extract::<16>(f)
 }
 
 /// INSERTPS from element `FROM` of the source (0 if that is in memory).
-fn insertps<const FROM: usize>(f: &mut Frame) -> Result<(), SimdFault> {
+fn insertps<const FROM: usize>(f: &mut SimdFrame) -> Result<(), SimdFault> {
     let mut dst = doubles(f.dst);
     dst[usize::from(f.imm >> 4 & 3)] = doubles(f.src)[FROM];
     for (i, element) in dst.iter_mut().enumerate() {

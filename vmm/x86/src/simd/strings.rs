@@ -2,11 +2,11 @@
 
 use super::rflags::{CF, OF, SF, ZF};
 use super::shuffles::{bytes, from_wide, words};
-use super::{Frame, Prim, Quads, SimdFault};
+use super::{Quads, SimdFault, SimdFrame, SimdPrim};
 use iced_x86::Code;
 
 /// The primitive of a string comparison.
-pub(super) fn prim(code: Code) -> Option<Prim> {
+pub(super) fn prim(code: Code) -> Option<SimdPrim> {
     Some(match code {
         Code::Pcmpestri_xmm_xmmm128_imm8 => |f| index(f, explicit32),
         Code::Pcmpestri64_xmm_xmmm128_imm8 => |f| index(f, explicit64),
@@ -20,16 +20,16 @@ pub(super) fn prim(code: Code) -> Option<Prim> {
 
 /// The elements of one operand, and how many of them are the string. Unsigned and signed elements of
 /// both sizes compare alike as `i32`.
-struct Text {
+struct PackedString {
     elements: [i32; 16],
     length: usize,
 }
 
 /// How many elements of an operand are the string, given the operand's elements and their capacity.
-type Length = fn(f: &Frame, operand: usize, elements: &[i32]) -> usize;
+type LengthFn = fn(f: &SimdFrame, operand: usize, elements: &[i32]) -> usize;
 
 /// The string ends before the first zero.
-fn implicit(_: &Frame, _: usize, elements: &[i32]) -> usize {
+fn implicit(_: &SimdFrame, _: usize, elements: &[i32]) -> usize {
     elements
         .iter()
         .position(|&element| element == 0)
@@ -37,13 +37,13 @@ fn implicit(_: &Frame, _: usize, elements: &[i32]) -> usize {
 }
 
 /// The absolute value of EAX for the first operand and of EDX for the second.
-fn explicit32(f: &Frame, operand: usize, elements: &[i32]) -> usize {
+fn explicit32(f: &SimdFrame, operand: usize, elements: &[i32]) -> usize {
     let length = u64::from((f.gpr[operand] as i32).unsigned_abs());
     length.min(elements.len() as u64) as usize
 }
 
 /// The absolute value of RAX for the first operand and of RDX for the second.
-fn explicit64(f: &Frame, operand: usize, elements: &[i32]) -> usize {
+fn explicit64(f: &SimdFrame, operand: usize, elements: &[i32]) -> usize {
     let length = (f.gpr[operand] as i64).unsigned_abs();
     length.min(elements.len() as u64) as usize
 }
@@ -54,7 +54,7 @@ fn capacity(imm: u8) -> usize {
 }
 
 /// Reads one operand in the format of the immediate's bits 0 and 1.
-fn text(f: &Frame, operand: usize, value: Quads, length: Length) -> Text {
+fn text(f: &SimdFrame, operand: usize, value: Quads, length: LengthFn) -> PackedString {
     let mut elements = [0; 16];
     for (i, element) in elements.iter_mut().enumerate().take(capacity(f.imm)) {
         *element = match f.imm & 3 {
@@ -65,7 +65,7 @@ fn text(f: &Frame, operand: usize, value: Quads, length: Length) -> Text {
         };
     }
     let length = length(f, operand, &elements[..capacity(f.imm)]);
-    Text { elements, length }
+    PackedString { elements, length }
 }
 
 /// One bit for each element of `text` for which `predicate` holds, given its index.
@@ -75,7 +75,7 @@ fn bits(count: usize, predicate: impl Fn(usize) -> bool) -> u32 {
 
 /// The aggregation that the immediate's bits 2 and 3 select (the SDM's IntRes1). Comparisons with
 /// elements outside of a string have the results of SDM vol. 2, table 4-6.
-fn aggregate(imm: u8, first: &Text, second: &Text) -> u32 {
+fn aggregate(imm: u8, first: &PackedString, second: &PackedString) -> u32 {
     let count = capacity(imm);
     let pattern = &first.elements[..first.length];
     let within = |j: usize| j < second.length;
@@ -102,7 +102,7 @@ fn aggregate(imm: u8, first: &Text, second: &Text) -> u32 {
 }
 
 /// Compares the operands, sets the flags and returns the SDM's IntRes2.
-fn compare(f: &mut Frame, length: Length) -> u32 {
+fn compare(f: &mut SimdFrame, length: LengthFn) -> u32 {
     let first = text(f, 0, f.dst, length);
     let second = text(f, 1, f.src, length);
     let count = capacity(f.imm);
@@ -123,7 +123,7 @@ fn compare(f: &mut Frame, length: Length) -> u32 {
 }
 
 /// The forms that return the index of the lowest or the highest bit in ECX.
-fn index(f: &mut Frame, length: Length) -> Result<(), SimdFault> {
+fn index(f: &mut SimdFrame, length: LengthFn) -> Result<(), SimdFault> {
     let result = compare(f, length);
     f.rcx = match result {
         0 => capacity(f.imm) as u64,
@@ -134,7 +134,7 @@ fn index(f: &mut Frame, length: Length) -> Result<(), SimdFault> {
 }
 
 /// The forms that return the bits, or a mask of elements, in XMM0.
-fn mask(f: &mut Frame, length: Length) -> Result<(), SimdFault> {
+fn mask(f: &mut SimdFrame, length: LengthFn) -> Result<(), SimdFault> {
     let result = compare(f, length);
     if f.imm & 0x40 == 0 {
         f.xmm0 = [u64::from(result), 0];

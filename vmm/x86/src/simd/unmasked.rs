@@ -12,7 +12,7 @@ use super::host::{DAZ, FLAGS, FloatOp, OE, PE, UE};
 
 /// What an operation computes, as far as that matters to the flags above.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Arithmetic {
+pub(super) enum LaneArithmetic {
     /// Neither overflow nor underflow is possible.
     Bounded,
     /// `dst + src`.
@@ -31,22 +31,22 @@ pub(super) enum Arithmetic {
 
 /// The arithmetic of an operation, the width of its operands' lanes and how many of them it uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Kind {
-    arithmetic: Arithmetic,
+pub(super) struct FloatKind {
+    arithmetic: LaneArithmetic,
     wide: bool,
     lanes: usize,
 }
 
-impl Kind {
+impl FloatKind {
     /// Neither overflow nor underflow is possible.
     pub(super) const BOUNDED: Self = Self {
-        arithmetic: Arithmetic::Bounded,
+        arithmetic: LaneArithmetic::Bounded,
         wide: false,
         lanes: 0,
     };
 
     /// Four lanes of binary32.
-    pub(super) const fn ps(arithmetic: Arithmetic) -> Self {
+    pub(super) const fn ps(arithmetic: LaneArithmetic) -> Self {
         Self {
             arithmetic,
             wide: false,
@@ -55,7 +55,7 @@ impl Kind {
     }
 
     /// Two lanes of binary64.
-    pub(super) const fn pd(arithmetic: Arithmetic) -> Self {
+    pub(super) const fn pd(arithmetic: LaneArithmetic) -> Self {
         Self {
             arithmetic,
             wide: true,
@@ -64,7 +64,7 @@ impl Kind {
     }
 
     /// One lane of binary32.
-    pub(super) const fn ss(arithmetic: Arithmetic) -> Self {
+    pub(super) const fn ss(arithmetic: LaneArithmetic) -> Self {
         Self {
             arithmetic,
             wide: false,
@@ -73,7 +73,7 @@ impl Kind {
     }
 
     /// One lane of binary64.
-    pub(super) const fn sd(arithmetic: Arithmetic) -> Self {
+    pub(super) const fn sd(arithmetic: LaneArithmetic) -> Self {
         Self {
             arithmetic,
             wide: true,
@@ -85,13 +85,13 @@ impl Kind {
 /// All flags that an operation raises under the MXCSR controls `control` (all exceptions masked) if
 /// the exceptions `unmasked` were unmasked; `None` if they are the masked ones.
 pub(super) fn flags(
-    kind: Kind,
+    kind: FloatKind,
     dst: Quads,
     src: Quads,
     control: u32,
     unmasked: u32,
 ) -> Option<u32> {
-    if kind.arithmetic == Arithmetic::Bounded {
+    if kind.arithmetic == LaneArithmetic::Bounded {
         return None;
     }
     let all = (0..kind.lanes).map(|lane| {
@@ -111,7 +111,7 @@ fn lane(value: Quads, wide: bool, index: usize) -> u64 {
 }
 
 /// The scalar operation that makes one lane of the result, with its operands.
-fn scalar(kind: Kind, dst: Quads, src: Quads, index: usize) -> (Arithmetic, u64, u64) {
+fn scalar(kind: FloatKind, dst: Quads, src: Quads, index: usize) -> (LaneArithmetic, u64, u64) {
     let vertical = |arithmetic| {
         (
             arithmetic,
@@ -120,15 +120,15 @@ fn scalar(kind: Kind, dst: Quads, src: Quads, index: usize) -> (Arithmetic, u64,
         )
     };
     match kind.arithmetic {
-        Arithmetic::SubAdd if index.is_multiple_of(2) => vertical(Arithmetic::Sub),
-        Arithmetic::SubAdd => vertical(Arithmetic::Add),
+        LaneArithmetic::SubAdd if index.is_multiple_of(2) => vertical(LaneArithmetic::Sub),
+        LaneArithmetic::SubAdd => vertical(LaneArithmetic::Add),
         other => vertical(other),
     }
 }
 
 /// The flags of one scalar operation.
 fn lane_flags(
-    arithmetic: Arithmetic,
+    arithmetic: LaneArithmetic,
     wide: bool,
     a: u64,
     b: u64,
@@ -136,19 +136,19 @@ fn lane_flags(
     unmasked: u32,
 ) -> u32 {
     let execute = match (arithmetic, wide) {
-        (Arithmetic::Add, false) => Addss::under_guest,
-        (Arithmetic::Add, true) => Addsd::under_guest,
-        (Arithmetic::Sub, false) => Subss::under_guest,
-        (Arithmetic::Sub, true) => Subsd::under_guest,
-        (Arithmetic::Mul, false) => Mulss::under_guest,
-        (Arithmetic::Mul, true) => Mulsd::under_guest,
-        (Arithmetic::Div, false) => Divss::under_guest,
-        (Arithmetic::Div, true) => Divsd::under_guest,
+        (LaneArithmetic::Add, false) => Addss::under_guest,
+        (LaneArithmetic::Add, true) => Addsd::under_guest,
+        (LaneArithmetic::Sub, false) => Subss::under_guest,
+        (LaneArithmetic::Sub, true) => Subsd::under_guest,
+        (LaneArithmetic::Mul, false) => Mulss::under_guest,
+        (LaneArithmetic::Mul, true) => Mulsd::under_guest,
+        (LaneArithmetic::Div, false) => Divss::under_guest,
+        (LaneArithmetic::Div, true) => Divsd::under_guest,
         _ => Cvtsd2ss::under_guest,
     };
     let (result, csr) = execute([a, 0], [b, 0], control);
     let mut raised = csr & FLAGS;
-    let wide_result = wide && arithmetic != Arithmetic::Narrow;
+    let wide_result = wide && arithmetic != LaneArithmetic::Narrow;
     let tiny = raised & UE != 0 || is_denormal(lane(result, wide_result, 0), wide_result);
     if unmasked & OE & raised != 0 || (unmasked & UE != 0 && tiny) {
         raised |= if tiny { UE } else { 0 };
@@ -182,8 +182,8 @@ fn unpack(bits: u64, wide: bool, daz: bool) -> (bool, u64, i32) {
 
 /// Whether the result of an operation on finite operands, rounded to the destination's precision with
 /// an unbounded exponent, is exact.
-fn exact(arithmetic: Arithmetic, wide: bool, a: u64, b: u64, daz: bool) -> bool {
-    let precision = if wide && arithmetic != Arithmetic::Narrow {
+fn exact(arithmetic: LaneArithmetic, wide: bool, a: u64, b: u64, daz: bool) -> bool {
+    let precision = if wide && arithmetic != LaneArithmetic::Narrow {
         53
     } else {
         24
@@ -191,13 +191,13 @@ fn exact(arithmetic: Arithmetic, wide: bool, a: u64, b: u64, daz: bool) -> bool 
     let (a_negative, a, a_exponent) = unpack(a, wide, daz);
     let (b_negative, b, b_exponent) = unpack(b, wide, daz);
     match arithmetic {
-        Arithmetic::Mul => significant_bits(u128::from(a) * u128::from(b)) <= precision,
-        Arithmetic::Narrow => significant_bits(u128::from(b)) <= precision,
-        Arithmetic::Div if b != 0 => a.is_multiple_of(b >> b.trailing_zeros()),
-        Arithmetic::Div => true,
+        LaneArithmetic::Mul => significant_bits(u128::from(a) * u128::from(b)) <= precision,
+        LaneArithmetic::Narrow => significant_bits(u128::from(b)) <= precision,
+        LaneArithmetic::Div if b != 0 => a.is_multiple_of(b >> b.trailing_zeros()),
+        LaneArithmetic::Div => true,
         _ if a == 0 || b == 0 => true,
         _ => {
-            let subtract = (a_negative != b_negative) != (arithmetic == Arithmetic::Sub);
+            let subtract = (a_negative != b_negative) != (arithmetic == LaneArithmetic::Sub);
             let (high, low) = if a_exponent >= b_exponent {
                 (a, b)
             } else {

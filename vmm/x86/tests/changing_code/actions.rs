@@ -3,16 +3,16 @@
 use iced_x86::IcedError;
 use iced_x86::code_asm::*;
 
-use crate::code::Writer;
-use crate::harness::Machine;
+use crate::code::FunctionWriter;
+use crate::harness::TestMachine;
 use crate::harness::layout::{CODE, PML4, USER_CODE, flag, page, selector, vector};
-use crate::harness::program::Program;
+use crate::harness::program::GuestProgram;
 use crate::layout::*;
 
 type Done = Result<(), IcedError>;
 
 /// Puts the main program and all actions into memory.
-pub fn install(g: &mut Writer, m: &mut Machine) {
+pub fn install(g: &mut FunctionWriter, m: &mut TestMachine) {
     m.place(CODE, 64, |a| {
         let mut again = a.create_label();
         a.set_label(&mut again)?;
@@ -44,7 +44,7 @@ pub fn install(g: &mut Writer, m: &mut Machine) {
         let at = ACTIONS + number * ACTION;
         let program = loop {
             let compatible = COMPATIBLE + number * 0x80;
-            let program = Program::new(at, 64, |a| action(g, a, m, compatible));
+            let program = GuestProgram::new(at, 64, |a| action(g, a, m, compatible));
             if program.bytes.len() as u64 <= ACTION {
                 break program;
             }
@@ -54,7 +54,12 @@ pub fn install(g: &mut Writer, m: &mut Machine) {
     }
 }
 
-fn action(g: &mut Writer, a: &mut CodeAssembler, m: &mut Machine, compatible: u64) -> Done {
+fn action(
+    g: &mut FunctionWriter,
+    a: &mut CodeAssembler,
+    m: &mut TestMachine,
+    compatible: u64,
+) -> Done {
     match g.below(27) {
         0..=6 => call(g, a)?,
         7..=10 => patch(g, a)?,
@@ -82,9 +87,9 @@ fn action(g: &mut Writer, a: &mut CodeAssembler, m: &mut Machine, compatible: u6
 
 /// What `body` emits, several times, counted on the stack.
 fn repeatedly(
-    g: &mut Writer,
+    g: &mut FunctionWriter,
     a: &mut CodeAssembler,
-    body: impl FnOnce(&mut Writer, &mut CodeAssembler) -> Done,
+    body: impl FnOnce(&mut FunctionWriter, &mut CodeAssembler) -> Done,
 ) -> Done {
     let mut again = a.create_label();
     let most = [3, 8, 30][g.below(3) as usize];
@@ -96,7 +101,7 @@ fn repeatedly(
     a.pop(rcx)
 }
 
-fn call(g: &mut Writer, a: &mut CodeAssembler) -> Done {
+fn call(g: &mut FunctionWriter, a: &mut CodeAssembler) -> Done {
     let level = g.below(SLOTS.len() as u64) as usize;
     let page = g.page();
     repeatedly(g, a, |g, a| {
@@ -109,7 +114,7 @@ fn call(g: &mut Writer, a: &mut CodeAssembler) -> Done {
 }
 
 /// Puts another form of a function into a page, in one of several ways.
-fn patch(g: &mut Writer, a: &mut CodeAssembler) -> Done {
+fn patch(g: &mut FunctionWriter, a: &mut CodeAssembler) -> Done {
     let level = g.below(SLOTS.len() as u64) as usize;
     let from = form(level, g.below(FORMS));
     let to = g.page() + SLOTS[level].0;
@@ -151,7 +156,7 @@ fn patch(g: &mut Writer, a: &mut CodeAssembler) -> Done {
 }
 
 /// Changes a page and makes it what it was, with calls in between or without.
-fn toggle(g: &mut Writer, a: &mut CodeAssembler) -> Done {
+fn toggle(g: &mut FunctionWriter, a: &mut CodeAssembler) -> Done {
     let page = PAGES + g.below(COUNT) * 0x1000;
     let at = DATA_IN_PAGE + 0x60 + g.below(0x20);
     let (callee, calls) = (page + SLOTS[PLAIN].0, g.below(3));
@@ -163,7 +168,7 @@ fn toggle(g: &mut Writer, a: &mut CodeAssembler) -> Done {
 }
 
 /// Maps another page somewhere in the regions, and tells the CPU or not.
-fn remap(g: &mut Writer, a: &mut CodeAssembler) -> Done {
+fn remap(g: &mut FunctionWriter, a: &mut CodeAssembler) -> Done {
     let table = TABLES[g.below(2) as usize];
     a.mov(rax, r13)?;
     a.shr(rax, 20)?;
@@ -201,13 +206,13 @@ fn switch_space(a: &mut CodeAssembler) -> Done {
 
 /// Calls functions in compatibility mode.
 fn in_compatibility_mode(
-    g: &mut Writer,
+    g: &mut FunctionWriter,
     a: &mut CodeAssembler,
-    m: &mut Machine,
+    m: &mut TestMachine,
     compatible: u64,
 ) -> Done {
     let back = compatible + 0x70;
-    let program = Program::new(compatible, 32, |a| {
+    let program = GuestProgram::new(compatible, 32, |a| {
         for _ in 0..1 + g.below(4) {
             a.call(PAGES + g.below(COUNT) * 0x1000 + SLOTS[PLAIN].0)?;
         }
@@ -225,7 +230,7 @@ fn in_compatibility_mode(
 }
 
 /// Calls a function as a user, which comes back by an interrupt.
-fn as_user(g: &mut Writer, a: &mut CodeAssembler) -> Done {
+fn as_user(g: &mut FunctionWriter, a: &mut CodeAssembler) -> Done {
     let target = g.page() + SLOTS[PLAIN].0;
     a.mov(qword_ptr(r14 + SAVED as i32), rsp)?;
     a.mov(rdi, qword_ptr(r14 + USERS as i32))?;
@@ -241,7 +246,7 @@ fn as_user(g: &mut Writer, a: &mut CodeAssembler) -> Done {
 }
 
 /// Calls a function with a trap behind each instruction.
-fn step_by_step(g: &mut Writer, a: &mut CodeAssembler) -> Done {
+fn step_by_step(g: &mut FunctionWriter, a: &mut CodeAssembler) -> Done {
     let level = FIRST + g.below((SLOTS.len() - FIRST) as u64) as usize;
     let callee = g.page() + SLOTS[level].0;
     a.pushfq()?;
@@ -255,7 +260,7 @@ fn step_by_step(g: &mut Writer, a: &mut CodeAssembler) -> Done {
 }
 
 /// Calls a function on a stack that is in a page of code.
-fn on_a_stack_in_code(g: &mut Writer, a: &mut CodeAssembler) -> Done {
+fn on_a_stack_in_code(g: &mut FunctionWriter, a: &mut CodeAssembler) -> Done {
     let page = g.page();
     let callee = g.page() + SLOTS[PLAIN].0;
     a.mov(qword_ptr(r14 + 0x400), rsp)?;
@@ -267,7 +272,7 @@ fn on_a_stack_in_code(g: &mut Writer, a: &mut CodeAssembler) -> Done {
 }
 
 /// Returns to the start of a page without having been called from the one in front of it.
-fn to_starts_of_pages(g: &mut Writer, a: &mut CodeAssembler) -> Done {
+fn to_starts_of_pages(g: &mut FunctionWriter, a: &mut CodeAssembler) -> Done {
     let target = g.page();
     repeatedly(g, a, |_, a| {
         let mut behind = a.create_label();
@@ -282,7 +287,7 @@ fn to_starts_of_pages(g: &mut Writer, a: &mut CodeAssembler) -> Done {
 }
 
 /// Calls functions that come back to behind another call than their own.
-fn other_return(g: &mut Writer, a: &mut CodeAssembler) -> Done {
+fn other_return(g: &mut FunctionWriter, a: &mut CodeAssembler) -> Done {
     let callee = g.page() + SLOTS[PLAIN].0;
     let (mut start, mut stub, mut behind) = (a.create_label(), a.create_label(), a.create_label());
     a.jmp(start)?;

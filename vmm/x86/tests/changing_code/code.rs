@@ -5,13 +5,13 @@ use iced_x86::code_asm::*;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng;
 
-use crate::harness::program::Program;
+use crate::harness::program::GuestProgram;
 use crate::layout::*;
 
 type Done = Result<(), IcedError>;
 
 /// Makes functions.
-pub struct Writer {
+pub struct FunctionWriter {
     pub random: ChaCha8Rng,
     /// Whether they may have instructions of x86-64-v3.
     pub v3: bool,
@@ -20,7 +20,7 @@ pub struct Writer {
 /// The page that functions are assembled for: they are the same in any other.
 const PAGE: u64 = PAGES + 0x4000;
 
-impl Writer {
+impl FunctionWriter {
     pub fn below(&mut self, end: u64) -> u64 {
         self.random.next_u64() % end
     }
@@ -45,7 +45,7 @@ impl Writer {
                 LAST => self.last(),
                 FIRST => self.first(),
                 PLAIN => self.plain(),
-                FILLING if self.below(2) == 0 => self.in_front_of_a_string(PAGE + position),
+                FILLING if self.below(2) == 0 => self.before_rep_string(PAGE + position),
                 _ => self.assemble(PAGE + position, |g, a| {
                     let pieces = 1 + g.below(5);
                     g.body(a, level, pieces)?;
@@ -63,7 +63,7 @@ impl Writer {
         base: u64,
         write: impl FnOnce(&mut Self, &mut CodeAssembler) -> Done,
     ) -> Vec<u8> {
-        Program::new(base, 64, |a| write(self, a)).bytes
+        GuestProgram::new(base, 64, |a| write(self, a)).bytes
     }
 
     /// A function that does the same in compatibility mode.
@@ -90,10 +90,10 @@ impl Writer {
 
     /// A block that ends in front of a repeated string instruction, at the end of a line of 64 bytes,
     /// and at times makes that two others or the other way round.
-    fn in_front_of_a_string(&mut self, base: u64) -> Vec<u8> {
+    fn before_rep_string(&mut self, base: u64) -> Vec<u8> {
         let bit = 1 << self.below(30);
         let program = |pad: u64| {
-            Program::new(base, 64, |a| {
+            GuestProgram::new(base, 64, |a| {
                 let (mut line, mut skip) = (a.create_label(), a.create_label());
                 a.lea(rdi, ptr(r14 + 0x200))?;
                 a.mov(ecx, 5)?;
@@ -293,10 +293,10 @@ impl Writer {
         for _ in 0..pieces {
             match self.below(16) {
                 0 | 1 => self.branch(a)?,
-                2 => self.around(a)?,
+                2 => self.counted_loop(a)?,
                 3 => self.call_near(a, level)?,
                 4 | 5 => self.call_anywhere(a, level)?,
-                6 => self.data_of_another(a)?,
+                6 => self.write_other_cpu_data(a)?,
                 7 => self.write_beside(a)?,
                 8 => self.change_itself(a)?,
                 9 => self.fill(a)?,
@@ -334,7 +334,7 @@ impl Writer {
     }
 
     /// A loop.
-    fn around(&mut self, a: &mut CodeAssembler) -> Done {
+    fn counted_loop(&mut self, a: &mut CodeAssembler) -> Done {
         let mut again = a.create_label();
         a.push(1 + self.below(12) as i32)?;
         a.set_label(&mut again)?;
@@ -364,7 +364,7 @@ impl Writer {
     }
 
     /// Writes where nobody executes anything, but for the other CPU's data.
-    fn data_of_another(&mut self, a: &mut CodeAssembler) -> Done {
+    fn write_other_cpu_data(&mut self, a: &mut CodeAssembler) -> Done {
         let at = DATA_OF[self.below(2) as usize] + 8 * self.below(64);
         a.lock().add(qword_ptr(at), rax)
     }

@@ -2,11 +2,11 @@
 
 use std::thread;
 
-use chaosrun_x86::{Activity, CodeStore, Exit};
+use chaosrun_x86::{ActivityState, CodeStore, CpuExit};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-use crate::guest::Guest;
+use crate::guest::TwoCpuGuest;
 use crate::layout::*;
 
 /// Machines on each thread, and how many instructions each retires at least.
@@ -18,7 +18,7 @@ const RESTARTS: u64 = 60;
 
 /// What happened.
 #[derive(Debug, Default)]
-pub struct Numbers {
+pub struct FuzzStats {
     programs: u64,
     guests: u64,
     instructions: u64,
@@ -37,7 +37,7 @@ pub struct Numbers {
     stale_shortcuts_forgotten: u64,
 }
 
-impl Numbers {
+impl FuzzStats {
     /// Adds what happened elsewhere.
     pub fn add(&mut self, other: &Self) {
         self.programs += other.programs;
@@ -77,9 +77,9 @@ impl Numbers {
 }
 
 /// Tells the seed if the thread panics.
-struct Told(u64);
+struct SeedOnPanic(u64);
 
-impl Drop for Told {
+impl Drop for SeedOnPanic {
     fn drop(&mut self) {
         if thread::panicking() {
             eprintln!(
@@ -91,17 +91,17 @@ impl Drop for Told {
 }
 
 /// Runs the machines of the program of a seed.
-pub fn hunt(seed: u64) -> Numbers {
+pub fn fuzz_seed(seed: u64) -> FuzzStats {
     let store = CodeStore::default();
-    let mut numbers = Numbers {
+    let mut numbers = FuzzStats {
         programs: 1,
-        ..Numbers::default()
+        ..FuzzStats::default()
     };
     thread::scope(|scope| {
         let store = &store;
         let work = |number| {
             move || {
-                let _told = Told(seed);
+                let _told = SeedOnPanic(seed);
                 run_thread(seed, number, store)
             }
         };
@@ -117,29 +117,29 @@ pub fn hunt(seed: u64) -> Numbers {
 }
 
 /// A guest, interpreted and compiled.
-struct Pair {
-    plain: Guest,
-    compiled: Guest,
+struct GuestPair {
+    plain: TwoCpuGuest,
+    compiled: TwoCpuGuest,
     turn: u64,
     restarts: u64,
     pieces: u64,
     done: bool,
 }
 
-fn run_thread(seed: u64, thread: u64, store: &CodeStore) -> Numbers {
+fn run_thread(seed: u64, thread: u64, store: &CodeStore) -> FuzzStats {
     let mut random = ChaCha8Rng::seed_from_u64(seed ^ (thread + 1) << 56);
-    let mut numbers = Numbers::default();
+    let mut numbers = FuzzStats::default();
     let mut pairs: Vec<_> = (0..MACHINES)
         .map(|_| {
             let turn = random.next_u64();
             let after = [1, 2, 2, 5, 24][(random.next_u64() % 5) as usize];
-            let mut compiled = Guest::new(seed, turn, after);
+            let mut compiled = TwoCpuGuest::new(seed, turn, after);
             // One in four machines has its code for itself.
             if !random.next_u64().is_multiple_of(4) {
                 compiled.machine.code.share(store);
             }
-            Pair {
-                plain: Guest::new(seed, turn, 0),
+            GuestPair {
+                plain: TwoCpuGuest::new(seed, turn, 0),
                 compiled,
                 turn,
                 restarts: 0,
@@ -154,7 +154,7 @@ fn run_thread(seed: u64, thread: u64, store: &CodeStore) -> Numbers {
             pairs[number].step(&mut random, &mut numbers);
         }
         if random.next_u64().is_multiple_of(400) {
-            store.begin_afresh();
+            store.flush();
         }
     }
     for mut pair in pairs {
@@ -183,9 +183,9 @@ fn run_thread(seed: u64, thread: u64, store: &CodeStore) -> Numbers {
     numbers
 }
 
-impl Pair {
+impl GuestPair {
     /// A piece of the execution of one CPU, and what comes from outside then.
-    fn step(&mut self, random: &mut ChaCha8Rng, numbers: &mut Numbers) {
+    fn step(&mut self, random: &mut ChaCha8Rng, numbers: &mut FuzzStats) {
         let cpu = (random.next_u64() & 1) as usize;
         let most = 2 << (random.next_u64() % 11);
         let budget = 1 + random.next_u64() % most;
@@ -202,7 +202,7 @@ impl Pair {
             numbers.compared_completely += 1;
         }
         match exit {
-            Exit::Budget => self.disturb(cpu, random, numbers),
+            CpuExit::Budget => self.disturb(cpu, random, numbers),
             // It faulted, or lost itself in some other way.
             _ => self.restart(cpu),
         }
@@ -210,7 +210,7 @@ impl Pair {
         self.done |= lost || self.compiled.retired() > INSTRUCTIONS;
     }
 
-    fn disturb(&mut self, cpu: usize, random: &mut ChaCha8Rng, numbers: &mut Numbers) {
+    fn disturb(&mut self, cpu: usize, random: &mut ChaCha8Rng, numbers: &mut FuzzStats) {
         if random.next_u64().is_multiple_of(6) {
             let done = self.plain.interrupt(cpu);
             assert_eq!(self.compiled.interrupt(cpu), done, "interrupt");
@@ -238,7 +238,7 @@ impl Pair {
         let turn = self.turn.wrapping_add(self.restarts * 0x1_0000_0001);
         for guest in [&mut self.plain, &mut self.compiled] {
             guest.restart(cpu, turn);
-            assert_eq!(guest.state(cpu).activity, Activity::Running);
+            assert_eq!(guest.state(cpu).activity, ActivityState::Running);
         }
     }
 }

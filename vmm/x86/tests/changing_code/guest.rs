@@ -1,35 +1,35 @@
 //! A machine with two CPUs that change the code that both execute.
 
-use chaosrun_x86::{Activity, Cpu, CpuState, Exit, Memory};
+use chaosrun_x86::{ActivityState, Cpu, CpuExit, CpuMemory, CpuState};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 
 use crate::actions;
-use crate::code::Writer;
+use crate::code::FunctionWriter;
+use crate::harness::compare::memory;
 use crate::harness::layout::{CODE, PML4, TSS, TSS_LIMIT, USER_STACK, flag, page};
-use crate::harness::same::memory;
-use crate::harness::{Machine, Script, reg};
+use crate::harness::{ScriptedBus, TestMachine, reg};
 use crate::layout::*;
 
 /// A machine and its second CPU.
-pub struct Guest {
-    pub machine: Machine,
+pub struct TwoCpuGuest {
+    pub machine: TestMachine,
     second: Cpu,
-    bus: Script,
+    bus: ScriptedBus,
     start: CpuState,
 }
 
-impl Guest {
+impl TwoCpuGuest {
     /// The guest of a seed. `turn` decides the order in which it does things.
     pub fn new(seed: u64, turn: u64, after: u8) -> Self {
-        let mut g = Writer {
+        let mut g = FunctionWriter {
             random: ChaCha8Rng::seed_from_u64(seed),
             v3: seed % 2 == 1,
         };
         let mut machine = if g.v3 {
-            Machine::with_avx()
+            TestMachine::with_avx()
         } else {
-            Machine::new()
+            TestMachine::new()
         };
         machine.code.compile_after(after);
         install_functions(&mut g, &mut machine);
@@ -47,7 +47,7 @@ impl Guest {
             start: machine.cpu.state(),
             second: Cpu::new(1, machine.cpu.model().clone()),
             machine,
-            bus: Script::default(),
+            bus: ScriptedBus::default(),
         };
         for cpu in 0..2 {
             guest.restart(cpu, turn);
@@ -61,7 +61,7 @@ impl Guest {
         let cpu = self.cpu(number).0;
         let old = cpu.state();
         (state.retired, state.string_bytes) = (old.retired, old.string_bytes);
-        state.activity = Activity::Running;
+        state.activity = ActivityState::Running;
         state.rip = CODE;
         state.rflags = 2 | flag::IF;
         state.gpr[reg::RSP] = STACKS[number];
@@ -75,7 +75,7 @@ impl Guest {
         cpu.set_state(&state);
     }
 
-    fn cpu(&mut self, number: usize) -> (&mut Cpu, &mut Memory, &mut Script) {
+    fn cpu(&mut self, number: usize) -> (&mut Cpu, &mut CpuMemory, &mut ScriptedBus) {
         let machine = &mut self.machine;
         match number {
             0 => (&mut machine.cpu, &mut machine.memory, &mut machine.bus),
@@ -84,7 +84,7 @@ impl Guest {
     }
 
     /// Runs a CPU.
-    pub fn run(&mut self, number: usize, budget: u64) -> Exit {
+    pub fn run(&mut self, number: usize, budget: u64) -> CpuExit {
         let machine = &mut self.machine;
         let (cpu, bus) = match number {
             0 => (&mut machine.cpu, &mut machine.bus),
@@ -96,7 +96,7 @@ impl Guest {
     /// Interrupts a CPU if that is possible; whether it was, and did not go wrong.
     pub fn interrupt(&mut self, number: usize) -> Option<bool> {
         let (cpu, memory, bus) = self.cpu(number);
-        let possible = cpu.interruptible() && cpu.activity() == Activity::Running;
+        let possible = cpu.interruptible() && cpu.activity() == ActivityState::Running;
         possible.then(|| cpu.inject_interrupt(memory, bus, VECTOR).is_none())
     }
 
@@ -142,7 +142,7 @@ impl Guest {
     }
 }
 
-fn install_functions(g: &mut Writer, m: &mut Machine) {
+fn install_functions(g: &mut FunctionWriter, m: &mut TestMachine) {
     for (level, slot) in SLOTS.iter().enumerate() {
         let forms: Vec<_> = (0..FORMS).map(|_| g.function(level)).collect();
         for (number, bytes) in (0..).zip(&forms) {
@@ -179,7 +179,7 @@ fn install_functions(g: &mut Writer, m: &mut Machine) {
 }
 
 /// Maps the pages in the regions, in other orders in the two address spaces.
-fn install_tables(g: &mut Writer, m: &mut Machine) {
+fn install_tables(g: &mut FunctionWriter, m: &mut TestMachine) {
     let rights = page::P | page::W | page::U;
     let mut root = vec![0; 4096];
     assert!(m.memory.read(PML4, &mut root));

@@ -31,7 +31,7 @@ mod layout;
 
 use std::env;
 
-use drive::{Numbers, hunt};
+use drive::{FuzzStats, fuzz_seed};
 
 /// As many programs as take about two minutes of processor time.
 const PROGRAMS: u64 = 400;
@@ -45,14 +45,14 @@ fn number(name: &str) -> Option<u64> {
 }
 
 #[test]
-fn guests_that_change_their_code_do_the_same_compiled() {
+fn jit_matches_interpreter_on_self_modifying_code() {
     let seed = number("CHAOSRUN_HUNT_SEED").unwrap_or(1);
     let count = number("CHAOSRUN_HUNT_COUNT").unwrap_or(PROGRAMS);
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let share = |thread: usize| {
-        let mut numbers = Numbers::default();
+        let mut numbers = FuzzStats::default();
         for seed in (seed..seed + count).skip(thread).step_by(threads) {
-            numbers.add(&hunt(seed));
+            numbers.add(&fuzz_seed(seed));
         }
         numbers
     };
@@ -60,7 +60,7 @@ fn guests_that_change_their_code_do_the_same_compiled() {
         let shares: Vec<_> = (0..threads)
             .map(|thread| scope.spawn(move || share(thread)))
             .collect();
-        let mut all = Numbers::default();
+        let mut all = FuzzStats::default();
         for share in shares {
             all.add(&share.join().expect("compiled and interpreted do the same"));
         }
@@ -77,11 +77,11 @@ fn guests_that_change_their_code_do_the_same_compiled() {
 fn campaign() {
     let seconds = number("CHAOSRUN_HUNT_SECONDS").expect("CHAOSRUN_HUNT_SECONDS is set");
     let first = number("CHAOSRUN_HUNT_SEED").unwrap_or(1_000_000);
-    let mut numbers = Numbers::default();
+    let mut numbers = FuzzStats::default();
     let mut told = 0;
     for seed in first.. {
-        numbers.add(&hunt(seed));
-        let spent = processor_seconds();
+        numbers.add(&fuzz_seed(seed));
+        let spent = cpu_seconds();
         if spent / 60 > told || spent >= seconds {
             told = spent / 60;
             println!("{spent} s of processor time, seeds {first} to {seed}: {numbers:?}");
@@ -95,7 +95,7 @@ fn campaign() {
 }
 
 /// The processor time that this process has taken, in seconds.
-fn processor_seconds() -> u64 {
+fn cpu_seconds() -> u64 {
     let mut time = libc::timespec {
         tv_sec: 0,
         tv_nsec: 0,

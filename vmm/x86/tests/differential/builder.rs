@@ -9,7 +9,7 @@ use crate::layout::{
     CODE, CODE_SIZE, PAGE, RESERVE_END, RESERVE_START, USER_CS, USER_CS32, USER_SS, WINDOW,
     WINDOW_SIZE,
 };
-use crate::state::{Case, Fp, Regs, Selectors};
+use crate::state::{DiffCase, Fp, Regs, Selectors};
 use crate::values::{Gen, Lanes};
 use crate::{fixups, operands};
 
@@ -37,7 +37,7 @@ const ALIGNMENT_CHECK: u64 = 1 << 18;
 const ID_FLAG: u64 = 1 << 21;
 
 /// A case while it is being made.
-pub struct Builder {
+pub struct CaseBuilder {
     /// Where every choice comes from.
     pub random: Gen,
     /// The form.
@@ -56,16 +56,16 @@ pub struct Builder {
 
 /// Makes case `index` of `form`, or `None` if no encoding of the form was found, which means that
 /// the generator doesn't know how to make one.
-pub fn generate(form: Code, seed: u64, index: u64) -> Option<Case> {
+pub fn generate(form: Code, seed: u64, index: u64) -> Option<DiffCase> {
     let op = form.op_code();
     let bits = mode_of(op);
     let mut random = Gen::new(seed, 16 + form as u64, index);
     for _ in 0..64 {
         let mut regs = random_regs(&mut random, bits, lanes_of(form));
-        if crate::forms::is_new(form) {
-            fill_new(&mut random, &mut regs, lanes_of(form));
+        if crate::forms::is_v3(form) {
+            fill_v3_state(&mut random, &mut regs, lanes_of(form));
         }
-        let mut builder = Builder {
+        let mut builder = CaseBuilder {
             regs,
             random,
             op,
@@ -75,8 +75,8 @@ pub fn generate(form: Code, seed: u64, index: u64) -> Option<Case> {
             pinned: 0,
         };
         if let Some(bytes) = builder.attempt() {
-            let Builder { regs, patches, .. } = builder;
-            return Some(Case {
+            let CaseBuilder { regs, patches, .. } = builder;
+            return Some(DiffCase {
                 form,
                 bits,
                 bytes,
@@ -91,7 +91,7 @@ pub fn generate(form: Code, seed: u64, index: u64) -> Option<Case> {
 
 /// What only new forms see. Which access of theirs checks alignment is not modelled, nor what they leave in
 /// MXCSR when an exception is not masked that is found behind the computation.
-fn fill_new(random: &mut Gen, regs: &mut Regs, likely: Option<Lanes>) {
+fn fill_v3_state(random: &mut Gen, regs: &mut Regs, likely: Option<Lanes>) {
     regs.fp.ymm_high = std::array::from_fn(|_| {
         let lanes = random.lanes(likely);
         random.vector(lanes)
@@ -109,7 +109,7 @@ fn mode_of(op: &OpCodeInfo) -> u32 {
     }
 }
 
-impl Builder {
+impl CaseBuilder {
     fn attempt(&mut self) -> Option<Vec<u8>> {
         self.instruction.set_code(self.op.code());
         let kinds = self.op.op_kinds();
@@ -339,7 +339,7 @@ pub fn decode(bytes: &[u8], rip: u64, bits: u32) -> Instruction {
 }
 
 /// The linear address of an explicit memory operand of a case's instruction.
-pub fn memory_address(case: &Case, instruction: &Instruction) -> Option<u64> {
+pub fn memory_address(case: &DiffCase, instruction: &Instruction) -> Option<u64> {
     let operand =
         (0..instruction.op_count()).find(|i| instruction.op_kind(*i) == OpKind::Memory)?;
     let regs = &case.regs;

@@ -4,8 +4,8 @@
 use iced_x86::{Instruction, Mnemonic as M, OpKind, RflagsBits};
 
 use crate::builder::{self, RCX, RSP};
-use crate::make::{Make, host};
-use crate::state::{Case, Fp, Outcome};
+use crate::state::{CaseOutcome, DiffCase, Fp};
+use crate::vendor::{Vendor, host};
 
 const CF: u64 = 1;
 const PF: u64 = 1 << 2;
@@ -16,7 +16,7 @@ const OF: u64 = 1 << 11;
 
 /// What not to compare.
 #[derive(Debug, Default)]
-struct Ignored {
+struct IgnoredState {
     flags: u64,
     status_word: u16,
     /// The last bits of x87 results, which each design rounds in its own way.
@@ -40,7 +40,7 @@ struct Ignored {
 
 /// One difference, its kind first so that reports can group by it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Difference {
+pub struct StateDifference {
     /// A short name: `flags`, `rip`, `xmm`, ...
     pub kind: String,
     /// The two values.
@@ -48,7 +48,11 @@ pub struct Difference {
 }
 
 /// Lists the differences between two outcomes of a case.
-pub fn compare(case: &Case, native: &Outcome, emulated: &Outcome) -> Vec<Difference> {
+pub fn compare(
+    case: &DiffCase,
+    native: &CaseOutcome,
+    emulated: &CaseOutcome,
+) -> Vec<StateDifference> {
     let instruction = builder::decode(&case.native_bytes(), case.regs.rip, case.bits);
     if order_of_faults_differs(&instruction, native, emulated) {
         return Vec::new();
@@ -68,32 +72,32 @@ pub fn compare(case: &Case, native: &Outcome, emulated: &Outcome) -> Vec<Differe
 /// Lists the differences between two outcomes of a sequence of instructions, of which the last
 /// writers left the flags of `undefined` undefined.
 pub fn compare_sequence(
-    case: &Case,
-    native: &Outcome,
-    emulated: &Outcome,
+    case: &DiffCase,
+    native: &CaseOutcome,
+    emulated: &CaseOutcome,
     undefined: u64,
-) -> Vec<Difference> {
+) -> Vec<StateDifference> {
     let rip = native.regs.rip;
     let rest = case.bytes.get(rip.wrapping_sub(case.regs.rip) as usize..);
     let last = builder::decode(rest.unwrap_or_default(), rip, case.bits);
-    let ignored = Ignored {
+    let ignored = IgnoredState {
         flags: undefined,
         fault_address: 0xfff * u64::from(IN_ANY_ORDER.contains(&last.mnemonic())),
-        ..Ignored::default()
+        ..IgnoredState::default()
     };
     differences(case.bits, native, emulated, &ignored)
 }
 
 fn differences(
     bits: u32,
-    native: &Outcome,
-    emulated: &Outcome,
-    ignored: &Ignored,
-) -> Vec<Difference> {
+    native: &CaseOutcome,
+    emulated: &CaseOutcome,
+    ignored: &IgnoredState,
+) -> Vec<StateDifference> {
     let mut found = Vec::new();
     let mut check = |kind: &str, native: u64, emulated: u64, ignore: u64| {
         if (native ^ emulated) & !ignore != 0 {
-            found.push(Difference {
+            found.push(StateDifference {
                 kind: kind.to_owned(),
                 detail: format!("{kind}: processor {native:#x}, emulated {emulated:#x}"),
             });
@@ -140,8 +144,8 @@ fn differences(
 /// is the implementation's own (Intel SDM vol. 3, table 7-2).
 fn order_of_faults_differs(
     instruction: &Instruction,
-    native: &Outcome,
-    emulated: &Outcome,
+    native: &CaseOutcome,
+    emulated: &CaseOutcome,
 ) -> bool {
     let is_access = |vector: u8| matches!(vector, 12..=14 | 17);
     let vectors = [native.vector, emulated.vector];
@@ -161,7 +165,7 @@ fn visible(selector: u16) -> u16 {
     if selector <= 3 { 0 } else { selector }
 }
 
-fn compare_fp(n: &Fp, e: &Fp, ignored: &Ignored, check: &mut impl FnMut(&str, u64, u64, u64)) {
+fn compare_fp(n: &Fp, e: &Fp, ignored: &IgnoredState, check: &mut impl FnMut(&str, u64, u64, u64)) {
     check("mxcsr", n.mxcsr.into(), e.mxcsr.into(), 0);
     check("control word", n.control.into(), e.control.into(), 0);
     check(
@@ -184,7 +188,12 @@ fn compare_fp(n: &Fp, e: &Fp, ignored: &Ignored, check: &mut impl FnMut(&str, u6
     compare_vectors(n, e, ignored, check);
 }
 
-fn compare_vectors(n: &Fp, e: &Fp, ignored: &Ignored, check: &mut impl FnMut(&str, u64, u64, u64)) {
+fn compare_vectors(
+    n: &Fp,
+    e: &Fp,
+    ignored: &IgnoredState,
+    check: &mut impl FnMut(&str, u64, u64, u64),
+) {
     for (n, e) in n.xmm.into_iter().flatten().zip(e.xmm.into_iter().flatten()) {
         if ignored.approximate && approximately(n, e) {
             continue;
@@ -224,9 +233,9 @@ fn approximately(a: u64, b: u64) -> bool {
 }
 
 fn compare_window(
-    native: &Outcome,
-    emulated: &Outcome,
-    ignored: &Ignored,
+    native: &CaseOutcome,
+    emulated: &CaseOutcome,
+    ignored: &IgnoredState,
     check: &mut impl FnMut(&str, u64, u64, u64),
 ) {
     if native.window == emulated.window {
@@ -293,11 +302,11 @@ const STORED_IN_STEPS: [M; 9] = [
     M::Pushad,
 ];
 
-fn ignored(case: &Case, instruction: &Instruction, native: &Outcome) -> Ignored {
-    let mut ignored = Ignored {
+fn ignored(case: &DiffCase, instruction: &Instruction, native: &CaseOutcome) -> IgnoredState {
+    let mut ignored = IgnoredState {
         flags: undefined_flags(case, instruction),
         status_word: undefined_status(instruction),
-        ..Ignored::default()
+        ..IgnoredState::default()
     };
     let at = builder::memory_address(case, instruction).unwrap_or(0);
     let faulted = !matches!(native.vector, 1 | 3);
@@ -324,7 +333,7 @@ fn ignored(case: &Case, instruction: &Instruction, native: &Outcome) -> Ignored 
         }
         // What Intel's processors do to C1, which the SDM has them clear and reports have them keep,
         // and to the flags with an unmasked invalid operation, was not recorded yet.
-        M::Fcomi | M::Fcomip | M::Fucomi | M::Fucomip if host() == Make::Intel => {
+        M::Fcomi | M::Fcomip | M::Fucomi | M::Fucomip if host() == Vendor::Intel => {
             ignored.status_word |= 1 << 9;
             let fp = &native.regs.fp;
             if fp.status & !fp.control & 1 != 0 {
@@ -369,7 +378,7 @@ fn ignored(case: &Case, instruction: &Instruction, native: &Outcome) -> Ignored 
     ignored
 }
 
-fn undefined_flags(case: &Case, instruction: &Instruction) -> u64 {
+fn undefined_flags(case: &DiffCase, instruction: &Instruction) -> u64 {
     let mut undefined = 0;
     let bits = u64::from(instruction.rflags_undefined());
     for (bit, flag) in [
@@ -389,7 +398,7 @@ fn undefined_flags(case: &Case, instruction: &Instruction) -> u64 {
 
 /// Shifts and rotates define flags depending on the count (Intel SDM vol. 2, the instructions'
 /// pages).
-fn undefined_by_count(case: &Case, instruction: &Instruction) -> u64 {
+fn undefined_by_count(case: &DiffCase, instruction: &Instruction) -> u64 {
     let count_operand = instruction.op_count().saturating_sub(1);
     let count = match instruction.op_kind(count_operand) {
         OpKind::Immediate8 => u64::from(instruction.immediate8()),

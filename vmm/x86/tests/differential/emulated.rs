@@ -2,12 +2,12 @@
 //! side: the same addresses, selectors and control bits.
 
 use chaosrun_x86::{
-    Access, Activity, Bus, CodeCache, Cpu, CpuModel, CpuState, Exit, F80, Memory, Segment,
-    TableRegister, X87,
+    ActivityState, Bus, BusAccess, CodeCache, Cpu, CpuExit, CpuMemory, CpuModel, CpuState, F80,
+    SegmentRegister, TableRegister, X87,
 };
 
 use crate::layout::{CODE, CODE_SIZE, PAGE, READ_ONLY, WINDOW, WINDOW_SIZE};
-use crate::state::{Case, Fp, Outcome, Regs, Selectors, apply_patches};
+use crate::state::{CaseOutcome, DiffCase, Fp, Regs, Selectors, apply_patches};
 
 /// Guest-physical addresses.
 mod physical {
@@ -49,77 +49,77 @@ const DESCRIPTORS: [(u64, u64); 6] = [
 
 /// A bus on which there is nothing. A case that reaches it is wrong.
 #[derive(Debug, Default)]
-struct Nothing {
+struct EmptyBus {
     reached: Option<String>,
 }
 
-impl Nothing {
+impl EmptyBus {
     fn reach(&mut self, what: String) {
         self.reached.get_or_insert(what);
     }
 }
 
-impl Bus for Nothing {
-    fn read_mmio(&mut self, _: &mut Access, gpa: u64, _: u8) -> u64 {
+impl Bus for EmptyBus {
+    fn read_mmio(&mut self, _: &mut BusAccess, gpa: u64, _: u8) -> u64 {
         self.reach(format!("read of {gpa:#x}"));
         0
     }
-    fn write_mmio(&mut self, _: &mut Access, gpa: u64, _: u8, _: u64) {
+    fn write_mmio(&mut self, _: &mut BusAccess, gpa: u64, _: u8, _: u64) {
         self.reach(format!("write of {gpa:#x}"));
     }
-    fn read_port(&mut self, _: &mut Access, port: u16, _: u8) -> u32 {
+    fn read_port(&mut self, _: &mut BusAccess, port: u16, _: u8) -> u32 {
         self.reach(format!("read of port {port:#x}"));
         0
     }
-    fn write_port(&mut self, _: &mut Access, port: u16, _: u8, _: u32) {
+    fn write_port(&mut self, _: &mut BusAccess, port: u16, _: u8, _: u32) {
         self.reach(format!("write of port {port:#x}"));
     }
-    fn read_msr(&mut self, _: &mut Access, index: u32) -> Option<u64> {
+    fn read_msr(&mut self, _: &mut BusAccess, index: u32) -> Option<u64> {
         self.reach(format!("read of MSR {index:#x}"));
         None
     }
-    fn write_msr(&mut self, _: &mut Access, index: u32, _: u64) -> bool {
+    fn write_msr(&mut self, _: &mut BusAccess, index: u32, _: u64) -> bool {
         self.reach(format!("write of MSR {index:#x}"));
         false
     }
-    fn read_tsc(&mut self, _: &mut Access) -> u64 {
+    fn read_tsc(&mut self, _: &mut BusAccess) -> u64 {
         self.reach("read of the TSC".to_owned());
         0
     }
-    fn tsc_adjusted(&mut self, _: &mut Access, _: u64) {
+    fn tsc_adjusted(&mut self, _: &mut BusAccess, _: u64) {
         self.reach("a write to IA32_TSC_ADJUST".to_owned());
     }
-    fn read_cr8(&mut self, _: &mut Access) -> u64 {
+    fn read_cr8(&mut self, _: &mut BusAccess) -> u64 {
         self.reach("read of CR8".to_owned());
         0
     }
-    fn write_cr8(&mut self, _: &mut Access, _: u64) {
+    fn write_cr8(&mut self, _: &mut BusAccess, _: u64) {
         self.reach("write of CR8".to_owned());
     }
-    fn random(&mut self, _: &mut Access) -> u64 {
+    fn random(&mut self, _: &mut BusAccess) -> u64 {
         self.reach("a random number".to_owned());
         0
     }
 }
 
 /// The emulated CPU as an executor of cases.
-pub struct Emulated {
+pub struct EmulatedCpu {
     cpu: Cpu,
-    memory: Memory,
+    memory: CpuMemory,
     code: CodeCache,
     base: CpuState,
     // The mapping that `memory` points into.
-    _ram: Box<[Page]>,
+    _ram: Box<[AlignedPage]>,
 }
 
 #[repr(align(4096))]
 #[derive(Clone, Copy)]
-struct Page(
+struct AlignedPage(
     #[expect(dead_code, reason = "only the CPU looks at it, through the `Memory`")]
     [u8; PAGE as usize],
 );
 
-impl Emulated {
+impl EmulatedCpu {
     /// Sets up the machine.
     pub fn new() -> Self {
         Self::with(CpuModel::default())
@@ -133,11 +133,11 @@ impl Emulated {
     }
 
     fn with(model: CpuModel) -> Self {
-        let mut ram =
-            vec![Page([0; PAGE as usize]); (physical::SIZE / PAGE) as usize].into_boxed_slice();
-        // SAFETY: the pages live as long as the `Memory`, in the same struct, and only the CPU and
+        let mut ram = vec![AlignedPage([0; PAGE as usize]); (physical::SIZE / PAGE) as usize]
+            .into_boxed_slice();
+        // SAFETY: the pages live as long as the `CpuMemory`, in the same struct, and only the CPU and
         // this struct touch them.
-        let mut memory = unsafe { Memory::new(ram.as_mut_ptr().cast(), physical::SIZE, 0) };
+        let mut memory = unsafe { CpuMemory::new(ram.as_mut_ptr().cast(), physical::SIZE, 0) };
         set_up_tables(&mut memory);
         let cpu = Cpu::new(0, model);
         let base = kernel_state(cpu.state());
@@ -156,7 +156,7 @@ impl Emulated {
     }
 
     /// Runs a case. The error says why the emulated machine did not end in an exception.
-    pub fn run(&mut self, case: &Case, background: &[u8]) -> Result<Outcome, String> {
+    pub fn run(&mut self, case: &DiffCase, background: &[u8]) -> Result<CaseOutcome, String> {
         self.load(case);
         let outcome = self.execute(case, background, |_| Some(BUDGET));
         self.unload(case);
@@ -164,14 +164,14 @@ impl Emulated {
     }
 
     /// Puts a case's code into memory.
-    pub fn load(&mut self, case: &Case) {
+    pub fn load(&mut self, case: &DiffCase) {
         let offset = case.regs.rip - CODE;
         let visible = case.bytes.len().min((CODE_SIZE - offset) as usize);
         self.put(physical::CODE + offset, &case.bytes[..visible]);
     }
 
     /// Takes a case's code out of memory again.
-    pub fn unload(&mut self, case: &Case) {
+    pub fn unload(&mut self, case: &DiffCase) {
         let offset = case.regs.rip - CODE;
         let visible = case.bytes.len().min((CODE_SIZE - offset) as usize);
         self.put(physical::CODE + offset, &vec![0xcc; visible]);
@@ -181,28 +181,28 @@ impl Emulated {
     /// and says how many instructions it has, or that this goes too far.
     pub fn execute(
         &mut self,
-        case: &Case,
+        case: &DiffCase,
         background: &[u8],
         mut piece: impl FnMut(&CpuState) -> Option<u64>,
-    ) -> Result<Outcome, String> {
-        self.execute_seeing(case, background, |state, _| piece(state))
+    ) -> Result<CaseOutcome, String> {
+        self.execute_with_window(case, background, |state, _| piece(state))
     }
 
     /// As `execute`; `piece` sees the data window, too.
-    pub fn execute_seeing(
+    pub fn execute_with_window(
         &mut self,
-        case: &Case,
+        case: &DiffCase,
         background: &[u8],
         mut piece: impl FnMut(&CpuState, &dyn Fn(u64) -> [u64; 2]) -> Option<u64>,
-    ) -> Result<Outcome, String> {
+    ) -> Result<CaseOutcome, String> {
         let mut window = background.to_vec();
         apply_patches(case, &mut window);
         self.put(physical::WINDOW, &window);
         self.cpu.set_state(&self.user_state(case));
-        let mut bus = Nothing::default();
-        let mut exit = Exit::Budget;
+        let mut bus = EmptyBus::default();
+        let mut exit = CpuExit::Budget;
         let mut total = 0;
-        while exit == Exit::Budget && total < BUDGET {
+        while exit == CpuExit::Budget && total < BUDGET {
             let memory = &self.memory;
             let window = |address: u64| {
                 let mut bytes = [0; 16];
@@ -223,8 +223,8 @@ impl Emulated {
             return Err(format!("reached the bus: {what}"));
         }
         match exit {
-            Exit::Halt => self.outcome(),
-            Exit::Unimplemented(what) => Err(format!("unimplemented: {}", what.what)),
+            CpuExit::Halt => self.outcome(),
+            CpuExit::Unimplemented(what) => Err(format!("unimplemented: {}", what.what)),
             other => Err(format!("{other:?} at {:#x}", self.cpu.state().rip)),
         }
     }
@@ -241,7 +241,7 @@ impl Emulated {
         assert!(self.memory.write(gpa, bytes), "{gpa:#x} is RAM");
     }
 
-    fn user_state(&self, case: &Case) -> CpuState {
+    fn user_state(&self, case: &DiffCase) -> CpuState {
         let mut state = self.base.clone();
         let regs = &case.regs;
         state.gpr = regs.gpr;
@@ -266,7 +266,7 @@ impl Emulated {
     }
 
     /// Reads the state that the exception saved, as the handler that halted would see it.
-    fn outcome(&self) -> Result<Outcome, String> {
+    fn outcome(&self) -> Result<CaseOutcome, String> {
         let state = self.cpu.state();
         let handler = state.rip.wrapping_sub(KERNEL + physical::HANDLERS + 1);
         let vector = (handler / HANDLER_STEP) as u8;
@@ -288,7 +288,7 @@ impl Emulated {
         let [es, _, _, ds, fs, gs] = state.segments.map(|segment| segment.selector);
         let mut window = vec![0; WINDOW_SIZE as usize];
         self.memory.read(physical::WINDOW, &mut window);
-        Ok(Outcome {
+        Ok(CaseOutcome {
             vector,
             error,
             cr2: if vector == 14 { state.cr2 } else { 0 },
@@ -320,18 +320,18 @@ impl Emulated {
 }
 
 /// The hidden part of a segment that a user-mode selector loads.
-fn segment(selector: u16) -> Segment {
+fn segment(selector: u16) -> SegmentRegister {
     let index = u64::from(selector >> 3);
     match DESCRIPTORS.iter().find(|(at, _)| *at == index) {
-        Some((_, descriptor)) => Segment {
+        Some((_, descriptor)) => SegmentRegister {
             selector,
             access: (descriptor >> 40) as u16 & 0xf0ff,
             limit: u32::MAX,
             base: 0,
         },
-        None => Segment {
+        None => SegmentRegister {
             selector,
-            ..Segment::default()
+            ..SegmentRegister::default()
         },
     }
 }
@@ -353,18 +353,18 @@ fn kernel_state(mut state: CpuState) -> CpuState {
         base: KERNEL + physical::IDT,
         limit: 0xfff,
     };
-    state.tr = Segment {
+    state.tr = SegmentRegister {
         selector: 0x40,
         access: 0x8b,
         limit: 0x67,
         base: KERNEL + physical::TSS,
     };
-    state.ldtr = Segment::default();
-    state.activity = Activity::Running;
+    state.ldtr = SegmentRegister::default();
+    state.activity = ActivityState::Running;
     state
 }
 
-fn set_up_tables(memory: &mut Memory) {
+fn set_up_tables(memory: &mut CpuMemory) {
     let mut put = |gpa: u64, bytes: &[u8]| assert!(memory.write(gpa, bytes), "{gpa:#x} is RAM");
     for (index, descriptor) in DESCRIPTORS {
         put(physical::GDT + 8 * index, &descriptor.to_le_bytes());

@@ -4,7 +4,8 @@
 use iced_x86::{MemorySize, Mnemonic as M, OpCodeOperandKind as Kind, OpKind, Register};
 
 use crate::builder::{
-    Builder, RAX, RBP, RBX, RCX, RDI, RDX, RSI, RSP, control_word, is_string, mxcsr, status_word,
+    CaseBuilder, RAX, RBP, RBX, RCX, RDI, RDX, RSI, RSP, control_word, is_string, mxcsr,
+    status_word,
 };
 use crate::layout::{WINDOW, WINDOW_SIZE};
 use crate::operands::{access_size, far_selector};
@@ -22,7 +23,7 @@ const LOOKED_UP: [u16; 14] = [
 ];
 
 /// Prepares registers, before an explicit memory operand picks its address.
-pub fn before_memory(b: &mut Builder, in_memory: bool) {
+pub fn before_memory(b: &mut CaseBuilder, in_memory: bool) {
     let mnemonic = b.op.mnemonic();
     if is_string(b.op) {
         prepare_string(b);
@@ -104,7 +105,7 @@ pub fn before_memory(b: &mut Builder, in_memory: bool) {
 }
 
 /// Has XLAT look up a byte of the window.
-fn prepare_table(b: &mut Builder) {
+fn prepare_table(b: &mut CaseBuilder) {
     let target = b.target(1, false);
     let segment = match b.instruction.segment_prefix() {
         Register::FS => b.regs.fs_base,
@@ -119,26 +120,26 @@ fn prepare_table(b: &mut Builder) {
 }
 
 /// A random address inside the window, far enough from its ends for a stack frame.
-fn inside(b: &mut Builder) -> u64 {
+fn inside(b: &mut CaseBuilder) -> u64 {
     WINDOW + 0x400 + (b.random.below(WINDOW_SIZE - 0x800) & !7)
 }
 
 /// Gives the register operand `i` the low bits of `value`.
-fn set_register(b: &mut Builder, i: u32, value: u64) {
+fn set_register(b: &mut CaseBuilder, i: u32, value: u64) {
     let register = b.instruction.op_register(i);
     let slot = &mut b.regs.gpr[register.full_register().number()];
     let mask = u64::MAX >> (64 - 8 * register.size());
     *slot = *slot & !mask | value & mask;
 }
 
-fn data_selector(b: &mut Builder) -> u16 {
+fn data_selector(b: &mut CaseBuilder) -> u16 {
     if b.instruction.op0_register() == Register::SS && b.random.chance(60) {
         return 0x2b;
     }
     b.random.pick(&DATA_SELECTORS)
 }
 
-fn prepare_string(b: &mut Builder) {
+fn prepare_string(b: &mut CaseBuilder) {
     let size = access_size(b);
     let narrow = (0..b.op.op_count()).any(|i| {
         matches!(
@@ -202,7 +203,7 @@ fn low_half(value: u64, narrow: bool) -> u64 {
 }
 
 /// Makes most quotients fit: a random dividend hardly ever does.
-fn prepare_division(b: &mut Builder) {
+fn prepare_division(b: &mut CaseBuilder) {
     if b.random.chance(20) {
         return;
     }
@@ -231,7 +232,7 @@ fn prepare_division(b: &mut Builder) {
 }
 
 /// BT with a register offset addresses memory far from its operand; keep it in the reserve.
-fn limit_bit_offset(b: &mut Builder) {
+fn limit_bit_offset(b: &mut CaseBuilder) {
     if b.instruction.op1_kind() != OpKind::Register {
         return;
     }
@@ -243,7 +244,7 @@ fn limit_bit_offset(b: &mut Builder) {
     b.pinned |= 1 << number;
 }
 
-fn prepare_count(b: &mut Builder) {
+fn prepare_count(b: &mut CaseBuilder) {
     let high = if b.bits == 64 {
         b.random
             .pick(&[0, 1_u64 << 32, 0xffff << 16, 0xffff_ffff << 32])
@@ -254,7 +255,7 @@ fn prepare_count(b: &mut Builder) {
 }
 
 /// Prepares memory, when the addresses of the operands are known. `None` gives the attempt up.
-pub fn after_encoding(b: &mut Builder) -> Option<()> {
+pub fn after_encoding(b: &mut CaseBuilder) -> Option<()> {
     prepare_stack(b);
     let Some(i) =
         (0..b.instruction.op_count()).find(|i| b.instruction.op_kind(*i) == OpKind::Memory)
@@ -278,7 +279,7 @@ pub fn after_encoding(b: &mut Builder) -> Option<()> {
 }
 
 /// What a memory operand holds.
-fn operand_bytes(b: &mut Builder) -> Vec<u8> {
+fn operand_bytes(b: &mut CaseBuilder) -> Vec<u8> {
     let size = access_size(b) as usize;
     let last = b.op.op_count() - 1;
     match b.op.mnemonic() {
@@ -318,19 +319,19 @@ fn operand_bytes(b: &mut Builder) -> Vec<u8> {
     }
 }
 
-fn is_far(b: &Builder) -> bool {
+fn is_far(b: &CaseBuilder) -> bool {
     use MemorySize as S;
     matches!(b.op.memory_size(), S::SegPtr16 | S::SegPtr32 | S::SegPtr64)
 }
 
-fn far_pointer(b: &mut Builder, size: usize) -> Vec<u8> {
+fn far_pointer(b: &mut CaseBuilder, size: usize) -> Vec<u8> {
     let target = b.code_target().to_le_bytes();
     let selector = far_selector(b);
     [&target[..size - 2], &selector.to_le_bytes()].concat()
 }
 
 /// The bytes of one of the register operands, so that comparisons find equal values.
-fn equal_to_register(b: &mut Builder) -> Vec<u8> {
+fn equal_to_register(b: &mut CaseBuilder) -> Vec<u8> {
     let register = (0..b.instruction.op_count())
         .filter(|i| b.instruction.op_kind(*i) == OpKind::Register)
         .map(|i| b.instruction.op_register(i))
@@ -348,7 +349,7 @@ fn equal_to_register(b: &mut Builder) -> Vec<u8> {
     b.random.gpr().to_le_bytes().to_vec()
 }
 
-fn typed_bytes(b: &mut Builder, size: usize) -> Vec<u8> {
+fn typed_bytes(b: &mut CaseBuilder, size: usize) -> Vec<u8> {
     use MemorySize as S;
     let element = b.op.memory_size().element_type();
     let lanes = match element {
@@ -372,7 +373,7 @@ fn typed_bytes(b: &mut Builder, size: usize) -> Vec<u8> {
 }
 
 /// The 14 or 28 bytes of FLDENV, followed by the registers of FRSTOR.
-fn x87_environment(b: &mut Builder, size: usize) -> Vec<u8> {
+fn x87_environment(b: &mut CaseBuilder, size: usize) -> Vec<u8> {
     let control = control_word(&mut b.random);
     let status = status_word(&mut b.random, control);
     let tag = if b.random.chance(40) {
@@ -394,7 +395,7 @@ fn x87_environment(b: &mut Builder, size: usize) -> Vec<u8> {
 }
 
 /// An FXRSTOR or XRSTOR image that mostly loads.
-fn extended_image(b: &mut Builder) -> Vec<u8> {
+fn extended_image(b: &mut CaseBuilder) -> Vec<u8> {
     let mut fp = b.regs.fp.clone();
     fp.control = control_word(&mut b.random);
     fp.status = status_word(&mut b.random, fp.control);
@@ -417,7 +418,7 @@ fn extended_image(b: &mut Builder) -> Vec<u8> {
     bytes
 }
 
-fn packed_decimal(b: &mut Builder) -> Vec<u8> {
+fn packed_decimal(b: &mut CaseBuilder) -> Vec<u8> {
     let mut bytes: Vec<u8> = (0..9)
         .map(|_| (b.random.below(10) << 4 | b.random.below(10)) as u8)
         .collect();
@@ -426,7 +427,7 @@ fn packed_decimal(b: &mut Builder) -> Vec<u8> {
 }
 
 /// What RET, POP and their relatives find on the stack.
-fn prepare_stack(b: &mut Builder) {
+fn prepare_stack(b: &mut CaseBuilder) {
     let word = match b.op.operand_size() {
         16 => 2,
         32 => 4,
@@ -459,13 +460,13 @@ fn prepare_stack(b: &mut Builder) {
     b.patch(b.regs.gpr[RSP], &bytes);
 }
 
-fn is_segment(b: &Builder) -> bool {
+fn is_segment(b: &CaseBuilder) -> bool {
     b.instruction.op0_kind() == OpKind::Register
         && b.instruction.op0_register().is_segment_register()
 }
 
 /// Flags for POPF and IRET: single-stepping and alignment checks only now and then.
-fn stack_flags(b: &mut Builder) -> u64 {
+fn stack_flags(b: &mut CaseBuilder) -> u64 {
     let random = b.random.bits();
     let rare = if b.random.chance(10) {
         0

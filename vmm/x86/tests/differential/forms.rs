@@ -73,7 +73,7 @@ fn is_expected(code: Code) -> bool {
 }
 
 /// What x86-64-v3 has beyond that, but for LZCNT and TZCNT, which are instructions there and here.
-const NEW: &[F] = &[
+const V3_FEATURES: &[F] = &[
     F::AVX,
     F::AVX2,
     F::FMA,
@@ -88,14 +88,17 @@ const NEW: &[F] = &[
 ];
 
 /// Whether x86-64-v3 has the form and x86-64-v2 does not.
-pub fn is_new(code: Code) -> bool {
+pub fn is_v3(code: Code) -> bool {
     let op = code.op_code();
-    op.is_instruction() && op.mode64() && code.mnemonic() != M::Tzcnt && has_features(code, NEW)
+    op.is_instruction()
+        && op.mode64()
+        && code.mnemonic() != M::Tzcnt
+        && has_features(code, V3_FEATURES)
 }
 
 /// All such forms.
-pub fn new_ones() -> Vec<Code> {
-    Code::values().filter(|code| is_new(*code)).collect()
+pub fn v3_forms() -> Vec<Code> {
+    Code::values().filter(|code| is_v3(*code)).collect()
 }
 
 /// Whether the modelled processor does something with the form other than raising #UD.
@@ -124,7 +127,7 @@ fn has_features(code: Code, features: &[F]) -> bool {
 }
 
 /// Whether the form is of an extension that even some hosts of x86-64-v3 lack, as this one does.
-pub fn is_beyond_the_host(code: Code) -> bool {
+pub fn host_lacks(code: Code) -> bool {
     code.cpuid_features().iter().any(|feature| match feature {
         F::SHA => !is_x86_feature_detected!("sha"),
         F::ADX => !is_x86_feature_detected!("adx"),

@@ -10,21 +10,21 @@
 mod builder;
 mod compare;
 mod emulated;
-mod exceptions;
+mod exclusions;
 mod fixups;
 mod forms;
+mod host_limits;
 mod layout;
-#[path = "../../src/make.rs"]
-mod make;
-mod makes;
 mod native;
-mod obstacles;
 mod operands;
+mod quirks;
 mod recorded;
 mod report;
 mod sequences;
 mod state;
 mod values;
+#[path = "../../src/vendor.rs"]
+mod vendor;
 
 use std::collections::BTreeMap;
 use std::hash::Hasher;
@@ -34,12 +34,12 @@ use std::time::Duration;
 
 use iced_x86::Code;
 
-use emulated::Emulated;
-use exceptions::Plan;
-use make::Met;
-use native::Native;
-use report::Report;
-use state::{Case, Outcome};
+use emulated::EmulatedCpu;
+use exclusions::FormPolicy;
+use native::NativeCpu;
+use report::DiffReport;
+use state::{CaseOutcome, DiffCase};
+use vendor::QuirkCounts;
 
 /// The seed of a run that nobody chose one for.
 const DEFAULT_SEED: u64 = 1;
@@ -69,31 +69,31 @@ fn implemented() -> Vec<Code> {
 }
 
 /// Both sides of the comparison.
-struct Pair {
-    native: Native,
-    emulated: Emulated,
+struct CpuPair {
+    native: NativeCpu,
+    emulated: EmulatedCpu,
     background: Vec<u8>,
     /// In what the host's processor is expected to depart from Intel's.
-    met: Met,
+    met: QuirkCounts,
     /// How many cases were not given to the host's processor, by reason.
     obstacles: BTreeMap<&'static str, u64>,
 }
 
-impl Pair {
+impl CpuPair {
     fn new() -> Self {
         Self {
-            native: Native::acquire(),
-            emulated: Emulated::new(),
+            native: NativeCpu::acquire(),
+            emulated: EmulatedCpu::new(),
             background: values::background(),
-            met: Met::default(),
+            met: QuirkCounts::default(),
             obstacles: BTreeMap::new(),
         }
     }
 
     /// The kinds of the differences, and their description; both empty if there are none. The case is
     /// interpreted first and compiled then.
-    fn differences(&mut self, case: &Case, absent: bool) -> (Vec<String>, String) {
-        if !absent && let Some(why) = obstacles::obstacle(case, &self.background) {
+    fn differences(&mut self, case: &DiffCase, absent: bool) -> (Vec<String>, String) {
+        if !absent && let Some(why) = host_limits::skip_reason(case, &self.background) {
             *self.obstacles.entry(why).or_default() += 1;
             return (vec![], String::new());
         }
@@ -113,9 +113,9 @@ impl Pair {
     /// the processor does.
     fn differences_once(
         &mut self,
-        case: &Case,
+        case: &DiffCase,
         absent: bool,
-        native: &mut Option<Outcome>,
+        native: &mut Option<CaseOutcome>,
     ) -> (Vec<String>, String) {
         let run = catch_unwind(AssertUnwindSafe(|| {
             self.emulated.run(case, &self.background)
@@ -124,7 +124,7 @@ impl Pair {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(why)) => return (vec![first_words(&why)], why),
             Err(_) => {
-                self.emulated = Emulated::new();
+                self.emulated = EmulatedCpu::new();
                 return (
                     vec!["panic".to_owned()],
                     "the emulated CPU panicked".to_owned(),
@@ -148,9 +148,9 @@ impl Pair {
             }
         }
         let native = native.as_ref().expect("it was run just now");
-        let (expected, departure) = makes::expected(case, &self.background, &emulated);
-        if let Some(departure) = departure {
-            self.met.note(departure);
+        let (expected, quirk) = quirks::expected(case, &self.background, &emulated);
+        if let Some(quirk) = quirk {
+            self.met.record(quirk);
         }
         let found = compare::compare(case, native, &expected);
         let mut kinds: Vec<String> = found
@@ -173,16 +173,16 @@ fn first_words(text: &str) -> String {
 /// Runs `cases` cases of every form that can be tested; returns what was found, the forms for which no case
 /// could be made, and what was particular about the host.
 fn run(
-    mut pair: Pair,
+    mut pair: CpuPair,
     forms: &[Code],
     cases: u64,
-    plan: fn(Code) -> Plan,
-) -> (Report, Vec<Code>, String) {
+    plan: fn(Code) -> FormPolicy,
+) -> (DiffReport, Vec<Code>, String) {
     let seed = setting("DIFF_SEED").unwrap_or(DEFAULT_SEED);
     let only = std::env::var("DIFF_FORM").ok();
     let cases = setting("DIFF_CASES").unwrap_or(cases);
     let range = setting("DIFF_CASE").map_or(0..cases, |case| case..case + 1);
-    let mut report = Report::default();
+    let mut report = DiffReport::default();
     let mut impossible = Vec::new();
     for form in forms {
         if only
@@ -192,10 +192,10 @@ fn run(
             continue;
         }
         let plan = plan(*form);
-        if matches!(plan, Plan::Excluded(_)) {
+        if matches!(plan, FormPolicy::Excluded(_)) {
             continue;
         }
-        let range = if plan == Plan::Absent {
+        let range = if plan == FormPolicy::Absent {
             range.start..range.end.min(range.start + 3)
         } else {
             range.clone()
@@ -206,7 +206,7 @@ fn run(
                 break;
             };
             report.count(*form);
-            let (kinds, details) = pair.differences(&case, plan == Plan::Absent);
+            let (kinds, details) = pair.differences(&case, plan == FormPolicy::Absent);
             if !kinds.is_empty() {
                 report.fail(&case, index, seed, &kinds, &details);
             }
@@ -225,22 +225,22 @@ fn run(
 
 fn check(cases: u64) {
     let forms = implemented();
-    make::announce();
-    let (report, impossible, particular) = run(Pair::new(), &forms, cases, exceptions::plan);
+    vendor::announce();
+    let (report, impossible, particular) = run(CpuPair::new(), &forms, cases, exclusions::policy);
     let excluded: Vec<(Code, &str)> = forms
         .iter()
-        .filter_map(|form| match exceptions::plan(*form) {
-            Plan::Excluded(why) => Some((*form, why)),
+        .filter_map(|form| match exclusions::policy(*form) {
+            FormPolicy::Excluded(why) => Some((*form, why)),
             _ => None,
         })
         .collect();
     let absent = forms
         .iter()
-        .filter(|form| exceptions::plan(**form) == Plan::Absent)
+        .filter(|form| exclusions::policy(**form) == FormPolicy::Absent)
         .count();
     let refused = forms
         .iter()
-        .filter(|form| exceptions::plan(**form) == Plan::Refusal)
+        .filter(|form| exclusions::policy(**form) == FormPolicy::Refusal)
         .count();
     let implemented = forms.len() - absent;
     let tested = implemented - excluded.len() - impossible.len();
@@ -284,16 +284,16 @@ fn every_new_form_of_x86_64_v3_agrees_with_the_processor() {
     if !has_v3() {
         return;
     }
-    let pair = Pair {
-        emulated: Emulated::v3(),
-        ..Pair::new()
+    let pair = CpuPair {
+        emulated: EmulatedCpu::v3(),
+        ..CpuPair::new()
     };
     let (lacked, forms): (Vec<_>, Vec<_>) =
-        (forms::new_ones().into_iter()).partition(|form| forms::is_beyond_the_host(*form));
+        (forms::v3_forms().into_iter()).partition(|form| forms::host_lacks(*form));
     if !lacked.is_empty() {
         println!("NOT CHECKED: this host lacks {lacked:?}");
     }
-    let (report, impossible, particular) = run(pair, &forms, 60, |_| Plan::Compare);
+    let (report, impossible, particular) = run(pair, &forms, 60, |_| FormPolicy::Compare);
     println!(
         "{} forms in {} cases\n{particular}",
         forms.len(),
@@ -307,13 +307,13 @@ fn every_new_form_of_x86_64_v3_agrees_with_the_processor() {
 /// What the emulated processor made of the new forms of x86-64-v3 on an AMD EPYC of family 25 and on a Xeon
 /// of signature 0x50654, a line for each: its name, and a hash of everything that came of twenty cases. The
 /// own instructions of all hosts have to give the same. The lines of SHA and ADX are from the EPYC alone.
-const MADE_OF_V3: &str = include_str!("../written_down/v3.txt");
+const V3_GOLDEN: &str = include_str!("../written_down/v3.txt");
 
 #[test]
 fn new_forms_of_x86_64_v3_are_the_same_on_every_host() {
-    let (mut emulated, background) = (Emulated::v3(), values::background());
+    let (mut emulated, background) = (EmulatedCpu::v3(), values::background());
     let mut made = String::new();
-    for form in forms::new_ones() {
+    for form in forms::v3_forms() {
         let mut hash = twox_hash::XxHash3_64::new();
         for number in 0..20 {
             let case = builder::generate(form, DEFAULT_SEED, number).expect("it can be tested");
@@ -325,10 +325,10 @@ fn new_forms_of_x86_64_v3_are_the_same_on_every_host() {
     if let Ok(path) = std::env::var("DIFF_WRITE") {
         std::fs::write(path, &made).expect("it can be written");
     }
-    let others = made.lines().zip(MADE_OF_V3.lines());
+    let others = made.lines().zip(V3_GOLDEN.lines());
     let others: Vec<&str> = others.filter(|(a, b)| a != b).map(|(a, _)| a).collect();
     assert!(
-        others.is_empty() && made.len() == MADE_OF_V3.len(),
+        others.is_empty() && made.len() == V3_GOLDEN.len(),
         "{others:#?}"
     );
 }
@@ -351,7 +351,7 @@ fn zeros_are_counted_as_by_the_processor() {
     if !has_v3() {
         return;
     }
-    let mut emulated = Emulated::v3();
+    let mut emulated = EmulatedCpu::v3();
     // LZCNT and TZCNT of RAX, EAX and AX by RCX, ECX and CX.
     let prefixes: [&[u8]; 3] = [&[0xf3, 0x48], &[0xf3], &[0x66, 0xf3]];
     for (opcode, prefix) in [0xbc, 0xbd]
@@ -393,7 +393,7 @@ fn zeros_are_counted_as_by_the_processor() {
 }
 
 /// A case with nothing but an instruction and two registers.
-fn plain_case(bytes: &[u8], rax: u64, rcx: u64) -> Case {
+fn plain_case(bytes: &[u8], rax: u64, rcx: u64) -> DiffCase {
     let mut case = builder::generate(Code::Nopd, DEFAULT_SEED, 0).expect("NOP can be made");
     case.bytes = bytes.to_vec();
     case.regs.rip = layout::CODE;
@@ -403,15 +403,15 @@ fn plain_case(bytes: &[u8], rax: u64, rcx: u64) -> Case {
     case
 }
 
-fn run_natively(case: &Case) -> Outcome {
-    let outcome = Native::acquire().run(case, &values::background());
+fn run_natively(case: &DiffCase) -> CaseOutcome {
+    let outcome = NativeCpu::acquire().run(case, &values::background());
     outcome.expect("it ends at once")
 }
 
 #[test]
 fn a_case_that_never_ends_is_ended_by_the_watchdog() {
     let case = plain_case(&[0xeb, 0xfe], 0, 0);
-    let mut native = Native::acquire();
+    let mut native = NativeCpu::acquire();
     let hang = native.run_for(&case, &values::background(), Duration::from_millis(20));
     assert_eq!(
         hang.expect_err("it jumps to itself").to_string(),
@@ -447,7 +447,7 @@ fn native_load_behind_the_window_reports_the_page_fault() {
 
 #[test]
 fn comparison_sees_a_wrong_register_and_a_wrong_byte() {
-    let mut pair = Pair::new();
+    let mut pair = CpuPair::new();
     let case = plain_case(&[0x48, 0x89, 0x01], 7, layout::WINDOW + 64);
     let right = pair
         .native

@@ -16,16 +16,16 @@ use crate::layout::{
     CODE, CODE_SIZE, PAGE, READ_ONLY, RESERVE_END, RESERVE_START, USER_CS, USER_CS32, USER_SS,
     WINDOW, WINDOW_SIZE,
 };
-use crate::state::{AREA, Case, Fp, Outcome, Regs, Selectors, apply_patches};
-pub use watchdog::Hang;
-use watchdog::Watchdog;
+use crate::state::{AREA, CaseOutcome, DiffCase, Fp, Regs, Selectors, apply_patches};
+pub use watchdog::CaseHang;
+use watchdog::CaseWatchdog;
 
 /// What no case takes, whatever else the host is doing: a thousand times a time slice, and more.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What the trampolines, the signal handler and the harness share. The assembly knows the layout.
 #[repr(C, align(64))]
-struct Shared {
+struct SharedFrame {
     area: [u8; AREA],
     /// The components that the host has, of x87, SSE and AVX.
     components: u64,
@@ -41,22 +41,22 @@ struct Shared {
     ended: bool,
 }
 
-const COMPONENTS: usize = std::mem::offset_of!(Shared, components);
-const ENTRY: usize = std::mem::offset_of!(Shared, entry);
-const HOST_RSP: usize = std::mem::offset_of!(Shared, host_rsp);
-const HOST_FS: usize = std::mem::offset_of!(Shared, host_fs);
-const FS_BASE: usize = std::mem::offset_of!(Shared, fs_base);
-const GS_BASE: usize = std::mem::offset_of!(Shared, gs_base);
-const SELECTORS: usize = std::mem::offset_of!(Shared, selectors);
-const IN_GUEST: usize = std::mem::offset_of!(Shared, in_guest);
+const COMPONENTS: usize = std::mem::offset_of!(SharedFrame, components);
+const ENTRY: usize = std::mem::offset_of!(SharedFrame, entry);
+const HOST_RSP: usize = std::mem::offset_of!(SharedFrame, host_rsp);
+const HOST_FS: usize = std::mem::offset_of!(SharedFrame, host_fs);
+const FS_BASE: usize = std::mem::offset_of!(SharedFrame, fs_base);
+const GS_BASE: usize = std::mem::offset_of!(SharedFrame, gs_base);
+const SELECTORS: usize = std::mem::offset_of!(SharedFrame, selectors);
+const IN_GUEST: usize = std::mem::offset_of!(SharedFrame, in_guest);
 
-struct SharedCell(UnsafeCell<Shared>);
+struct SharedCell(UnsafeCell<SharedFrame>);
 
-// SAFETY: only the one `Native` of the process touches it, and its signal handler, which runs on
+// SAFETY: only the one `NativeCpu` of the process touches it, and its signal handler, which runs on
 // the same thread while the harness waits in `enter`.
 unsafe impl Sync for SharedCell {}
 
-static SHARED: SharedCell = SharedCell(UnsafeCell::new(Shared {
+static SHARED: SharedCell = SharedCell(UnsafeCell::new(SharedFrame {
     area: [0; AREA],
     components: 3,
     entry: [0; 20],
@@ -78,9 +78,9 @@ static CODE_ALIAS: Mutex<usize> = Mutex::new(0);
 /// [`resume`].
 ///
 /// # Safety
-/// `Shared` describes a case whose code ends in an exception and leaves the host's memory alone.
+/// `SharedFrame` describes a case whose code ends in an exception and leaves the host's memory alone.
 #[unsafe(naked)]
-unsafe extern "C" fn enter(shared: *mut Shared) {
+unsafe extern "C" fn enter(shared: *mut SharedFrame) {
     std::arch::naked_asm!(
         "push rbx",
         "push rbp",
@@ -217,13 +217,13 @@ unsafe extern "C" fn handle(signal: c_int, _info: *mut libc::siginfo_t, context:
 }
 
 /// The processor as an executor of cases. Only one thread at a time has it.
-pub struct Native {
+pub struct NativeCpu {
     code: *mut u8,
-    watchdog: Watchdog,
+    watchdog: CaseWatchdog,
     _lock: MutexGuard<'static, usize>,
 }
 
-impl Native {
+impl NativeCpu {
     /// Waits until no other thread has the processor, maps the window and the code if nobody has
     /// yet, and takes over the signals of exceptions.
     ///
@@ -237,7 +237,7 @@ impl Native {
         install_handlers();
         Self {
             code: *lock as *mut u8,
-            watchdog: Watchdog::new(),
+            watchdog: CaseWatchdog::new(),
             _lock: lock,
         }
     }
@@ -245,18 +245,18 @@ impl Native {
     /// Runs a case with `background`, but for the case's patches, as the contents of the data window.
     ///
     /// # Errors
-    /// [`Hang`] if the case does not end.
-    pub fn run(&mut self, case: &Case, background: &[u8]) -> Result<Outcome, Hang> {
-        self.run_for(case, background, PATIENCE)
+    /// [`CaseHang`] if the case does not end.
+    pub fn run(&mut self, case: &DiffCase, background: &[u8]) -> Result<CaseOutcome, CaseHang> {
+        self.run_for(case, background, TIMEOUT)
     }
 
     /// As [`Self::run`], for as long as `patience`.
     pub fn run_for(
         &mut self,
-        case: &Case,
+        case: &DiffCase,
         background: &[u8],
-        patience: Duration,
-    ) -> Result<Outcome, Hang> {
+        timeout: Duration,
+    ) -> Result<CaseOutcome, CaseHang> {
         // SAFETY: `new` mapped the window, and nobody holds a reference into it.
         let window =
             unsafe { std::slice::from_raw_parts_mut(WINDOW as *mut u8, WINDOW_SIZE as usize) };
@@ -268,7 +268,7 @@ impl Native {
         // SAFETY: `visible` ends with the mapping.
         unsafe { std::ptr::copy_nonoverlapping(bytes.as_ptr(), self.code.add(offset), visible) };
         let shared = SHARED.0.get();
-        self.watchdog.start(patience);
+        self.watchdog.start(timeout);
         // SAFETY: the handler only runs inside `enter`; the case was generated to stay in the
         // window and to end in an exception.
         let (gregs, area, fs_base, gs_base, selectors, ended) = unsafe {
@@ -289,16 +289,16 @@ impl Native {
         // SAFETY: as above.
         unsafe { std::ptr::write_bytes(self.code.add(offset), 0xcc, visible) };
         if ended {
-            return Err(Hang {
+            return Err(CaseHang {
                 form: case.form,
-                patience,
+                patience: timeout,
             });
         }
         let [es, ds, fs, gs] = selectors;
         let cs_gs_fs_ss = gregs[libc::REG_CSGSFS as usize] as u64;
         let (cs, ss) = (cs_gs_fs_ss as u16, (cs_gs_fs_ss >> 48) as u16);
         let vector = gregs[libc::REG_TRAPNO as usize] as u8;
-        Ok(Outcome {
+        Ok(CaseOutcome {
             vector,
             error: gregs[libc::REG_ERR as usize] as u64,
             cr2: if vector == 14 {
@@ -348,7 +348,7 @@ const GPR_ORDER: [c_int; 16] = [
 ];
 
 /// Fills in what [`enter`] loads.
-fn load(shared: &mut Shared, case: &Case) {
+fn load(shared: &mut SharedFrame, case: &DiffCase) {
     let regs = &case.regs;
     let has_avx = std::arch::is_x86_feature_detected!("avx");
     shared.components = if has_avx { 7 } else { 3 };

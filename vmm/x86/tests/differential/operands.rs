@@ -2,12 +2,12 @@
 
 use iced_x86::{Mnemonic, OpCodeOperandKind as Kind, OpKind, Register};
 
-use crate::builder::{Builder, RSP};
+use crate::builder::{CaseBuilder, RSP};
 use crate::layout::{CODE, CODE_SIZE};
 
 /// Sets operand `i`, which is not an explicit memory operand. `None` means that this attempt can't
 /// go on.
-pub fn set(b: &mut Builder, i: u32, kind: Kind) -> Option<()> {
+pub fn set(b: &mut CaseBuilder, i: u32, kind: Kind) -> Option<()> {
     use Kind as K;
     let general = if b.bits == 64 { 16 } else { 8 };
     let register = match kind {
@@ -49,7 +49,7 @@ pub fn set(b: &mut Builder, i: u32, kind: Kind) -> Option<()> {
     Some(())
 }
 
-fn number(b: &mut Builder, count: u64) -> u32 {
+fn number(b: &mut CaseBuilder, count: u64) -> u32 {
     b.random.below(count) as u32
 }
 
@@ -73,7 +73,7 @@ fn fixed(kind: Kind) -> Option<Register> {
     })
 }
 
-fn set_other(b: &mut Builder, i: u32, kind: Kind) -> Option<()> {
+fn set_other(b: &mut CaseBuilder, i: u32, kind: Kind) -> Option<()> {
     use Kind as K;
     match kind {
         K::imm8
@@ -109,7 +109,7 @@ fn set_other(b: &mut Builder, i: u32, kind: Kind) -> Option<()> {
 }
 
 /// A selector for CS: the two code segments of Linux user mode, or one that must be refused.
-pub fn far_selector(b: &mut Builder) -> u16 {
+pub fn far_selector(b: &mut CaseBuilder) -> u16 {
     let same = if b.bits == 64 { 0x33 } else { 0x23 };
     if b.random.chance(70) {
         same
@@ -119,7 +119,7 @@ pub fn far_selector(b: &mut Builder) -> u16 {
     }
 }
 
-fn set_immediate(b: &mut Builder, i: u32, kind: Kind) {
+fn set_immediate(b: &mut CaseBuilder, i: u32, kind: Kind) {
     use Kind as K;
     let (op_kind, bits) = match kind {
         K::imm8sex16 => (OpKind::Immediate8to16, 8),
@@ -158,7 +158,7 @@ fn is_immediate8(kind: OpKind) -> bool {
 
 /// String operands and XLAT's table: the registers are set by the fix-ups; what is chosen here is
 /// the address size and, where one counts, the segment.
-fn set_implicit_memory(b: &mut Builder, i: u32, kind: Kind) {
+fn set_implicit_memory(b: &mut CaseBuilder, i: u32, kind: Kind) {
     use Kind as K;
     // A second operand has to agree with the first about the address size.
     let narrow = match (0..i)
@@ -205,7 +205,7 @@ fn is_string_operand(kind: OpKind) -> bool {
     )
 }
 
-fn choose_segment(b: &mut Builder) -> Register {
+fn choose_segment(b: &mut CaseBuilder) -> Register {
     if b.bits == 64 && b.random.chance(12) {
         b.random.pick(&[Register::FS, Register::GS])
     } else {
@@ -213,7 +213,7 @@ fn choose_segment(b: &mut Builder) -> Register {
     }
 }
 
-fn set_branch(b: &mut Builder, i: u32, kind: Kind) {
+fn set_branch(b: &mut CaseBuilder, i: u32, kind: Kind) {
     use Kind as K;
     let short = matches!(kind, K::br16_1 | K::br32_1 | K::br64_1);
     let target = if short {
@@ -239,7 +239,7 @@ fn set_branch(b: &mut Builder, i: u32, kind: Kind) {
 }
 
 /// The shape of an explicit memory operand.
-struct Shape {
+struct AddressShape {
     base: Option<usize>,
     index: Option<usize>,
     scale: u32,
@@ -249,7 +249,7 @@ struct Shape {
 
 /// Sets operand `i` to memory at a chosen address and gives the base register the value that makes
 /// it so.
-pub fn set_memory(b: &mut Builder, i: u32, offset_only: bool) -> Option<()> {
+pub fn set_memory(b: &mut CaseBuilder, i: u32, offset_only: bool) -> Option<()> {
     let size = access_size(b);
     // LEA and the multi-byte NOP access nothing, so they may compute any address at all.
     let target = if b.op.mnemonic() == Mnemonic::Lea {
@@ -291,7 +291,7 @@ pub fn set_memory(b: &mut Builder, i: u32, offset_only: bool) -> Option<()> {
 }
 
 /// Sets operand `i` of a gather: a base in the window, and as index a vector of small distances from it.
-pub fn set_gather(b: &mut Builder, i: u32, kind: Kind) -> Option<()> {
+pub fn set_gather(b: &mut CaseBuilder, i: u32, kind: Kind) -> Option<()> {
     let (bytes, first) = match kind {
         Kind::mem_vsib32x => (4, Register::XMM0),
         Kind::mem_vsib32y => (4, Register::YMM0),
@@ -321,7 +321,7 @@ pub fn set_gather(b: &mut Builder, i: u32, kind: Kind) -> Option<()> {
 }
 
 /// The number of bytes that an explicit memory operand covers.
-pub fn access_size(b: &Builder) -> u64 {
+pub fn access_size(b: &CaseBuilder) -> u64 {
     match b.op.memory_size().size() as u64 {
         0 if matches!(
             b.op.mnemonic(),
@@ -335,7 +335,7 @@ pub fn access_size(b: &Builder) -> u64 {
     }
 }
 
-fn choose_shape(b: &mut Builder, offset: u64, narrow: bool) -> Option<Shape> {
+fn choose_shape(b: &mut CaseBuilder, offset: u64, narrow: bool) -> Option<AddressShape> {
     let count = if b.bits == 64 { 16 } else { 8 };
     let kind = b.random.below(20);
     let base = (kind != 0).then(|| b.random.below(count) as usize);
@@ -358,7 +358,7 @@ fn choose_shape(b: &mut Builder, offset: u64, narrow: bool) -> Option<Shape> {
         1 | 2 => b.random.between(-128, 127),
         _ => b.random.bits() as i32 as i64,
     };
-    let mut shape = Shape {
+    let mut shape = AddressShape {
         base,
         index,
         scale,
@@ -390,7 +390,7 @@ fn choose_shape(b: &mut Builder, offset: u64, narrow: bool) -> Option<Shape> {
     Some(shape)
 }
 
-fn apply_shape(b: &mut Builder, shape: &Shape) {
+fn apply_shape(b: &mut CaseBuilder, shape: &AddressShape) {
     let first = if shape.narrow {
         Register::EAX
     } else {

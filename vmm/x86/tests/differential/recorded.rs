@@ -5,14 +5,14 @@
 use iced_x86::Code;
 
 use crate::builder::{self, RCX, RDI, RSI, RSP};
-use crate::emulated::Emulated;
+use crate::emulated::EmulatedCpu;
 use crate::layout::WINDOW;
-use crate::state::Outcome;
+use crate::state::CaseOutcome;
 use crate::values;
 
 /// A value of an outcome that was seen.
 #[derive(Debug, Clone, Copy)]
-enum Seen {
+enum RecordedValue {
     Vector(u8),
     Error(u64),
     FaultAddress(u64),
@@ -33,7 +33,7 @@ enum Seen {
     Byte(u64, u8),
 }
 
-use Seen::*;
+use RecordedValue::*;
 
 /// The seed of the cases.
 const SEED: u64 = 1;
@@ -41,7 +41,7 @@ const SEED: u64 = 1;
 /// The form, the number of the case, its bytes (by which a change of the generator would be noticed),
 /// and what was seen.
 #[rustfmt::skip]
-const CASES: &[(Code, u64, &[u8], &[Seen])] = &[
+const CASES: &[(Code, u64, &[u8], &[RecordedValue])] = &[
     // push es
     (Code::Pushd_ES, 0, &[0x06], &[Byte(0x100017c6, 0xd0)]),
     // push cs
@@ -132,7 +132,7 @@ const CASES: &[(Code, u64, &[u8], &[Seen])] = &[
 ];
 
 /// Whether the outcome has the value.
-fn has(outcome: &Outcome, form: Code, seen: Seen) -> bool {
+fn has(outcome: &CaseOutcome, form: Code, seen: RecordedValue) -> bool {
     let regs = &outcome.regs;
     match seen {
         Vector(vector) => outcome.vector == vector,
@@ -160,7 +160,7 @@ fn has(outcome: &Outcome, form: Code, seen: Seen) -> bool {
 
 #[test]
 fn the_emulated_processor_does_what_intel_processors_were_seen_to_do() {
-    let mut emulated = Emulated::new();
+    let mut emulated = EmulatedCpu::new();
     let background = values::background();
     for compiled in [0, 1] {
         emulated.compile_after(compiled);

@@ -5,11 +5,11 @@ use std::fmt::Write as _;
 
 use iced_x86::Code;
 
-use crate::state::Case;
+use crate::state::DiffCase;
 
 /// The differences of one form.
 #[derive(Debug, Default)]
-struct Entry {
+struct FormFailures {
     cases: u64,
     failed: u64,
     kinds: BTreeMap<String, u64>,
@@ -18,18 +18,25 @@ struct Entry {
 
 /// What a run found, by form.
 #[derive(Debug, Default)]
-pub struct Report {
-    forms: BTreeMap<u32, Entry>,
+pub struct DiffReport {
+    forms: BTreeMap<u32, FormFailures>,
 }
 
-impl Report {
+impl DiffReport {
     /// Counts a case of `form`.
     pub fn count(&mut self, form: Code) {
         self.forms.entry(form as u32).or_default().cases += 1;
     }
 
     /// Adds a case that failed, the kinds of its differences and their description.
-    pub fn fail(&mut self, case: &Case, index: u64, seed: u64, kinds: &[String], details: &str) {
+    pub fn fail(
+        &mut self,
+        case: &DiffCase,
+        index: u64,
+        seed: u64,
+        kinds: &[String],
+        details: &str,
+    ) {
         let entry = self.forms.entry(case.form as u32).or_default();
         entry.failed += 1;
         for kind in kinds {
@@ -73,7 +80,7 @@ impl Report {
     }
 }
 
-fn describe(case: &Case, index: u64, seed: u64, details: &str) -> String {
+fn describe(case: &DiffCase, index: u64, seed: u64, details: &str) -> String {
     let instruction = crate::builder::decode(&case.bytes, case.regs.rip, case.bits);
     let bytes: Vec<String> = case
         .bytes

@@ -15,15 +15,15 @@ mod trace;
 use std::fmt::Write as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use forms::Forms;
-use program::Program;
-use trace::{Reject, Trace};
+use forms::FormCatalog;
+use program::SequenceProgram;
+use trace::{ProgramTrace, RejectReason};
 
-use crate::emulated::Emulated;
-use crate::make::{self, Departure};
-use crate::native::Native;
-use crate::state::{Case, Outcome};
+use crate::emulated::EmulatedCpu;
+use crate::native::NativeCpu;
+use crate::state::{CaseOutcome, DiffCase};
 use crate::values::{self, Gen};
+use crate::vendor::{self, Quirk};
 use crate::{DEFAULT_SEED, builder, compare, setting};
 
 /// The stream of random numbers for programs, and that for the pieces they are cut into.
@@ -47,11 +47,11 @@ const WHOLE: u64 = 10_000;
 const REPAIRS: usize = 24;
 
 /// Both sides, and what programs are made of.
-struct Bench {
-    native: Native,
-    emulated: Emulated,
+struct SequenceTester {
+    native: NativeCpu,
+    emulated: EmulatedCpu,
     background: Vec<u8>,
-    forms: [Forms; 2],
+    forms: [FormCatalog; 2],
     /// Whether the processor has what x86-64-v3 has.
     v3: bool,
     /// How many instructions were left out of programs because of what the host is.
@@ -59,25 +59,25 @@ struct Bench {
 }
 
 /// What one program showed.
-struct Checked {
-    trace: Trace,
+struct ProgramResult {
+    trace: ProgramTrace,
     differences: Vec<String>,
 }
 
-impl Bench {
+impl SequenceTester {
     fn new(v3: bool) -> Self {
         Self {
-            native: Native::acquire(),
+            native: NativeCpu::acquire(),
             emulated: machine(v3),
             background: values::background(),
-            forms: [Forms::new(32, v3), Forms::new(64, v3)],
+            forms: [FormCatalog::new(32, v3), FormCatalog::new(64, v3)],
             v3,
             left_out: 0,
         }
     }
 
     /// Makes program `index`, with the flags that it reads defined.
-    fn program(&mut self, seed: u64, index: u64) -> Result<Program, Reject> {
+    fn program(&mut self, seed: u64, index: u64) -> Result<SequenceProgram, RejectReason> {
         let mut random = Gen::new(seed, STREAMS[0], index);
         let bits = if random.chance(80) { 64 } else { 32 };
         let forms = &self.forms[usize::from(bits == 64)];
@@ -88,7 +88,7 @@ impl Bench {
         }
         for _ in 0..REPAIRS {
             let Some((case, addresses)) = program.assemble() else {
-                return Err(Reject::TooLong);
+                return Err(RejectReason::TooLong);
             };
             self.emulated.load(&case);
             let result = trace::follow(&mut self.emulated, &case, &self.background);
@@ -101,23 +101,27 @@ impl Bench {
             };
             let position = match result {
                 Ok(_) => return Ok(program),
-                Err(Reject::ReadsUndefined(at)) => place(at),
-                Err(Reject::Departs(at)) => {
+                Err(RejectReason::ReadsUndefined(at)) => place(at),
+                Err(RejectReason::Departs(at)) => {
                     self.left_out += 1;
                     program = program.without(place(at));
                     continue;
                 }
                 Err(reject) => return Err(reject),
             };
-            let definer = generate::Generator::definer(&mut random, forms, &program);
+            let definer = generate::SequenceGenerator::definer(&mut random, forms, &program);
             program.insert(position, definer);
         }
-        Err(Reject::TooLong)
+        Err(RejectReason::TooLong)
     }
 
     /// Runs a program in every way.
-    fn check(&mut self, program: &Program, mut cuts: Gen) -> Result<Checked, Reject> {
-        let (case, _) = program.assemble().ok_or(Reject::TooLong)?;
+    fn check(
+        &mut self,
+        program: &SequenceProgram,
+        mut cuts: Gen,
+    ) -> Result<ProgramResult, RejectReason> {
+        let (case, _) = program.assemble().ok_or(RejectReason::TooLong)?;
         let emulated = &mut self.emulated;
         let background = &self.background;
         emulated.load(&case);
@@ -167,11 +171,15 @@ impl Bench {
                 Err(hang) => differences.push(hang.to_string()),
             }
         }
-        Ok(Checked { trace, differences })
+        Ok(ProgramResult { trace, differences })
     }
 
     /// As `check`; a panic of the emulated CPU is a difference too.
-    fn check_calmly(&mut self, program: &Program, cuts: Gen) -> Result<Vec<String>, Reject> {
+    fn check_catching_panics(
+        &mut self,
+        program: &SequenceProgram,
+        cuts: Gen,
+    ) -> Result<Vec<String>, RejectReason> {
         match catch_unwind(AssertUnwindSafe(|| self.check(program, cuts))) {
             Ok(checked) => checked.map(|checked| checked.differences),
             Err(_) => {
@@ -182,16 +190,21 @@ impl Bench {
     }
 
     /// Drops instructions from a program that fails, as long as it goes on failing.
-    fn shrink(&mut self, mut program: Program, seed: u64, index: u64) -> (Program, Vec<String>) {
+    fn shrink(
+        &mut self,
+        mut program: SequenceProgram,
+        seed: u64,
+        index: u64,
+    ) -> (SequenceProgram, Vec<String>) {
         let cuts = || Gen::new(seed, STREAMS[1], index);
         let mut differences = self
-            .check_calmly(&program, cuts())
+            .check_catching_panics(&program, cuts())
             .expect("this program has been checked before");
         let mut position = program.items.len();
         while position > 0 {
             position -= 1;
             let shorter = program.without(position);
-            if let Ok(found) = self.check_calmly(&shorter, cuts())
+            if let Ok(found) = self.check_catching_panics(&shorter, cuts())
                 && !found.is_empty()
             {
                 (program, differences) = (shorter, found);
@@ -203,14 +216,18 @@ impl Bench {
     }
 }
 
-fn machine(v3: bool) -> Emulated {
-    if v3 { Emulated::v3() } else { Emulated::new() }
+fn machine(v3: bool) -> EmulatedCpu {
+    if v3 {
+        EmulatedCpu::v3()
+    } else {
+        EmulatedCpu::new()
+    }
 }
 
 fn compare_runs(
     name: &str,
-    other: &Result<Outcome, String>,
-    whole: &Result<Outcome, String>,
+    other: &Result<CaseOutcome, String>,
+    whole: &Result<CaseOutcome, String>,
     differences: &mut Vec<String>,
 ) {
     match (other, whole) {
@@ -231,9 +248,9 @@ fn compare_runs(
     }
 }
 
-fn describe(program: &Program, differences: &[String], seed: u64, index: u64) -> String {
+fn describe(program: &SequenceProgram, differences: &[String], seed: u64, index: u64) -> String {
     let (case, addresses) = program.assemble().expect("it was checked");
-    let Case {
+    let DiffCase {
         bits, bytes, regs, ..
     } = &case;
     let hex: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -261,7 +278,7 @@ const REPORTED: usize = 10;
 
 #[test]
 fn random_programs_agree_with_the_processor_however_they_are_cut() {
-    make::announce();
+    vendor::announce();
     check_programs(false);
 }
 
@@ -276,7 +293,7 @@ fn check_programs(v3: bool) {
     let seed = setting("DIFF_SEED").unwrap_or(DEFAULT_SEED);
     let count = setting("DIFF_CASES").unwrap_or(PROGRAMS);
     let range = setting("DIFF_CASE").map_or(0..count, |case| case..case + 1);
-    let mut bench = Bench::new(v3);
+    let mut bench = SequenceTester::new(v3);
     let mut reports = Vec::new();
     let (mut programs, mut steps, mut faults, mut rejected) = (0_u64, 0, 0_u64, 0_u64);
     let mut failed = 0;
@@ -306,9 +323,9 @@ fn check_programs(v3: bool) {
         "{programs} programs, {steps} instructions, {faults} ended by a fault; {rejected} attempts dropped; \
          {} instructions left out that would split a lock or meet one of these: {}; {}; {}",
         bench.left_out,
-        Departure::DotProduct.reason(),
-        Departure::HalvesNotStored.reason(),
-        Departure::MisalignedDigest.reason(),
+        Quirk::DotProduct.reason(),
+        Quirk::HalvesNotStored.reason(),
+        Quirk::MisalignedSha.reason(),
     );
     assert!(rejected * 10 <= programs, "the generator fails too often");
     assert!(

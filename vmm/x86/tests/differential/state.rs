@@ -125,7 +125,7 @@ pub struct Regs {
 
 /// One experiment: an instruction, or a short sequence, and the state that it starts from.
 #[derive(Debug, Clone)]
-pub struct Case {
+pub struct DiffCase {
     /// The form under test.
     pub form: Code,
     /// 64, or 32 for compatibility mode.
@@ -138,7 +138,7 @@ pub struct Case {
     pub patches: Vec<(u64, Vec<u8>)>,
 }
 
-impl Case {
+impl DiffCase {
     /// The bytes for the processor. It may have LZCNT and TZCNT; one that does not have them
     /// executes BSR and BSF, which is what the prefix that changes nothing makes of them.
     pub fn native_bytes(&self) -> Vec<u8> {
@@ -154,7 +154,7 @@ impl Case {
 
 /// How a case ended: every case ends with an exception, INT3 if nothing else.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Outcome {
+pub struct CaseOutcome {
     /// The vector of the exception.
     pub vector: u8,
     /// Its error code, zero for a vector that has none.
@@ -168,7 +168,7 @@ pub struct Outcome {
 }
 
 /// Writes the patches of a case over the background of the window.
-pub fn apply_patches(case: &Case, window: &mut [u8]) {
+pub fn apply_patches(case: &DiffCase, window: &mut [u8]) {
     for (address, bytes) in &case.patches {
         for (i, byte) in bytes.iter().enumerate() {
             let at = address

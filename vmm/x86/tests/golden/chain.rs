@@ -3,13 +3,13 @@
 use std::fmt;
 use std::hash::Hasher;
 
-use chaosrun_x86::Exit;
+use chaosrun_x86::CpuExit;
 use iced_x86::{Decoder, DecoderOptions};
 use twox_hash::XxHash3_64;
 
-use crate::harness::Machine;
+use crate::harness::TestMachine;
+use crate::harness::compare::memory;
 use crate::harness::layout::{PML4, TABLES, TABLES_END, page};
-use crate::harness::same::memory;
 
 /// Instructions between two links.
 pub const STEP: u64 = 400;
@@ -19,10 +19,10 @@ const PROGRAMS: u64 = 6;
 const LINKS: usize = 12;
 
 /// A machine with the program of this number.
-pub type Guest = fn(u64) -> Machine;
+pub type Guest = fn(u64) -> TestMachine;
 
 /// The state that a guest has come to.
-pub struct Link {
+pub struct ChainLink {
     /// The number of the program.
     pub program: u64,
     /// Instructions of the program that are retired.
@@ -31,7 +31,7 @@ pub struct Link {
     pub hash: u64,
 }
 
-impl fmt::Display for Link {
+impl fmt::Display for ChainLink {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             program,
@@ -43,7 +43,7 @@ impl fmt::Display for Link {
 }
 
 /// The chain of a guest whose code is compiled after so many executions.
-pub fn of(guest: Guest, compile_after: u8) -> Vec<Link> {
+pub fn of(guest: Guest, compile_after: u8) -> Vec<ChainLink> {
     let mut links = Vec::new();
     for program in 0..PROGRAMS {
         let mut m = guest(program);
@@ -64,7 +64,7 @@ pub fn of(guest: Guest, compile_after: u8) -> Vec<Link> {
 
 /// Marks all pages as accessed and dirty, so that no walk of the page tables writes to memory, and no link
 /// depends on what the TLB holds.
-fn note_accesses(m: &mut Machine) {
+fn note_accesses(m: &mut TestMachine) {
     for table in [PML4, TABLES].into_iter().zip([TABLES, TABLES_END]) {
         for entry in (table.0..table.1).step_by(8) {
             let value = m.peek64(entry);
@@ -76,20 +76,20 @@ fn note_accesses(m: &mut Machine) {
 }
 
 /// Executes as many instructions as there are between two links, and tells if the guest has halted.
-fn step(m: &mut Machine) -> bool {
+fn step(m: &mut TestMachine) -> bool {
     let end = m.cpu.retired() + STEP;
     loop {
         match m.run(end - m.cpu.retired()) {
-            Exit::Budget => return false,
-            Exit::Halt => return true,
-            Exit::Stop => skip_faulting(m),
+            CpuExit::Budget => return false,
+            CpuExit::Halt => return true,
+            CpuExit::Stop => skip_faulting(m),
             other => panic!("unexpected exit {other:?}"),
         }
     }
 }
 
 /// Lets the handler that has just reported return behind the instruction that faulted.
-fn skip_faulting(m: &mut Machine) {
+fn skip_faulting(m: &mut TestMachine) {
     let event = m.reported();
     // Traps are reported behind the instruction.
     if matches!(event.vector, 1 | 3 | 4 | 0x20..) {
@@ -101,11 +101,11 @@ fn skip_faulting(m: &mut Machine) {
     m.poke64(event.frame, event.rip + instruction.len() as u64);
 }
 
-fn link(m: &Machine, program: u64) -> Link {
+fn link(m: &TestMachine, program: u64) -> ChainLink {
     let mut hash = XxHash3_64::new();
     m.cpu.state().hash_into(&mut |part| hash.write(part));
     hash.write(&memory(m));
-    Link {
+    ChainLink {
         program,
         retired: m.cpu.retired(),
         hash: hash.finish(),
@@ -114,8 +114,8 @@ fn link(m: &Machine, program: u64) -> Link {
 
 #[test]
 fn a_link_sees_every_bit_of_registers_and_memory() {
-    let same = |change: fn(&mut Machine)| {
-        let (mut m, _) = Machine::kernel(|a| a.hlt());
+    let same = |change: fn(&mut TestMachine)| {
+        let (mut m, _) = TestMachine::kernel(|a| a.hlt());
         let before = link(&m, 0).hash;
         change(&mut m);
         before == link(&m, 0).hash

@@ -8,7 +8,7 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 use crate::chain::Guest;
 use crate::generator::{self, forms, forms_of};
 use crate::harness::layout::*;
-use crate::harness::{Machine, enter_user, reg};
+use crate::harness::{TestMachine, enter_user, reg};
 use crate::modes::repeat;
 
 /// The guests and their names.
@@ -28,8 +28,8 @@ const SEEDS: u64 = 1000;
 type Done = Result<(), IcedError>;
 
 /// A random program with these forms on numbers of all kinds.
-fn generated(program: u64, forms: &[Code]) -> Machine {
-    let mut m = generator::machine(Machine::new(), SEEDS + program, forms);
+fn generated(program: u64, forms: &[Code]) -> TestMachine {
+    let mut m = generator::machine(TestMachine::new(), SEEDS + program, forms);
     let mut random = ChaCha8Rng::seed_from_u64(program);
     for line in (DATA..DATA + 0x1000).step_by(16) {
         let bits = random.next_u64();
@@ -57,7 +57,7 @@ fn is_approximation(code: Code) -> bool {
 }
 
 /// RCPPS, RSQRTPS and their kind, whose results are each design's own.
-fn approximations(program: u64) -> Machine {
+fn approximations(program: u64) -> TestMachine {
     use Mnemonic::*;
     let forms = forms_of(|code| {
         is_approximation(code) || matches!(code.mnemonic(), Movups | Addps | Xorps | Shufps)
@@ -65,11 +65,11 @@ fn approximations(program: u64) -> Machine {
     generated(program, &forms)
 }
 
-fn integer(program: u64) -> Machine {
+fn integer(program: u64) -> TestMachine {
     generated(program, &forms())
 }
 
-fn sse(program: u64) -> Machine {
+fn sse(program: u64) -> TestMachine {
     let all: Vec<_> = chaosrun_x86::simd_forms().collect();
     generated(
         program,
@@ -77,7 +77,7 @@ fn sse(program: u64) -> Machine {
     )
 }
 
-fn x87(program: u64) -> Machine {
+fn x87(program: u64) -> TestMachine {
     let all: Vec<_> = chaosrun_x86::x87_forms().collect();
     generated(program, &forms_of(|code| all.contains(&code)))
 }
@@ -92,8 +92,8 @@ fn next_number(a: &mut CodeAssembler) -> Done {
 }
 
 /// A loop in the kernel that begins with a number of its own.
-fn kernel(program: u64, rounds: u32, body: impl FnOnce(&mut CodeAssembler) -> Done) -> Machine {
-    let (mut m, _) = Machine::kernel(|a| {
+fn kernel(program: u64, rounds: u32, body: impl FnOnce(&mut CodeAssembler) -> Done) -> TestMachine {
+    let (mut m, _) = TestMachine::kernel(|a| {
         repeat(a, rounds, |a| {
             next_number(a)?;
             body(a)
@@ -104,7 +104,7 @@ fn kernel(program: u64, rounds: u32, body: impl FnOnce(&mut CodeAssembler) -> Do
 }
 
 /// String instructions of all sizes, repeated and not, in both directions, over data that overlap.
-fn strings(program: u64) -> Machine {
+fn strings(program: u64) -> TestMachine {
     let repeated: [fn(&mut CodeAssembler) -> Done; 10] = [
         |a| a.rep().movsb(),
         |a| a.rep().movsq(),
@@ -151,7 +151,7 @@ fn strings(program: u64) -> Machine {
 }
 
 /// Exceptions of all kinds in the kernel and in user mode, and single steps.
-fn traps(program: u64) -> Machine {
+fn traps(program: u64) -> TestMachine {
     let mut m = kernel(program, 40, |a| {
         let mut nowhere = a.create_label();
         a.xor(ecx, ecx)?;
@@ -223,7 +223,7 @@ fn traps(program: u64) -> Machine {
 }
 
 /// Code that changes: in the block that is executed, in another page, at the border of two, copied.
-fn self_modifying(program: u64) -> Machine {
+fn self_modifying(program: u64) -> TestMachine {
     let functions = [0, 1, 2].map(|n| FREE + 0x1000 * n);
     let [own, other, copy] = functions;
     let border = FREE + 0x6000 - 3;

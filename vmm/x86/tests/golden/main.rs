@@ -34,7 +34,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use chain::{Link, STEP};
+use chain::{ChainLink, STEP};
 use guests::GUESTS;
 
 /// After how many executions code is compiled; 0 for never.
@@ -48,7 +48,7 @@ fn file() -> PathBuf {
 }
 
 /// A line for each guest, and one for each link of its chain.
-fn written(chains: &Chains) -> String {
+fn format_chains(chains: &Chains) -> String {
     let mut text = String::new();
     for (name, links) in chains {
         writeln!(text, "{name}").unwrap();
@@ -73,7 +73,7 @@ fn read(text: &str) -> Chains {
 }
 
 /// The first link that differs, in words.
-fn difference(name: &str, golden: &[String], links: &[Link]) -> Option<String> {
+fn difference(name: &str, golden: &[String], links: &[ChainLink]) -> Option<String> {
     let same = golden.iter().zip(links);
     let same = same.take_while(|(golden, link)| **golden == link.to_string());
     let position = same.count();
@@ -95,14 +95,14 @@ fn difference(name: &str, golden: &[String], links: &[Link]) -> Option<String> {
 }
 
 #[test]
-fn all_hosts_come_to_the_same() {
+fn hash_chains_match_the_golden_file() {
     let golden = read(&fs::read_to_string(file()).unwrap_or_default());
     let mut chains = Chains::new();
     let mut wrong = Vec::new();
     for (name, guest) in GUESTS {
         for after in COMPILE_AFTER {
             let links = chain::of(*guest, after);
-            let texts = links.iter().map(Link::to_string).collect();
+            let texts = links.iter().map(ChainLink::to_string).collect();
             // The interpreter's chain is the one that is written.
             let chain = chains.entry((*name).to_owned()).or_insert(texts);
             let expected = golden.get(*name).unwrap_or(chain);
@@ -114,7 +114,7 @@ fn all_hosts_come_to_the_same() {
         }
     }
     if std::env::var_os("CHAOSRUN_WRITE_GOLDEN").is_some() {
-        fs::write(file(), written(&chains)).unwrap();
+        fs::write(file(), format_chains(&chains)).unwrap();
         return;
     }
     let names = |chains: &Chains| chains.keys().cloned().collect::<Vec<_>>();
@@ -123,34 +123,34 @@ fn all_hosts_come_to_the_same() {
 }
 
 #[test]
-fn what_is_written_is_read() {
+fn chain_file_round_trips() {
     let link = |n: u64| format!("0 {n} 00000000000000ff");
     let chains = Chains::from([
         ("a".to_owned(), vec![link(1), link(2)]),
         ("b".to_owned(), vec![link(3)]),
     ]);
-    assert_eq!(read(&written(&chains)), chains);
+    assert_eq!(read(&format_chains(&chains)), chains);
 }
 
 #[test]
 fn the_first_link_that_differs_is_named() {
-    let links = [0, STEP, 2 * STEP].map(|retired| Link {
+    let links = [0, STEP, 2 * STEP].map(|retired| ChainLink {
         program: 1,
         retired,
         hash: retired,
     });
-    let mut golden: Vec<_> = links.iter().map(Link::to_string).collect();
+    let mut golden: Vec<_> = links.iter().map(ChainLink::to_string).collect();
     assert_eq!(difference("a", &golden, &links), None);
     let shorter = difference("a", &golden, &links[..2]).unwrap();
     assert!(shorter.contains("ends after 2 links"), "{shorter}");
     golden[1].push('0');
-    let told = difference("a", &golden, &links).unwrap();
-    assert!(told.contains("link 1"), "{told}");
+    let message = difference("a", &golden, &links).unwrap();
+    assert!(message.contains("link 1"), "{message}");
     assert!(
-        told.contains("behind instruction 0 and before 400"),
-        "{told}"
+        message.contains("behind instruction 0 and before 400"),
+        "{message}"
     );
     golden[0].push('0');
-    let told = difference("a", &golden, &links).unwrap();
-    assert!(told.contains("the guest itself"), "{told}");
+    let message = difference("a", &golden, &links).unwrap();
+    assert!(message.contains("the guest itself"), "{message}");
 }

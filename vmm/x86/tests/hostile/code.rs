@@ -4,7 +4,7 @@ use iced_x86::{Code, EncodingKind, MandatoryPrefix, OpCodeInfo, OpCodeTableKind}
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-use crate::values::Values;
+use crate::values::CaseRng;
 
 /// The bytes in front of the code: the mode and the seed of the machine.
 pub const HEADER: usize = 9;
@@ -19,7 +19,7 @@ pub fn case(seed: u64, stream: u64, index: u64) -> Vec<u8> {
     rng.set_word_pos(u128::from(index) << 12);
     let mut data = vec![rng.next_u64() as u8 % MODES];
     data.extend(rng.next_u64().to_le_bytes());
-    let mut values = Values::new(rng.next_u64());
+    let mut values = CaseRng::new(rng.next_u64());
     let noise = values.below(4) == 0;
     let length = HEADER + 64 + values.below(700) as usize;
     while data.len() < length {
@@ -33,7 +33,7 @@ pub fn case(seed: u64, stream: u64, index: u64) -> Vec<u8> {
 }
 
 /// An instruction, sometimes with a bit flipped or its end missing.
-fn instruction(values: &mut Values) -> Vec<u8> {
+fn instruction(values: &mut CaseRng) -> Vec<u8> {
     let op = loop {
         let code = Code::try_from(values.below(Code::values().len() as u64) as usize)
             .expect("codes are numbered from zero");
@@ -61,7 +61,7 @@ fn instruction(values: &mut Values) -> Vec<u8> {
     bytes
 }
 
-fn prefixes(op: &OpCodeInfo, values: &mut Values) -> Vec<u8> {
+fn prefixes(op: &OpCodeInfo, values: &mut CaseRng) -> Vec<u8> {
     let mut bytes = Vec::new();
     while values.chance(12) {
         let all = [
@@ -82,7 +82,7 @@ fn prefixes(op: &OpCodeInfo, values: &mut Values) -> Vec<u8> {
 }
 
 /// A VEX prefix of three bytes, now and then behind another prefix, and the opcode (Intel SDM vol. 2, 2.3.5).
-fn vex(op: &OpCodeInfo, values: &mut Values) -> Vec<u8> {
+fn vex(op: &OpCodeInfo, values: &mut CaseRng) -> Vec<u8> {
     let map = match op.table() {
         OpCodeTableKind::T0F => 1,
         OpCodeTableKind::T0F38 => 2,
@@ -129,7 +129,7 @@ fn opcode(op: &OpCodeInfo) -> Vec<u8> {
 
 /// A ModRM byte, an address and immediates, whether the instruction has them or not: what is too
 /// much becomes the next instruction.
-fn operands(op: &OpCodeInfo, values: &mut Values) -> Vec<u8> {
+fn operands(op: &OpCodeInfo, values: &mut CaseRng) -> Vec<u8> {
     let mut bytes = Vec::new();
     if op.is_group() || op.op_count() > 0 && values.chance(90) {
         let mut modrm = values.pick(&[0, 0, 0x40, 0xc0, 0xc0, 0x80]) | values.bits() as u8 & 0x3f;

@@ -2,10 +2,10 @@
 
 use std::ffi::c_void;
 
-use chaosrun_x86::{Access, Bus, CodeCache, Cpu, CpuModel, Exit, Memory};
+use chaosrun_x86::{Bus, BusAccess, CodeCache, Cpu, CpuExit, CpuMemory, CpuModel};
 
 use crate::setup;
-use crate::values::Values;
+use crate::values::CaseRng;
 
 /// RAM below the device hole.
 pub const LOW: u64 = 0x4_0000;
@@ -17,9 +17,9 @@ pub const HIGH_START: u64 = 1 << 32;
 const GUARD: usize = 64 << 20;
 
 /// RAM between two guards.
-struct Ram(*mut u8);
+struct GuardedRam(*mut u8);
 
-impl Ram {
+impl GuardedRam {
     fn new() -> Self {
         let size = 2 * GUARD + (LOW + HIGH) as usize;
         // SAFETY: a new mapping at a place of the kernel's choice replaces nothing.
@@ -57,25 +57,25 @@ impl Ram {
     }
 }
 
-impl Drop for Ram {
+impl Drop for GuardedRam {
     fn drop(&mut self) {
-        // SAFETY: the mapping was made with this size, and the `Memory` that uses it goes with it.
+        // SAFETY: the mapping was made with this size, and the `CpuMemory` that uses it goes with it.
         unsafe { libc::munmap(self.0.cast::<c_void>(), 2 * GUARD + (LOW + HIGH) as usize) };
     }
 }
 
 /// A bus that answers anything, and checks that it is asked for nothing improper.
 #[derive(Debug, Clone)]
-pub struct Noise {
-    values: Values,
+pub struct RandomBus {
+    values: CaseRng,
     /// How often, in percent, the CPU is asked to stop.
     stops: u64,
     /// Everything that was asked for: what, the size, and the instructions retired before.
     asked: Vec<(u64, u8, u64)>,
 }
 
-impl Noise {
-    fn answer(&mut self, at: &mut Access, what: u64, size: u8) -> u64 {
+impl RandomBus {
+    fn answer(&mut self, at: &mut BusAccess, what: u64, size: u8) -> u64 {
         self.asked.push((what, size, at.retired));
         at.stop = self.values.chance(self.stops);
         self.values.bits() & u64::MAX >> (64 - 8 * u32::from(size))
@@ -105,61 +105,61 @@ impl Noise {
     }
 }
 
-impl Bus for Noise {
-    fn read_mmio(&mut self, at: &mut Access, gpa: u64, size: u8) -> u64 {
+impl Bus for RandomBus {
+    fn read_mmio(&mut self, at: &mut BusAccess, gpa: u64, size: u8) -> u64 {
         Self::check_mmio(gpa, size);
         self.answer(at, gpa, size)
     }
-    fn write_mmio(&mut self, at: &mut Access, gpa: u64, size: u8, value: u64) {
+    fn write_mmio(&mut self, at: &mut BusAccess, gpa: u64, size: u8, value: u64) {
         Self::check_mmio(gpa, size);
         Self::check_value(size, value);
         self.answer(at, gpa ^ value.rotate_left(32), size);
     }
-    fn read_port(&mut self, at: &mut Access, port: u16, size: u8) -> u32 {
+    fn read_port(&mut self, at: &mut BusAccess, port: u16, size: u8) -> u32 {
         Self::check_port(size);
         self.answer(at, port.into(), size) as u32
     }
-    fn write_port(&mut self, at: &mut Access, port: u16, size: u8, value: u32) {
+    fn write_port(&mut self, at: &mut BusAccess, port: u16, size: u8, value: u32) {
         Self::check_port(size);
         Self::check_value(size, value.into());
         self.answer(at, u64::from(port) ^ u64::from(value) << 16, size);
     }
-    fn read_msr(&mut self, at: &mut Access, index: u32) -> Option<u64> {
+    fn read_msr(&mut self, at: &mut BusAccess, index: u32) -> Option<u64> {
         let value = self.answer(at, index.into(), 8);
         (value & 3 != 0).then_some(value)
     }
-    fn write_msr(&mut self, at: &mut Access, index: u32, value: u64) -> bool {
+    fn write_msr(&mut self, at: &mut BusAccess, index: u32, value: u64) -> bool {
         self.answer(at, u64::from(index) ^ value, 8) & 3 != 0
     }
-    fn read_tsc(&mut self, at: &mut Access) -> u64 {
+    fn read_tsc(&mut self, at: &mut BusAccess) -> u64 {
         self.answer(at, 1, 8) ^ at.retired
     }
-    fn tsc_adjusted(&mut self, at: &mut Access, adjust: u64) {
+    fn tsc_adjusted(&mut self, at: &mut BusAccess, adjust: u64) {
         self.answer(at, adjust, 8);
     }
-    fn read_cr8(&mut self, at: &mut Access) -> u64 {
+    fn read_cr8(&mut self, at: &mut BusAccess) -> u64 {
         self.answer(at, 2, 8)
     }
-    fn write_cr8(&mut self, at: &mut Access, value: u64) {
+    fn write_cr8(&mut self, at: &mut BusAccess, value: u64) {
         self.answer(at, value, 8);
     }
-    fn random(&mut self, at: &mut Access) -> u64 {
+    fn random(&mut self, at: &mut BusAccess) -> u64 {
         self.answer(at, 3, 8)
     }
 }
 
 /// A CPU with its memory and its bus.
-pub struct Machine {
+pub struct HostileMachine {
     pub cpu: Cpu,
-    memory: Memory,
+    memory: CpuMemory,
     code: CodeCache,
-    bus: Noise,
-    ram: Ram,
+    bus: RandomBus,
+    ram: GuardedRam,
 }
 
-impl Machine {
+impl HostileMachine {
     /// The machine that a case's bytes describe.
-    pub fn new(values: &mut Values, data: &[u8]) -> Self {
+    pub fn new(values: &mut CaseRng, data: &[u8]) -> Self {
         let mut machine = Self::empty(values);
         setup::fill_memory(&mut machine.memory, values, data);
         let mut state = setup::state(machine.cpu.state(), values, data);
@@ -175,7 +175,7 @@ impl Machine {
     /// A machine in real mode that has nothing but `code`, at address 0 of its only segment, to
     /// which all interrupt vectors lead too.
     pub fn plain_real_mode(code: &[u8]) -> Self {
-        let mut machine = Self::empty(&mut Values::new(1));
+        let mut machine = Self::empty(&mut CaseRng::new(1));
         assert!(machine.memory.write(0x1000, code));
         for vector in 0..256 {
             assert!(machine.memory.write(4 * vector, &[0, 0, 0, 1]));
@@ -191,13 +191,13 @@ impl Machine {
         machine
     }
 
-    fn empty(values: &mut Values) -> Self {
-        let ram = Ram::new();
-        // SAFETY: the RAM lives as long as the `Memory`, and nothing else writes it.
-        let memory = unsafe { Memory::new(ram.base(), LOW, HIGH) };
+    fn empty(values: &mut CaseRng) -> Self {
+        let ram = GuardedRam::new();
+        // SAFETY: the RAM lives as long as the `CpuMemory`, and nothing else writes it.
+        let memory = unsafe { CpuMemory::new(ram.base(), LOW, HIGH) };
         let stops = values.pick(&[0, 0, 5, 50]);
-        let bus = Noise {
-            values: Values::new(values.bits()),
+        let bus = RandomBus {
+            values: CaseRng::new(values.bits()),
             stops,
             asked: Vec::new(),
         };
@@ -222,10 +222,10 @@ impl Machine {
 
     /// Runs the CPU and checks that it keeps to its budget. Returns whether it may run again.
     pub fn run_checked(&mut self, budget: u64) -> bool {
-        !matches!(self.run(budget), Exit::Unimplemented(_))
+        !matches!(self.run(budget), CpuExit::Unimplemented(_))
     }
 
-    fn run(&mut self, budget: u64) -> Exit {
+    fn run(&mut self, budget: u64) -> CpuExit {
         let before = self.cpu.retired();
         let exit = self
             .cpu
@@ -236,8 +236,8 @@ impl Machine {
             "{retired} instructions with a budget of {budget}"
         );
         match &exit {
-            Exit::Budget => assert_eq!(retired, budget, "the budget is not used up"),
-            Exit::Unimplemented(what) => assert!(!what.to_string().is_empty()),
+            CpuExit::Budget => assert_eq!(retired, budget, "the budget is not used up"),
+            CpuExit::Unimplemented(what) => assert!(!what.to_string().is_empty()),
             _ => {}
         }
         exit
@@ -245,16 +245,16 @@ impl Machine {
 
     /// Runs for `total` instructions in pieces of what `piece` makes of the rest, unless something
     /// that is not a request of the bus ends the run.
-    pub fn run_for(&mut self, total: u64, mut piece: impl FnMut(u64) -> u64) -> Exit {
+    pub fn run_for(&mut self, total: u64, mut piece: impl FnMut(u64) -> u64) -> CpuExit {
         let mut left = total;
         loop {
             let before = self.cpu.retired();
             let exit = self.run(piece(left));
             left -= self.cpu.retired().wrapping_sub(before);
             match exit {
-                Exit::Stop | Exit::Budget if left > 0 => {}
+                CpuExit::Stop | CpuExit::Budget if left > 0 => {}
                 // What stops behind the last instruction depends on where the pieces end.
-                Exit::Stop => return Exit::Budget,
+                CpuExit::Stop => return CpuExit::Budget,
                 exit => return exit,
             }
         }
@@ -277,7 +277,7 @@ impl Machine {
             Some(vector) => self.cpu.inject_interrupt(memory, bus, vector),
             None => self.cpu.inject_nmi(memory, bus),
         };
-        !matches!(exit, Some(Exit::Unimplemented(_)))
+        !matches!(exit, Some(CpuExit::Unimplemented(_)))
     }
 
     /// Checks that two machines are the same.

@@ -14,10 +14,10 @@ mod values;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use chaosrun_x86::{Activity, Exit};
+use chaosrun_x86::{ActivityState, CpuExit};
 
-use machine::Machine;
-use values::Values;
+use machine::HostileMachine;
+use values::CaseRng;
 
 /// How many cases a test runs.
 const CASES: u64 = if cfg!(debug_assertions) {
@@ -30,7 +30,7 @@ const CASES: u64 = if cfg!(debug_assertions) {
 const DEFAULT_SEED: u64 = 1;
 
 /// Seconds after which a case that does not return is taken for one that never will.
-const PATIENCE: u32 = 240;
+const TIMEOUT_SECONDS: u32 = 240;
 
 /// How many instructions a case that is executed twice may take.
 const COMPARED: u64 = 300;
@@ -69,14 +69,14 @@ fn watch() {
         unsafe { libc::signal(signal, on_signal as *const () as libc::sighandler_t) };
     }
     // SAFETY: an alarm has no precondition.
-    unsafe { libc::alarm(PATIENCE) };
+    unsafe { libc::alarm(TIMEOUT_SECONDS) };
 }
 
 /// Executes one case: the first byte chooses the mode, the next eight everything else about the
 /// machine, and the rest is code.
 fn fuzz_one(data: &[u8]) {
-    let mut values = Values::of(data);
-    let mut machine = Machine::new(&mut values, data);
+    let mut values = CaseRng::of(data);
+    let mut machine = HostileMachine::new(&mut values, data);
     // Everything is compiled at once, nothing is, or what is executed more than once.
     machine.compile_after(data.len() as u8 % 3);
     for _ in 0..1 + values.below(8) {
@@ -88,10 +88,10 @@ fn fuzz_one(data: &[u8]) {
 }
 
 /// Does what a machine does between two runs. Returns whether there may be another one.
-fn disturb(machine: &mut Machine, values: &mut Values) -> bool {
+fn disturb(machine: &mut HostileMachine, values: &mut CaseRng) -> bool {
     machine.reload();
     let cpu = &mut machine.cpu;
-    if cpu.activity() == Activity::Shutdown || values.below(30) == 0 {
+    if cpu.activity() == ActivityState::Shutdown || values.below(30) == 0 {
         cpu.init();
         cpu.sipi(values.bits() as u8 & 0x3f);
     }
@@ -111,16 +111,16 @@ fn disturb(machine: &mut Machine, values: &mut Values) -> bool {
 /// Executes one case as a whole, interpreted and compiled, and then in pieces, which must come to the
 /// same.
 fn compare_one(data: &[u8]) {
-    let mut whole = Machine::new(&mut Values::of(data), data);
+    let mut whole = HostileMachine::new(&mut CaseRng::of(data), data);
     whole.compile_after(0);
     let whole_exit = whole.run_for(COMPARED, |left| left);
-    let mut compiled = Machine::new(&mut Values::of(data), data);
+    let mut compiled = HostileMachine::new(&mut CaseRng::of(data), data);
     compiled.compile_after(1);
     let compiled_exit = compiled.run_for(COMPARED, |left| left);
     assert_eq!(whole_exit, compiled_exit, "compiled, the end differs");
     whole.assert_same(&compiled);
-    let mut values = Values::of(data);
-    let mut pieces = Machine::new(&mut values, data);
+    let mut values = CaseRng::of(data);
+    let mut pieces = HostileMachine::new(&mut values, data);
     pieces.compile_after(1 + data.len() as u8 % 2);
     let pieces_exit = pieces.run_for(COMPARED, |left| left.min(1 + values.below(5)));
     assert_eq!(whole_exit, pieces_exit, "the end differs");
@@ -172,16 +172,16 @@ fn hostile_code_does_the_same_however_it_is_cut() {
 #[test]
 fn memory_around_the_ram_is_inaccessible() {
     let data = code::case(DEFAULT_SEED, 3, 0);
-    let machine = Machine::new(&mut Values::of(&data), &data);
+    let machine = HostileMachine::new(&mut CaseRng::of(&data), &data);
     assert!(machine.guards_are_closed());
 }
 
 #[test]
 fn exceptions_without_end_use_up_the_budget() {
     // The program is an invalid instruction, and so is the handler of every vector.
-    let mut machine = Machine::plain_real_mode(&[0x0f, 0x0b]);
+    let mut machine = HostileMachine::plain_real_mode(&[0x0f, 0x0b]);
     let exit = machine.run_for(1000, |left| left);
-    assert_eq!(exit, Exit::Budget);
+    assert_eq!(exit, CpuExit::Budget);
 }
 
 #[test]
@@ -189,8 +189,11 @@ fn a_repeated_store_over_itself_ends_the_same_however_it_is_cut() {
     // mov di, 0f80h; mov cx, 200h; mov al, 40h; rep stosb: it becomes a row of INC AX.
     let code = [0xbf, 0x80, 0x0f, 0xb9, 0, 2, 0xb0, 0x40, 0xf3, 0xaa];
     let run = |piece: u64| {
-        let mut machine = Machine::plain_real_mode(&code);
-        assert_eq!(machine.run_for(100, |left| left.min(piece)), Exit::Budget);
+        let mut machine = HostileMachine::plain_real_mode(&code);
+        assert_eq!(
+            machine.run_for(100, |left| left.min(piece)),
+            CpuExit::Budget
+        );
         machine
     };
     let whole = run(100);
@@ -203,12 +206,12 @@ fn a_repeated_store_over_itself_ends_the_same_however_it_is_cut() {
 fn a_breakpoint_on_its_own_handler_ends_the_same_however_it_is_cut() {
     // The program, which is the handler of all vectors too, is NOP with a breakpoint.
     let run = |piece: u64| {
-        let mut machine = Machine::plain_real_mode(&[0x90, 0x90]);
+        let mut machine = HostileMachine::plain_real_mode(&[0x90, 0x90]);
         let mut state = machine.cpu.state();
         state.dr[0] = 0x1000;
         state.dr[7] = 0x401;
         machine.cpu.set_state(&state);
-        assert_eq!(machine.run_for(50, |left| left.min(piece)), Exit::Budget);
+        assert_eq!(machine.run_for(50, |left| left.min(piece)), CpuExit::Budget);
         machine
     };
     let whole = run(50);

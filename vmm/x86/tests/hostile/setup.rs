@@ -1,11 +1,11 @@
 //! What a hostile machine's memory and registers hold at the start: tables that mostly work, so
 //! that code gets somewhere, with damage all over.
 
-use chaosrun_x86::{CpuState, F80, Memory, Segment, TableRegister};
+use chaosrun_x86::{CpuMemory, CpuState, F80, SegmentRegister, TableRegister};
 
 use crate::code::HEADER;
 use crate::machine::{HIGH, HIGH_START, LOW};
-use crate::values::Values;
+use crate::values::CaseRng;
 
 const PML4: u64 = 0x1000;
 const PDPT: u64 = 0x2000;
@@ -50,7 +50,7 @@ const EFER_NXE: u64 = 1 << 11;
 const EFER_SCE: u64 = 1;
 
 /// Fills RAM: noise, tables, and the case's code in several places.
-pub fn fill_memory(memory: &mut Memory, values: &mut Values, data: &[u8]) {
+pub fn fill_memory(memory: &mut CpuMemory, values: &mut CaseRng, data: &[u8]) {
     let mut put = |gpa: u64, bytes: &[u8]| assert!(memory.write(gpa, bytes), "{gpa:#x} is RAM");
     for page in 0..(LOW + HIGH) / 4096 {
         let start = page * 4096;
@@ -78,7 +78,7 @@ pub fn fill_memory(memory: &mut Memory, values: &mut Values, data: &[u8]) {
     }
 }
 
-fn long_tables(put: &mut impl FnMut(u64, &[u8]), values: &mut Values) {
+fn long_tables(put: &mut impl FnMut(u64, &[u8]), values: &mut CaseRng) {
     for index in [0, 1, 255, 256, 511] {
         put(PML4 + 8 * index, &(PDPT | MAPPED).to_le_bytes());
     }
@@ -114,7 +114,7 @@ fn long_tables(put: &mut impl FnMut(u64, &[u8]), values: &mut Values) {
 }
 
 /// An entry that is wrong in some way, or leads to somewhere unexpected.
-fn odd_entry(values: &mut Values) -> u64 {
+fn odd_entry(values: &mut CaseRng) -> u64 {
     let page = values.below(LOW >> 12) << 12;
     match values.below(12) {
         0 => values.bits(),
@@ -132,7 +132,7 @@ fn odd_entry(values: &mut Values) -> u64 {
     }
 }
 
-fn short_tables(put: &mut impl FnMut(u64, &[u8]), values: &mut Values) {
+fn short_tables(put: &mut impl FnMut(u64, &[u8]), values: &mut CaseRng) {
     for index in 0..1024_u32 {
         let entry = match index {
             0 | 512 => PT32 as u32 | MAPPED as u32,
@@ -152,7 +152,7 @@ fn short_tables(put: &mut impl FnMut(u64, &[u8]), values: &mut Values) {
     }
 }
 
-fn descriptors(put: &mut impl FnMut(u64, &[u8]), values: &mut Values) {
+fn descriptors(put: &mut impl FnMut(u64, &[u8]), values: &mut CaseRng) {
     for index in 0..64 {
         for table in [GDT, LDT] {
             put(table + 8 * index, &odd_descriptor(values).to_le_bytes());
@@ -192,7 +192,7 @@ fn descriptors(put: &mut impl FnMut(u64, &[u8]), values: &mut Values) {
 }
 
 /// A descriptor with random rights, mostly with a base and a limit that make some sense.
-fn odd_descriptor(values: &mut Values) -> u64 {
+fn odd_descriptor(values: &mut CaseRng) -> u64 {
     if values.chance(20) {
         return values.bits();
     }
@@ -206,7 +206,7 @@ fn odd_descriptor(values: &mut Values) -> u64 {
         | (base >> 24 & 0xff) << 56
 }
 
-fn gates(put: &mut impl FnMut(u64, &[u8]), values: &mut Values) {
+fn gates(put: &mut impl FnMut(u64, &[u8]), values: &mut CaseRng) {
     for vector in 0..256 {
         let target = code_address(values);
         let selector = if values.chance(5) {
@@ -243,7 +243,7 @@ fn gates(put: &mut impl FnMut(u64, &[u8]), values: &mut Values) {
     }
 }
 
-fn code_address(values: &mut Values) -> u64 {
+fn code_address(values: &mut CaseRng) -> u64 {
     match values.below(8) {
         0 => CODE + 4096 * (1 + values.below(CODE_PAGES - 1)) - values.below(20),
         _ => CODE + values.below(CODE_PAGES) * 4096 + values.below(400),
@@ -251,7 +251,7 @@ fn code_address(values: &mut Values) -> u64 {
 }
 
 /// An address that code can do something with.
-fn pointer(values: &mut Values) -> u64 {
+fn pointer(values: &mut CaseRng) -> u64 {
     match values.below(20) {
         0..6 => STACK + values.below(0x4000),
         6 | 7 => code_address(values),
@@ -271,7 +271,7 @@ fn pointer(values: &mut Values) -> u64 {
 }
 
 /// The state that the case's first byte and its numbers choose, starting from that after reset.
-pub fn state(mut state: CpuState, values: &mut Values, data: &[u8]) -> CpuState {
+pub fn state(mut state: CpuState, values: &mut CaseRng, data: &[u8]) -> CpuState {
     let mode = data.first().copied().unwrap_or(0);
     state.gpr = std::array::from_fn(|_| pointer(values));
     state.gpr[4] = STACK + values.below(0x4000);
@@ -283,13 +283,13 @@ pub fn state(mut state: CpuState, values: &mut Values, data: &[u8]) -> CpuState 
         base: IDT,
         limit: 0xfff,
     };
-    state.tr = Segment {
+    state.tr = SegmentRegister {
         selector: 0x38,
         access: 0x8b,
         limit: 0x67,
         base: TSS,
     };
-    state.ldtr = Segment {
+    state.ldtr = SegmentRegister {
         selector: 0x58,
         access: 0x82,
         limit: 0x1ff,
@@ -328,9 +328,9 @@ pub fn state(mut state: CpuState, values: &mut Values, data: &[u8]) -> CpuState 
     state
 }
 
-fn flat((selector, descriptor): (u16, u64)) -> Segment {
+fn flat((selector, descriptor): (u16, u64)) -> SegmentRegister {
     let granular = descriptor >> 55 & 1 != 0;
-    Segment {
+    SegmentRegister {
         selector,
         access: (descriptor >> 40) as u16 & 0xf0ff,
         limit: if granular { u32::MAX } else { 0xffff },
@@ -358,7 +358,7 @@ fn long(state: &mut CpuState, code: (u16, u64), data: (u16, u64)) {
     state.msrs.efer = EFER_LONG | EFER_NXE | EFER_SCE;
 }
 
-fn paging(state: &mut CpuState, values: &mut Values) {
+fn paging(state: &mut CpuState, values: &mut CaseRng) {
     match values.below(4) {
         0 => {}
         1 => {
@@ -378,7 +378,7 @@ fn paging(state: &mut CpuState, values: &mut Values) {
 fn real(state: &mut CpuState) {
     state.cr0 &= !CR0_PE;
     let selector = (CODE >> 4) as u16;
-    let segment = Segment {
+    let segment = SegmentRegister {
         selector,
         access: 0x93,
         limit: 0xffff,
@@ -395,7 +395,7 @@ fn real(state: &mut CpuState) {
 }
 
 /// Bits that no sane system would combine.
-fn anything(state: &mut CpuState, values: &mut Values) {
+fn anything(state: &mut CpuState, values: &mut CaseRng) {
     if values.chance(50) {
         state.cr0 ^= values.bits() & (CR0_RANDOM | CR0_PE | CR0_PG);
     }
@@ -415,9 +415,9 @@ fn anything(state: &mut CpuState, values: &mut Values) {
     }
 }
 
-fn odd_segment(values: &mut Values) -> Segment {
+fn odd_segment(values: &mut CaseRng) -> SegmentRegister {
     let base = pointer(values);
-    Segment {
+    SegmentRegister {
         selector: values.bits() as u16,
         access: values.bits() as u16 & 0xf0ff,
         limit: values.pick(&[u32::MAX, 0xffff, 0, 0xfff]),
@@ -433,7 +433,7 @@ fn canonical(address: u64) -> u64 {
     ((address << 16) as i64 >> 16) as u64
 }
 
-fn floating_point(state: &mut CpuState, values: &mut Values) {
+fn floating_point(state: &mut CpuState, values: &mut CaseRng) {
     state.xmm = std::array::from_fn(|_| [values.bits(), values.bits()]);
     state.mxcsr = if values.chance(70) {
         0x1f80
@@ -457,7 +457,7 @@ fn floating_point(state: &mut CpuState, values: &mut Values) {
     }
 }
 
-fn model_specific(state: &mut CpuState, values: &mut Values) {
+fn model_specific(state: &mut CpuState, values: &mut CaseRng) {
     let selector = u64::from(CODE32.0);
     let msrs = &mut state.msrs;
     msrs.star = selector << 32 | u64::from(USER_CODE32.0 - 8) << 48;
@@ -479,7 +479,7 @@ fn model_specific(state: &mut CpuState, values: &mut Values) {
 }
 
 /// Changes a few things that a program could have changed itself.
-fn damage(state: &mut CpuState, values: &mut Values) {
+fn damage(state: &mut CpuState, values: &mut CaseRng) {
     if values.chance(25) {
         // TF, IOPL, NT, RF, AC, ID, and once in a while VM.
         state.rflags |= values.bits() & 0x25_7100;

@@ -2,9 +2,9 @@
 
 /// A generator of numbers (xorshift64*).
 #[derive(Debug, Clone)]
-pub struct Values(u64);
+pub struct CaseRng(u64);
 
-impl Values {
+impl CaseRng {
     /// The numbers of a case: its second to ninth bytes are the seed.
     pub fn of(data: &[u8]) -> Self {
         let mut seed = [0; 8];

@@ -1,10 +1,10 @@
 //! Debug registers and hardware breakpoints (Intel SDM vol. 3, chapter 17).
 
-use chaosrun_x86::{Exit, Watched, WatchedData};
+use chaosrun_x86::{CpuExit, WatchSet, Watchpoint};
 use iced_x86::code_asm::*;
 
 use crate::harness::layout::*;
-use crate::harness::{Emit, Machine, reg};
+use crate::harness::{Emit, TestMachine, reg};
 
 const EXECUTE: u64 = 0;
 const WRITE: u64 = 1;
@@ -18,14 +18,14 @@ fn enable(n: u64, condition: u64, length: u64) -> u64 {
 }
 
 /// The bits of DR6 that say what happened.
-fn cause(m: &Machine) -> u64 {
+fn cause(m: &TestMachine) -> u64 {
     m.cpu.state().dr[6] & 0xe00f
 }
 
 #[test]
 fn execution_breakpoint_faults_before_the_instruction_and_rf_lets_it_pass() {
     for n in 0..4 {
-        let (mut m, p) = Machine::kernel(|a| {
+        let (mut m, p) = TestMachine::kernel(|a| {
             a.mov(eax, 1)?;
             a.mov(eax, 2)?;
             a.mov(eax, 3)?;
@@ -36,7 +36,7 @@ fn execution_breakpoint_faults_before_the_instruction_and_rf_lets_it_pass() {
             state.dr[7] = enable(n as u64, EXECUTE, 1);
         });
         let e = m.event();
-        assert_eq!(e.what(), (vector::DB, None, p.at(1)));
+        assert_eq!(e.summary(), (vector::DB, None, p.at(1)));
         assert_eq!((m.gpr(reg::RAX), cause(&m)), (1, 1 << n));
         assert_eq!(
             e.rflags & flag::RF,
@@ -51,7 +51,7 @@ fn execution_breakpoint_faults_before_the_instruction_and_rf_lets_it_pass() {
 
 #[test]
 fn execution_breakpoint_comes_again_without_rf() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.nop()?;
         a.hlt()
     });
@@ -65,7 +65,7 @@ fn execution_breakpoint_comes_again_without_rf() {
 
 #[test]
 fn rf_covers_one_instruction_only() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.nop()?;
         a.nop()?;
         a.hlt()
@@ -80,7 +80,7 @@ fn rf_covers_one_instruction_only() {
 
 #[test]
 fn execution_breakpoint_on_a_repeated_instruction_hits_once() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(edi, FREE as u32)?;
         a.mov(ecx, 50)?;
         a.rep().stosb()?;
@@ -99,7 +99,7 @@ fn execution_breakpoint_on_a_repeated_instruction_hits_once() {
 
 #[test]
 fn execution_breakpoint_on_hlt_hits_once() {
-    let (mut m, p) = Machine::kernel(|a| a.hlt());
+    let (mut m, p) = TestMachine::kernel(|a| a.hlt());
     m.change(|state| {
         state.dr[0] = p.at(0);
         state.dr[7] = enable(0, EXECUTE, 1);
@@ -120,7 +120,7 @@ fn data_breakpoints_trap_behind_the_access() {
         (PORT, true, false),
     ];
     for (condition, store, hits) in cases {
-        let (mut m, p) = Machine::kernel(|a| {
+        let (mut m, p) = TestMachine::kernel(|a| {
             if store {
                 a.mov(dword_ptr(DATA), eax)?
             } else {
@@ -138,7 +138,7 @@ fn data_breakpoints_trap_behind_the_access() {
             continue;
         }
         let e = m.event();
-        assert_eq!(e.what(), (vector::DB, None, p.at(1)));
+        assert_eq!(e.summary(), (vector::DB, None, p.at(1)));
         assert_eq!((cause(&m), e.rflags & flag::RF), (4, 0));
         m.halt();
     }
@@ -162,7 +162,7 @@ fn data_breakpoints_cover_their_length() {
         (5, 4, 4, true),
     ];
     for (offset, size, length, hits) in cases {
-        let (mut m, _) = Machine::kernel(|a| {
+        let (mut m, _) = TestMachine::kernel(|a| {
             match size {
                 1 => a.mov(byte_ptr(DATA + offset), al)?,
                 4 => a.mov(dword_ptr(DATA + offset), eax)?,
@@ -193,7 +193,7 @@ fn stack_accesses_and_read_modify_writes_hit_data_breakpoints() {
         |a| a.fstp(qword_ptr(rsp - 8)),
     ];
     for (n, program) in programs.into_iter().enumerate() {
-        let (mut m, _) = Machine::kernel(program);
+        let (mut m, _) = TestMachine::kernel(program);
         m.change(|state| {
             state.dr[0] = STACK - 4;
             state.dr[7] = enable(0, WRITE, 1);
@@ -204,7 +204,7 @@ fn stack_accesses_and_read_modify_writes_hit_data_breakpoints() {
 
 #[test]
 fn repeated_instruction_traps_behind_the_iteration_that_hits() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(edi, FREE as u32)?;
         a.mov(ecx, 100)?;
         a.mov(al, 7)?;
@@ -215,7 +215,7 @@ fn repeated_instruction_traps_behind_the_iteration_that_hits() {
         state.dr[0] = FREE + 10;
         state.dr[7] = enable(0, WRITE, 1);
     });
-    assert_eq!(m.event().what(), (vector::DB, None, p.at(3)));
+    assert_eq!(m.event().summary(), (vector::DB, None, p.at(3)));
     assert_eq!((m.gpr(reg::RCX), m.gpr(reg::RDI)), (89, FREE + 11));
     m.halt();
     assert_eq!(m.peek64(FREE + 92), 0x0707_0707_0707_0707);
@@ -223,7 +223,7 @@ fn repeated_instruction_traps_behind_the_iteration_that_hits() {
 
 #[test]
 fn access_that_faults_hits_nothing() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(dword_ptr(FREE + 4094), eax)?;
         a.hlt()
     });
@@ -235,13 +235,13 @@ fn access_that_faults_hits_nothing() {
     assert_eq!(m.event().vector, vector::PF);
     assert_eq!(cause(&m), 0);
     m.map(FREE + 4096, (FREE + 4096) | page::P | page::W);
-    assert_eq!(m.event().what(), (vector::DB, None, p.at(1)));
+    assert_eq!(m.event().summary(), (vector::DB, None, p.at(1)));
 }
 
 #[test]
 fn port_breakpoints_need_debugging_extensions() {
     for extensions in [false, true] {
-        let (mut m, p) = Machine::kernel(|a| {
+        let (mut m, p) = TestMachine::kernel(|a| {
             a.out(0x40, al)?;
             a.nop()?;
             a.hlt()
@@ -252,7 +252,7 @@ fn port_breakpoints_need_debugging_extensions() {
             state.dr[7] = enable(3, PORT, 1);
         });
         if extensions {
-            assert_eq!(m.event().what(), (vector::DB, None, p.at(1)));
+            assert_eq!(m.event().summary(), (vector::DB, None, p.at(1)));
             assert_eq!(cause(&m), 8);
         }
         m.halt();
@@ -261,21 +261,21 @@ fn port_breakpoints_need_debugging_extensions() {
 
 #[test]
 fn breakpoint_registers_4_and_5_are_6_and_7_without_extensions() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(rax, dr4)?;
         a.mov(rbx, dr5)?;
         a.hlt()
     });
     m.halt();
     assert_eq!((m.gpr(reg::RAX), m.gpr(reg::RBX)), (0xffff_0ff0, 0x400));
-    let (mut m, p) = Machine::kernel(|a| a.mov(rax, dr4));
+    let (mut m, p) = TestMachine::kernel(|a| a.mov(rax, dr4));
     m.change(|state| state.cr4 |= control::CR4_DE);
-    assert_eq!(m.event().what(), (vector::UD, None, p.at(0)));
+    assert_eq!(m.event().summary(), (vector::UD, None, p.at(0)));
 }
 
 #[test]
 fn debug_registers_have_fixed_bits_and_no_upper_half() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(rax, -1i64 as u64)?;
         a.mov(dr0, rax)?;
         a.mov(rbx, dr0)?;
@@ -293,51 +293,51 @@ fn debug_registers_have_fixed_bits_and_no_upper_half() {
         (u64::MAX, 0xffff_efff, 0x400)
     );
     for register in [dr6, dr7] {
-        let (mut m, p) = Machine::kernel(|a| a.mov(register, rax));
+        let (mut m, p) = TestMachine::kernel(|a| a.mov(register, rax));
         m.change(|state| state.gpr[reg::RAX] = 1 << 32);
-        assert_eq!(m.event().what(), (vector::GP, Some(0), p.at(0)));
+        assert_eq!(m.event().summary(), (vector::GP, Some(0), p.at(0)));
     }
 }
 
 #[test]
 fn general_detect_faults_at_the_access_and_switches_itself_off() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(rax, dr0)?;
         a.hlt()
     });
     m.change(|state| state.dr[7] = 0x400 | 1 << 13);
-    assert_eq!(m.event().what(), (vector::DB, None, p.at(0)));
+    assert_eq!(m.event().summary(), (vector::DB, None, p.at(0)));
     assert_eq!(cause(&m), 1 << 13);
     m.halt();
 }
 
 #[test]
-fn what_somebody_waits_for_ends_a_run_and_is_no_exception() {
-    let (mut m, p) = Machine::kernel(|a| {
+fn host_breakpoints_exit_without_an_exception() {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(rbx, DATA)?;
         a.mov(qword_ptr(rbx), 7)?;
         a.mov(rax, qword_ptr(rbx))?;
         a.nop()?;
         a.hlt()
     });
-    let written = WatchedData {
+    let written = Watchpoint {
         address: DATA,
         size: 8,
         reads: false,
     };
-    m.cpu.watch(&Watched {
+    m.cpu.watch(&WatchSet {
         code: vec![p.at(3)],
         data: vec![written],
     });
-    assert_eq!(m.run(100), Exit::Watched(Some(0)));
+    assert_eq!(m.run(100), CpuExit::Watched(Some(0)));
     assert_eq!(m.cpu.state().rip, p.at(2), "behind the write");
-    assert_eq!(m.run(100), Exit::Watched(None));
+    assert_eq!(m.run(100), CpuExit::Watched(None));
     assert_eq!(m.cpu.state().rip, p.at(3), "in front of the instruction");
-    assert_eq!((m.run(100), m.gpr(reg::RAX)), (Exit::Halt, 7));
+    assert_eq!((m.run(100), m.gpr(reg::RAX)), (CpuExit::Halt, 7));
 }
 
 #[test]
-fn writes_to_a_page_are_glimpsed_and_others_are_not() {
+fn only_writes_to_tracked_pages_are_reported() {
     const PAGE: u64 = FREE + 0x1000;
     let writes: [Emit; 6] = [
         |a| a.mov(qword_ptr(PAGE + 8), rax),
@@ -357,21 +357,21 @@ fn writes_to_a_page_are_glimpsed_and_others_are_not() {
         |a| a.mov(qword_ptr(PAGE - 4), rax),
     ];
     for (n, write) in writes.into_iter().enumerate() {
-        let (mut m, _) = Machine::kernel(|a| {
+        let (mut m, _) = TestMachine::kernel(|a| {
             let mut again = a.create_label();
             a.set_label(&mut again)?;
             write(a)?;
             a.jmp(again)
         });
         // By then it is compiled, and its stores are not looked at.
-        assert_eq!(m.run(50_000), Exit::Budget);
-        m.cpu.glance(&[PAGE + 0xff0]);
+        assert_eq!(m.run(50_000), CpuExit::Budget);
+        m.cpu.track_writes(&[PAGE + 0xff0]);
         for _ in 0..2 {
-            assert_eq!(m.run(1_000), Exit::Budget);
-            assert!(m.cpu.take_glimpse(), "write {n}");
+            assert_eq!(m.run(1_000), CpuExit::Budget);
+            assert!(m.cpu.take_tracked_write(), "write {n}");
         }
-        m.cpu.glance(&[FREE + 0x5000]);
-        assert_eq!(m.run(1_000), Exit::Budget);
-        assert!(!m.cpu.take_glimpse(), "write {n} is elsewhere");
+        m.cpu.track_writes(&[FREE + 0x5000]);
+        assert_eq!(m.run(1_000), CpuExit::Budget);
+        assert!(!m.cpu.take_tracked_write(), "write {n} is elsewhere");
     }
 }

@@ -2,26 +2,26 @@
 //! are in memory and the same accesses reached the bus after the same number of instructions,
 //! whatever the budgets were. And a budget is used up exactly.
 
-use chaosrun_x86::{Exit, PAGE_SIZE};
+use chaosrun_x86::{CpuExit, PAGE_SIZE};
 use iced_x86::code_asm::*;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
+use crate::harness::compare::{assert_same, fingerprint, memory};
 use crate::harness::layout::*;
-use crate::harness::same::{assert_same, fingerprint, memory};
-use crate::harness::{Machine, Script};
+use crate::harness::{ScriptedBus, TestMachine};
 use crate::workload;
 
 /// Everything that the machine is.
 #[derive(PartialEq, Eq, Clone)]
-struct Picture {
+struct MachineDump {
     cpu: Vec<u8>,
     memory: Vec<u8>,
-    bus: Script,
+    bus: ScriptedBus,
 }
 
-fn picture(m: &Machine) -> Picture {
-    Picture {
+fn dump(m: &TestMachine) -> MachineDump {
+    MachineDump {
         cpu: fingerprint(m),
         memory: memory(m),
         bus: m.bus.clone(),
@@ -29,19 +29,19 @@ fn picture(m: &Machine) -> Picture {
 }
 
 /// Runs to `target` retired instructions with budgets from `next`, or to the end.
-fn run_to(m: &mut Machine, target: u64, mut next: impl FnMut() -> u64) -> Exit {
+fn run_to(m: &mut TestMachine, target: u64, mut next: impl FnMut() -> u64) -> CpuExit {
     loop {
         let left = target - m.cpu.retired();
         if left == 0 {
-            return Exit::Budget;
+            return CpuExit::Budget;
         }
         let budget = next().min(left);
         let before = m.cpu.retired();
         let exit = m.run(budget);
         let done = m.cpu.retired() - before;
         match exit {
-            Exit::Budget => assert_eq!(done, budget, "a budget is used up exactly"),
-            Exit::Halt => {
+            CpuExit::Budget => assert_eq!(done, budget, "a budget is used up exactly"),
+            CpuExit::Halt => {
                 assert!(done <= budget);
                 return exit;
             }
@@ -53,14 +53,14 @@ fn run_to(m: &mut Machine, target: u64, mut next: impl FnMut() -> u64) -> Exit {
 /// The workload's length in instructions.
 fn length() -> u64 {
     let mut m = workload::machine();
-    assert_eq!(run_to(&mut m, 10_000_000, || u64::MAX), Exit::Halt);
+    assert_eq!(run_to(&mut m, 10_000_000, || u64::MAX), CpuExit::Halt);
     m.cpu.retired()
 }
 
 #[test]
 fn workload_does_what_it_is_for() {
     let mut m = workload::machine();
-    assert_eq!(run_to(&mut m, 10_000_000, || u64::MAX), Exit::Halt);
+    assert_eq!(run_to(&mut m, 10_000_000, || u64::MAX), CpuExit::Halt);
     let turns = 12;
     assert_eq!(m.peek64(DATA), 2 * turns, "page faults");
     assert_eq!(m.peek64(DATA + 8), 16 * turns, "interrupts of the user");
@@ -75,9 +75,9 @@ fn workload_does_what_it_is_for() {
 fn single_instructions_lead_where_one_run_does() {
     let end = length();
     let mut whole = workload::machine();
-    assert_eq!(run_to(&mut whole, end, || u64::MAX), Exit::Halt);
+    assert_eq!(run_to(&mut whole, end, || u64::MAX), CpuExit::Halt);
     let mut split = workload::machine();
-    assert_eq!(run_to(&mut split, end, || 1), Exit::Halt);
+    assert_eq!(run_to(&mut split, end, || 1), CpuExit::Halt);
     assert_same(&split, &whole, "budget 1");
 }
 
@@ -85,14 +85,14 @@ fn single_instructions_lead_where_one_run_does() {
 fn random_budgets_lead_where_one_run_does() {
     let end = length();
     let mut whole = workload::machine();
-    assert_eq!(run_to(&mut whole, end, || u64::MAX), Exit::Halt);
+    assert_eq!(run_to(&mut whole, end, || u64::MAX), CpuExit::Halt);
     for seed in 0..200 {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         // From tiny budgets to some that are longer than any chain of blocks.
         let largest = 1 << (1 + seed % 14);
         let mut split = workload::machine();
         let exit = run_to(&mut split, end, || 1 + random.next_u64() % largest);
-        assert_eq!(exit, Exit::Halt);
+        assert_eq!(exit, CpuExit::Halt);
         assert_same(
             &split,
             &whole,
@@ -110,10 +110,10 @@ fn pictures_on_the_way_do_not_depend_on_the_budgets() {
     let mut at = 0;
     while at < end - 1 {
         at = (at + 1 + random.next_u64() % 997).min(end - 1);
-        assert_eq!(run_to(&mut single, at, || 1), Exit::Budget);
+        assert_eq!(run_to(&mut single, at, || 1), CpuExit::Budget);
         assert_eq!(
             run_to(&mut split, at, || 1 + random.next_u64() % 100),
-            Exit::Budget
+            CpuExit::Budget
         );
         // From the start in one go, with the code cache and the chains of a longer run.
         assert_same(&split, &single, &format!("after {at} instructions"));
@@ -126,9 +126,9 @@ fn one_run_to_any_point_is_the_same_as_many_short_ones() {
     let mut single = workload::machine();
     for step in 1..60 {
         let at = end * step / 60;
-        assert_eq!(run_to(&mut single, at, || 1), Exit::Budget);
+        assert_eq!(run_to(&mut single, at, || 1), CpuExit::Budget);
         let mut whole = workload::machine();
-        assert_eq!(whole.run(at), Exit::Budget);
+        assert_eq!(whole.run(at), CpuExit::Budget);
         assert_same(&whole, &single, &format!("after {at} instructions"));
     }
 }
@@ -140,49 +140,49 @@ fn equal_runs_are_equal_and_different_memory_is_not() {
     let mut b = workload::machine();
     run_to(&mut a, end, || u64::MAX);
     run_to(&mut b, end, || u64::MAX);
-    assert!(picture(&a) == picture(&b));
+    assert!(dump(&a) == dump(&b));
     let mut c = workload::machine();
     c.poke(CODE + 2, &[5]);
     run_to(&mut c, end, || u64::MAX);
-    assert!(picture(&a) != picture(&c));
+    assert!(dump(&a) != dump(&c));
 }
 
 #[test]
 fn budget_of_zero_does_nothing() {
     let mut m = workload::machine();
-    let before = picture(&m);
-    assert_eq!(m.run(0), Exit::Budget);
-    assert!(picture(&m) == before);
+    let before = dump(&m);
+    assert_eq!(m.run(0), CpuExit::Budget);
+    assert!(dump(&m) == before);
 }
 
 #[test]
 fn saved_state_continues_to_the_same_end() {
     let end = length();
     let mut whole = workload::machine();
-    assert_eq!(run_to(&mut whole, end, || u64::MAX), Exit::Halt);
+    assert_eq!(run_to(&mut whole, end, || u64::MAX), CpuExit::Halt);
     let mut random = ChaCha8Rng::seed_from_u64(1);
     for _ in 0..20 {
         let mut first = workload::machine();
         let at = 1 + random.next_u64() % (end - 1);
-        assert_eq!(run_to(&mut first, at, || u64::MAX), Exit::Budget);
+        assert_eq!(run_to(&mut first, at, || u64::MAX), CpuExit::Budget);
         // Another machine takes over with the state and the memory, without code or translations.
-        let mut second = Machine::new();
+        let mut second = TestMachine::new();
         let state = first.cpu.state();
-        let seen = picture(&first);
+        let seen = dump(&first);
         second.poke(0, &seen.memory);
         second.cpu.set_state(&state);
         second.bus = seen.bus;
         assert_eq!(second.cpu.state(), state);
         assert_eq!(
             run_to(&mut second, end, || 1 + random.next_u64() % 5000),
-            Exit::Halt
+            CpuExit::Halt
         );
         assert_eq!(
             second.cpu.state(),
             whole.cpu.state(),
             "saved after {at} instructions"
         );
-        let (a, b) = (picture(&second), picture(&whole));
+        let (a, b) = (dump(&second), dump(&whole));
         assert!(
             a.memory == b.memory && a.bus == b.bus,
             "saved after {at} instructions"
@@ -194,7 +194,7 @@ fn saved_state_continues_to_the_same_end() {
 fn draining_dirty_pages_changes_nothing_and_reports_every_written_page() {
     let end = length();
     let mut whole = workload::machine();
-    assert_eq!(run_to(&mut whole, end, || u64::MAX), Exit::Halt);
+    assert_eq!(run_to(&mut whole, end, || u64::MAX), CpuExit::Halt);
     let mut drained = workload::machine();
     let mut copy = vec![0u8; RAM as usize];
     drained.memory.read(0, &mut copy);
@@ -207,14 +207,14 @@ fn draining_dirty_pages_changes_nothing_and_reports_every_written_page() {
             let page = drained.memory.page(start);
             copy[start as usize..][..page.len()].copy_from_slice(page);
         }
-        if exit == Exit::Halt {
+        if exit == CpuExit::Halt {
             break;
         }
-        assert_eq!(exit, Exit::Budget);
+        assert_eq!(exit, CpuExit::Budget);
     }
     assert_same(&drained, &whole, "with drained pages");
     assert!(
-        copy == picture(&drained).memory,
+        copy == dump(&drained).memory,
         "the pages reported make up the memory"
     );
 }
@@ -222,7 +222,7 @@ fn draining_dirty_pages_changes_nothing_and_reports_every_written_page() {
 #[test]
 fn repeated_stores_are_charged_one_instruction_and_one_more_for_64_bytes() {
     let retired = |counts: &[u32]| {
-        let (mut m, _) = Machine::kernel(|a| {
+        let (mut m, _) = TestMachine::kernel(|a| {
             a.mov(edi, FREE as u32)?;
             for &count in counts {
                 a.mov(ecx, count)?;
@@ -258,13 +258,13 @@ fn shadows_of_sti_and_mov_ss_do_not_depend_on_cuts() {
             a.inc(rbx)?;
             a.hlt()
         };
-        Machine::kernel(program).0
+        TestMachine::kernel(program).0
     };
     for count in 1..=8 {
         let (mut whole, mut pieces) = (make(), make());
-        assert_eq!(whole.run(count), Exit::Budget);
+        assert_eq!(whole.run(count), CpuExit::Budget);
         for _ in 0..count {
-            assert_eq!(pieces.run(1), Exit::Budget);
+            assert_eq!(pieces.run(1), CpuExit::Budget);
         }
         assert_same(&whole, &pieces, &format!("{count} instructions"));
     }

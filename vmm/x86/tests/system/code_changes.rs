@@ -1,16 +1,16 @@
 //! Code that changes while it is executed (Intel SDM vol. 3, 11.6): a store takes effect on the
 //! next instruction.
 
-use chaosrun_x86::{Activity, Cpu, CpuModel, Exit};
+use chaosrun_x86::{ActivityState, Cpu, CpuExit, CpuModel};
 use iced_x86::code_asm::*;
 
 use crate::harness::layout::*;
-use crate::harness::{Machine, reg};
+use crate::harness::{TestMachine, reg};
 
 #[test]
 fn store_into_the_same_block_changes_the_next_instruction() {
     // The immediate of the instruction right behind the store.
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(byte_ptr(CODE + 8 + 1), 7)?;
         a.mov(eax, 1)?;
         a.hlt()
@@ -22,7 +22,7 @@ fn store_into_the_same_block_changes_the_next_instruction() {
 
 #[test]
 fn loop_that_counts_in_its_own_immediate_sees_every_value() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(ecx, 50)?;
         let mut again = a.create_label();
         a.set_label(&mut again)?;
@@ -40,7 +40,7 @@ fn loop_that_counts_in_its_own_immediate_sees_every_value() {
 
 #[test]
 fn store_into_another_block_of_the_page_takes_effect() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.call(CODE + 0x800)?;
         a.mov(byte_ptr(CODE + 0x801), 9)?;
         a.call(CODE + 0x800)?;
@@ -59,7 +59,7 @@ fn store_into_another_block_of_the_page_takes_effect() {
 fn store_into_another_page_takes_effect_through_another_mapping_too() {
     let alias = 0x6000_0000_0000u64;
     for target in [FREE + 1, alias + 1] {
-        let (mut m, _) = Machine::kernel(|a| {
+        let (mut m, _) = TestMachine::kernel(|a| {
             a.mov(esi, FREE as u32)?;
             a.call(rsi)?;
             a.mov(byte_ptr(rdi), 9)?;
@@ -80,7 +80,7 @@ fn store_into_another_page_takes_effect_through_another_mapping_too() {
 
 #[test]
 fn string_stores_change_code() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(esi, (FREE + 0x100) as u32)?;
         a.call(FREE)?;
         a.mov(edi, (FREE - 0x40) as u32)?;
@@ -107,7 +107,7 @@ fn string_stores_change_code() {
 
 #[test]
 fn write_by_the_host_changes_code() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(eax, 1)?;
         a.hlt()
     });
@@ -115,7 +115,7 @@ fn write_by_the_host_changes_code() {
     m.poke(CODE + 1, &[5]);
     m.change(|state| {
         state.rip = CODE;
-        state.activity = chaosrun_x86::Activity::Running;
+        state.activity = chaosrun_x86::ActivityState::Running;
     });
     m.halt();
     assert_eq!(m.gpr(reg::RAX), 5);
@@ -125,7 +125,7 @@ fn write_by_the_host_changes_code() {
 fn either_half_of_an_instruction_across_pages_can_change() {
     let at = FREE + 4096 - 3;
     for (patched, value) in [(at + 1, 0x1234_56ff), (at + 4, 0xff34_5678)] {
-        let (mut m, _) = Machine::kernel(|a| {
+        let (mut m, _) = TestMachine::kernel(|a| {
             a.call(at)?;
             a.mov(ebx, eax)?;
             a.mov(byte_ptr(patched), -1)?;
@@ -148,7 +148,7 @@ fn either_half_of_an_instruction_across_pages_can_change() {
 #[test]
 fn instruction_across_pages_follows_a_new_mapping_of_its_second_page() {
     let at = FREE + 4096 - 3;
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.call(at)?;
         a.mov(ebx, eax)?;
         a.int(0x80)?;
@@ -173,7 +173,7 @@ fn instruction_across_pages_follows_a_new_mapping_of_its_second_page() {
 
 #[test]
 fn data_in_a_page_of_code_can_be_written_and_read() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(ecx, 100)?;
         let mut again = a.create_label();
         a.set_label(&mut again)?;
@@ -188,7 +188,7 @@ fn data_in_a_page_of_code_can_be_written_and_read() {
 
 #[test]
 fn other_cpu_sees_changed_code_even_while_it_loops_there() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(byte_ptr(FREE + 1), 1)?;
         a.hlt()
     });
@@ -207,20 +207,20 @@ fn other_cpu_sees_changed_code_even_while_it_loops_there() {
     other.set_state(&state);
     assert_eq!(
         other.run(&mut m.memory, &mut m.code, &mut m.bus, 10_000),
-        Exit::Budget
+        CpuExit::Budget
     );
     m.halt();
     assert_eq!(
         other.run(&mut m.memory, &mut m.code, &mut m.bus, 10),
-        Exit::Halt
+        CpuExit::Halt
     );
     assert_eq!(other.state().gpr[reg::RAX], 1);
 }
 
 /// A machine that calls `mov eax, value; ret` so often that it is compiled, and halts. Again from the start
 /// if it goes on.
-fn calls(value: u32) -> Machine {
-    let (mut m, _) = Machine::kernel(|a| {
+fn calls(value: u32) -> TestMachine {
+    let (mut m, _) = TestMachine::kernel(|a| {
         let (mut start, mut again) = (a.create_label(), a.create_label());
         a.set_label(&mut start)?;
         a.mov(ecx, 100)?;
@@ -238,13 +238,13 @@ fn calls(value: u32) -> Machine {
     m
 }
 
-fn go_on(m: &mut Machine) {
-    m.change(|state| state.activity = Activity::Running);
+fn resume(m: &mut TestMachine) {
+    m.change(|state| state.activity = ActivityState::Running);
     m.halt();
 }
 
 #[test]
-fn memory_that_is_put_back_behind_its_back_is_decoded_anew() {
+fn externally_restored_memory_is_decoded_again() {
     let mut m = calls(1);
     m.halt();
     assert_eq!(m.gpr(reg::RAX), 1);
@@ -253,7 +253,7 @@ fn memory_that_is_put_back_behind_its_back_is_decoded_anew() {
     // SAFETY: the address is in the mapping, and no CPU runs.
     unsafe { ram.add(FREE as usize + 1).cast::<u32>().write_unaligned(2) };
     m.memory.forget_code();
-    go_on(&mut m);
+    resume(&mut m);
     assert_eq!(m.gpr(reg::RAX), 2);
 }
 
@@ -262,7 +262,7 @@ fn a_code_cache_has_the_code_of_the_memory_that_it_is_used_with() {
     let mut machines = [calls(1), calls(2)];
     for round in 0..4 {
         for (number, m) in machines.iter_mut().enumerate() {
-            go_on(m);
+            resume(m);
             assert_eq!(m.gpr(reg::RAX), number as u64 + 1, "round {round}");
         }
         let [a, b] = &mut machines;

@@ -1,9 +1,9 @@
 //! What is counted of the ways that branches go.
 
-use chaosrun_x86::{CodeStore, Covered};
+use chaosrun_x86::{CodeStore, CoverageScope};
 use iced_x86::code_asm::*;
 
-use crate::harness::Machine;
+use crate::harness::TestMachine;
 use crate::harness::layout::{CODE, flag};
 
 /// A loop whose branch is taken so often, and once not.
@@ -18,8 +18,11 @@ fn rounds(a: &mut CodeAssembler, taken: u32) -> Result<(), IcedError> {
 #[test]
 fn the_kernels_branches_count_on_request_but_not_in_handlers_of_interrupts() {
     for compile_after in [0, 1] {
-        for (covered, expected) in [(Covered::Kernel, &[1, 300][..]), (Covered::Programs, &[])] {
-            let (mut m, _) = Machine::kernel(|a| rounds(a, 300).and_then(|()| a.hlt()));
+        for (covered, expected) in [
+            (CoverageScope::Kernel, &[1, 300][..]),
+            (CoverageScope::Programs, &[]),
+        ] {
+            let (mut m, _) = TestMachine::kernel(|a| rounds(a, 300).and_then(|()| a.hlt()));
             m.place(CODE + 0x200, 64, |a| rounds(a, 70).and_then(|()| a.iretq()));
             m.gate(0x20, CODE + 0x200, 0, 0);
             m.change(|state| state.rflags |= flag::IF);

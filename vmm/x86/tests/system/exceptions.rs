@@ -3,17 +3,17 @@
 use iced_x86::code_asm::*;
 
 use crate::harness::layout::*;
-use crate::harness::{Emit, Machine, seg};
+use crate::harness::{Emit, TestMachine, seg};
 
 #[test]
 fn divide_error_points_at_the_division() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.xor(ecx, ecx)?;
         a.div(ecx)?;
         a.hlt()
     });
     let e = m.event();
-    assert_eq!(e.what(), (vector::DE, None, p.at(1)));
+    assert_eq!(e.summary(), (vector::DE, None, p.at(1)));
     assert_eq!(
         (e.cs, e.ss, e.rsp),
         (selector::CODE64, selector::DATA, STACK)
@@ -22,51 +22,51 @@ fn divide_error_points_at_the_division() {
 
 #[test]
 fn divide_overflow_leaves_the_operands() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(eax, -1)?;
         a.mov(edx, 7)?;
         a.mov(ecx, 7)?;
         a.div(ecx)?;
         a.hlt()
     });
-    assert_eq!(m.event().what(), (vector::DE, None, p.at(3)));
+    assert_eq!(m.event().summary(), (vector::DE, None, p.at(3)));
     let state = m.cpu.state();
     assert_eq!((state.gpr[0], state.gpr[2]), (0xffff_ffff, 7));
 }
 
 #[test]
 fn breakpoint_is_a_trap_that_points_behind() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.int3()?;
         a.hlt()
     });
-    assert_eq!(m.event().what(), (vector::BP, None, p.at(1)));
+    assert_eq!(m.event().summary(), (vector::BP, None, p.at(1)));
     m.halt();
 }
 
 #[test]
 fn int_3_in_its_long_form_is_vector_3() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.int(3)?;
         a.hlt()
     });
-    assert_eq!(m.event().what(), (vector::BP, None, p.at(1)));
+    assert_eq!(m.event().summary(), (vector::BP, None, p.at(1)));
 }
 
 #[test]
 fn int1_is_a_debug_exception_that_points_behind_and_leaves_dr6() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.int1()?;
         a.hlt()
     });
     let before = m.cpu.state().dr[6];
-    assert_eq!(m.event().what(), (vector::DB, None, p.at(1)));
+    assert_eq!(m.event().summary(), (vector::DB, None, p.at(1)));
     assert_eq!(m.cpu.state().dr[6], before);
 }
 
 #[test]
 fn into_traps_only_with_overflow() {
-    let (mut m, p) = Machine::compatible(|a| {
+    let (mut m, p) = TestMachine::compatible(|a| {
         a.xor(eax, eax)?;
         a.into()?;
         a.mov(al, 0x7f)?;
@@ -75,14 +75,14 @@ fn into_traps_only_with_overflow() {
         a.hlt()
     });
     let e = m.event();
-    assert_eq!(e.what(), (vector::OF, None, p.at(5)));
+    assert_eq!(e.summary(), (vector::OF, None, p.at(5)));
     assert_eq!(e.cs, selector::CODE32);
     m.halt();
 }
 
 #[test]
 fn bound_faults_outside_its_bounds_only() {
-    let (mut m, p) = Machine::compatible(|a| {
+    let (mut m, p) = TestMachine::compatible(|a| {
         a.mov(dword_ptr(DATA as u32), -5)?;
         a.mov(dword_ptr(DATA as u32 + 4), 5)?;
         a.mov(eax, -5)?;
@@ -93,7 +93,7 @@ fn bound_faults_outside_its_bounds_only() {
         a.bound(eax, qword_ptr(DATA as u32))?;
         a.hlt()
     });
-    assert_eq!(m.event().what(), (vector::BR, None, p.at(7)));
+    assert_eq!(m.event().summary(), (vector::BR, None, p.at(7)));
 }
 
 #[test]
@@ -114,13 +114,13 @@ fn undefined_opcodes_fault_at_themselves() {
         &[0xc4, 0xe2, 0x79, 0x18, 0x00], // VBROADCASTSS
         &[0x0f, 0x01, 0xca],             // CLAC
     ] {
-        let (mut m, p) = Machine::kernel(|a| {
+        let (mut m, p) = TestMachine::kernel(|a| {
             a.nop()?;
             a.db(bytes)?;
             a.hlt()
         });
         assert_eq!(
-            m.event().what(),
+            m.event().summary(),
             (vector::UD, None, p.at(1)),
             "{bytes:02x?}"
         );
@@ -130,15 +130,15 @@ fn undefined_opcodes_fault_at_themselves() {
 #[test]
 fn fpu_instructions_raise_nm_with_ts_or_em() {
     for bit in [control::CR0_TS, control::CR0_EM] {
-        let (mut m, p) = Machine::kernel(|a| a.fld1());
+        let (mut m, p) = TestMachine::kernel(|a| a.fld1());
         m.change(|state| state.cr0 |= bit);
-        assert_eq!(m.event().what(), (vector::NM, None, p.at(0)));
+        assert_eq!(m.event().summary(), (vector::NM, None, p.at(0)));
     }
 }
 
 #[test]
 fn fwait_raises_nm_only_with_ts_and_mp() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.wait()?;
         a.hlt()
     });
@@ -147,28 +147,28 @@ fn fwait_raises_nm_only_with_ts_and_mp() {
     m.change(|state| {
         state.cr0 |= control::CR0_MP;
         state.rip = CODE;
-        state.activity = chaosrun_x86::Activity::Running;
+        state.activity = chaosrun_x86::ActivityState::Running;
     });
-    assert_eq!(m.event().what(), (vector::NM, None, p.at(0)));
+    assert_eq!(m.event().summary(), (vector::NM, None, p.at(0)));
 }
 
 #[test]
 fn sse_raises_ud_without_osfxsr_and_nm_with_ts() {
     let program = |a: &mut CodeAssembler| a.addps(xmm0, xmm1);
-    let (mut m, p) = Machine::kernel(program);
+    let (mut m, p) = TestMachine::kernel(program);
     m.change(|state| state.cr4 &= !control::CR4_OSFXSR);
-    assert_eq!(m.event().what(), (vector::UD, None, p.at(0)));
-    let (mut m, p) = Machine::kernel(program);
+    assert_eq!(m.event().summary(), (vector::UD, None, p.at(0)));
+    let (mut m, p) = TestMachine::kernel(program);
     m.change(|state| state.cr0 |= control::CR0_TS);
-    assert_eq!(m.event().what(), (vector::NM, None, p.at(0)));
-    let (mut m, p) = Machine::kernel(program);
+    assert_eq!(m.event().summary(), (vector::NM, None, p.at(0)));
+    let (mut m, p) = TestMachine::kernel(program);
     m.change(|state| state.cr0 |= control::CR0_EM);
-    assert_eq!(m.event().what(), (vector::UD, None, p.at(0)));
+    assert_eq!(m.event().summary(), (vector::UD, None, p.at(0)));
 }
 
 #[test]
 fn x87_errors_are_reported_by_the_next_waiting_instruction() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.fninit()?;
         a.mov(word_ptr(DATA), 0x37bu32)?; // zero divide unmasked
         a.fldcw(word_ptr(DATA))?;
@@ -179,7 +179,7 @@ fn x87_errors_are_reported_by_the_next_waiting_instruction() {
         a.wait()?;
         a.hlt()
     });
-    assert_eq!(m.event().what(), (vector::MF, None, p.at(7)));
+    assert_eq!(m.event().summary(), (vector::MF, None, p.at(7)));
 }
 
 #[test]
@@ -193,11 +193,11 @@ fn sse_errors_raise_xm_or_ud_at_the_instruction() {
         a.divss(xmm0, xmm1)?;
         a.hlt()
     };
-    let (mut m, p) = Machine::kernel(program);
-    assert_eq!(m.event().what(), (vector::XM, None, p.at(5)));
-    let (mut m, p) = Machine::kernel(program);
+    let (mut m, p) = TestMachine::kernel(program);
+    assert_eq!(m.event().summary(), (vector::XM, None, p.at(5)));
+    let (mut m, p) = TestMachine::kernel(program);
     m.change(|state| state.cr4 &= !control::CR4_OSXMMEXCPT);
-    assert_eq!(m.event().what(), (vector::UD, None, p.at(5)));
+    assert_eq!(m.event().summary(), (vector::UD, None, p.at(5)));
 }
 
 #[test]
@@ -208,9 +208,9 @@ fn unaligned_access_raises_ac_only_at_level_3_with_am_and_ac() {
     };
     let run = |level: u8, am: bool, ac: bool| {
         let (mut m, p) = if level == 3 {
-            Machine::user(program)
+            TestMachine::user(program)
         } else {
-            Machine::kernel(program)
+            TestMachine::kernel(program)
         };
         m.change(|state| {
             state.cr0 |= if am { control::CR0_AM } else { 0 };
@@ -222,8 +222,8 @@ fn unaligned_access_raises_ac_only_at_level_3_with_am_and_ac() {
         }
         let e = m.event();
         assert!(
-            matches!(e.what(), (vector::AC, Some(0), rip) if rip == p.at(0))
-                || e.what() == (vector::GP, Some(0), p.at(1))
+            matches!(e.summary(), (vector::AC, Some(0), rip) if rip == p.at(0))
+                || e.summary() == (vector::GP, Some(0), p.at(1))
         );
         Some(e.vector)
     };
@@ -235,7 +235,7 @@ fn unaligned_access_raises_ac_only_at_level_3_with_am_and_ac() {
 
 #[test]
 fn aligned_accesses_pass_the_alignment_check() {
-    let (mut m, p) = Machine::user(|a| {
+    let (mut m, p) = TestMachine::user(|a| {
         a.mov(al, byte_ptr(USER_DATA + 1))?;
         a.mov(ax, word_ptr(USER_DATA + 2))?;
         a.mov(eax, dword_ptr(USER_DATA + 4))?;
@@ -248,7 +248,7 @@ fn aligned_accesses_pass_the_alignment_check() {
         state.cr0 |= control::CR0_AM;
         state.rflags |= flag::AC;
     });
-    assert_eq!(m.event().what(), (vector::AC, Some(0), p.at(5)));
+    assert_eq!(m.event().summary(), (vector::AC, Some(0), p.at(5)));
 }
 
 #[test]
@@ -273,12 +273,12 @@ fn privileged_instructions_raise_gp_at_level_3() {
         |a| a.in_(al, dx),
     ];
     for (n, program) in programs.into_iter().enumerate() {
-        let (mut m, p) = Machine::user(|a| {
+        let (mut m, p) = TestMachine::user(|a| {
             a.nop()?;
             program(a)
         });
         assert_eq!(
-            m.event().what(),
+            m.event().summary(),
             (vector::GP, Some(0), p.at(1)),
             "program {n}"
         );
@@ -287,77 +287,77 @@ fn privileged_instructions_raise_gp_at_level_3() {
 
 #[test]
 fn non_canonical_addresses_raise_gp_or_ss_by_the_segment() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(rbx, 0x8000_0000_0000u64)?;
         a.mov(rax, qword_ptr(rbx))?;
         a.hlt()
     });
-    assert_eq!(m.event().what(), (vector::GP, Some(0), p.at(1)));
-    let (mut m, p) = Machine::kernel(|a| {
+    assert_eq!(m.event().summary(), (vector::GP, Some(0), p.at(1)));
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(rbp, 0x8000_0000_0000u64)?;
         a.mov(rax, qword_ptr(rbp))?;
         a.hlt()
     });
-    assert_eq!(m.event().what(), (vector::SS, Some(0), p.at(1)));
+    assert_eq!(m.event().summary(), (vector::SS, Some(0), p.at(1)));
     // The last byte counts as well as the first.
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(rbx, 0x7fff_ffff_fffcu64)?;
         a.mov(qword_ptr(rbx), rax)?;
         a.hlt()
     });
-    assert_eq!(m.event().what(), (vector::GP, Some(0), p.at(1)));
+    assert_eq!(m.event().summary(), (vector::GP, Some(0), p.at(1)));
 }
 
 #[test]
 fn push_to_a_non_canonical_stack_raises_ss_on_the_interrupt_stack() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(rsp, 0x8000_0000_1000u64)?;
         a.push(rax)?;
         a.hlt()
     });
     m.open_gate(vector::SS, 0, 1);
     let e = m.event();
-    assert_eq!(e.what(), (vector::SS, Some(0), p.at(1)));
+    assert_eq!(e.summary(), (vector::SS, Some(0), p.at(1)));
     assert_eq!(e.rsp, 0x8000_0000_1000);
 }
 
 #[test]
 fn jumps_to_non_canonical_addresses_fault_at_the_jump() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(rax, 0x1234_0000_0000_0000u64)?;
         a.jmp(rax)
     });
-    assert_eq!(m.event().what(), (vector::GP, Some(0), p.at(1)));
-    let (mut m, p) = Machine::kernel(|a| {
+    assert_eq!(m.event().summary(), (vector::GP, Some(0), p.at(1)));
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(rax, 0x1234_0000_0000_0000u64)?;
         a.push(rax)?;
         a.ret()
     });
     let e = m.event();
-    assert_eq!(e.what(), (vector::GP, Some(0), p.at(2)));
+    assert_eq!(e.summary(), (vector::GP, Some(0), p.at(2)));
     assert_eq!(e.rsp, STACK - 8);
 }
 
 #[test]
 fn instructions_longer_than_fifteen_bytes_raise_gp() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.nop()?;
         a.db(&[0x66; 15])?;
         a.db(&[0x90])
     });
-    assert_eq!(m.event().what(), (vector::GP, Some(0), p.at(1)));
+    assert_eq!(m.event().summary(), (vector::GP, Some(0), p.at(1)));
 }
 
 #[test]
 fn segment_not_present_names_the_selector() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(eax, u32::from(selector::SPARE))?;
         a.mov(ds, eax)?;
         a.hlt()
     });
-    m.describe(selector::SPARE, descriptor::DATA & !descriptor::PRESENT);
+    m.set_descriptor(selector::SPARE, descriptor::DATA & !descriptor::PRESENT);
     assert_eq!(
-        m.event().what(),
+        m.event().summary(),
         (vector::NP, Some(u32::from(selector::SPARE)), p.at(1))
     );
     assert_eq!(m.cpu.state().segments[seg::DS].selector, selector::DATA);
@@ -365,7 +365,7 @@ fn segment_not_present_names_the_selector() {
 
 #[test]
 fn faults_push_rf_and_traps_do_not() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.int3()?;
         a.ud2()
     });
@@ -378,7 +378,7 @@ fn handlers_run_without_tf_nt_rf_and_behind_interrupt_gates_without_if() {
     let set = flag::IF | flag::NT | flag::DF | flag::ID | flag::CF;
     let trap_gate = |low: u64| low | 1 << 40;
     for (is_trap_gate, kept) in [(false, 0), (true, flag::IF)] {
-        let (mut m, _) = Machine::kernel(|a| a.ud2());
+        let (mut m, _) = TestMachine::kernel(|a| a.ud2());
         m.change(|state| state.rflags = 2 | set);
         if is_trap_gate {
             m.change_gate(vector::UD, trap_gate);

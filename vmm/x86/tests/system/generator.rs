@@ -9,7 +9,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use crate::harness::layout::*;
-use crate::harness::{Machine, reg, seg};
+use crate::harness::{TestMachine, reg, seg};
 use crate::modes;
 
 /// Where the program's functions are, each in a page of its own, and how many there are.
@@ -258,12 +258,12 @@ fn immediate(kind: Kind) -> Option<OpKind> {
     })
 }
 
-struct Generator {
+struct ProgramGenerator {
     random: ChaCha8Rng,
     forms: Vec<Code>,
 }
 
-impl Generator {
+impl ProgramGenerator {
     fn below(&mut self, end: u64) -> u64 {
         self.random.next_u64() % end
     }
@@ -481,8 +481,8 @@ fn function(n: u64) -> u64 {
 }
 
 /// Gives a new machine the program of a seed.
-pub fn machine(mut m: Machine, seed: u64, forms: &[Code]) -> Machine {
-    let mut g = Generator {
+pub fn machine(mut m: TestMachine, seed: u64, forms: &[Code]) -> TestMachine {
+    let mut g = ProgramGenerator {
         random: ChaCha8Rng::seed_from_u64(seed),
         forms: forms.to_vec(),
     };

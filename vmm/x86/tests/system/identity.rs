@@ -1,14 +1,14 @@
 //! The time stamp counter, random numbers and CPUID.
 
-use chaosrun_x86::{Cpu, CpuModel, Exit, OpenPorts};
+use chaosrun_x86::{Cpu, CpuExit, CpuModel, OpenPorts};
 use iced_x86::code_asm::*;
 
 use crate::harness::layout::*;
-use crate::harness::{BUS_MSR, Machine, Script, TSC_RATE, reg};
+use crate::harness::{BUS_MSR, ScriptedBus, TSC_RATE, TestMachine, reg};
 
 #[test]
 fn tsc_counts_what_retired_before_the_instruction_that_reads_it() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.nop()?;
         a.nop()?;
         a.rdtsc()?;
@@ -27,21 +27,21 @@ fn tsc_counts_what_retired_before_the_instruction_that_reads_it() {
 #[test]
 fn tsc_does_not_depend_on_how_the_run_is_split() {
     for budget in 1..5 {
-        let (mut m, _) = Machine::kernel(|a| {
+        let (mut m, _) = TestMachine::kernel(|a| {
             a.nop()?;
             a.nop()?;
             a.nop()?;
             a.rdtsc()?;
             a.hlt()
         });
-        while m.run(budget) == Exit::Budget {}
+        while m.run(budget) == CpuExit::Budget {}
         assert_eq!(m.gpr(reg::RAX), 3 * TSC_RATE, "budget {budget}");
     }
 }
 
 #[test]
 fn rdtscp_returns_the_auxiliary_register_and_the_adjusted_counter() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.rdtscp()?;
         a.hlt()
     });
@@ -59,32 +59,32 @@ fn rdtscp_returns_the_auxiliary_register_and_the_adjusted_counter() {
 
 #[test]
 fn tsd_keeps_the_counter_from_users_only() {
-    let disable = |m: &mut Machine| m.change(|state| state.cr4 |= control::CR4_TSD);
-    let (mut m, p) = Machine::user(|a| a.rdtsc());
+    let disable = |m: &mut TestMachine| m.change(|state| state.cr4 |= control::CR4_TSD);
+    let (mut m, p) = TestMachine::user(|a| a.rdtsc());
     disable(&mut m);
-    assert_eq!(m.event().what(), (vector::GP, Some(0), p.at(0)));
-    let (mut m, p) = Machine::user(|a| a.rdtscp());
+    assert_eq!(m.event().summary(), (vector::GP, Some(0), p.at(0)));
+    let (mut m, p) = TestMachine::user(|a| a.rdtscp());
     disable(&mut m);
-    assert_eq!(m.event().what(), (vector::GP, Some(0), p.at(0)));
-    let (mut m, _) = Machine::kernel(|a| {
+    assert_eq!(m.event().summary(), (vector::GP, Some(0), p.at(0)));
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.rdtsc()?;
         a.hlt()
     });
     disable(&mut m);
     m.halt();
-    let (mut m, p) = Machine::user(|a| {
+    let (mut m, p) = TestMachine::user(|a| {
         a.rdtsc()?;
         a.rdtscp()?;
         a.ud2()
     });
-    assert_eq!(m.event().what(), (vector::UD, None, p.at(2)));
+    assert_eq!(m.event().summary(), (vector::UD, None, p.at(2)));
 }
 
 #[test]
 fn rdpid_tells_tsc_aux_even_if_time_is_not_to_be_read() {
     for model in [CpuModel::v3(), CpuModel::default()] {
         let has_it = model.avx2;
-        let (mut m, p) = Machine::user(|a| {
+        let (mut m, p) = TestMachine::user(|a| {
             a.rdpid(rbx)?;
             a.ud2()
         });
@@ -93,14 +93,14 @@ fn rdpid_tells_tsc_aux_even_if_time_is_not_to_be_read() {
         (state.msrs.tsc_aux, state.gpr[reg::RBX]) = (0x1007, u64::MAX);
         m.cpu = Cpu::new(0, model);
         m.cpu.set_state(&state);
-        assert_eq!(m.event().what(), (vector::UD, None, p.at(has_it.into())));
+        assert_eq!(m.event().summary(), (vector::UD, None, p.at(has_it.into())));
         assert_eq!(m.gpr(reg::RBX), if has_it { 0x1007 } else { u64::MAX });
     }
 }
 
 #[test]
 fn random_numbers_come_from_the_bus_and_always_succeed() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.rdrand(rax)?;
         a.setc(cl)?;
         a.rdseed(ebx)?;
@@ -111,7 +111,7 @@ fn random_numbers_come_from_the_bus_and_always_succeed() {
     });
     m.change(|state| state.rflags |= flag::OF | flag::ZF);
     m.halt();
-    let number = Script::random_number;
+    let number = ScriptedBus::random_number;
     assert_eq!(m.gpr(reg::RAX), number(0));
     assert_eq!(m.gpr(reg::RBX), number(1) & 0xffff_ffff);
     assert_eq!(m.gpr(reg::RDX), !0xffff | number(2) & 0xffff);
@@ -121,7 +121,7 @@ fn random_numbers_come_from_the_bus_and_always_succeed() {
 
 /// EAX, EBX, ECX and EDX of a leaf.
 fn cpuid(model: &CpuModel, leaf: u32, subleaf: u32) -> [u32; 4] {
-    let mut m = Machine::with_model(model.clone());
+    let mut m = TestMachine::with_model(model.clone());
     m.load(CODE, 64, |a| {
         a.cpuid()?;
         a.hlt()
@@ -192,7 +192,7 @@ fn features_are_those_of_x86_64_v2_and_nothing_later() {
 
 #[test]
 fn osxsave_follows_cr4() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(eax, 1)?;
         a.cpuid()?;
         a.hlt()
@@ -203,9 +203,9 @@ fn osxsave_follows_cr4() {
 }
 
 #[test]
-fn the_local_apic_is_told_of_while_it_is_on() {
+fn cpuid_reports_the_local_apic_while_it_is_enabled() {
     // CPUID, then IA32_APIC_BASE without its enable bit, then CPUID again.
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(eax, 1)?;
         a.cpuid()?;
         a.mov(esi, edx)?;
@@ -249,7 +249,7 @@ fn leaves_out_of_range_answer_with_the_highest_basic_leaf() {
 }
 
 #[test]
-fn programs_learn_by_what_name_ports_are_open_to_them() {
+fn cpuid_reports_the_name_of_the_open_ports() {
     let model = CpuModel {
         open_ports: Some(OpenPorts {
             from: 0x150,

@@ -4,14 +4,14 @@
 use iced_x86::code_asm::*;
 
 use crate::harness::layout::*;
-use crate::harness::{Machine, enter_user, reg, seg};
+use crate::harness::{TestMachine, enter_user, reg, seg};
 
 /// A 32-bit program of the user, with the stack pointer at `stack`.
 fn compatible_user(
     stack: u64,
     write: impl FnOnce(&mut CodeAssembler) -> Result<(), iced_x86::IcedError>,
-) -> (Machine, crate::harness::Program) {
-    let mut m = Machine::new();
+) -> (TestMachine, crate::harness::GuestProgram) {
+    let mut m = TestMachine::new();
     let p = m.load(USER_CODE, 32, write);
     m.change(|state| {
         enter_user(state, selector::USER_CODE32);
@@ -22,7 +22,7 @@ fn compatible_user(
 }
 
 /// Enables alignment checks for the user.
-fn check_alignment(m: &mut Machine, now: bool) {
+fn check_alignment(m: &mut TestMachine, now: bool) {
     m.change(|state| {
         state.cr0 |= 1 << 18;
         state.rflags |= if now { flag::AC } else { 0 };
@@ -48,7 +48,7 @@ fn pushed_selectors_leave_the_upper_half_of_a_32_bit_slot() {
 
 #[test]
 fn pushed_selectors_fill_a_64_bit_slot() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.push(fs)?;
         a.hlt()
     });
@@ -70,7 +70,7 @@ fn popped_selectors_are_read_as_16_bits() {
     m.poke(end - 2, &selector::USER_DATA.to_le_bytes());
     let e = m.event();
     assert_eq!((e.vector, e.rsp), (vector::UD, end + 2));
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.pop(gs)?;
         a.hlt()
     });
@@ -102,9 +102,9 @@ fn bound_does_not_read_the_upper_bound_of_an_index_below_the_lower_one() {
 }
 
 /// A program that repeats a comparison, whose third iteration reads a page that is not there.
-fn repeated_comparison(repne: bool) -> (Machine, u64) {
+fn repeated_comparison(repne: bool) -> (TestMachine, u64) {
     let end = FREE + 0x1000;
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(edi, (end - 2) as u32)?;
         a.mov(ecx, 10)?;
         a.mov(eax, if repne { 7 } else { 0 })?;
@@ -142,7 +142,7 @@ fn repeated_comparisons_show_the_flags_from_before_them_until_they_are_over() {
 
 #[test]
 fn traps_and_interrupts_between_iterations_save_rf() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(edi, FREE as u32)?;
         a.mov(ecx, 3)?;
         a.rep().stosb()?;
@@ -166,14 +166,14 @@ fn traps_and_interrupts_between_iterations_save_rf() {
             (behind, false)
         ]
     );
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.sti()?;
         a.mov(edi, FREE as u32)?;
         a.mov(ecx, 1000)?;
         a.rep().stosb()?;
         a.hlt()
     });
-    assert_eq!(m.run(5), chaosrun_x86::Exit::Budget);
+    assert_eq!(m.run(5), chaosrun_x86::CpuExit::Budget);
     assert!((1..1000).contains(&m.gpr(reg::RCX)));
     m.interrupt(0x80);
     let e = m.event();
@@ -187,7 +187,7 @@ fn traps_and_interrupts_between_iterations_save_rf() {
 fn repetitions_with_narrow_addresses_clear_upper_halves() {
     const HIGH: u64 = 0x1234_5678_0000_0000;
     let run = |count: u64, scan: bool| {
-        let (mut m, _) = Machine::kernel(|a| {
+        let (mut m, _) = TestMachine::kernel(|a| {
             // REP MOVSB or REPE SCASB with 32-bit addresses.
             a.db(if scan {
                 &[0x67, 0xf3, 0xae]
@@ -219,7 +219,7 @@ fn repetitions_with_narrow_addresses_clear_upper_halves() {
 fn x87_exceptions_keep_a_store_from_faulting() {
     // Nothing is on the stack of the x87 unit; invalid operations are unmasked, then masked.
     for (control, expected) in [(0x37e_u16, vector::MF), (0x37f, vector::PF)] {
-        let (mut m, p) = Machine::kernel(|a| {
+        let (mut m, p) = TestMachine::kernel(|a| {
             a.fninit()?;
             a.fldcw(word_ptr(DATA))?;
             a.fstp(qword_ptr(FREE))?;
@@ -236,9 +236,9 @@ fn x87_exceptions_keep_a_store_from_faulting() {
 }
 
 #[test]
-fn a_call_of_nowhere_has_written_the_return_address() {
+fn a_non_canonical_call_writes_the_return_address() {
     for in_memory in [false, true] {
-        let (mut m, p) = Machine::kernel(|a| {
+        let (mut m, p) = TestMachine::kernel(|a| {
             a.mov(rax, 0x8000_0000_0000u64)?;
             a.mov(qword_ptr(DATA), rax)?;
             if in_memory {
@@ -250,11 +250,11 @@ fn a_call_of_nowhere_has_written_the_return_address() {
         });
         m.poke64(STACK - 8, 7);
         let e = m.event();
-        assert_eq!(e.what(), (vector::GP, Some(0), p.at(2)));
+        assert_eq!(e.summary(), (vector::GP, Some(0), p.at(2)));
         assert_eq!(e.rsp, STACK, "the stack pointer is as it was");
     }
     // On a stack of its own, so that the handler's frame does not lie over it.
-    let (mut m, p) = Machine::user(|a| {
+    let (mut m, p) = TestMachine::user(|a| {
         a.mov(rax, 0x8000_0000_0000u64)?;
         a.call(rax)?;
         a.nop()
@@ -268,7 +268,7 @@ fn a_call_of_nowhere_has_written_the_return_address() {
 fn iret_checks_the_alignment_of_its_frame_by_the_flags_that_it_pops() {
     for (misaligned, wide) in [(0, true), (4, true), (2, false), (0, false)] {
         let frame = USER_DATA + 0x100 + misaligned;
-        let (mut m, p) = Machine::user(|a| if wide { a.iretq() } else { a.iretd() });
+        let (mut m, p) = TestMachine::user(|a| if wide { a.iretq() } else { a.iretd() });
         check_alignment(&mut m, false);
         m.change(|state| state.gpr[reg::RSP] = frame);
         let words = [
@@ -288,7 +288,7 @@ fn iret_checks_the_alignment_of_its_frame_by_the_flags_that_it_pops() {
             assert_eq!((e.vector, e.rip), (vector::UD, USER_CODE + 0x100));
             assert_ne!(e.rflags & flag::AC, 0);
         } else {
-            assert_eq!(e.what(), (vector::AC, Some(0), p.at(0)));
+            assert_eq!(e.summary(), (vector::AC, Some(0), p.at(0)));
             assert_eq!((e.rflags & flag::AC, e.rsp), (0, frame), "as before it");
         }
     }
@@ -297,7 +297,7 @@ fn iret_checks_the_alignment_of_its_frame_by_the_flags_that_it_pops() {
 #[test]
 fn a_repeated_copy_finds_the_faults_of_its_source_first_however_many_elements_it_has() {
     for count in [1u64, 100] {
-        let (mut m, p) = Machine::kernel(|a| {
+        let (mut m, p) = TestMachine::kernel(|a| {
             a.rep().movsb()?;
             a.hlt()
         });
@@ -308,6 +308,6 @@ fn a_repeated_copy_finds_the_faults_of_its_source_first_however_many_elements_it
             state.gpr[reg::RDI] = 0x8000_0000_0000;
         });
         let e = m.event();
-        assert_eq!(e.what(), (vector::PF, Some(0), p.at(0)));
+        assert_eq!(e.summary(), (vector::PF, Some(0), p.at(0)));
     }
 }

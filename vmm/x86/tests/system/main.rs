@@ -1,42 +1,42 @@
 //! Bare-metal guest programs that hold the CPU's privileged and system behaviour against the Intel
 //! SDM, and that show that it is deterministic.
 
-mod beside_tables;
 mod breakpoints;
 mod budgets;
 mod code_changes;
-mod compiled;
-mod compiled_decoded;
-mod compiled_errands;
-mod compiled_faults;
-mod compiled_flags;
-mod compiled_rows;
-mod compiled_v3;
-mod compiled_vectors;
+mod code_in_page_tables;
 mod coverage;
 mod double_fault;
 mod exceptions;
-mod generated;
+mod fast_tlb;
 #[allow(dead_code, reason = "the golden chains have more forms")]
 mod generator;
 mod harness;
 mod identity;
 mod intel;
 mod interrupts;
+mod jit;
+mod jit_decoded;
+mod jit_faults;
+mod jit_flags;
+mod jit_helpers;
+mod jit_stack_runs;
+mod jit_v3;
+mod jit_vectors;
 mod modes;
 mod page_ends;
 mod pages;
 mod paging;
 mod pauses;
 mod ports;
+mod random_programs;
 mod registers;
-mod saved;
 mod segment_checks;
 mod segments;
 mod shadows;
 mod shared_code;
 mod sharing;
-mod shortcuts;
+mod snapshots;
 mod stacks;
 mod startup;
 mod stepping;

@@ -1,20 +1,20 @@
 //! Machines that differ in nothing but when code is compiled, and whether anybody can tell.
 
-use chaosrun_x86::{CodeStore, Exit};
+use chaosrun_x86::{CodeStore, CpuExit};
 use iced_x86::code_asm::*;
 use iced_x86::{Decoder, DecoderOptions, IcedError};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-use crate::harness::Machine;
-use crate::harness::same::{assert_same, assert_same_cpu};
+use crate::harness::TestMachine;
+use crate::harness::compare::{assert_same, assert_same_cpu};
 
 /// After how many executions code is compiled, and whether the code is shared with the others for which that
 /// is so.
 const MODES: [(u8, bool); 5] = [(0, false), (1, false), (24, false), (24, true), (2, true)];
 
 /// A machine of each mode. The first never compiles anything.
-pub fn machines(build: impl Fn() -> Machine) -> [Machine; MODES.len()] {
+pub fn machines(build: impl Fn() -> TestMachine) -> [TestMachine; MODES.len()] {
     let store = CodeStore::default();
     MODES.map(|(after, shares)| {
         let mut m = build();
@@ -50,7 +50,7 @@ pub fn repeat(
 }
 
 /// Lets the handler that has just reported return behind the instruction that faulted.
-pub fn skip_faulting(m: &mut Machine) {
+pub fn skip_faulting(m: &mut TestMachine) {
     let event = m.reported();
     if !matches!(event.vector, 0 | 6 | 12..=14 | 17 | 19) {
         return;
@@ -66,10 +66,10 @@ pub fn skip_faulting(m: &mut Machine) {
 #[track_caller]
 pub fn side_by_side(
     what: &str,
-    build: &dyn Fn() -> Machine,
-    stopped: &dyn Fn(&mut Machine),
+    build: &dyn Fn() -> TestMachine,
+    stopped: &dyn Fn(&mut TestMachine),
     mut next: impl FnMut() -> u64,
-) -> Machine {
+) -> TestMachine {
     let mut machines = machines(build);
     for _ in 0..1_000_000 {
         let budget = next();
@@ -80,15 +80,15 @@ pub fn side_by_side(
             assert_same_cpu(first, other, what);
         }
         match exits[0] {
-            Exit::Budget => {}
-            Exit::Halt => {
+            CpuExit::Budget => {}
+            CpuExit::Halt => {
                 let [first, others @ ..] = machines;
                 others
                     .iter()
                     .for_each(|other| assert_same(&first, other, what));
                 return first;
             }
-            Exit::Stop | Exit::InterruptWindow => machines.iter_mut().for_each(stopped),
+            CpuExit::Stop | CpuExit::InterruptWindow => machines.iter_mut().for_each(stopped),
             ref other => panic!("{what}: unexpected exit {other:?}"),
         }
     }
@@ -100,10 +100,10 @@ pub fn side_by_side(
 #[track_caller]
 pub fn check(
     what: &str,
-    build: impl Fn() -> Machine,
-    stopped: impl Fn(&mut Machine),
+    build: impl Fn() -> TestMachine,
+    stopped: impl Fn(&mut TestMachine),
     budgets: &[u64],
-) -> Machine {
+) -> TestMachine {
     let whole = side_by_side(what, &build, &stopped, || 1 << 40);
     for &budget in budgets {
         let name = format!("{what}, budgets of {budget}");

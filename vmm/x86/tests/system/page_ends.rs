@@ -3,7 +3,7 @@
 use iced_x86::code_asm::*;
 
 use crate::harness::layout::*;
-use crate::harness::{Machine, reg};
+use crate::harness::{TestMachine, reg};
 use crate::modes::{ALL_CUTS, check};
 
 /// More often than it takes until code is compiled.
@@ -22,10 +22,10 @@ fn call_often(a: &mut CodeAssembler, function: u64) -> Result<(), iced_x86::Iced
 /// A call that ends with its page cannot know where its return arrives. Another return with the same hash
 /// arrives there when the page is not bound any more and its blocks are gone.
 #[test]
-fn return_to_the_landing_of_a_call_at_the_end_of_a_page_that_changed_goes_where_it_leads() {
+fn a_stale_return_cache_entry_does_not_misdirect_a_return() {
     let (once, last, other, function) = (FREE + 0x1b, FREE + 0x3ff9, FREE + 0x2000, FREE + 0x1000);
     let build = || {
-        let (mut m, _) = Machine::kernel(|a| {
+        let (mut m, _) = TestMachine::kernel(|a| {
             call_often(a, last)?;
             a.mov(byte_ptr(FREE + 0x3000), 1)?;
             // What is bound now has the compiler forget the blocks of the page that changed.
@@ -64,9 +64,9 @@ fn return_to_the_landing_of_a_call_at_the_end_of_a_page_that_changed_goes_where_
 /// block did itself, a block that starts at the same place is longer from then on, with the same
 /// content of the page.
 #[test]
-fn block_whose_end_depends_on_what_is_behind_it_goes_when_that_changes() {
+fn a_block_is_invalidated_when_the_next_instruction_changes() {
     let build = || {
-        let (mut m, _) = Machine::kernel(|a| {
+        let (mut m, _) = TestMachine::kernel(|a| {
             a.mov(edi, (FREE + 0x40) as u32)?;
             a.mov(eax, 0x9090)?;
             a.call(FREE)?;

@@ -1,18 +1,18 @@
 //! Large pages, and the paging modes outside of long mode (Intel SDM vol. 3, 4.3 to 4.5).
 
-use chaosrun_x86::{CpuState, Exit};
+use chaosrun_x86::{CpuExit, CpuState};
 use iced_x86::code_asm::*;
 
 use crate::harness::layout::*;
-use crate::harness::{Machine, flat, reg, seg};
+use crate::harness::{TestMachine, flat, reg, seg};
 
 /// An address whose tables are not the program's.
 const APART: u64 = 0x6000_0000_0000;
 const RESERVED: u32 = 1 | 8;
 
 /// A machine that loads from RBX and stores to RBX + 8, with a page of a level mapped at `APART`.
-fn large(level: u32, entry: u64) -> Machine {
-    let (mut m, _) = Machine::kernel(|a| {
+fn large(level: u32, entry: u64) -> TestMachine {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(rax, qword_ptr(rbx))?;
         a.mov(qword_ptr(rbx + 8), rax)?;
         a.hlt()
@@ -67,7 +67,7 @@ fn address_bits_inside_a_large_page_are_reserved_but_for_the_pat_bit() {
 #[test]
 fn invlpg_of_any_address_in_a_large_page_drops_all_of_it() {
     for (level, apart) in [(2, 0x1f_f000u64), (3, 0x3f_f000)] {
-        let (mut m, _) = Machine::kernel(|a| {
+        let (mut m, _) = TestMachine::kernel(|a| {
             a.mov(al, byte_ptr(rbx))?;
             a.mov(ah, byte_ptr(rcx))?;
             a.int(0x80)?;
@@ -102,7 +102,7 @@ fn invlpg_of_any_address_in_a_large_page_drops_all_of_it() {
 
 #[test]
 fn invlpg_of_a_small_page_is_enough_after_a_large_one_elsewhere() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(al, byte_ptr(rbx))?;
         a.mov(ah, byte_ptr(DATA))?;
         a.int(0x80)?;
@@ -134,7 +134,7 @@ fn protected(state: &mut CpuState, root: u64, features: u64) {
 /// Where the tables of the other paging modes are.
 const ROOT: u64 = 0x10_0000;
 
-fn program32(m: &mut Machine) {
+fn program32(m: &mut TestMachine) {
     m.load(CODE, 32, |a| {
         a.mov(eax, dword_ptr(ebx))?;
         a.mov(dword_ptr(ebx + 4), eax)?;
@@ -142,13 +142,13 @@ fn program32(m: &mut Machine) {
     });
 }
 
-fn poke32(m: &mut Machine, address: u64, value: u32) {
+fn poke32(m: &mut TestMachine, address: u64, value: u32) {
     m.poke(address, &value.to_le_bytes());
 }
 
 #[test]
 fn paging_of_32_bits_translates_4_kib_and_4_mib_pages() {
-    let mut m = Machine::new();
+    let mut m = TestMachine::new();
     program32(&mut m);
     // The first 4 MiB are one page; 0x8000_0000 has a table.
     poke32(&mut m, ROOT, 0x83);
@@ -168,7 +168,7 @@ fn paging_of_32_bits_translates_4_kib_and_4_mib_pages() {
 
 #[test]
 fn page_size_bit_means_nothing_without_pse() {
-    let mut m = Machine::new();
+    let mut m = TestMachine::new();
     program32(&mut m);
     poke32(&mut m, ROOT, (ROOT + 0x1000) as u32 | 0x83);
     for n in 0..0x400 {
@@ -185,7 +185,7 @@ fn page_size_bit_means_nothing_without_pse() {
 
 #[test]
 fn pae_paging_translates_4_kib_and_2_mib_pages() {
-    let mut m = Machine::new();
+    let mut m = TestMachine::new();
     program32(&mut m);
     // Four entries point to page directories; the table is aligned to 32 bytes only.
     let root = ROOT + 0x20;
@@ -209,7 +209,7 @@ fn pae_paging_translates_4_kib_and_2_mib_pages() {
 
 #[test]
 fn protected_mode_without_paging_uses_linear_addresses_of_32_bits() {
-    let mut m = Machine::new();
+    let mut m = TestMachine::new();
     m.load(CODE, 32, |a| {
         a.mov(eax, dword_ptr(ebx + 0x10))?;
         a.mov(dword_ptr(ebx + 0x14), eax)?;
@@ -228,13 +228,13 @@ fn protected_mode_without_paging_uses_linear_addresses_of_32_bits() {
 
 #[test]
 fn exception_outside_of_long_mode_ends_the_run_with_its_reason() {
-    let mut m = Machine::new();
+    let mut m = TestMachine::new();
     m.load(CODE, 32, |a| a.ud2());
     m.change(|state| {
         protected(state, 0, 0);
         state.cr0 &= !control::CR0_PG;
     });
-    let Exit::Unimplemented(what) = m.run(10) else {
+    let CpuExit::Unimplemented(what) = m.run(10) else {
         panic!("not an unimplemented exit")
     };
     assert_eq!((what.rip, what.bits), (CODE, 32));

@@ -5,7 +5,7 @@ use iced_x86::IcedError;
 use iced_x86::code_asm::*;
 
 use crate::harness::layout::*;
-use crate::harness::{Emit, Machine, Seen, reg};
+use crate::harness::{BusEvent, Emit, TestMachine, reg};
 
 const PRESENT: u32 = 1;
 const WRITE: u32 = 2;
@@ -33,12 +33,12 @@ fn try_access(
     user: bool,
     access: Emit,
     entry: u64,
-    setup: impl FnOnce(&mut Machine),
+    setup: impl FnOnce(&mut TestMachine),
 ) -> Option<u32> {
     let (mut m, p) = if user {
-        Machine::user(access)
+        TestMachine::user(access)
     } else {
-        Machine::kernel(access)
+        TestMachine::kernel(access)
     };
     m.open_gate(0x80, 3, 0);
     m.poke(0x5_0005, &[0xcd, 0x80]);
@@ -99,7 +99,7 @@ fn error_code_tells_present_write_user_and_fetch() {
 #[test]
 fn supervisor_writes_through_read_only_pages_without_wp() {
     let entry = FRAME | page::P | page::U;
-    let no_wp = |m: &mut Machine| m.change(|state| state.cr0 &= !control::CR0_WP);
+    let no_wp = |m: &mut TestMachine| m.change(|state| state.cr0 &= !control::CR0_WP);
     assert_eq!(try_access(false, store, entry, no_wp), None);
     assert_eq!(
         try_access(true, store, entry, no_wp),
@@ -112,9 +112,9 @@ const APART: u64 = 0x6000_0000_0000;
 
 fn apart(access: Emit, user: bool, level: u32, change: impl FnOnce(u64) -> u64) -> Option<u32> {
     let (mut m, _) = if user {
-        Machine::user(access)
+        TestMachine::user(access)
     } else {
-        Machine::kernel(access)
+        TestMachine::kernel(access)
     };
     m.open_gate(0x80, 3, 0);
     m.poke(FRAME, &[0xcd, 0x80]);
@@ -216,7 +216,7 @@ fn reserved_bits_fault_at_every_level() {
 
 #[test]
 fn no_execute_is_reserved_without_nxe() {
-    let (mut m, _) = Machine::user(load);
+    let (mut m, _) = TestMachine::user(load);
     m.remap(USER_DATA, |entry| entry | page::NX);
     m.change(|state| state.msrs.efer &= !control::EFER_NXE);
     let e = m.event();
@@ -228,8 +228,8 @@ fn no_execute_is_reserved_without_nxe() {
 
 #[test]
 fn fetch_bit_is_not_reported_without_nxe() {
-    let without = |m: &mut Machine| m.change(|state| state.msrs.efer &= !control::EFER_NXE);
-    let (mut m, _) = Machine::user(fetch);
+    let without = |m: &mut TestMachine| m.change(|state| state.msrs.efer &= !control::EFER_NXE);
+    let (mut m, _) = TestMachine::user(fetch);
     m.map(USER_DATA, 0);
     without(&mut m);
     let e = m.event();
@@ -243,7 +243,7 @@ fn fetch_bit_is_not_reported_without_nxe() {
 fn accessed_and_dirty_bits_are_set_by_what_needs_them() {
     use page::*;
     let bits = |access: Emit| {
-        let (mut m, _) = Machine::kernel(access);
+        let (mut m, _) = TestMachine::kernel(access);
         m.map(APART, FRAME | P | W);
         m.poke(FRAME, &[0xcd, 0x80]);
         m.change(|state| state.gpr[reg::RBX] = APART);
@@ -260,7 +260,7 @@ fn accessed_and_dirty_bits_are_set_by_what_needs_them() {
 
 #[test]
 fn store_after_a_load_sets_the_dirty_bit() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(al, byte_ptr(rbx))?;
         a.int(0x80)?;
         a.mov(byte_ptr(rbx), al)?;
@@ -276,7 +276,7 @@ fn store_after_a_load_sets_the_dirty_bit() {
 
 #[test]
 fn faulting_walks_set_no_accessed_bits() {
-    let (mut m, _) = Machine::user(store_apart);
+    let (mut m, _) = TestMachine::user(store_apart);
     m.map(APART, FRAME | page::P | page::U);
     m.change(|state| state.gpr[reg::RBX] = APART);
     assert_eq!(m.event().error, Some(PRESENT | WRITE | USER));
@@ -285,11 +285,11 @@ fn faulting_walks_set_no_accessed_bits() {
 
 #[test]
 fn failed_write_does_not_set_the_dirty_bit_of_the_first_of_two_pages() {
-    let (mut m, p) = Machine::kernel(|a| a.mov(qword_ptr(FREE + 4096 - 4), rax));
+    let (mut m, p) = TestMachine::kernel(|a| a.mov(qword_ptr(FREE + 4096 - 4), rax));
     m.remap(FREE + 4096, |_| 0);
     m.poke64(FREE + 4088, 0x1122_3344_5566_7788);
     let e = m.event();
-    assert_eq!(e.what(), (vector::PF, Some(WRITE), p.at(0)));
+    assert_eq!(e.summary(), (vector::PF, Some(WRITE), p.at(0)));
     assert_eq!(e.cr2, FREE + 4096);
     assert_eq!(m.peek64(FREE + 4088), 0x1122_3344_5566_7788);
 }
@@ -302,7 +302,7 @@ fn access_across_pages_reports_the_page_that_faults() {
         (false, false, FREE + 4093),
     ] {
         for write in [false, true] {
-            let (mut m, p) = Machine::kernel(|a| {
+            let (mut m, p) = TestMachine::kernel(|a| {
                 if write {
                     a.add(qword_ptr(FREE + 4093), rax)
                 } else {
@@ -313,7 +313,7 @@ fn access_across_pages_reports_the_page_that_faults() {
             m.remap(FREE + 4096, |entry| if second { entry } else { 0 });
             let e = m.event();
             let error = if write { WRITE } else { 0 };
-            assert_eq!(e.what(), (vector::PF, Some(error), p.at(0)));
+            assert_eq!(e.summary(), (vector::PF, Some(error), p.at(0)));
             assert_eq!(e.cr2, blamed);
         }
     }
@@ -321,7 +321,7 @@ fn access_across_pages_reports_the_page_that_faults() {
 
 #[test]
 fn access_across_pages_joins_frames_that_are_apart() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(rax, 0x1122_3344_5566_7788u64)?;
         a.mov(qword_ptr(rbx), rax)?;
         a.xor(ecx, ecx)?;
@@ -339,20 +339,20 @@ fn access_across_pages_joins_frames_that_are_apart() {
 
 #[test]
 fn push_that_faults_leaves_the_stack_pointer() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(rsp, FREE + 4096)?;
         a.push(rax)
     });
     m.remap(FREE, |_| 0);
     m.open_gate(vector::PF, 0, 2);
     let e = m.event();
-    assert_eq!(e.what(), (vector::PF, Some(WRITE), p.at(1)));
+    assert_eq!(e.summary(), (vector::PF, Some(WRITE), p.at(1)));
     assert_eq!((e.rsp, e.cr2), (FREE + 4096, FREE + 4088));
 }
 
 #[test]
 fn string_instruction_that_faults_keeps_its_progress() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(edi, (FREE + 4096 - 100) as u32)?;
         a.mov(ecx, 1000)?;
         a.mov(al, 0xaa)?;
@@ -361,7 +361,7 @@ fn string_instruction_that_faults_keeps_its_progress() {
     });
     m.remap(FREE + 4096, |_| 0);
     let e = m.event();
-    assert_eq!(e.what(), (vector::PF, Some(WRITE), p.at(3)));
+    assert_eq!(e.summary(), (vector::PF, Some(WRITE), p.at(3)));
     assert_eq!((m.gpr(reg::RDI), m.gpr(reg::RCX)), (FREE + 4096, 900));
     assert_eq!(e.cr2, FREE + 4096);
     m.map(FREE + 4096, (FREE + 4096) | page::P | page::W);
@@ -372,10 +372,10 @@ fn string_instruction_that_faults_keeps_its_progress() {
 
 #[test]
 fn instruction_across_pages_faults_on_its_second_page() {
-    let (mut m, _) = Machine::at(FREE + 4096 - 3, |a| a.mov(eax, 0x1234_5678));
+    let (mut m, _) = TestMachine::at(FREE + 4096 - 3, |a| a.mov(eax, 0x1234_5678));
     m.remap(FREE + 4096, |_| 0);
     let e = m.event();
-    assert_eq!(e.what(), (vector::PF, Some(FETCH), FREE + 4096 - 3));
+    assert_eq!(e.summary(), (vector::PF, Some(FETCH), FREE + 4096 - 3));
     assert_eq!(e.cr2, FREE + 4096);
 }
 
@@ -408,7 +408,7 @@ fn global_translations_outlast_loading_cr3_while_cr4_says_so() {
 /// read: the first two results, and the third, which comes after `invalidate`. RDX, RSI and RDI hold CR3,
 /// CR4 and CR0; `control` is added to what CR4 is.
 fn remapped(flags: u64, control: u64, invalidate: Emit) -> (u64, u64) {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(al, byte_ptr(rbx))?;
         a.int(0x80)?;
         a.mov(ah, byte_ptr(rbx))?;
@@ -434,7 +434,7 @@ fn remapped(flags: u64, control: u64, invalidate: Emit) -> (u64, u64) {
 
 #[test]
 fn becoming_more_permissive_needs_no_invalidation_after_the_fault() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(al, byte_ptr(rbx))?;
         a.mov(byte_ptr(rbx), 9)?;
         a.hlt()
@@ -450,7 +450,7 @@ fn becoming_more_permissive_needs_no_invalidation_after_the_fault() {
 #[test]
 fn user_translations_are_not_the_supervisors() {
     // The supervisor reads the page first; the user is still denied.
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(al, byte_ptr(DATA))?;
         for value in [
             u64::from(selector::USER_DATA),
@@ -466,13 +466,13 @@ fn user_translations_are_not_the_supervisors() {
     });
     m.place(USER_CODE, 64, |a| a.mov(al, byte_ptr(DATA)));
     let e = m.event();
-    assert_eq!(e.what(), (vector::PF, Some(PRESENT | USER), USER_CODE));
+    assert_eq!(e.summary(), (vector::PF, Some(PRESENT | USER), USER_CODE));
     assert_eq!(e.cr2, DATA);
 }
 
 #[test]
 fn addresses_outside_ram_go_to_the_bus() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(eax, dword_ptr(rbx + 0x10))?;
         a.mov(word_ptr(rbx + 0x20), ax)?;
         a.mov(rcx, qword_ptr(rbx + 0x30))?;
@@ -488,11 +488,11 @@ fn addresses_outside_ram_go_to_the_bus() {
         (0x4433_2211, 0x8877_6655_4433_2211)
     );
     let expected = [
-        Seen::Load(0xfee0_0010, 4),
-        Seen::Store(0xfee0_0020, 2, 0x2211),
-        Seen::Load(0xfee0_0030, 8),
-        Seen::Load(0xfee0_0041, 1),
-        Seen::Store(0xfee0_0041, 1, 0x12),
+        BusEvent::Load(0xfee0_0010, 4),
+        BusEvent::Store(0xfee0_0020, 2, 0x2211),
+        BusEvent::Load(0xfee0_0030, 8),
+        BusEvent::Load(0xfee0_0041, 1),
+        BusEvent::Store(0xfee0_0041, 1, 0x12),
     ];
     assert_eq!(m.bus.seen, expected);
 }

@@ -1,10 +1,10 @@
 //! Pauses in front of atomic instructions of programs, their calls of futex and their stores to shared pages.
 
-use chaosrun_x86::{CodeStore, Exit};
+use chaosrun_x86::{CodeStore, CpuExit};
 use iced_x86::code_asm::*;
 
 use crate::harness::layout::USER_DATA;
-use crate::harness::{Machine, reg};
+use crate::harness::{TestMachine, reg};
 
 /// A loop with two atomic instructions, the second and the fourth, and others that touch memory.
 fn body(a: &mut CodeAssembler) -> Result<(), IcedError> {
@@ -21,25 +21,25 @@ fn body(a: &mut CodeAssembler) -> Result<(), IcedError> {
 /// Where a program pauses for the first times, with the instructions that it has retired, if it is run in
 /// pieces of so many instructions.
 fn pauses(piece: u64, compile_after: u8) -> Vec<(u64, u64)> {
-    let (mut m, p) = Machine::user(body);
+    let (mut m, p) = TestMachine::user(body);
     m.change(|state| state.gpr[reg::RSP] -= 64);
     m.code.compile_after(compile_after);
     m.code
-        .share(&CodeStore::new(chaosrun_x86::Covered::Nothing, true));
+        .share(&CodeStore::new(chaosrun_x86::CoverageScope::Nothing, true));
     let mut found = Vec::new();
     while found.len() < 200 {
         m.cpu.pause_at_atomics(true);
         match m.run(piece) {
-            Exit::Budget => continue,
-            Exit::Paused => {}
+            CpuExit::Budget => continue,
+            CpuExit::Paused => {}
             exit => panic!("unexpected exit {exit:?}"),
         }
         let rip = m.cpu.state().rip;
         assert!([p.at(1), p.at(3)].contains(&rip), "{rip:#x}");
         found.push((m.cpu.retired(), rip));
-        assert_eq!(m.run(piece), Exit::Paused, "it has not got past it");
+        assert_eq!(m.run(piece), CpuExit::Paused, "it has not got past it");
         m.cpu.pause_at_atomics(false);
-        assert_eq!(m.run(1), Exit::Budget);
+        assert_eq!(m.run(1), CpuExit::Budget);
     }
     found
 }
@@ -60,40 +60,40 @@ fn programs_pause_in_front_of_each_atomic_instruction_however_they_are_run() {
 }
 
 #[test]
-fn the_kernel_does_not_pause_and_nobody_does_unasked() {
-    let (mut m, _) = Machine::kernel(body);
+fn only_user_code_pauses_and_only_on_request() {
+    let (mut m, _) = TestMachine::kernel(body);
     m.code
-        .share(&CodeStore::new(chaosrun_x86::Covered::Nothing, true));
+        .share(&CodeStore::new(chaosrun_x86::CoverageScope::Nothing, true));
     m.cpu.pause_at_atomics(true);
-    assert_eq!(m.run(1000), Exit::Budget);
-    let (mut m, _) = Machine::user(body);
+    assert_eq!(m.run(1000), CpuExit::Budget);
+    let (mut m, _) = TestMachine::user(body);
     m.change(|state| state.gpr[reg::RSP] -= 64);
     m.code
-        .share(&CodeStore::new(chaosrun_x86::Covered::Nothing, true));
-    assert_eq!(m.run(1000), Exit::Budget);
+        .share(&CodeStore::new(chaosrun_x86::CoverageScope::Nothing, true));
+    assert_eq!(m.run(1000), CpuExit::Budget);
 }
 
 #[test]
 fn programs_pause_in_front_of_futex_and_of_no_other_system_call() {
     for (number, pauses) in [(202, true), (449, true), (0, false)] {
-        let (mut m, p) = Machine::user(|a| {
+        let (mut m, p) = TestMachine::user(|a| {
             a.mov(eax, number)?;
             a.syscall()
         });
         m.code
-            .share(&CodeStore::new(chaosrun_x86::Covered::Nothing, true));
+            .share(&CodeStore::new(chaosrun_x86::CoverageScope::Nothing, true));
         m.cpu.pause_at_atomics(true);
-        assert_eq!(m.run(2) == Exit::Paused, pauses, "{number}");
+        assert_eq!(m.run(2) == CpuExit::Paused, pauses, "{number}");
         assert_eq!(m.cpu.state().rip == p.at(1), pauses, "{number}");
     }
 }
 
 #[test]
 fn programs_pause_in_front_of_stores_to_pages_that_another_cpu_has_read() {
-    let (mut other, _) = Machine::user(|a| a.mov(rax, qword_ptr(USER_DATA + 64)));
-    assert_eq!(other.run(1), Exit::Budget);
+    let (mut other, _) = TestMachine::user(|a| a.mov(rax, qword_ptr(USER_DATA + 64)));
+    assert_eq!(other.run(1), CpuExit::Budget);
     for (piece, compile_after) in [(1, 0), (1000, 0), (2, 1), (1000, 1)] {
-        let (mut m, p) = Machine::user(|a| {
+        let (mut m, p) = TestMachine::user(|a| {
             let mut again = a.create_label();
             a.set_label(&mut again)?;
             a.mov(rax, qword_ptr(USER_DATA))?;
@@ -106,14 +106,14 @@ fn programs_pause_in_front_of_stores_to_pages_that_another_cpu_has_read() {
         for round in 0..20 {
             let pauses = |_| {
                 m.cpu.pause_at_stores([&other.cpu].into_iter());
-                m.run(piece) == Exit::Paused
+                m.run(piece) == CpuExit::Paused
             };
             assert!((0..5).any(pauses));
             assert_eq!(
                 (m.cpu.state().rip, m.peek64(USER_DATA)),
                 (p.at(3), 3 * round)
             );
-            assert_eq!(m.run(11), Exit::Budget, "it was asked for one run");
+            assert_eq!(m.run(11), CpuExit::Budget, "it was asked for one run");
         }
     }
 }

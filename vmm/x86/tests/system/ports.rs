@@ -1,14 +1,14 @@
 //! I/O ports: the privilege level, the permission bitmap and the bus (Intel SDM vol. 1, 19.5).
 
-use chaosrun_x86::{Cpu, CpuModel, Exit, OpenPorts};
+use chaosrun_x86::{Cpu, CpuExit, CpuModel, OpenPorts};
 use iced_x86::code_asm::*;
 
 use crate::harness::layout::*;
-use crate::harness::{Machine, Seen, reg};
+use crate::harness::{BusEvent, TestMachine, reg};
 
 #[test]
 fn values_reach_the_bus_with_their_sizes() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(eax, 0x1122_3344)?;
         a.mov(edx, 0x1234)?;
         a.out(dx, eax)?;
@@ -24,12 +24,12 @@ fn values_reach_the_bus_with_their_sizes() {
     m.bus.answer = 0xaabb_ccdd;
     m.halt();
     let expected = [
-        Seen::Out(0x1234, 4, 0x1122_3344),
-        Seen::Out(0x80, 1, 0x44),
-        Seen::Out(0x1234, 2, 0x3344),
-        Seen::In(0x60, 1),
-        Seen::In(0x1234, 2),
-        Seen::In(0x1234, 4),
+        BusEvent::Out(0x1234, 4, 0x1122_3344),
+        BusEvent::Out(0x80, 1, 0x44),
+        BusEvent::Out(0x1234, 2, 0x3344),
+        BusEvent::In(0x60, 1),
+        BusEvent::In(0x1234, 2),
+        BusEvent::In(0x1234, 4),
     ];
     assert_eq!(m.bus.seen, expected);
     assert_eq!(
@@ -41,7 +41,7 @@ fn values_reach_the_bus_with_their_sizes() {
 
 #[test]
 fn string_io_moves_between_ports_and_memory() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(edx, 0x300)?;
         a.mov(esi, DATA as u32)?;
         a.mov(ecx, 3)?;
@@ -54,8 +54,8 @@ fn string_io_moves_between_ports_and_memory() {
     m.poke64(DATA, 0x4444_3333_2222_1111);
     m.bus.answer = 0x0102_0304;
     m.halt();
-    let out = |value| Seen::Out(0x300, 2, value);
-    let input = Seen::In(0x300, 4);
+    let out = |value| BusEvent::Out(0x300, 2, value);
+    let input = BusEvent::In(0x300, 4);
     assert_eq!(
         m.bus.seen,
         [out(0x1111), out(0x2222), out(0x3333), input.clone(), input]
@@ -65,19 +65,19 @@ fn string_io_moves_between_ports_and_memory() {
 
 #[test]
 fn input_whose_store_would_fault_does_not_read_the_port() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(edx, 0x300)?;
         a.mov(edi, FREE as u32)?;
         a.insb()
     });
     m.remap(FREE, |_| 0);
-    assert_eq!(m.event().what(), (vector::PF, Some(2), p.at(2)));
+    assert_eq!(m.event().summary(), (vector::PF, Some(2), p.at(2)));
     assert_eq!(m.bus.seen, []);
 }
 
 #[test]
 fn stop_takes_effect_behind_the_access() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(eax, 1)?;
         a.out(0x80, al)?;
         a.mov(eax, 2)?;
@@ -85,15 +85,15 @@ fn stop_takes_effect_behind_the_access() {
     });
     m.bus.stops_at_ports = true;
     let before = m.cpu.retired();
-    assert_eq!(m.run(100), Exit::Stop);
+    assert_eq!(m.run(100), CpuExit::Stop);
     assert_eq!((m.cpu.state().rip, m.gpr(reg::RAX)), (p.at(2), 1));
     assert_eq!(m.cpu.retired() - before, 2);
     m.halt();
 }
 
 /// Whether user code may access `size` ports from `port`.
-fn permitted(port: u16, size: u32, setup: impl FnOnce(&mut Machine)) -> bool {
-    let (mut m, p) = Machine::user(|a| {
+fn permitted(port: u16, size: u32, setup: impl FnOnce(&mut TestMachine)) -> bool {
+    let (mut m, p) = TestMachine::user(|a| {
         a.mov(edx, u32::from(port))?;
         match size {
             1 => a.in_(al, dx)?,
@@ -109,17 +109,17 @@ fn permitted(port: u16, size: u32, setup: impl FnOnce(&mut Machine)) -> bool {
     setup(&mut m);
     let e = m.event();
     if e.vector == 0x80 {
-        assert_eq!(m.bus.seen, [Seen::In(port, size as u8)]);
+        assert_eq!(m.bus.seen, [BusEvent::In(port, size as u8)]);
         return true;
     }
-    assert_eq!(e.what(), (vector::GP, Some(0), p.at(1)));
+    assert_eq!(e.summary(), (vector::GP, Some(0), p.at(1)));
     assert_eq!(m.bus.seen, []);
     false
 }
 
 /// Whether user code may move two words from memory to `port` and those after it.
-fn string_permitted(port: u16, setup: impl FnOnce(&mut Machine)) -> bool {
-    let (mut m, p) = Machine::user(|a| {
+fn string_permitted(port: u16, setup: impl FnOnce(&mut TestMachine)) -> bool {
+    let (mut m, p) = TestMachine::user(|a| {
         a.mov(edx, u32::from(port))?;
         a.mov(esi, USER_DATA as u32)?;
         a.mov(ecx, 2)?;
@@ -133,16 +133,16 @@ fn string_permitted(port: u16, setup: impl FnOnce(&mut Machine)) -> bool {
     setup(&mut m);
     let e = m.event();
     if e.vector == 0x80 {
-        let out = |value| Seen::Out(port, 2, value);
+        let out = |value| BusEvent::Out(port, 2, value);
         assert_eq!(m.bus.seen, [out(0x1111), out(0x2222)]);
         return true;
     }
-    assert_eq!(e.what(), (vector::GP, Some(0), p.at(3)));
+    assert_eq!(e.summary(), (vector::GP, Some(0), p.at(3)));
     assert_eq!(m.bus.seen, []);
     false
 }
 
-fn deny(port: u16) -> impl FnOnce(&mut Machine) {
+fn deny(port: u16) -> impl FnOnce(&mut TestMachine) {
     move |m| m.poke(TSS + 0x68 + u64::from(port / 8), &[1 << (port % 8)])
 }
 
@@ -165,7 +165,7 @@ fn wide_accesses_need_every_port_even_across_bytes_of_the_bitmap() {
 
 #[test]
 fn ports_beyond_the_limit_are_denied() {
-    let limit = |limit: u32| move |m: &mut Machine| m.change(|state| state.tr.limit = limit);
+    let limit = |limit: u32| move |m: &mut TestMachine| m.change(|state| state.tr.limit = limit);
     // Two bytes are read for every access.
     assert!(permitted(0x10, 1, limit(0x68 + 3)));
     assert!(!permitted(0x10, 1, limit(0x68 + 2)));
@@ -175,7 +175,7 @@ fn ports_beyond_the_limit_are_denied() {
 
 #[test]
 fn io_privilege_level_makes_the_bitmap_unnecessary() {
-    let privileged = |m: &mut Machine| {
+    let privileged = |m: &mut TestMachine| {
         m.change(|state| {
             state.rflags |= flag::IOPL;
             state.tr.limit = 0x67;
@@ -185,7 +185,7 @@ fn io_privilege_level_makes_the_bitmap_unnecessary() {
 }
 
 /// Gives the machine another processor, in the same state.
-fn has_open_ports(m: &mut Machine, from: u16, count: u16) {
+fn has_open_ports(m: &mut TestMachine, from: u16, count: u16) {
     let model = CpuModel {
         open_ports: Some(OpenPorts {
             from,
@@ -202,7 +202,7 @@ fn has_open_ports(m: &mut Machine, from: u16, count: u16) {
 #[test]
 fn open_ports_need_no_permission() {
     let open = |from, count| {
-        move |m: &mut Machine| {
+        move |m: &mut TestMachine| {
             has_open_ports(m, from, count);
             m.change(|state| state.tr.limit = 0x67);
         }
@@ -217,7 +217,7 @@ fn open_ports_need_no_permission() {
 #[test]
 fn hypercalls_of_programs_write_to_the_first_open_port() {
     for bytes in [[0x0f, 0x01, 0xc1], [0x0f, 0x01, 0xd9]] {
-        let (mut m, p) = Machine::user(|a| {
+        let (mut m, p) = TestMachine::user(|a| {
             a.mov(eax, 0x1122_3344)?;
             a.db(&bytes)?;
             a.int(0x80)
@@ -225,11 +225,11 @@ fn hypercalls_of_programs_write_to_the_first_open_port() {
         m.open_gate(0x80, 3, 0);
         // As a processor that has no open ports.
         let same = m.cpu.state();
-        assert_eq!(m.event().what(), (vector::UD, None, p.at(1)));
+        assert_eq!(m.event().summary(), (vector::UD, None, p.at(1)));
         has_open_ports(&mut m, 0x150, 8);
         m.cpu.set_state(&same);
         assert_eq!(m.event().vector, 0x80);
-        assert_eq!(m.bus.seen, [Seen::Out(0x150, 4, 0x1122_3344)]);
+        assert_eq!(m.bus.seen, [BusEvent::Out(0x150, 4, 0x1122_3344)]);
     }
 }
 
@@ -244,7 +244,7 @@ fn bitmap_governs_string_accesses() {
 #[test]
 fn bitmap_beyond_the_limit_denies_all_ports() {
     assert!(!permitted(0x150, 4, |m| m.poke(TSS + 0x66, &[0, 0x80])));
-    let elsewhere = |m: &mut Machine| {
+    let elsewhere = |m: &mut TestMachine| {
         m.poke(TSS + 0x66, &0xa8u16.to_le_bytes());
         // Where the map was, all ports are denied.
         m.poke(TSS + 0x68, &[0xff; 0x40]);

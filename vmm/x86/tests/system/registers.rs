@@ -3,14 +3,14 @@
 use iced_x86::code_asm::*;
 
 use crate::harness::layout::*;
-use crate::harness::{BUS_MSR, Emit, Machine, reg, seg};
+use crate::harness::{BUS_MSR, Emit, TestMachine, reg, seg};
 
 /// A value that is not canonical.
-const CROOKED: u64 = 0x8000_0000_0000;
+const NON_CANONICAL: u64 = 0x8000_0000_0000;
 
 /// Writes a register; the value read back, or `None` after #GP(0).
-fn write_msr(index: u32, value: u64, setup: impl FnOnce(&mut Machine)) -> Option<u64> {
-    let (mut m, p) = Machine::kernel(|a| {
+fn write_msr(index: u32, value: u64, setup: impl FnOnce(&mut TestMachine)) -> Option<u64> {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.wrmsr()?;
         a.xor(eax, eax)?;
         a.xor(edx, edx)?;
@@ -24,7 +24,7 @@ fn write_msr(index: u32, value: u64, setup: impl FnOnce(&mut Machine)) -> Option
         state.gpr[reg::RDX] = value >> 32 | 0xdead_0000_0000;
     });
     let exit = m.run(100);
-    if exit == chaosrun_x86::Exit::Halt {
+    if exit == chaosrun_x86::CpuExit::Halt {
         let (low, high) = (m.gpr(reg::RAX), m.gpr(reg::RDX));
         assert!(
             low >> 32 == 0 && high >> 32 == 0,
@@ -33,7 +33,7 @@ fn write_msr(index: u32, value: u64, setup: impl FnOnce(&mut Machine)) -> Option
         return Some(low | high << 32);
     }
     assert_eq!(
-        m.reported().what(),
+        m.reported().summary(),
         (vector::GP, Some(0), p.at(0)),
         "MSR {index:#x}"
     );
@@ -58,7 +58,7 @@ fn addresses_in_registers_have_to_be_canonical() {
                 "MSR {index:#x}"
             );
         }
-        for value in [CROOKED, 0x7fff_0000_0000_0000, 1 << 63] {
+        for value in [NON_CANONICAL, 0x7fff_0000_0000_0000, 1 << 63] {
             assert_eq!(
                 write_msr(index, value, |_| {}),
                 None,
@@ -147,9 +147,9 @@ fn reserved_bits_and_unknown_registers_raise_gp() {
             "MSR {index:#x} = {value:#x}"
         );
     }
-    let (mut m, p) = Machine::kernel(|a| a.rdmsr());
+    let (mut m, p) = TestMachine::kernel(|a| a.rdmsr());
     m.change(|state| state.gpr[reg::RCX] = 0x1234_5678);
-    assert_eq!(m.event().what(), (vector::GP, Some(0), p.at(0)));
+    assert_eq!(m.event().summary(), (vector::GP, Some(0), p.at(0)));
 }
 
 #[test]
@@ -167,7 +167,7 @@ fn efer_keeps_lma_and_refuses_to_change_lme_under_paging() {
 
 #[test]
 fn bases_of_fs_and_gs_are_those_of_the_segments() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(ecx, 0xc000_0100u32)?;
         a.mov(eax, DATA as u32)?;
         a.xor(edx, edx)?;
@@ -183,7 +183,7 @@ fn bases_of_fs_and_gs_are_those_of_the_segments() {
 
 #[test]
 fn time_stamp_counter_can_be_written_through_its_adjustment() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(ecx, 0x10)?;
         a.mov(eax, 1_000_000)?;
         a.xor(edx, edx)?;
@@ -201,8 +201,13 @@ fn time_stamp_counter_can_be_written_through_its_adjustment() {
 }
 
 /// Moves `value` into a register; the value read back, or `None` after #GP(0).
-fn move_into(write: Emit, read: Emit, value: u64, setup: impl FnOnce(&mut Machine)) -> Option<u64> {
-    let (mut m, p) = Machine::kernel(|a| {
+fn move_into(
+    write: Emit,
+    read: Emit,
+    value: u64,
+    setup: impl FnOnce(&mut TestMachine),
+) -> Option<u64> {
+    let (mut m, p) = TestMachine::kernel(|a| {
         write(a)?;
         read(a)?;
         a.hlt()
@@ -210,10 +215,10 @@ fn move_into(write: Emit, read: Emit, value: u64, setup: impl FnOnce(&mut Machin
     m.change(|state| state.gpr[reg::RAX] = value);
     setup(&mut m);
     let exit = m.run(100);
-    if exit == chaosrun_x86::Exit::Halt {
+    if exit == chaosrun_x86::CpuExit::Halt {
         return Some(m.gpr(reg::RBX));
     }
-    assert_eq!(m.reported().what(), (vector::GP, Some(0), p.at(0)));
+    assert_eq!(m.reported().summary(), (vector::GP, Some(0), p.at(0)));
     None
 }
 
@@ -287,7 +292,7 @@ fn cr2_is_plain_and_cr8_belongs_to_the_bus() {
 #[test]
 fn lmsw_sets_but_never_clears_protection() {
     use control::*;
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(eax, 0xfff0 | CR0_TS as u32)?;
         a.lmsw(ax)?;
         a.smsw(rbx)?;
@@ -304,7 +309,7 @@ fn lmsw_sets_but_never_clears_protection() {
 #[test]
 fn leaving_long_mode_needs_compatibility_mode_and_clears_lma() {
     use control::*;
-    let (mut m, _) = Machine::compatible(|a| {
+    let (mut m, _) = TestMachine::compatible(|a| {
         a.mov(eax, cr0)?;
         a.and(eax, 0x7fff_ffff)?;
         a.mov(cr0, eax)?;
@@ -320,7 +325,7 @@ fn leaving_long_mode_needs_compatibility_mode_and_clears_lma() {
 fn entering_long_mode_needs_pae_and_a_code_segment_that_is_not_long() {
     use control::*;
     let enter = |features: u64, long_segment: bool| {
-        let (mut m, p) = Machine::compatible(|a| {
+        let (mut m, p) = TestMachine::compatible(|a| {
             a.mov(cr0, eax)?;
             a.hlt()
         });
@@ -335,7 +340,7 @@ fn entering_long_mode_needs_pae_and_a_code_segment_that_is_not_long() {
         });
         let exit = m.run(10);
         (
-            exit == chaosrun_x86::Exit::Halt && m.cpu.state().msrs.efer & EFER_LMA != 0,
+            exit == chaosrun_x86::CpuExit::Halt && m.cpu.state().msrs.efer & EFER_LMA != 0,
             p,
         )
     };
@@ -354,16 +359,16 @@ fn xcr0_needs_osxsave_x87_and_known_bits() {
         a.hlt()
     };
     let becomes = |value: u64| {
-        let (mut m, p) = Machine::kernel(write);
+        let (mut m, p) = TestMachine::kernel(write);
         m.change(|state| {
             state.gpr[reg::RAX] = value;
             state.cr4 |= control::CR4_OSXSAVE;
         });
-        if m.run(10) == chaosrun_x86::Exit::Halt {
+        if m.run(10) == chaosrun_x86::CpuExit::Halt {
             assert_eq!(m.cpu.state().xcr0, m.gpr(reg::RAX));
             return Some(m.gpr(reg::RAX));
         }
-        assert_eq!(m.reported().what(), (vector::GP, Some(0), p.at(2)));
+        assert_eq!(m.reported().summary(), (vector::GP, Some(0), p.at(2)));
         None
     };
     assert_eq!(becomes(1), Some(1));
@@ -371,14 +376,14 @@ fn xcr0_needs_osxsave_x87_and_known_bits() {
     for value in [0, 2, 7, 0x1f, 0x8000_0001] {
         assert_eq!(becomes(value), None, "{value:#x}");
     }
-    let (mut m, p) = Machine::kernel(write);
+    let (mut m, p) = TestMachine::kernel(write);
     m.change(|state| state.gpr[reg::RAX] = 3);
-    assert_eq!(m.event().what(), (vector::UD, None, p.at(2)));
-    let (mut m, p) = Machine::user(|a| {
+    assert_eq!(m.event().summary(), (vector::UD, None, p.at(2)));
+    let (mut m, p) = TestMachine::user(|a| {
         a.xor(ecx, ecx)?;
         a.xgetbv()?;
         a.xsetbv()
     });
     m.change(|state| state.cr4 |= control::CR4_OSXSAVE);
-    assert_eq!(m.event().what(), (vector::GP, Some(0), p.at(2)));
+    assert_eq!(m.event().summary(), (vector::GP, Some(0), p.at(2)));
 }

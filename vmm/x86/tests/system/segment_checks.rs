@@ -1,12 +1,12 @@
 //! What segments refuse outside of 64-bit mode: accesses through null selectors, writes where there may
 //! only be reads, and accesses beyond the limit (Intel SDM vol. 3, 5.3 to 5.5).
 
-use chaosrun_x86::Segment;
+use chaosrun_x86::SegmentRegister;
 use iced_x86::IcedError;
 use iced_x86::code_asm::*;
 
 use crate::harness::layout::*;
-use crate::harness::{Emit, Machine, enter_user, reg, seg};
+use crate::harness::{Emit, TestMachine, enter_user, reg, seg};
 
 const GP: (u8, Option<u32>) = (vector::GP, Some(0));
 const SS: (u8, Option<u32>) = (vector::SS, Some(0));
@@ -18,8 +18,8 @@ const DOWNWARDS: u16 = 0xc097;
 const EXECUTE_ONLY: u16 = 0xc099;
 const EXECUTE_READ: u16 = 0xc09b;
 
-fn segment(access: u16, limit: u32) -> Segment {
-    Segment {
+fn segment(access: u16, limit: u32) -> SegmentRegister {
+    SegmentRegister {
         selector: selector::DATA,
         access,
         limit,
@@ -30,10 +30,10 @@ fn segment(access: u16, limit: u32) -> Segment {
 /// Runs a 32-bit instruction with a segment register as it is said: the exception, if there is one.
 fn outcome(
     index: usize,
-    content: Segment,
+    content: SegmentRegister,
     write: impl Fn(&mut CodeAssembler) -> Result<(), IcedError>,
 ) -> Option<(u8, Option<u32>)> {
-    let (mut m, p) = Machine::compatible(|a| {
+    let (mut m, p) = TestMachine::compatible(|a| {
         write(a)?;
         a.hlt()
     });
@@ -45,7 +45,7 @@ fn outcome(
         state.gpr[reg::RCX] = 1;
     });
     match m.run(1000) {
-        chaosrun_x86::Exit::Halt => None,
+        chaosrun_x86::CpuExit::Halt => None,
         _ => {
             let e = m.reported();
             assert_eq!(e.rip, p.at(0), "the instruction did not happen");
@@ -61,7 +61,7 @@ fn with_rights(index: usize, access: u16, write: Emit) -> Option<(u8, Option<u32
 
 #[test]
 fn a_null_segment_refuses_every_access() {
-    let null = Segment::default();
+    let null = SegmentRegister::default();
     let cases: [(usize, Emit); 9] = [
         (seg::ES, |a| a.mov(eax, dword_ptr(DATA).es())),
         (seg::ES, |a| a.mov(dword_ptr(DATA).es(), eax)),
@@ -182,7 +182,7 @@ fn the_stack_has_an_exception_of_its_own() {
 
 #[test]
 fn repeated_instructions_stop_at_the_limit() {
-    let (mut m, p) = Machine::compatible(|a| {
+    let (mut m, p) = TestMachine::compatible(|a| {
         a.rep().stosb()?;
         a.hlt()
     });
@@ -192,7 +192,7 @@ fn repeated_instructions_stop_at_the_limit() {
         state.gpr[reg::RCX] = 100;
     });
     let e = m.event();
-    assert_eq!(e.what(), (vector::GP, Some(0), p.at(0)));
+    assert_eq!(e.summary(), (vector::GP, Some(0), p.at(0)));
     assert_eq!((m.gpr(reg::RCX), m.gpr(reg::RDI)), (90, DATA + 10));
 }
 
@@ -200,7 +200,7 @@ fn repeated_instructions_stop_at_the_limit() {
 fn a_read_only_segment_of_the_local_table_refuses_the_users_writes() {
     const LDT: u64 = FREE;
     let run = |kind: u64| {
-        let mut m = Machine::new();
+        let mut m = TestMachine::new();
         let p = m.load(USER_CODE, 32, |a| {
             a.mov(eax, 7)?;
             a.mov(es, eax)?;
@@ -212,7 +212,7 @@ fn a_read_only_segment_of_the_local_table_refuses_the_users_writes() {
         m.change(|state| {
             enter_user(state, selector::USER_CODE32);
             state.rip = USER_CODE;
-            state.ldtr = Segment {
+            state.ldtr = SegmentRegister {
                 selector: 0x50,
                 access: 0x82,
                 limit: 0xf,
@@ -231,7 +231,7 @@ fn a_read_only_segment_of_the_local_table_refuses_the_users_writes() {
 
 #[test]
 fn nothing_is_refused_in_64_bit_mode() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(dword_ptr(DATA), eax)?;
         a.mov(dword_ptr(DATA).fs(), eax)?;
         a.stosd()?;
@@ -239,7 +239,7 @@ fn nothing_is_refused_in_64_bit_mode() {
     });
     m.change(|state| {
         for index in [seg::DS, seg::ES, seg::FS] {
-            state.segments[index] = Segment::default();
+            state.segments[index] = SegmentRegister::default();
         }
         state.gpr[reg::RDI] = DATA;
     });
@@ -249,7 +249,7 @@ fn nothing_is_refused_in_64_bit_mode() {
 #[test]
 fn cmpxchg8b_is_aligned_to_all_of_its_operand() {
     for (address, aligned) in [(USER_DATA + 8, true), (USER_DATA + 4, false)] {
-        let (mut m, p) = Machine::user(|a| {
+        let (mut m, p) = TestMachine::user(|a| {
             a.cmpxchg8b(qword_ptr(address))?;
             a.ud2()
         });
@@ -261,7 +261,7 @@ fn cmpxchg8b_is_aligned_to_all_of_its_operand() {
         if aligned {
             assert_eq!((e.vector, e.rip), (vector::UD, p.at(1)));
         } else {
-            assert_eq!(e.what(), (vector::AC, Some(0), p.at(0)));
+            assert_eq!(e.summary(), (vector::AC, Some(0), p.at(0)));
         }
     }
 }

@@ -5,15 +5,15 @@ use iced_x86::IcedError;
 use iced_x86::code_asm::*;
 
 use crate::harness::layout::*;
-use crate::harness::{Event, Machine, reg, seg};
+use crate::harness::{HandlerEntry, TestMachine, reg, seg};
 
 /// Loads `selector` into the segment register `index`.
 fn load_segment(
     user: bool,
     index: usize,
     selector: u16,
-    setup: impl FnOnce(&mut Machine),
-) -> Result<Machine, Event> {
+    setup: impl FnOnce(&mut TestMachine),
+) -> Result<TestMachine, HandlerEntry> {
     let program = |a: &mut CodeAssembler| -> Result<(), IcedError> {
         a.mov(eax, u32::from(selector))?;
         let register = [es, cs, ss, ds, fs, gs][index];
@@ -21,9 +21,9 @@ fn load_segment(
         a.int(0x80)
     };
     let (mut m, p) = if user {
-        Machine::user(program)
+        TestMachine::user(program)
     } else {
-        Machine::kernel(program)
+        TestMachine::kernel(program)
     };
     m.open_gate(0x80, 3, 0);
     setup(&mut m);
@@ -37,7 +37,7 @@ fn load_segment(
 
 fn failure(user: bool, index: usize, selector: u16, descriptor: u64) -> Option<(u8, u32)> {
     let result = load_segment(user, index, selector, |m| {
-        m.describe(selector::SPARE, descriptor)
+        m.set_descriptor(selector::SPARE, descriptor)
     });
     result.err().map(|e| (e.vector, e.error.unwrap_or(0)))
 }
@@ -120,17 +120,17 @@ fn stack_segments_are_writable_and_of_the_same_privilege() {
 
 #[test]
 fn null_ss_is_refused_in_compatibility_mode() {
-    let (mut m, p) = Machine::compatible(|a| {
+    let (mut m, p) = TestMachine::compatible(|a| {
         a.xor(eax, eax)?;
         a.mov(ss, eax)
     });
-    assert_eq!(m.event().what(), (vector::GP, Some(0), p.at(1)));
+    assert_eq!(m.event().summary(), (vector::GP, Some(0), p.at(1)));
 }
 
 #[test]
 fn loading_a_segment_sets_its_accessed_bit() {
     let unused = descriptor::DATA & !(1 << 40);
-    let m = load_segment(false, seg::DS, SPARE, |m| m.describe(SPARE, unused))
+    let m = load_segment(false, seg::DS, SPARE, |m| m.set_descriptor(SPARE, unused))
         .expect("the load succeeds");
     assert_eq!(m.peek64(GDT + u64::from(SPARE)), descriptor::DATA);
     assert_eq!(m.cpu.state().segments[seg::DS].access, 0xc093);
@@ -139,17 +139,17 @@ fn loading_a_segment_sets_its_accessed_bit() {
 #[test]
 fn fs_and_gs_take_their_bases_from_descriptors_and_null_clears_them() {
     let based = descriptor::DATA | 0x12 << 56 | 0x34_5678 << 16;
-    let m = load_segment(false, seg::FS, SPARE, |m| m.describe(SPARE, based))
+    let m = load_segment(false, seg::FS, SPARE, |m| m.set_descriptor(SPARE, based))
         .expect("the load succeeds");
     assert_eq!(m.cpu.state().segments[seg::FS].base, 0x1234_5678);
-    let set = |m: &mut Machine| m.change(|state| state.segments[seg::GS].base = 0x99);
+    let set = |m: &mut TestMachine| m.change(|state| state.segments[seg::GS].base = 0x99);
     let m = load_segment(false, seg::GS, 0, set).expect("the load succeeds");
     assert_eq!(m.cpu.state().segments[seg::GS].base, 0);
 }
 
 #[test]
 fn local_descriptor_table_is_used_for_its_selectors() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(eax, u32::from(SPARE))?;
         a.lldt(ax)?;
         a.sldt(ecx)?;
@@ -158,7 +158,7 @@ fn local_descriptor_table_is_used_for_its_selectors() {
         a.hlt()
     });
     // A system descriptor of 16 bytes whose table is at DATA, with two entries.
-    m.describe(SPARE, 0x0000_8200_0000_000f | DATA << 16);
+    m.set_descriptor(SPARE, 0x0000_8200_0000_000f | DATA << 16);
     m.poke64(DATA + 8, descriptor::DATA | 0x77 << 16);
     m.halt();
     let state = m.cpu.state();
@@ -197,11 +197,11 @@ fn lldt_and_ltr_check_their_descriptors() {
         (true, SPARE, 0x0000_8200_0000_0067, gp),
     ];
     for (task, selector, descriptor, expected) in cases {
-        let (mut m, p) = Machine::kernel(|a| {
+        let (mut m, p) = TestMachine::kernel(|a| {
             a.mov(eax, u32::from(selector))?;
             if task { a.ltr(ax) } else { a.lldt(ax) }
         });
-        m.describe(SPARE, descriptor);
+        m.set_descriptor(SPARE, descriptor);
         let e = m.event();
         assert_eq!(
             ((e.vector, e.error), e.rip),
@@ -236,18 +236,18 @@ fn lldt_and_ltr_check_the_second_half_of_a_descriptor() {
         (true, 0x8000_8900_0000_0067),
     ] {
         for (upper, limit, refused) in cases {
-            let (mut m, p) = Machine::kernel(|a| {
+            let (mut m, p) = TestMachine::kernel(|a| {
                 a.mov(eax, u32::from(SPARE))?;
                 if task { a.ltr(ax) } else { a.lldt(ax) }?;
                 a.hlt()
             });
-            m.describe(SPARE, descriptor);
+            m.set_descriptor(SPARE, descriptor);
             m.poke64(GDT + u64::from(SPARE) + 8, upper);
             m.change(|state| state.gdtr.limit = limit as u16);
             let before = m.cpu.state();
             if refused {
                 let e = m.event();
-                assert_eq!(e.what(), (vector::GP, Some(code), p.at(1)), "{upper:#x}");
+                assert_eq!(e.summary(), (vector::GP, Some(code), p.at(1)), "{upper:#x}");
                 let after = m.cpu.state();
                 assert_eq!((after.tr, after.ldtr), (before.tr, before.ldtr));
                 assert_eq!(m.peek64(GDT + u64::from(SPARE)), descriptor);
@@ -263,13 +263,13 @@ fn lldt_and_ltr_check_the_second_half_of_a_descriptor() {
 
 #[test]
 fn ltr_loads_64_bits_of_base_and_marks_the_segment_busy() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(eax, u32::from(SPARE))?;
         a.ltr(ax)?;
         a.str(ecx)?;
         a.hlt()
     });
-    m.describe(SPARE, 0x0000_8900_1234_0067);
+    m.set_descriptor(SPARE, 0x0000_8900_1234_0067);
     m.poke64(GDT + u64::from(SPARE) + 8, 0xffff_8000);
     m.halt();
     let state = m.cpu.state();
@@ -283,7 +283,7 @@ fn ltr_loads_64_bits_of_base_and_marks_the_segment_busy() {
 
 #[test]
 fn table_registers_are_stored_as_they_were_loaded() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.lgdt(ptr(DATA))?;
         a.sgdt(ptr(DATA + 16))?;
         a.lidt(ptr(DATA))?;
@@ -304,25 +304,25 @@ fn table_registers_are_stored_as_they_were_loaded() {
 
 #[test]
 fn table_base_has_to_be_canonical() {
-    let (mut m, p) = Machine::kernel(|a| a.lgdt(ptr(DATA)));
+    let (mut m, p) = TestMachine::kernel(|a| a.lgdt(ptr(DATA)));
     m.poke(DATA, &[0x7f, 0x01, 0, 0, 0, 0, 0, 0x80, 0, 0]);
     let before = m.cpu.state().gdtr;
-    assert_eq!(m.event().what(), (vector::GP, Some(0), p.at(0)));
+    assert_eq!(m.event().summary(), (vector::GP, Some(0), p.at(0)));
     assert_eq!(m.cpu.state().gdtr, before);
 }
 
 /// A far jump through a pointer in memory to `selector:offset`.
-fn far_jump(user: bool, selector: u16, offset: u64, descriptor: u64) -> (Machine, u64) {
+fn far_jump(user: bool, selector: u16, offset: u64, descriptor: u64) -> (TestMachine, u64) {
     // JMP m16:64 and RAX as its address.
     let program = |a: &mut CodeAssembler| a.db(&[0x48, 0xff, 0x28]);
     let (mut m, p) = if user {
-        Machine::user(program)
+        TestMachine::user(program)
     } else {
-        Machine::kernel(program)
+        TestMachine::kernel(program)
     };
     m.poke64(USER_DATA, offset);
     m.poke64(USER_DATA + 8, u64::from(selector));
-    m.describe(SPARE, descriptor);
+    m.set_descriptor(SPARE, descriptor);
     m.change(|state| state.gpr[reg::RAX] = USER_DATA);
     m.place(USER_CODE + 0x800, 64, |a| a.ud2());
     let at = p.at(0);
@@ -364,7 +364,7 @@ fn far_jumps_check_the_code_segment() {
         match expected {
             None => {
                 assert_eq!(
-                    e.what(),
+                    e.summary(),
                     (vector::UD, None, target),
                     "{selector:#x} {descriptor:#x}"
                 );
@@ -372,7 +372,7 @@ fn far_jumps_check_the_code_segment() {
             }
             Some((vector, error)) => {
                 assert_eq!(
-                    e.what(),
+                    e.summary(),
                     (vector, Some(error), at),
                     "{selector:#x} {descriptor:#x}"
                 )
@@ -384,12 +384,12 @@ fn far_jumps_check_the_code_segment() {
 #[test]
 fn far_jump_to_a_non_canonical_address_faults_at_the_jump() {
     let (mut m, at) = far_jump(false, selector::CODE64, 0x8000_0000_0000, 0);
-    assert_eq!(m.event().what(), (vector::GP, Some(0), at));
+    assert_eq!(m.event().summary(), (vector::GP, Some(0), at));
 }
 
 #[test]
 fn far_call_and_return_switch_between_64_and_32_bit_code() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.db(&[0xff, 0x18])?; // CALL m16:32, RAX its address
         a.mov(ecx, 5)?;
         a.hlt()
@@ -419,12 +419,12 @@ fn far_call_and_return_switch_between_64_and_32_bit_code() {
 
 #[test]
 fn far_call_that_faults_leaves_the_stack_pointer() {
-    let (mut m, p) = Machine::kernel(|a| a.db(&[0xff, 0x18]));
+    let (mut m, p) = TestMachine::kernel(|a| a.db(&[0xff, 0x18]));
     m.poke64(DATA, CODE | u64::from(selector::BEYOND) << 32);
     m.change(|state| state.gpr[reg::RAX] = DATA);
     let e = m.event();
     assert_eq!(
-        e.what(),
+        e.summary(),
         (vector::GP, Some(u32::from(selector::BEYOND)), p.at(0))
     );
     assert_eq!(e.rsp, STACK);
@@ -432,7 +432,7 @@ fn far_call_that_faults_leaves_the_stack_pointer() {
 
 #[test]
 fn load_of_a_far_pointer_loads_segment_and_register() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.db(&[0x48, 0x0f, 0xb5, 0x18])?; // LGS RBX, [RAX]
         a.hlt()
     });
@@ -459,12 +459,12 @@ fn probe(user: bool, selector: u16, descriptor: u64) -> (Option<u64>, Option<u64
         a.int(0x80)
     };
     let (mut m, _) = if user {
-        Machine::user(program)
+        TestMachine::user(program)
     } else {
-        Machine::kernel(program)
+        TestMachine::kernel(program)
     };
     m.open_gate(0x80, 3, 0);
-    m.describe(SPARE, descriptor);
+    m.set_descriptor(SPARE, descriptor);
     assert_eq!(m.event().vector, 0x80);
     let g = m.cpu.state().gpr;
     let found = |zf: usize, value: usize| (g[zf] & 1 != 0).then_some(g[value]);

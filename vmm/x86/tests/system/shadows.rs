@@ -1,14 +1,14 @@
 //! The shadow of STI, MOV SS and POP SS, which holds off what would come between two instructions (Intel SDM
 //! vol. 3, 6.8.3 and 18.3.1.1), and what it does to traps.
 
-use chaosrun_x86::Exit;
+use chaosrun_x86::CpuExit;
 use iced_x86::code_asm::*;
 
 use crate::harness::layout::*;
-use crate::harness::{Emit, Machine, reg};
+use crate::harness::{Emit, TestMachine, reg};
 
 /// A read or write of four bytes at `DATA` is watched by breakpoint 1.
-fn watch(m: &mut Machine) {
+fn watch(m: &mut TestMachine) {
     m.change(|state| {
         state.dr[1] = DATA;
         state.dr[7] = 0x400 | 2 << 2 | 0xf << 20;
@@ -17,7 +17,7 @@ fn watch(m: &mut Machine) {
 }
 
 /// The bits of DR6 that say what happened.
-fn cause(m: &Machine) -> u64 {
+fn cause(m: &TestMachine) -> u64 {
     m.cpu.state().dr[6] & 0xe00f
 }
 
@@ -40,7 +40,7 @@ fn each_instruction_holds_off_what_it_should_for_one_instruction() {
         ("POPF", |a| a.popfq(), true, true),
     ];
     for (name, write, interrupt, nmi) in cases {
-        let (mut m, _) = Machine::kernel(|a| {
+        let (mut m, _) = TestMachine::kernel(|a| {
             write(a)?;
             a.nop()?;
             a.hlt()
@@ -60,10 +60,10 @@ fn each_instruction_holds_off_what_it_should_for_one_instruction() {
             state.gpr[reg::RSP] = STACK - 8;
             state.rflags |= if name == "STI" { 0 } else { flag::IF };
         });
-        assert_eq!(m.run(1), Exit::Budget, "{name}");
+        assert_eq!(m.run(1), CpuExit::Budget, "{name}");
         let acceptable = (m.cpu.interruptible(), m.cpu.nmi_acceptable());
         assert_eq!(acceptable, (interrupt, nmi), "behind {name}");
-        assert_eq!(m.run(1), Exit::Budget);
+        assert_eq!(m.run(1), CpuExit::Budget);
         let acceptable = (m.cpu.interruptible(), m.cpu.nmi_acceptable());
         assert_eq!(acceptable, (name != "CLI", true), "one instruction later");
     }
@@ -71,7 +71,7 @@ fn each_instruction_holds_off_what_it_should_for_one_instruction() {
 
 #[test]
 fn pop_ss_holds_off_in_compatibility_mode() {
-    let (mut m, _) = Machine::compatible(|a| {
+    let (mut m, _) = TestMachine::compatible(|a| {
         a.pop(ss)?;
         a.nop()?;
         a.hlt()
@@ -81,15 +81,15 @@ fn pop_ss_holds_off_in_compatibility_mode() {
         state.gpr[reg::RSP] = STACK - 8;
         state.rflags |= flag::IF;
     });
-    assert_eq!(m.run(1), Exit::Budget);
+    assert_eq!(m.run(1), CpuExit::Budget);
     assert!(!m.cpu.interruptible() && !m.cpu.nmi_acceptable());
-    assert_eq!(m.run(1), Exit::Budget);
+    assert_eq!(m.run(1), CpuExit::Budget);
     assert!(m.cpu.interruptible() && m.cpu.nmi_acceptable());
 }
 
 #[test]
 fn only_the_first_of_several_shadows_counts() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(ss, eax)?;
         a.mov(ss, eax)?;
         a.nop()?;
@@ -99,16 +99,16 @@ fn only_the_first_of_several_shadows_counts() {
         state.gpr[reg::RAX] = selector::DATA.into();
         state.rflags |= flag::IF;
     });
-    assert_eq!(m.run(1), Exit::Budget);
+    assert_eq!(m.run(1), CpuExit::Budget);
     assert!(!m.cpu.interruptible());
-    assert_eq!(m.run(1), Exit::Budget);
+    assert_eq!(m.run(1), CpuExit::Budget);
     assert!(m.cpu.interruptible() && m.cpu.nmi_acceptable());
 }
 
 #[test]
 fn a_fault_in_a_shadow_ends_it() {
     for ss_first in [false, true] {
-        let (mut m, _) = Machine::kernel(|a| {
+        let (mut m, _) = TestMachine::kernel(|a| {
             if ss_first {
                 a.mov(ss, eax)?
             } else {
@@ -129,7 +129,7 @@ fn sti_does_not_hold_off_single_steps_and_mov_ss_does() {
         ((|a| a.sti()) as Emit, 1),
         ((|a| a.mov(ss, eax)) as Emit, 2),
     ] {
-        let (mut m, p) = Machine::kernel(|a| {
+        let (mut m, p) = TestMachine::kernel(|a| {
             write(a)?;
             a.nop()?;
             a.nop()?;
@@ -140,13 +140,13 @@ fn sti_does_not_hold_off_single_steps_and_mov_ss_does() {
             state.rflags |= flag::TF;
         });
         let e = m.event();
-        assert_eq!(e.what(), (vector::DB, None, p.at(first)));
+        assert_eq!(e.summary(), (vector::DB, None, p.at(first)));
     }
 }
 
 #[test]
 fn int1_tells_of_a_watched_mov_ss_in_the_same_exception() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(ss, word_ptr(DATA))?;
         a.db(&[0x2e, 0x2e, 0xf1])?;
         a.nop()?;
@@ -154,20 +154,23 @@ fn int1_tells_of_a_watched_mov_ss_in_the_same_exception() {
     });
     watch(&mut m);
     let e = m.event();
-    assert_eq!((e.what(), cause(&m)), ((vector::DB, None, p.at(2)), 2));
+    assert_eq!((e.summary(), cause(&m)), ((vector::DB, None, p.at(2)), 2));
     // The handler runs once.
     m.halt();
 }
 
 #[test]
 fn int1_alone_leaves_dr6() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.db(&[0xf1])?;
         a.hlt()
     });
     m.change(|state| state.dr[6] = 0xffff_4ff1);
     let e = m.event();
-    assert_eq!((e.what(), cause(&m)), ((vector::DB, None, p.at(1)), 0x4001));
+    assert_eq!(
+        (e.summary(), cause(&m)),
+        ((vector::DB, None, p.at(1)), 0x4001)
+    );
     m.halt();
 }
 
@@ -175,7 +178,7 @@ fn int1_alone_leaves_dr6() {
 fn software_interrupts_behind_a_watched_mov_ss_are_followed_by_the_trap() {
     // The trap comes at the handler's first instruction.
     for number in [1u8, 3] {
-        let (mut m, p) = Machine::kernel(|a| {
+        let (mut m, p) = TestMachine::kernel(|a| {
             a.mov(ss, word_ptr(DATA))?;
             if number == 3 {
                 a.int3()?;
@@ -188,7 +191,7 @@ fn software_interrupts_behind_a_watched_mov_ss_are_followed_by_the_trap() {
         watch(&mut m);
         let e = m.event();
         let first = HANDLERS + HANDLER_STEP * u64::from(number);
-        assert_eq!((e.what(), cause(&m)), ((vector::DB, None, first), 2));
+        assert_eq!((e.summary(), cause(&m)), ((vector::DB, None, first), 2));
         let e = m.event();
         assert_eq!((e.vector, e.rip), (number, p.at(2)));
         m.halt();

@@ -3,21 +3,21 @@
 
 use std::thread;
 
-use chaosrun_x86::{CodeStore, Exit};
+use chaosrun_x86::{CodeStore, CpuExit};
 use iced_x86::code_asm::*;
 
+use crate::harness::compare::{assert_same, assert_same_cpu};
 use crate::harness::layout::*;
-use crate::harness::same::{assert_same, assert_same_cpu};
-use crate::harness::{Machine, reg};
+use crate::harness::{TestMachine, reg};
 use crate::modes::{ALL_CUTS, check, repeat};
 
 const ROUNDS: u32 = 600;
 
 /// Two functions of equal content in pages of their own. The second changes each time that the low bits of
 /// the round are those of `phase`, and the page of the first gets data behind the code.
-fn twins(phase: u32) -> Machine {
+fn twins(phase: u32) -> TestMachine {
     let (first, second) = (FREE, FREE + 0x1000);
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         repeat(a, ROUNDS, |a| {
             let mut keep = a.create_label();
             a.call(first)?;
@@ -47,16 +47,16 @@ fn twins(phase: u32) -> Machine {
     m
 }
 
-fn shared(m: &mut Machine, store: &CodeStore, after: u8) {
+fn shared(m: &mut TestMachine, store: &CodeStore, after: u8) {
     m.code.compile_after(after);
     m.code.share(store);
 }
 
 /// The machine at its end, with nothing compiled.
-fn interpreted(phase: u32) -> Machine {
+fn interpreted(phase: u32) -> TestMachine {
     let mut m = twins(phase);
     m.code.compile_after(0);
-    assert_eq!(m.run(1 << 40), Exit::Halt);
+    assert_eq!(m.run(1 << 40), CpuExit::Halt);
     m
 }
 
@@ -74,7 +74,7 @@ fn pages_of_equal_content_in_one_machine_change_by_themselves() {
 }
 
 #[test]
-fn code_is_forgotten_at_any_moment_without_a_trace() {
+fn flushing_the_code_store_is_invisible() {
     let store = CodeStore::default();
     let mut plain = twins(9);
     plain.code.compile_after(0);
@@ -89,9 +89,9 @@ fn code_is_forgotten_at_any_moment_without_a_trace() {
             assert_same_cpu(&plain, other, "twins");
         }
         if turn % 7 == 0 {
-            store.begin_afresh();
+            store.flush();
         }
-        if exit == Exit::Halt {
+        if exit == CpuExit::Halt {
             break;
         }
     }
@@ -109,10 +109,10 @@ fn machines_on_several_threads_share_code_while_some_of_them_change_theirs() {
             let mut m = twins(phase);
             shared(&mut m, &store, 1 + number as u8);
             // Short turns, so that the others' changes come in between.
-            while m.run(500) == Exit::Budget {}
+            while m.run(500) == CpuExit::Budget {}
             assert_same(&interpreted(phase), &m, "on a thread");
             if number == 0 {
-                store.begin_afresh();
+                store.flush();
             }
         }
     };

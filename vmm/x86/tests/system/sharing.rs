@@ -1,19 +1,19 @@
 //! Two CPUs that share a memory, interleaved at any granularity: atomic operations lose nothing,
 //! others do.
 
-use chaosrun_x86::{Cpu, CpuModel, Exit};
+use chaosrun_x86::{Cpu, CpuExit, CpuModel};
 use iced_x86::code_asm::*;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use crate::harness::layout::*;
-use crate::harness::{Emit, Machine, Script, reg};
+use crate::harness::{Emit, ScriptedBus, TestMachine, reg};
 
 const ROUNDS: u64 = 2000;
 
 /// Runs the loop on two CPUs with slices of at most `longest` instructions; the counter at DATA.
 fn count(body: Emit, longest: u64, seed: u64) -> u64 {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(r15d, ROUNDS as u32)?;
         let mut again = a.create_label();
         a.set_label(&mut again)?;
@@ -27,15 +27,15 @@ fn count(body: Emit, longest: u64, seed: u64) -> u64 {
     state.gpr[reg::RSP] = STACK0;
     other.set_state(&state);
     let mut random = ChaCha8Rng::seed_from_u64(seed);
-    let mut bus = Script::default();
+    let mut bus = ScriptedBus::default();
     let mut halted = [false; 2];
     while halted != [true; 2] {
         let turn = (random.next_u64() & 1) as usize;
         let budget = 1 + random.next_u64() % longest;
         let cpu = if turn == 0 { &mut m.cpu } else { &mut other };
         match cpu.run(&mut m.memory, &mut m.code, &mut bus, budget) {
-            Exit::Budget => {}
-            Exit::Halt => halted[turn] = true,
+            CpuExit::Budget => {}
+            CpuExit::Halt => halted[turn] = true,
             exit => panic!("unexpected exit {exit:?}"),
         }
     }
@@ -129,7 +129,7 @@ fn spin_lock_with_xchg_excludes_the_other_cpu() {
 #[test]
 fn each_cpu_has_its_own_translations() {
     let linear = 0x6000_0000_0000u64;
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(al, byte_ptr(rbx))?;
         a.mov(ah, byte_ptr(rbx))?;
         a.hlt()
@@ -140,13 +140,13 @@ fn each_cpu_has_its_own_translations() {
     m.change(|state| state.gpr[reg::RBX] = linear);
     let mut other = Cpu::new(1, CpuModel::default());
     other.set_state(&m.cpu.state());
-    assert_eq!(m.run(1), Exit::Budget);
+    assert_eq!(m.run(1), CpuExit::Budget);
     m.map(linear, 0x5_1000 | page::P);
     // The first keeps what it has; the second has not looked yet.
     m.halt();
     assert_eq!(
         other.run(&mut m.memory, &mut m.code, &mut m.bus, 10),
-        Exit::Halt
+        CpuExit::Halt
     );
     assert_eq!(
         (m.gpr(reg::RAX), other.state().gpr[reg::RAX]),

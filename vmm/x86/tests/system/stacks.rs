@@ -4,12 +4,12 @@
 use iced_x86::code_asm::*;
 
 use crate::harness::layout::*;
-use crate::harness::{Machine, enter_user, reg, seg};
+use crate::harness::{TestMachine, enter_user, reg, seg};
 
 #[test]
 fn frames_are_aligned_to_sixteen_bytes_whatever_rsp_was() {
     for offset in 0..16 {
-        let (mut m, _) = Machine::kernel(|a| a.int3());
+        let (mut m, _) = TestMachine::kernel(|a| a.int3());
         m.change(|state| state.gpr[reg::RSP] = STACK - offset);
         let e = m.event();
         assert_eq!(e.rsp, STACK - offset);
@@ -19,7 +19,7 @@ fn frames_are_aligned_to_sixteen_bytes_whatever_rsp_was() {
 
 #[test]
 fn error_code_lies_below_the_frame() {
-    let (mut m, _) = Machine::kernel(|a| {
+    let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(eax, u32::from(selector::BEYOND))?;
         a.mov(ds, eax)
     });
@@ -33,9 +33,9 @@ fn error_code_lies_below_the_frame() {
 
 #[test]
 fn entry_from_user_takes_the_stack_of_the_task_and_a_null_ss() {
-    let (mut m, p) = Machine::user(|a| a.ud2());
+    let (mut m, p) = TestMachine::user(|a| a.ud2());
     let e = m.event();
-    assert_eq!(e.what(), (vector::UD, None, p.at(0)));
+    assert_eq!(e.summary(), (vector::UD, None, p.at(0)));
     assert_eq!(
         (e.cs, e.ss, e.rsp),
         (selector::USER_CODE64, selector::USER_DATA, USER_STACK)
@@ -50,12 +50,12 @@ fn entry_from_user_takes_the_stack_of_the_task_and_a_null_ss() {
 #[test]
 fn interrupt_stacks_apply_with_and_without_a_privilege_change() {
     for ist in 1..8 {
-        let (mut m, _) = Machine::kernel(|a| a.ud2());
+        let (mut m, _) = TestMachine::kernel(|a| a.ud2());
         m.open_gate(vector::UD, 0, ist);
         let e = m.event();
         assert_eq!((e.frame, e.ss), (IST + 0x1000 * ist - 40, selector::DATA));
         assert_eq!(m.cpu.state().segments[seg::SS].selector, selector::DATA);
-        let (mut m, _) = Machine::user(|a| a.ud2());
+        let (mut m, _) = TestMachine::user(|a| a.ud2());
         m.open_gate(vector::UD, 0, ist);
         assert_eq!(m.event().frame, IST + 0x1000 * ist - 40);
         assert_eq!(m.cpu.state().segments[seg::SS].selector, 0);
@@ -65,14 +65,14 @@ fn interrupt_stacks_apply_with_and_without_a_privilege_change() {
 #[test]
 fn handlers_stack_is_written_as_supervisor() {
     // The user's own stack is read-only for nobody here, but the task's stack is not the user's.
-    let (mut m, _) = Machine::user(|a| a.ud2());
+    let (mut m, _) = TestMachine::user(|a| a.ud2());
     assert_eq!(m.entry(STACK0 - 8) & page::U, 0);
     assert_eq!(m.event().vector, vector::UD);
 }
 
 #[test]
 fn iretq_returns_to_the_user_and_restores_everything() {
-    let (mut m, p) = Machine::user(|a| {
+    let (mut m, p) = TestMachine::user(|a| {
         a.int(0x80)?;
         a.mov(eax, 7)?;
         a.int(0x81)
@@ -93,8 +93,8 @@ fn iretq_returns_to_the_user_and_restores_everything() {
 }
 
 /// Runs IRETQ at privilege level 0 with a frame of the test's.
-fn iretq(target: u64, code: u16, rflags: u64, pointer: u64, stack: u16) -> (Machine, u64) {
-    let (mut m, p) = Machine::kernel(|a| {
+fn iretq(target: u64, code: u16, rflags: u64, pointer: u64, stack: u16) -> (TestMachine, u64) {
+    let (mut m, p) = TestMachine::kernel(|a| {
         for value in [u64::from(stack), pointer, rflags, u64::from(code), target] {
             a.mov(rax, value)?;
             a.push(rax)?;
@@ -121,7 +121,7 @@ fn iretq_to_level_3_drops_segments_that_are_too_privileged() {
         state.segments[seg::FS].base = 0x1234;
     });
     let e = m.event();
-    assert_eq!(e.what(), (vector::UD, None, USER_CODE));
+    assert_eq!(e.summary(), (vector::UD, None, USER_CODE));
     let state = m.cpu.state();
     assert_eq!(state.segments[seg::DS].selector, 0);
     assert_eq!(state.segments[seg::ES].selector, selector::USER_DATA);
@@ -151,8 +151,8 @@ fn iretq_checks_the_code_segment() {
     ];
     for (code, vector, error) in cases {
         let (mut m, at) = iretq(CODE, code, 2, STACK, selector::DATA);
-        m.describe(selector::SPARE, descriptor::CODE64 & !descriptor::PRESENT);
-        assert_eq!(m.event().what(), (vector, Some(error), at), "{code:#x}");
+        m.set_descriptor(selector::SPARE, descriptor::CODE64 & !descriptor::PRESENT);
+        assert_eq!(m.event().summary(), (vector, Some(error), at), "{code:#x}");
     }
 }
 
@@ -192,12 +192,12 @@ fn iretq_checks_the_stack_segment() {
     ];
     for (code, stack, vector, error) in cases {
         let (mut m, at) = iretq(USER_CODE, code, 2, USER_STACK, stack);
-        m.describe(
+        m.set_descriptor(
             selector::SPARE,
             descriptor::USER_DATA & !descriptor::PRESENT,
         );
         assert_eq!(
-            m.event().what(),
+            m.event().summary(),
             (vector, Some(error), at),
             "{code:#x} {stack:#x}"
         );
@@ -222,7 +222,7 @@ fn iretq_to_a_non_canonical_address_faults_at_the_iretq() {
         selector::USER_DATA,
     );
     let e = m.event();
-    assert_eq!(e.what(), (vector::GP, Some(0), at));
+    assert_eq!(e.summary(), (vector::GP, Some(0), at));
     assert_eq!(e.cs, selector::CODE64);
 }
 
@@ -230,7 +230,7 @@ fn iretq_to_a_non_canonical_address_faults_at_the_iretq() {
 fn iretq_with_nested_task_faults_in_long_mode() {
     let (mut m, at) = iretq(CODE, selector::CODE64, 2, STACK, selector::DATA);
     m.change(|state| state.rflags |= flag::NT);
-    assert_eq!(m.event().what(), (vector::GP, Some(0), at));
+    assert_eq!(m.event().summary(), (vector::GP, Some(0), at));
 }
 
 #[test]
@@ -248,13 +248,13 @@ fn iretq_to_compatibility_mode_runs_32_bit_code() {
     });
     m.open_gate(vector::BP, 3, 0);
     let e = m.event();
-    assert_eq!(e.what(), (vector::BP, None, p.end()));
+    assert_eq!(e.summary(), (vector::BP, None, p.end()));
     assert_eq!(e.cs, selector::USER_CODE32);
 }
 
 #[test]
 fn iretq_at_level_3_may_change_neither_if_nor_iopl() {
-    let (mut m, _) = Machine::user(|a| {
+    let (mut m, _) = TestMachine::user(|a| {
         for value in [
             u64::from(selector::USER_DATA),
             USER_STACK,
@@ -286,7 +286,7 @@ fn iretq_at_level_0_sets_all_flags_that_exist() {
 
 #[test]
 fn far_return_to_level_3_pops_the_stack_and_the_parameters() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         for value in [
             u64::from(selector::USER_DATA),
             USER_STACK - 64,
@@ -301,7 +301,7 @@ fn far_return_to_level_3_pops_the_stack_and_the_parameters() {
     });
     m.place(USER_CODE, 64, |a| a.ud2());
     let e = m.event();
-    assert_eq!(e.what(), (vector::UD, None, USER_CODE));
+    assert_eq!(e.summary(), (vector::UD, None, USER_CODE));
     assert_eq!(
         (e.cs, e.ss, e.rsp),
         (
@@ -315,14 +315,14 @@ fn far_return_to_level_3_pops_the_stack_and_the_parameters() {
 
 #[test]
 fn user_code_cannot_return_inwards() {
-    let (mut m, p) = Machine::user(|a| {
+    let (mut m, p) = TestMachine::user(|a| {
         a.push(i32::from(selector::CODE64))?;
         a.push(0)?;
         a.db(&[0x48, 0xcb]) // RETFQ
     });
     m.change(|state| enter_user(state, selector::USER_CODE64));
     assert_eq!(
-        m.event().what(),
+        m.event().summary(),
         (vector::GP, Some(u32::from(selector::CODE64)), p.at(2))
     );
 }

@@ -1,26 +1,26 @@
 //! From the reset and the start-up IPI to long mode, as an operating system does it.
 
-use chaosrun_x86::{Activity, Cpu, CpuModel, Exit};
+use chaosrun_x86::{ActivityState, Cpu, CpuExit, CpuModel};
 use iced_x86::code_asm::*;
 
 use crate::harness::layout::*;
-use crate::harness::{Machine, Seen, reg, seg};
+use crate::harness::{BusEvent, TestMachine, reg, seg};
 
 const VECTOR: u8 = 0x90;
 const START: u64 = (VECTOR as u64) << 12;
 
 /// Puts an application processor into the machine's place.
-fn application_processor(m: &mut Machine) {
+fn application_processor(m: &mut TestMachine) {
     m.cpu = Cpu::new(1, CpuModel::default());
 }
 
 #[test]
 fn application_processor_waits_for_its_start_up() {
-    let mut m = Machine::new();
+    let mut m = TestMachine::new();
     application_processor(&mut m);
     assert_eq!(
         (m.cpu.activity(), m.run(10)),
-        (Activity::WaitForSipi, Exit::Halt)
+        (ActivityState::WaitForSipi, CpuExit::Halt)
     );
     m.cpu.sipi(VECTOR);
     let state = m.cpu.state();
@@ -29,7 +29,7 @@ fn application_processor_waits_for_its_start_up() {
         (code.selector, code.base, state.rip),
         (u16::from(VECTOR) << 8, START, 0)
     );
-    assert_eq!(state.activity, Activity::Running);
+    assert_eq!(state.activity, ActivityState::Running);
     m.cpu.sipi(0x10);
     assert_eq!(
         m.cpu.state().segments[seg::CS].base,
@@ -40,7 +40,7 @@ fn application_processor_waits_for_its_start_up() {
 
 #[test]
 fn init_resets_but_keeps_what_the_manual_says() {
-    let (mut m, _) = Machine::kernel(|a| a.nop());
+    let (mut m, _) = TestMachine::kernel(|a| a.nop());
     m.change(|state| {
         state.xmm[3] = [1, 2];
         state.msrs.lstar = 0x1234;
@@ -51,7 +51,7 @@ fn init_resets_but_keeps_what_the_manual_says() {
     let retired = m.cpu.retired();
     m.cpu.init();
     let state = m.cpu.state();
-    assert_eq!(state.activity, Activity::WaitForSipi);
+    assert_eq!(state.activity, ActivityState::WaitForSipi);
     assert_eq!(
         (state.xmm[3], state.msrs.lstar, state.gpr[reg::RBX]),
         ([1, 2], 0x1234, 0)
@@ -66,7 +66,7 @@ fn init_resets_but_keeps_what_the_manual_says() {
 
 #[test]
 fn real_mode_addresses_are_segments_times_sixteen() {
-    let mut m = Machine::new();
+    let mut m = TestMachine::new();
     application_processor(&mut m);
     m.place(START, 16, |a| {
         a.mov(ax, 0x2345)?;
@@ -86,7 +86,7 @@ fn real_mode_addresses_are_segments_times_sixteen() {
 
 #[test]
 fn real_mode_interrupts_go_through_the_vector_table() {
-    let mut m = Machine::new();
+    let mut m = TestMachine::new();
     application_processor(&mut m);
     let p = m.place(START, 16, |a| {
         a.xor(ax, ax)?;
@@ -121,19 +121,19 @@ fn real_mode_interrupts_go_through_the_vector_table() {
 
 #[test]
 fn real_mode_fault_without_a_vector_table_shuts_down() {
-    let mut m = Machine::new();
+    let mut m = TestMachine::new();
     application_processor(&mut m);
     m.place(START, 16, |a| {
         a.lidt(ptr(0x100))?;
         a.int3()
     });
     m.cpu.sipi(VECTOR);
-    assert_eq!(m.run(10), Exit::TripleFault);
+    assert_eq!(m.run(10), CpuExit::TripleFault);
 }
 
 #[test]
 fn nmi_in_real_mode_is_blocked_until_iret() {
-    let mut m = Machine::new();
+    let mut m = TestMachine::new();
     application_processor(&mut m);
     m.place(START, 16, |a| {
         a.mov(sp, 0x8000)?;
@@ -143,7 +143,7 @@ fn nmi_in_real_mode_is_blocked_until_iret() {
     m.poke(2 * 4, &[0x00, 0x00, 0x00, 0x95]);
     m.place(0x9_5000, 16, |a| a.iret());
     m.cpu.sipi(VECTOR);
-    assert_eq!(m.run(1), Exit::Budget);
+    assert_eq!(m.run(1), CpuExit::Budget);
     assert_eq!(m.cpu.inject_nmi(&mut m.memory, &mut m.bus), None);
     assert!(!m.cpu.nmi_acceptable());
     m.halt();
@@ -155,7 +155,7 @@ const PROTECTED: u64 = 0x100;
 const LONG: u64 = 0x200;
 const TABLE: u64 = 0x300;
 
-fn place_trampoline(m: &mut Machine) {
+fn place_trampoline(m: &mut TestMachine) {
     m.place(START, 16, |a| {
         a.cli()?;
         a.mov(ax, cs)?;
@@ -207,7 +207,7 @@ fn place_trampoline(m: &mut Machine) {
     m.poke64(START + TABLE + 2, GDT);
     m.poke(START + TABLE + 16, &0xfffu16.to_le_bytes());
     m.poke64(START + TABLE + 18, IDT);
-    m.describe(
+    m.set_descriptor(
         selector::TSS,
         0x0000_8900_0000_0000 | u64::from(TSS_LIMIT) | TSS << 16,
     );
@@ -215,7 +215,7 @@ fn place_trampoline(m: &mut Machine) {
 
 #[test]
 fn trampoline_goes_from_real_mode_to_protected_to_long_mode() {
-    let mut m = Machine::new();
+    let mut m = TestMachine::new();
     place_trampoline(&mut m);
     application_processor(&mut m);
     m.cpu.sipi(VECTOR);
@@ -230,20 +230,20 @@ fn trampoline_goes_from_real_mode_to_protected_to_long_mode() {
     assert_eq!(state.gpr[reg::RBX], 0x1234_5678);
     assert_eq!(state.msrs.efer, control::EFER_LME | control::EFER_LMA);
     assert_eq!((state.tr.selector, state.tr.base), (selector::TSS, TSS));
-    assert_eq!(m.bus.seen, [Seen::Out(0x3f8, 1, 0x88)]);
+    assert_eq!(m.bus.seen, [BusEvent::Out(0x3f8, 1, 0x88)]);
 }
 
 #[test]
 fn mode_changes_do_not_depend_on_how_the_run_is_split() {
-    let mut whole = Machine::new();
+    let mut whole = TestMachine::new();
     place_trampoline(&mut whole);
     application_processor(&mut whole);
     whole.cpu.sipi(VECTOR);
     whole.event();
-    let mut split = Machine::new();
+    let mut split = TestMachine::new();
     place_trampoline(&mut split);
     application_processor(&mut split);
     split.cpu.sipi(VECTOR);
-    while split.run(1) == Exit::Budget {}
+    while split.run(1) == CpuExit::Budget {}
     assert_eq!(split.cpu.state(), whole.cpu.state());
 }

@@ -3,16 +3,16 @@
 use iced_x86::code_asm::*;
 
 use crate::harness::layout::*;
-use crate::harness::{Emit, Machine, reg};
+use crate::harness::{Emit, TestMachine, reg};
 
 const STEP: u64 = 1 << 14;
 
 /// Checks that the next events are single-step traps at the given addresses.
 #[track_caller]
-fn expect_steps(m: &mut Machine, addresses: &[u64]) {
+fn expect_steps(m: &mut TestMachine, addresses: &[u64]) {
     for (n, &rip) in addresses.iter().enumerate() {
         let e = m.event();
-        assert_eq!(e.what(), (vector::DB, None, rip), "step {n}");
+        assert_eq!(e.summary(), (vector::DB, None, rip), "step {n}");
         assert_eq!(m.cpu.state().dr[6] & 0xe00f, STEP);
         assert_eq!(e.rflags & flag::RF, 0);
     }
@@ -20,7 +20,7 @@ fn expect_steps(m: &mut Machine, addresses: &[u64]) {
 
 #[test]
 fn every_instruction_traps_behind_itself() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.nop()?;
         a.cmp(eax, 1)?;
         a.jne(CODE + 0x100)?;
@@ -42,7 +42,7 @@ fn every_instruction_traps_behind_itself() {
 
 #[test]
 fn popf_that_sets_tf_traps_behind_the_next_instruction() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.int(0x80)?;
         a.pushfq()?;
         a.or(qword_ptr(rsp), 0x100)?;
@@ -57,7 +57,7 @@ fn popf_that_sets_tf_traps_behind_the_next_instruction() {
 
 #[test]
 fn popf_that_clears_tf_still_traps() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.push(2)?;
         a.popfq()?;
         a.nop()?;
@@ -70,7 +70,7 @@ fn popf_that_clears_tf_still_traps() {
 
 #[test]
 fn software_interrupts_swallow_the_trap_and_handlers_run_freely() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.int(0x80)?;
         a.nop()?;
         a.hlt()
@@ -86,7 +86,7 @@ fn software_interrupts_swallow_the_trap_and_handlers_run_freely() {
 
 #[test]
 fn faulting_instructions_are_stepped_when_they_are_repeated() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(al, byte_ptr(FREE))?;
         a.nop()?;
         a.hlt()
@@ -94,7 +94,7 @@ fn faulting_instructions_are_stepped_when_they_are_repeated() {
     m.remap(FREE, |_| 0);
     m.change(|state| state.rflags |= flag::TF);
     let e = m.event();
-    assert_eq!(e.what(), (vector::PF, Some(0), p.at(0)));
+    assert_eq!(e.summary(), (vector::PF, Some(0), p.at(0)));
     assert_eq!(e.rflags & (flag::TF | flag::RF), flag::TF | flag::RF);
     m.map(FREE, FREE | page::P);
     expect_steps(&mut m, &[p.at(1), p.at(2)]);
@@ -110,7 +110,7 @@ fn repeated_instructions_trap_behind_every_iteration() {
         |a| a.repe().scasb(),
     ];
     for (n, program) in programs.into_iter().enumerate() {
-        let (mut m, p) = Machine::kernel(|a| {
+        let (mut m, p) = TestMachine::kernel(|a| {
             program(a)?;
             a.nop()?;
             a.hlt()
@@ -122,7 +122,11 @@ fn repeated_instructions_trap_behind_every_iteration() {
             state.gpr[reg::RDI] = FREE + 0x100;
         });
         for left in [2, 1] {
-            assert_eq!(m.event().what(), (vector::DB, None, p.at(0)), "program {n}");
+            assert_eq!(
+                m.event().summary(),
+                (vector::DB, None, p.at(0)),
+                "program {n}"
+            );
             assert_eq!(m.gpr(reg::RCX), left);
         }
         expect_steps(&mut m, &[p.at(1), p.at(2)]);
@@ -132,7 +136,7 @@ fn repeated_instructions_trap_behind_every_iteration() {
 
 #[test]
 fn hlt_under_tf_traps_instead_of_halting() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.hlt()?;
         a.nop()
     });
@@ -142,7 +146,7 @@ fn hlt_under_tf_traps_instead_of_halting() {
 
 #[test]
 fn mov_and_pop_ss_hold_the_trap_off_for_one_instruction() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(eax, u32::from(selector::DATA))?;
         a.mov(ss, eax)?;
         a.mov(ebx, 1)?;
@@ -151,7 +155,7 @@ fn mov_and_pop_ss_hold_the_trap_off_for_one_instruction() {
     });
     m.change(|state| state.rflags |= flag::TF);
     expect_steps(&mut m, &[p.at(1), p.at(3), p.at(4)]);
-    let (mut m, p) = Machine::compatible(|a| {
+    let (mut m, p) = TestMachine::compatible(|a| {
         a.push(u32::from(selector::DATA))?;
         a.pop(ss)?;
         a.mov(ebx, 1)?;
@@ -164,7 +168,7 @@ fn mov_and_pop_ss_hold_the_trap_off_for_one_instruction() {
 
 #[test]
 fn sti_does_not_hold_traps_off() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.sti()?;
         a.nop()?;
         a.hlt()
@@ -175,7 +179,7 @@ fn sti_does_not_hold_traps_off() {
 
 #[test]
 fn mov_ss_holds_off_execution_breakpoints_and_delays_data_breakpoints() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(ss, word_ptr(DATA))?;
         a.nop()?;
         a.nop()?;
@@ -188,14 +192,14 @@ fn mov_ss_holds_off_execution_breakpoints_and_delays_data_breakpoints() {
         // An execution breakpoint behind the MOV, a data breakpoint on its operand.
         state.dr[7] = 1 | 1 << 2 | 3 << 20;
     });
-    assert_eq!(m.event().what(), (vector::DB, None, p.at(2)));
+    assert_eq!(m.event().summary(), (vector::DB, None, p.at(2)));
     assert_eq!(m.cpu.state().dr[6] & 0xe00f, 2);
     m.halt();
 }
 
 #[test]
 fn delayed_data_breakpoint_survives_save_and_restore() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(ss, word_ptr(DATA))?;
         a.nop()?;
         a.hlt()
@@ -205,15 +209,15 @@ fn delayed_data_breakpoint_survives_save_and_restore() {
         state.dr[1] = DATA;
         state.dr[7] = 1 << 2 | 3 << 20;
     });
-    assert_eq!(m.run(1), chaosrun_x86::Exit::Budget);
+    assert_eq!(m.run(1), chaosrun_x86::CpuExit::Budget);
     assert_eq!(m.cpu.state().pending_breakpoints, 2);
     m.change(|_| {});
-    assert_eq!(m.event().what(), (vector::DB, None, p.at(2)));
+    assert_eq!(m.event().summary(), (vector::DB, None, p.at(2)));
 }
 
 #[test]
 fn taken_branch_into_another_page_is_stepped() {
-    let (mut m, p) = Machine::kernel(|a| a.jmp(FREE));
+    let (mut m, p) = TestMachine::kernel(|a| a.jmp(FREE));
     m.place(FREE, 64, |a| {
         a.nop()?;
         a.hlt()
@@ -225,7 +229,7 @@ fn taken_branch_into_another_page_is_stepped() {
 
 #[test]
 fn step_and_breakpoint_flags_accumulate_in_dr6_only_for_the_latest_hits() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(dword_ptr(DATA), eax)?;
         a.nop()?;
         a.hlt()

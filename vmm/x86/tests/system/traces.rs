@@ -4,13 +4,13 @@
 
 use std::ops::Range;
 
-use chaosrun_x86::Exit;
+use chaosrun_x86::CpuExit;
 use iced_x86::IcedError;
 use iced_x86::code_asm::*;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-use crate::harness::Machine;
+use crate::harness::TestMachine;
 use crate::harness::layout::*;
 use crate::modes::{check, repeat, skip_faulting};
 
@@ -24,16 +24,16 @@ const FUNCTIONS: u64 = 4;
 /// Four pages, of which the last is read-only.
 const FIELDS: u64 = FREE + 0x1_0000;
 /// So far from them are others, whose entries of the TLB are the same.
-const RIVALS: u64 = 1 << 30;
+const CONFLICTING: u64 = 1 << 30;
 
 /// Every second one is in the page of the main loop.
 fn function(number: u64) -> u64 {
     [CODE + 0xa00, FREE, CODE + 0xd00, FREE + 0x1fe0][number as usize]
 }
 
-struct Writer(ChaCha8Rng);
+struct TraceProgramWriter(ChaCha8Rng);
 
-impl Writer {
+impl TraceProgramWriter {
     fn below(&mut self, end: u64) -> u64 {
         self.0.next_u64() % end
     }
@@ -133,7 +133,7 @@ impl Writer {
             6 => self.at_times(a, |this, a| {
                 a.invlpg(byte_ptr(this.one_of(&[CODE, FREE, FIELDS])))
             }),
-            7 => self.at_times(a, |_, a| a.call(FREE + RIVALS)),
+            7 => self.at_times(a, |_, a| a.call(FREE + CONFLICTING)),
             _ => Ok(()),
         }
     }
@@ -147,7 +147,7 @@ impl Writer {
             a.and(pointer, 0x1fff)?;
             a.add(
                 pointer,
-                (FIELDS + self.one_of(&[0xf00, 0x1000, RIVALS + 0xf00])) as i32,
+                (FIELDS + self.one_of(&[0xf00, 0x1000, CONFLICTING + 0xf00])) as i32,
             )?;
         }
         (0..4).try_for_each(|_| self.piece(a, 0..FUNCTIONS))?;
@@ -161,9 +161,9 @@ impl Writer {
     }
 }
 
-fn machine(seed: u64) -> Machine {
-    let mut writer = Writer(ChaCha8Rng::seed_from_u64(seed));
-    let mut m = Machine::with_avx();
+fn machine(seed: u64) -> TestMachine {
+    let mut writer = TraceProgramWriter(ChaCha8Rng::seed_from_u64(seed));
+    let mut m = TestMachine::with_avx();
     m.load(CODE, 64, |a| repeat(a, ROUNDS, |a| writer.round(a)));
     for number in 0..FUNCTIONS {
         m.place(function(number), 64, |a| {
@@ -177,9 +177,9 @@ fn machine(seed: u64) -> Machine {
         });
     }
     m.place(FREE + 0x4000, 64, |a| a.ret());
-    m.map(FREE + RIVALS, (FREE + 0x4000) | page::P);
+    m.map(FREE + CONFLICTING, (FREE + 0x4000) | page::P);
     for page in (FIELDS..FIELDS + 0x4000).step_by(0x1000) {
-        m.map(page + RIVALS, (page + 0x8000) | page::P | page::W);
+        m.map(page + CONFLICTING, (page + 0x8000) | page::P | page::W);
     }
     m.remap(FIELDS + 0x3000, |entry| entry & !page::W);
     (FIELDS..FIELDS + 0xc000)
@@ -216,9 +216,9 @@ fn thousands_of_random_programs_do_the_same_with_traces() {
 }
 
 #[test]
-fn a_trace_is_made_anew_once_when_its_branch_begins_to_turn() {
+fn a_trace_is_rebuilt_once_when_its_branch_changes_direction() {
     for (turns_at, mended) in [(0, 0), (1000, 1)] {
-        let (mut m, _) = Machine::kernel(|a| {
+        let (mut m, _) = TestMachine::kernel(|a| {
             repeat(a, 2000, |a| {
                 let mut over = a.create_label();
                 a.cmp(r15, turns_at)?;
@@ -230,7 +230,7 @@ fn a_trace_is_made_anew_once_when_its_branch_begins_to_turn() {
             })
         });
         m.code.compile_after(24);
-        assert_eq!(m.run(1 << 20), Exit::Halt);
+        assert_eq!(m.run(1 << 20), CpuExit::Halt);
         assert_eq!(m.gpr(3), turns_at as u64);
         assert!(m.code.counts().traces > 0);
         assert_eq!(m.code.counts().traces_mended, mended);
@@ -240,12 +240,12 @@ fn a_trace_is_made_anew_once_when_its_branch_begins_to_turn() {
 #[test]
 fn a_single_step_is_one_instruction_also_of_a_block_that_gets_hot() {
     let build = || {
-        let (mut m, _) = Machine::kernel(|a| repeat(a, ROUNDS, |a| a.inc(rbx)));
+        let (mut m, _) = TestMachine::kernel(|a| repeat(a, ROUNDS, |a| a.inc(rbx)));
         m.change(|state| state.rflags |= flag::TF);
         m
     };
     // The last rounds are without traps, so that it halts.
-    let trapped = |m: &mut Machine| {
+    let trapped = |m: &mut TestMachine| {
         let flags = m.reported().frame + 16;
         if m.gpr(15) == 1 {
             m.poke64(flags, m.peek64(flags) & !flag::TF);

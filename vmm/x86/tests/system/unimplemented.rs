@@ -1,27 +1,27 @@
 //! What the CPU lacks ends the run with an error that says what and where; nothing is skipped.
 
-use chaosrun_x86::{Exit, Unimplemented};
+use chaosrun_x86::{CpuExit, Unimplemented};
 use iced_x86::code_asm::rax;
 
-use crate::harness::Machine;
+use crate::harness::TestMachine;
 use crate::harness::layout::*;
 use crate::harness::reg;
 
 #[track_caller]
-fn unimplemented(m: &mut Machine) -> Unimplemented {
+fn unimplemented(m: &mut TestMachine) -> Unimplemented {
     match m.run(100) {
-        Exit::Unimplemented(what) => *what,
+        CpuExit::Unimplemented(what) => *what,
         other => panic!("expected an unimplemented exit, got {other:?}"),
     }
 }
 
 #[test]
 fn call_gate_ends_the_run_and_names_instruction_bytes_and_place() {
-    let (mut m, p) = Machine::kernel(|a| {
+    let (mut m, p) = TestMachine::kernel(|a| {
         a.nop()?;
         a.db(&[0xff, 0x18]) // CALL m16:32, RAX its address
     });
-    m.describe(selector::SPARE, 0x0000_8c00_0008_0000);
+    m.set_descriptor(selector::SPARE, 0x0000_8c00_0008_0000);
     m.poke64(DATA, u64::from(selector::SPARE) << 32);
     m.change(|state| state.gpr[reg::RAX] = DATA);
     let before = m.cpu.retired();
@@ -45,7 +45,7 @@ fn call_gate_ends_the_run_and_names_instruction_bytes_and_place() {
 
 #[test]
 fn code_outside_ram_ends_the_run() {
-    let (mut m, _) = Machine::kernel(|a| a.jmp(rax));
+    let (mut m, _) = TestMachine::kernel(|a| a.jmp(rax));
     m.map(0x6000_0000_0000, 0xfee0_0000 | page::P);
     m.change(|state| state.gpr[reg::RAX] = 0x6000_0000_0123);
     let what = unimplemented(&mut m);
@@ -56,8 +56,8 @@ fn code_outside_ram_ends_the_run() {
 #[test]
 fn bytes_of_an_instruction_across_pages_are_complete() {
     let at = FREE + 4095;
-    let (mut m, _) = Machine::at(at, |a| a.db(&[0xff, 0x18]));
-    m.describe(selector::SPARE, 0x0000_8c00_0008_0000);
+    let (mut m, _) = TestMachine::at(at, |a| a.db(&[0xff, 0x18]));
+    m.set_descriptor(selector::SPARE, 0x0000_8c00_0008_0000);
     m.poke64(DATA, u64::from(selector::SPARE) << 32);
     m.change(|state| state.gpr[reg::RAX] = DATA);
     let what = unimplemented(&mut m);

@@ -6,7 +6,7 @@ use iced_x86::IcedError;
 use iced_x86::code_asm::*;
 
 use crate::harness::layout::*;
-use crate::harness::{Machine, seg};
+use crate::harness::{TestMachine, seg};
 
 /// Where handlers of the workload's own are.
 const HANDLERS_AT: u64 = CODE + 0x1000;
@@ -15,15 +15,15 @@ const ENTRY: u64 = CODE + 0x3000;
 /// An instruction that spans this page and the next one.
 const SPANNING: u64 = FREE + 0x1_0000 - 3;
 /// A page that the workload takes away from itself again and again.
-const FICKLE: u64 = FREE + 0x2_0000;
+const UNMAPPED_OFTEN: u64 = FREE + 0x2_0000;
 const BUFFER: u64 = FREE + 0x3_0000;
 
 /// A machine about to run the workload, which ends with HLT.
-pub fn machine() -> Machine {
-    let mut m = Machine::new();
+pub fn machine() -> TestMachine {
+    let mut m = TestMachine::new();
     place_handlers(&mut m);
     place_routines(&mut m);
-    let fickle = m.slot(FICKLE, 1);
+    let fickle = m.slot(UNMAPPED_OFTEN, 1);
     m.load(CODE, 64, |a| main_program(a, fickle));
     m.place(USER_CODE, 64, user_program);
     m.open_gate(0x80, 3, 0);
@@ -42,11 +42,11 @@ pub fn machine() -> Machine {
 
 /// The handlers: a page fault makes the page present, INT 80 and #DB count, a divide error skips
 /// the division of two bytes.
-fn place_handlers(m: &mut Machine) {
-    let fickle = m.slot(FICKLE, 1);
+fn place_handlers(m: &mut TestMachine) {
+    let fickle = m.slot(UNMAPPED_OFTEN, 1);
     m.place(HANDLERS_AT, 64, |a| {
         a.push(rax)?;
-        a.mov(rax, FICKLE | page::P | page::W)?;
+        a.mov(rax, UNMAPPED_OFTEN | page::P | page::W)?;
         a.mov(qword_ptr(fickle), rax)?;
         a.inc(qword_ptr(DATA))?;
         a.pop(rax)?;
@@ -71,7 +71,7 @@ fn place_handlers(m: &mut Machine) {
     });
 }
 
-fn place_routines(m: &mut Machine) {
+fn place_routines(m: &mut TestMachine) {
     // Recursion.
     m.place(ROUTINES, 64, |a| {
         let mut done = a.create_label();
@@ -152,18 +152,18 @@ fn strings(a: &mut CodeAssembler) -> Result<(), IcedError> {
 /// Takes a page away and stores across its start, in ordinary and string instructions.
 fn faults(a: &mut CodeAssembler, fickle: u64) -> Result<(), IcedError> {
     a.mov(qword_ptr(fickle), 0)?;
-    a.invlpg(byte_ptr(FICKLE))?;
-    a.add(qword_ptr(FICKLE - 3), r15)?;
+    a.invlpg(byte_ptr(UNMAPPED_OFTEN))?;
+    a.add(qword_ptr(UNMAPPED_OFTEN - 3), r15)?;
     a.mov(qword_ptr(fickle), 0)?;
     a.mov(rax, cr3)?;
     a.mov(cr3, rax)?;
-    a.mov(edi, (FICKLE - 130) as u32)?;
+    a.mov(edi, (UNMAPPED_OFTEN - 130) as u32)?;
     a.mov(ecx, 260)?;
     a.mov(eax, r15d)?;
     a.rep().stosb()?;
     a.xor(ecx, ecx)?;
     a.div(ecx)?;
-    a.add(r14, qword_ptr(FICKLE - 3))
+    a.add(r14, qword_ptr(UNMAPPED_OFTEN - 3))
 }
 
 /// Changes an immediate in another page, in an instruction that spans two, and in this block.

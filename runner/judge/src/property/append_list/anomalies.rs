@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::conflicts::{self, WriteSets};
-use super::graph::{Cycle, Edge, Graph, Kind};
-use super::txn::{Micro, Names, Txn};
-use crate::property::history::Outcome;
+use super::graph::{DependencyCycle, DependencyEdge, DependencyGraph, DependencyKind};
+use super::txn::{JsonInterner, ListTransaction, MicroOp};
+use crate::property::history::OperationOutcome;
 use chaosrun_language::plan::property::ConsistencyLevel as Level;
 
 /// The most edges from readers of a list's end to appenders that nobody read. A history that needs more
@@ -31,7 +31,7 @@ pub struct Anomaly {
 
 /// What is known of a list.
 #[derive(Debug, Clone, Default)]
-struct List {
+struct VersionOrder {
     /// The longest read, which is the order of appending.
     order: Vec<u32>,
     /// Who read it.
@@ -40,7 +40,7 @@ struct List {
 
 /// Who appended a value.
 #[derive(Debug, Clone, Copy)]
-struct Writer {
+struct AppendSource {
     txn: usize,
     /// How many values the transaction appended to the list before it.
     index: usize,
@@ -52,22 +52,29 @@ struct Writer {
 ///
 /// # Errors
 /// If they cannot be judged, with the reason.
-pub fn judge(txns: &[Txn], names: &Names, level: Level) -> Result<Option<Anomaly>, String> {
+pub fn find_anomaly(
+    txns: &[ListTransaction],
+    names: &JsonInterner,
+    level: Level,
+) -> Result<Option<Anomaly>, String> {
     let writers = writers(txns, names)?;
-    let analysis = Analysis {
+    let analysis = AnomalyAnalysis {
         txns,
         names,
         writers,
     };
-    if let Some(anomaly) = analysis.inside(level).or_else(|| analysis.dirty()) {
+    if let Some(anomaly) = analysis
+        .internal_inconsistency(level)
+        .or_else(|| analysis.dirty_read())
+    {
         return Ok(Some(anomaly));
     }
-    let lists = match analysis.lists() {
+    let lists = match analysis.version_orders() {
         Ok(lists) => lists,
         Err(anomaly) => return Ok(Some(anomaly)),
     };
     let (graph, complete) = analysis.graph(&lists, level);
-    match analysis.worst(graph, level) {
+    match analysis.most_severe_anomaly(graph, level) {
         None if !complete => Err(
             "too many committed appends were never read to compare them with all reads".to_owned(),
         ),
@@ -75,8 +82,11 @@ pub fn judge(txns: &[Txn], names: &Names, level: Level) -> Result<Option<Anomaly
     }
 }
 
-fn writers(txns: &[Txn], names: &Names) -> Result<BTreeMap<(u32, u32), Writer>, String> {
-    let mut writers: BTreeMap<(u32, u32), Writer> = BTreeMap::new();
+fn writers(
+    txns: &[ListTransaction],
+    names: &JsonInterner,
+) -> Result<BTreeMap<(u32, u32), AppendSource>, String> {
+    let mut writers: BTreeMap<(u32, u32), AppendSource> = BTreeMap::new();
     for (at, txn) in txns.iter().enumerate() {
         // By list: how many values it appended so far, and the last of them.
         let mut so_far: BTreeMap<u32, (usize, u32)> = BTreeMap::new();
@@ -91,7 +101,7 @@ fn writers(txns: &[Txn], names: &Names) -> Result<BTreeMap<(u32, u32), Writer>, 
                 }
             };
             so_far.insert(key, (index + 1, value));
-            let writer = Writer {
+            let writer = AppendSource {
                 txn: at,
                 index,
                 last: true,
@@ -108,35 +118,35 @@ fn writers(txns: &[Txn], names: &Names) -> Result<BTreeMap<(u32, u32), Writer>, 
     Ok(writers)
 }
 
-struct Analysis<'a> {
-    txns: &'a [Txn],
-    names: &'a Names,
-    writers: BTreeMap<(u32, u32), Writer>,
+struct AnomalyAnalysis<'a> {
+    txns: &'a [ListTransaction],
+    names: &'a JsonInterner,
+    writers: BTreeMap<(u32, u32), AppendSource>,
 }
 
-impl Analysis<'_> {
-    fn done(&self) -> impl Iterator<Item = (usize, &Txn)> {
-        let done = |(_, txn): &(usize, &Txn)| txn.outcome == Outcome::Ok;
+impl AnomalyAnalysis<'_> {
+    fn committed(&self) -> impl Iterator<Item = (usize, &ListTransaction)> {
+        let done = |(_, txn): &(usize, &ListTransaction)| txn.outcome == OperationOutcome::Ok;
         self.txns.iter().enumerate().filter(done)
     }
 
     /// Reads that do not fit to the transaction's own steps before.
-    fn inside(&self, level: Level) -> Option<Anomaly> {
-        for (at, txn) in self.done() {
+    fn internal_inconsistency(&self, level: Level) -> Option<Anomaly> {
+        for (at, txn) in self.committed() {
             // What is known to be in a list, and whether that is all of it.
             let mut known: BTreeMap<u32, (Vec<u32>, bool)> = BTreeMap::new();
             // The transaction's own values that it has read.
             let mut read_back = BTreeSet::new();
             for micro in &txn.micros {
                 match micro {
-                    Micro::Append { key, value } => {
+                    MicroOp::Append { key, value } => {
                         if read_back.contains(&(*key, *value)) {
                             return Some(self.future_read(at, *key, *value));
                         }
                         known.entry(*key).or_default().0.push(*value);
                     }
-                    Micro::Read { list: None, .. } => {}
-                    Micro::Read {
+                    MicroOp::Read { list: None, .. } => {}
+                    MicroOp::Read {
                         key,
                         list: Some(list),
                     } => {
@@ -145,7 +155,7 @@ impl Analysis<'_> {
                             false => list.ends_with(own),
                         });
                         if !fits {
-                            return Some(self.inside_anomaly(at, *key, list));
+                            return Some(self.internal_anomaly(at, *key, list));
                         }
                         let is_own = |value: &(u32, u32)| {
                             self.writers
@@ -174,7 +184,7 @@ impl Analysis<'_> {
         }
     }
 
-    fn inside_anomaly(&self, at: usize, key: u32, list: &[u32]) -> Anomaly {
+    fn internal_anomaly(&self, at: usize, key: u32, list: &[u32]) -> Anomaly {
         Anomaly {
             name: "internal",
             why: format!(
@@ -189,13 +199,13 @@ impl Analysis<'_> {
 
     /// Reads of what was never appended, of what was taken back (G1a), of what was not the last word
     /// of its transaction (G1b), and of what one transaction appended in another order.
-    fn dirty(&self) -> Option<Anomaly> {
-        for (at, txn) in self.done() {
+    fn dirty_read(&self) -> Option<Anomaly> {
+        for (at, txn) in self.committed() {
             for (key, list) in txn.reads() {
                 let mut seen = BTreeSet::new();
                 // How many values of each transaction were in the list so far.
                 let mut of_txn: BTreeMap<usize, usize> = BTreeMap::new();
-                for (place, value) in list.iter().enumerate() {
+                for (position, value) in list.iter().enumerate() {
                     let text = self.names.text(*value);
                     let of = self.names.text(key);
                     let anomaly = |name, why, writer: Option<usize>| {
@@ -225,13 +235,13 @@ impl Analysis<'_> {
                         return anomaly("disordered appends", why, Some(writer.txn));
                     }
                     *before += 1;
-                    if self.txns[writer.txn].outcome == Outcome::Fail {
+                    if self.txns[writer.txn].outcome == OperationOutcome::Fail {
                         let why = format!(
                             "{text} was read from {of}, and the transaction that appended it failed"
                         );
                         return anomaly("G1a", why, Some(writer.txn));
                     }
-                    if place + 1 == list.len() && !writer.last && writer.txn != at {
+                    if position + 1 == list.len() && !writer.last && writer.txn != at {
                         let why = format!(
                             "{text} was read as the last of {of}, and the \
                              transaction that appended it appended more"
@@ -245,9 +255,9 @@ impl Analysis<'_> {
     }
 
     /// The orders of the lists; an anomaly if reads contradict each other.
-    fn lists(&self) -> Result<BTreeMap<u32, List>, Anomaly> {
-        let mut lists: BTreeMap<u32, List> = BTreeMap::new();
-        for (at, txn) in self.done() {
+    fn version_orders(&self) -> Result<BTreeMap<u32, VersionOrder>, Anomaly> {
+        let mut lists: BTreeMap<u32, VersionOrder> = BTreeMap::new();
+        for (at, txn) in self.committed() {
             for (key, list) in txn.reads() {
                 let known = lists.entry(key).or_default();
                 if list.len() > known.order.len() {
@@ -256,7 +266,7 @@ impl Analysis<'_> {
                 }
             }
         }
-        for (at, txn) in self.done() {
+        for (at, txn) in self.committed() {
             for (key, list) in txn.reads() {
                 let known = &lists[&key];
                 if !known.order.starts_with(list) {
@@ -278,26 +288,29 @@ impl Analysis<'_> {
     }
 
     /// The graph of what must have come before what, and whether it has all edges that the level needs.
-    fn graph(&self, lists: &BTreeMap<u32, List>, level: Level) -> (Graph, bool) {
-        let mut graph = Graph::new(self.txns.len());
+    fn graph(&self, lists: &BTreeMap<u32, VersionOrder>, level: Level) -> (DependencyGraph, bool) {
+        let mut graph = DependencyGraph::new(self.txns.len());
         for (key, list) in lists {
             for pair in list.order.windows(2) {
                 let (first, second) = (self.writer(*key, pair[0]), self.writer(*key, pair[1]));
-                graph.add(first, edge(second, Kind::WriteWrite, *key, pair[1]));
+                graph.add(
+                    first,
+                    edge(second, DependencyKind::WriteWrite, *key, pair[1]),
+                );
             }
         }
         let mut at_the_end: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
-        for (at, txn) in self.done() {
+        for (at, txn) in self.committed() {
             let reader = at as u32;
             for (key, list) in txn.reads() {
                 if let Some(value) = list.last() {
                     let writer = self.writer(key, *value);
-                    graph.add(writer, edge(reader, Kind::WriteRead, key, *value));
+                    graph.add(writer, edge(reader, DependencyKind::WriteRead, key, *value));
                 }
                 match lists[&key].order.get(list.len()) {
                     Some(next) => {
                         let writer = self.writer(key, *next);
-                        graph.add(reader, edge(writer, Kind::ReadWrite, key, *next));
+                        graph.add(reader, edge(writer, DependencyKind::ReadWrite, key, *next));
                     }
                     None => at_the_end.entry(key).or_default().push(reader),
                 }
@@ -307,9 +320,9 @@ impl Analysis<'_> {
             // It allows all anti-dependencies.
             at_the_end.clear();
         }
-        let complete = self.unread(&mut graph, lists, &at_the_end);
+        let complete = self.add_unread_append_edges(&mut graph, lists, &at_the_end);
         if level == Level::StrictSerializable {
-            self.real_time(&mut graph);
+            self.add_real_time_edges(&mut graph);
         }
         (graph, complete)
     }
@@ -322,10 +335,10 @@ impl Analysis<'_> {
 
     /// What was certainly appended and never read comes after all that was read. Returns false if edges
     /// were left out.
-    fn unread(
+    fn add_unread_append_edges(
         &self,
-        graph: &mut Graph,
-        lists: &BTreeMap<u32, List>,
+        graph: &mut DependencyGraph,
+        lists: &BTreeMap<u32, VersionOrder>,
         at_the_end: &BTreeMap<u32, Vec<u32>>,
     ) -> bool {
         let read: BTreeSet<(u32, u32)> = lists
@@ -333,23 +346,23 @@ impl Analysis<'_> {
             .flat_map(|(key, list)| list.order.iter().map(|value| (*key, *value)))
             .collect();
         // Who appended something that was read was done, whatever its client knows.
-        let mut sure: BTreeSet<usize> = self.done().map(|(at, _)| at).collect();
-        sure.extend(read.iter().filter_map(|at| Some(self.writers.get(at)?.txn)));
+        let mut committed: BTreeSet<usize> = self.committed().map(|(at, _)| at).collect();
+        committed.extend(read.iter().filter_map(|at| Some(self.writers.get(at)?.txn)));
         let mut needed = 0;
         for ((key, value), writer) in &self.writers {
-            if !sure.contains(&writer.txn) || read.contains(&(*key, *value)) {
+            if !committed.contains(&writer.txn) || read.contains(&(*key, *value)) {
                 continue;
             }
             let to = writer.txn as u32;
             if let Some(last) = lists.get(key).and_then(|list| list.order.last()) {
                 let from = self.writer(*key, *last);
-                graph.add(from, edge(to, Kind::WriteWrite, *key, *value));
+                graph.add(from, edge(to, DependencyKind::WriteWrite, *key, *value));
             }
             let readers = at_the_end.get(key).map_or(&[][..], Vec::as_slice);
             needed += readers.len();
             if needed <= MAX_TAIL_EDGES {
                 for reader in readers {
-                    graph.add(*reader, edge(to, Kind::ReadWrite, *key, *value));
+                    graph.add(*reader, edge(to, DependencyKind::ReadWrite, *key, *value));
                 }
             }
         }
@@ -358,33 +371,40 @@ impl Analysis<'_> {
 
     /// Adds a node for each end of a transaction, so that the edges of real time are few: from a
     /// transaction to its end, from end to end, and from the last end before it to a transaction.
-    fn real_time(&self, graph: &mut Graph) {
+    fn add_real_time_edges(&self, graph: &mut DependencyGraph) {
         let mut ends: Vec<(u64, usize)> = self
-            .done()
+            .committed()
             .filter_map(|(at, txn)| Some((txn.end_ns?, at)))
             .collect();
         ends.sort_unstable();
-        let nodes: Vec<u32> = ends.iter().map(|_| graph.node()).collect();
-        for (place, (_, at)) in ends.iter().enumerate() {
-            graph.add(*at as u32, edge(nodes[place], Kind::RealTime, 0, 0));
-            if let Some(next) = nodes.get(place + 1) {
-                graph.add(nodes[place], edge(*next, Kind::RealTime, 0, 0));
+        let nodes: Vec<u32> = ends.iter().map(|_| graph.add_node()).collect();
+        for (position, (_, at)) in ends.iter().enumerate() {
+            graph.add(
+                *at as u32,
+                edge(nodes[position], DependencyKind::RealTime, 0, 0),
+            );
+            if let Some(next) = nodes.get(position + 1) {
+                graph.add(nodes[position], edge(*next, DependencyKind::RealTime, 0, 0));
             }
         }
         for (at, txn) in self.txns.iter().enumerate() {
             let before = ends.partition_point(|(end, _)| *end < txn.begin_ns);
-            if let Some(place) = before.checked_sub(1) {
-                graph.add(nodes[place], edge(at as u32, Kind::RealTime, 0, 0));
+            if let Some(position) = before.checked_sub(1) {
+                graph.add(
+                    nodes[position],
+                    edge(at as u32, DependencyKind::RealTime, 0, 0),
+                );
             }
         }
     }
 
     /// The worst anomaly that the level forbids, of those that involve several transactions.
-    fn worst(&self, graph: Graph, level: Level) -> Option<Anomaly> {
-        use Kind::{ReadWrite, RealTime, WriteRead, WriteWrite};
-        let cycle = |kinds: &[Kind], lone_rw| Some(self.describe(&graph.cycle(kinds, lone_rw)?));
-        let data: &[Kind] = &[WriteWrite, WriteRead, ReadWrite];
-        let all: &[Kind] = &[WriteWrite, WriteRead, ReadWrite, RealTime];
+    fn most_severe_anomaly(&self, graph: DependencyGraph, level: Level) -> Option<Anomaly> {
+        use DependencyKind::{ReadWrite, RealTime, WriteRead, WriteWrite};
+        let cycle =
+            |kinds: &[DependencyKind], lone_rw| Some(self.describe(&graph.cycle(kinds, lone_rw)?));
+        let data: &[DependencyKind] = &[WriteWrite, WriteRead, ReadWrite];
+        let all: &[DependencyKind] = &[WriteWrite, WriteRead, ReadWrite, RealTime];
         let committed =
             || cycle(&[WriteWrite], false).or_else(|| cycle(&[WriteWrite, WriteRead], false));
         let snapshot = || {
@@ -409,8 +429,8 @@ impl Analysis<'_> {
     ///
     /// If T1 does not see an append of T2 and both append to one list, T1 committed before T2 began. So
     /// that anti-dependency orders them as real time does, and may be adjacent to another one.
-    fn write_conflict(&self, mut graph: Graph) -> Option<Anomaly> {
-        use Kind::{ReadWrite, RealTime, WriteRead, WriteWrite};
+    fn write_conflict(&self, mut graph: DependencyGraph) -> Option<Anomaly> {
+        use DependencyKind::{ReadWrite, RealTime, WriteRead, WriteWrite};
         let writes = WriteSets::of(self.txns);
         graph.relabel_anti_dependencies(RealTime, |from, to| writes.shared(from, to).is_some());
         let mut cycle = graph.cycle(&[WriteWrite, WriteRead, ReadWrite, RealTime], true)?;
@@ -430,12 +450,16 @@ impl Analysis<'_> {
         })
     }
 
-    fn describe(&self, cycle: &Cycle) -> Anomaly {
+    fn describe(&self, cycle: &DependencyCycle) -> Anomaly {
         let count = |kind| cycle.iter().filter(|(_, edge)| edge.kind == kind).count();
-        let real_time = count(Kind::RealTime) > 0;
-        let is_rw = |at: usize| cycle[at % cycle.len()].1.kind == Kind::ReadWrite;
+        let real_time = count(DependencyKind::RealTime) > 0;
+        let is_rw = |at: usize| cycle[at % cycle.len()].1.kind == DependencyKind::ReadWrite;
         let adjacent = (0..cycle.len()).any(|at| is_rw(at) && is_rw(at + 1));
-        let name = match (count(Kind::ReadWrite), count(Kind::WriteRead), real_time) {
+        let name = match (
+            count(DependencyKind::ReadWrite),
+            count(DependencyKind::WriteRead),
+            real_time,
+        ) {
             (0, 0, false) => "G0",
             (0, 0, true) => "G0-realtime",
             (0, _, false) => "G1c",
@@ -453,18 +477,19 @@ impl Analysis<'_> {
             .iter()
             .position(|(node, _)| is_txn(*node))
             .unwrap_or(0);
-        let turned = || cycle[start..].iter().chain(&cycle[..start]);
-        let txns: Vec<usize> = turned()
+        let rotated = || cycle[start..].iter().chain(&cycle[..start]);
+        let txns: Vec<usize> = rotated()
             .filter(|(node, _)| is_txn(*node))
             .map(|(node, _)| *node as usize)
             .collect();
         let number = |txn: usize| txns.iter().position(|t| *t == txn).unwrap_or(0) + 1;
-        let edges: Vec<&(u32, Edge)> = turned().filter(|(node, _)| is_txn(*node)).collect();
+        let edges: Vec<&(u32, DependencyEdge)> =
+            rotated().filter(|(node, _)| is_txn(*node)).collect();
         let mut proof = Vec::new();
         for (at, (from, edge)) in edges.iter().enumerate() {
             let to = edges[(at + 1) % edges.len()].0 as usize;
             let (from, to) = (number(*from as usize), number(to));
-            proof.push(self.words(edge, from, to));
+            proof.push(self.describe_edge(edge, from, to));
         }
         let why = format!(
             "{name}: {} transactions each come before the next one, and the last before the first",
@@ -478,27 +503,27 @@ impl Analysis<'_> {
         }
     }
 
-    fn words(&self, edge: &Edge, from: usize, to: usize) -> String {
+    fn describe_edge(&self, edge: &DependencyEdge, from: usize, to: usize) -> String {
         let (key, value) = (self.names.text(edge.key), self.names.text(edge.value));
         match edge.kind {
-            Kind::WriteWrite => {
+            DependencyKind::WriteWrite => {
                 format!("T{from} before T{to}: T{to} appended {value} to {key} behind T{from} (ww)")
             }
-            Kind::WriteRead => {
+            DependencyKind::WriteRead => {
                 format!("T{from} before T{to}: T{to} read {value} in {key} from T{from} (wr)")
             }
-            Kind::ReadWrite => {
+            DependencyKind::ReadWrite => {
                 format!("T{from} before T{to}: T{from} read {key} without {value} of T{to} (rw)")
             }
-            Kind::RealTime => {
+            DependencyKind::RealTime => {
                 format!("T{from} before T{to}: T{from} had ended when T{to} began (rt)")
             }
         }
     }
 }
 
-const fn edge(to: u32, kind: Kind, key: u32, value: u32) -> Edge {
-    Edge {
+const fn edge(to: u32, kind: DependencyKind, key: u32, value: u32) -> DependencyEdge {
+    DependencyEdge {
         to,
         kind,
         key,

@@ -6,25 +6,27 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::anomalies::Anomaly;
-use super::txn::{Micro, Names, Txn};
-use crate::property::history::Outcome;
+use super::txn::{JsonInterner, ListTransaction, MicroOp};
+use crate::property::history::OperationOutcome;
 
 /// Finds two committed transactions that read the same version of a list and then both appended to it.
 ///
 /// All reads of a list must be prefixes of one order, so that a length identifies a version.
-pub(super) fn lost_update(txns: &[Txn], names: &Names) -> Option<Anomaly> {
+pub(super) fn lost_update(txns: &[ListTransaction], names: &JsonInterner) -> Option<Anomaly> {
     let mut updaters: BTreeMap<(u32, usize), usize> = BTreeMap::new();
     for (at, txn) in txns
         .iter()
         .enumerate()
-        .filter(|(_, txn)| txn.outcome == Outcome::Ok)
+        .filter(|(_, txn)| txn.outcome == OperationOutcome::Ok)
     {
         let mut read: BTreeMap<u32, &[u32]> = BTreeMap::new();
         let mut written = BTreeSet::new();
         for micro in &txn.micros {
             match micro {
-                Micro::Read { key, list } => read.extend(list.as_deref().map(|list| (*key, list))),
-                Micro::Append { key, .. } => {
+                MicroOp::Read { key, list } => {
+                    read.extend(list.as_deref().map(|list| (*key, list)))
+                }
+                MicroOp::Append { key, .. } => {
                     if written.insert(*key)
                         && let Some(list) = read.get(key)
                         && let Some(first) = updaters.insert((*key, list.len()), at)
@@ -51,8 +53,8 @@ pub(super) fn lost_update(txns: &[Txn], names: &Names) -> Option<Anomaly> {
 pub(super) struct WriteSets(Vec<BTreeSet<u32>>);
 
 impl WriteSets {
-    pub(super) fn of(txns: &[Txn]) -> Self {
-        let keys = |txn: &Txn| txn.appends().map(|(key, _)| key).collect();
+    pub(super) fn of(txns: &[ListTransaction]) -> Self {
+        let keys = |txn: &ListTransaction| txn.appends().map(|(key, _)| key).collect();
         Self(txns.iter().map(keys).collect())
     }
 

@@ -28,53 +28,53 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use super::checker::{Checker, End};
-use super::history::{Operation, Recorder};
-use super::judgement::{Judgement, Seen};
+use super::check_result::{CheckResult, ObservationRef};
+use super::checker::{Checker, RunEnd};
+use super::history::{ClientOperation, HistoryRecorder};
 use super::observation::Observation;
 use crate::outcome::{FindingKind, PropertyKind};
 use anomalies::Anomaly;
 use chaosrun_language::plan::property::ConsistencyLevel;
-use txn::{Micro, Names};
+use txn::{JsonInterner, MicroOp};
 
 const KIND: PropertyKind = PropertyKind::AppendList;
 /// How many transactions there are when they are judged for the first time.
-const FIRST_LOOK: usize = 64;
+const FIRST_CHECK: usize = 64;
 
 /// The checker.
 #[derive(Debug, Clone)]
-pub struct AppendList {
+pub struct AppendListChecker {
     name: String,
     level: ConsistencyLevel,
-    recorder: Recorder,
+    recorder: HistoryRecorder,
     ended: usize,
-    next_look: usize,
+    next_check: usize,
     found: Option<Anomaly>,
 }
 
-impl AppendList {
+impl AppendListChecker {
     /// Judges a history at a level.
     #[must_use]
     pub fn new(name: &str, history: &str, level: ConsistencyLevel) -> Self {
         Self {
             name: name.to_owned(),
             level,
-            recorder: Recorder::new(history),
+            recorder: HistoryRecorder::new(history),
             ended: 0,
-            next_look: FIRST_LOOK,
+            next_check: FIRST_CHECK,
             found: None,
         }
     }
 
-    fn failed(&self, anomaly: &Anomaly) -> Judgement {
+    fn failed(&self, anomaly: &Anomaly) -> CheckResult {
         let operations = self.recorder.operations();
-        let reason = format!("{}: {}", level_word(self.level), anomaly.why);
-        let mut failed = Judgement::fail(&self.name, KIND, FindingKind::Invariant, reason);
+        let reason = format!("{}: {}", level_name(self.level), anomaly.why);
+        let mut failed = CheckResult::fail(&self.name, KIND, FindingKind::Invariant, reason);
         let ended = |at: &usize| operations[*at].returned;
         if let Some(last) = anomaly.txns.iter().copied().max_by_key(ended) {
             let operation = &operations[last];
             let end = operation.returned.unwrap_or(operation.invoked);
-            failed = failed.seen(&Seen {
+            failed = failed.observed_at(&ObservationRef {
                 seq: end.seq,
                 time_ns: end.time_ns,
                 node: Some(operation.node.clone()),
@@ -84,7 +84,7 @@ impl AppendList {
             .txns
             .iter()
             .enumerate()
-            .map(|(at, place)| format!("T{}  {}", at + 1, operations[*place].line()))
+            .map(|(at, index)| format!("T{}  {}", at + 1, operations[*index].line()))
             .collect();
         failed
             .evidence("anomaly", anomaly.name)
@@ -92,10 +92,10 @@ impl AppendList {
             .evidence("cycle", anomaly.proof.join("\n"))
     }
 
-    fn decide(&mut self, end: &End, reads: usize) -> Judgement {
-        let mut undecided = self.recorder.gap();
+    fn decide(&mut self, end: &RunEnd, reads: usize) -> CheckResult {
+        let mut undecided = self.recorder.inconclusive_reason();
         if self.found.is_none() {
-            match judge(self.recorder.operations(), self.level) {
+            match check_history(self.recorder.operations(), self.level) {
                 Ok(found) => self.found = found,
                 Err(why) => undecided = undecided.or(Some(why)),
             }
@@ -110,22 +110,22 @@ impl AppendList {
             let cut = end
                 .cut_short()
                 .map_or(String::new(), |cut| format!("; {cut}"));
-            return Judgement::inconclusive(&self.name, KIND, format!("{why}{cut}"));
+            return CheckResult::inconclusive(&self.name, KIND, format!("{why}{cut}"));
         }
-        let reason = format!("no anomaly that {} forbids", level_word(self.level));
-        Judgement::pass(&self.name, KIND, reason)
+        let reason = format!("no anomaly that {} forbids", level_name(self.level));
+        CheckResult::pass(&self.name, KIND, reason)
     }
 }
 
-impl Checker for AppendList {
-    fn observe(&mut self, seen: &Observation<'_>) {
-        if self.recorder.observe(seen).is_none() {
+impl Checker for AppendListChecker {
+    fn observe(&mut self, observation: &Observation<'_>) {
+        if self.recorder.observe(observation).is_none() {
             return;
         }
         self.ended += 1;
-        if self.ended >= self.next_look && self.found.is_none() {
-            self.next_look = self.ended * 2;
-            self.found = judge(self.recorder.operations(), self.level).unwrap_or(None);
+        if self.ended >= self.next_check && self.found.is_none() {
+            self.next_check = self.ended * 2;
+            self.found = check_history(self.recorder.operations(), self.level).unwrap_or(None);
         }
     }
 
@@ -133,8 +133,8 @@ impl Checker for AppendList {
         self.found.is_some()
     }
 
-    fn finish(&mut self, end: &End) -> Vec<Judgement> {
-        let (mut names, mut keys, mut reads) = (Names::default(), BTreeSet::new(), 0);
+    fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
+        let (mut names, mut keys, mut reads) = (JsonInterner::default(), BTreeSet::new(), 0);
         for txn in self
             .recorder
             .completed()
@@ -144,15 +144,15 @@ impl Checker for AppendList {
             keys.extend(
                 txn.micros
                     .iter()
-                    .map(|(Micro::Append { key, .. } | Micro::Read { key, .. })| *key),
+                    .map(|(MicroOp::Append { key, .. } | MicroOp::Read { key, .. })| *key),
             );
         }
-        let judgement = self
+        let result = self
             .decide(end, reads)
-            .checked(self.recorder.amount("transaction", keys.len()));
+            .checked(self.recorder.describe_amount("transaction", keys.len()));
         let all = self.recorder.operations().len() as u64;
         let failed = u64::from(self.found.is_some());
-        vec![judgement.counted(all - failed, failed)]
+        vec![result.with_counts(all - failed, failed)]
     }
 }
 
@@ -160,17 +160,20 @@ impl Checker for AppendList {
 ///
 /// # Errors
 /// If it cannot be judged, with the reason.
-pub fn judge(operations: &[Operation], level: ConsistencyLevel) -> Result<Option<Anomaly>, String> {
-    let mut names = Names::default();
+pub fn check_history(
+    operations: &[ClientOperation],
+    level: ConsistencyLevel,
+) -> Result<Option<Anomaly>, String> {
+    let mut names = JsonInterner::default();
     let mut txns = Vec::with_capacity(operations.len());
-    for (place, operation) in operations.iter().enumerate() {
-        txns.push(txn::parse(place, operation, &mut names)?);
+    for (index, operation) in operations.iter().enumerate() {
+        txns.push(txn::parse(index, operation, &mut names)?);
     }
     // Places of transactions are those of the operations, since each operation is one.
-    anomalies::judge(&txns, &names, level)
+    anomalies::find_anomaly(&txns, &names, level)
 }
 
-const fn level_word(level: ConsistencyLevel) -> &'static str {
+const fn level_name(level: ConsistencyLevel) -> &'static str {
     match level {
         ConsistencyLevel::ReadCommitted => "read-committed",
         ConsistencyLevel::SnapshotIsolation => "snapshot-isolation",

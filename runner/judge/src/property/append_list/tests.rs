@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use super::judge;
-use crate::property::history::{Operation, Outcome, Stamp};
-use crate::property::json::Json;
+use super::check_history;
+use crate::property::history::{ClientOperation, OperationOutcome, StepTime};
+use crate::property::json::ExactJson;
 use chaosrun_language::plan::property::ConsistencyLevel as Level;
 
 const LEVELS: [Level; 4] = [
@@ -18,12 +18,12 @@ const LEVELS: [Level; 4] = [
 ];
 
 /// A transaction with what it did, from a time to another.
-fn txn(steps: Value, begin: u64, end: Option<u64>) -> Operation {
-    let stamp = |time_ns| Stamp {
+fn txn(steps: Value, begin: u64, end: Option<u64>) -> ClientOperation {
+    let stamp = |time_ns| StepTime {
         time_ns,
         seq: time_ns,
     };
-    Operation {
+    ClientOperation {
         node: "c1".into(),
         process: begin,
         f: "txn".into(),
@@ -33,23 +33,23 @@ fn txn(steps: Value, begin: u64, end: Option<u64>) -> Operation {
         invoked: stamp(begin),
         returned: end.map(stamp),
         outcome: if end.is_some() {
-            Outcome::Ok
+            OperationOutcome::Ok
         } else {
-            Outcome::Unknown
+            OperationOutcome::Unknown
         },
     }
 }
 
 /// Concurrent transactions.
-fn together(all: &[Value]) -> Vec<Operation> {
+fn concurrent(all: &[Value]) -> Vec<ClientOperation> {
     all.iter()
         .map(|steps| txn(steps.clone(), 0, Some(100)))
         .collect()
 }
 
 /// The names of what each level finds.
-fn names(history: &[Operation]) -> [&'static str; 4] {
-    LEVELS.map(|level| match judge(history, level) {
+fn anomalies_by_level(history: &[ClientOperation]) -> [&'static str; 4] {
+    LEVELS.map(|level| match check_history(history, level) {
         Ok(Some(anomaly)) => anomaly.name,
         Ok(None) => "",
         Err(_) => "undecided",
@@ -57,11 +57,11 @@ fn names(history: &[Operation]) -> [&'static str; 4] {
 }
 
 #[test]
-fn anomalies_are_found_from_the_level_on_that_forbids_them() {
-    let cases: [(&str, Vec<Operation>, [&str; 4]); 7] = [
+fn each_level_reports_the_anomalies_it_forbids() {
+    let cases: [(&str, Vec<ClientOperation>, [&str; 4]); 7] = [
         (
             "writes in two orders",
-            together(&[
+            concurrent(&[
                 json!([["append", "x", 1], ["append", "y", 1]]),
                 json!([["append", "x", 2], ["append", "y", 2]]),
                 json!([["r", "x", [1, 2]]]),
@@ -71,7 +71,7 @@ fn anomalies_are_found_from_the_level_on_that_forbids_them() {
         ),
         (
             "each reads the other's write",
-            together(&[
+            concurrent(&[
                 json!([["append", "x", 1], ["r", "y", [1]]]),
                 json!([["append", "y", 1], ["r", "x", [1]]]),
             ]),
@@ -79,7 +79,7 @@ fn anomalies_are_found_from_the_level_on_that_forbids_them() {
         ),
         (
             "a lost update",
-            together(&[
+            concurrent(&[
                 json!([["r", "x", []], ["append", "x", 1]]),
                 json!([["r", "x", []], ["append", "x", 2]]),
                 json!([["r", "x", [1, 2]]]),
@@ -88,7 +88,7 @@ fn anomalies_are_found_from_the_level_on_that_forbids_them() {
         ),
         (
             "write skew",
-            together(&[
+            concurrent(&[
                 json!([["r", "x", []], ["append", "y", 1]]),
                 json!([["r", "y", []], ["append", "x", 1]]),
             ]),
@@ -104,7 +104,7 @@ fn anomalies_are_found_from_the_level_on_that_forbids_them() {
         ),
         (
             "two reads that differ",
-            together(&[
+            concurrent(&[
                 json!([["append", "x", 1]]),
                 json!([["r", "x", []], ["r", "x", [1]]]),
             ]),
@@ -112,7 +112,7 @@ fn anomalies_are_found_from_the_level_on_that_forbids_them() {
         ),
         (
             "nothing wrong",
-            together(&[
+            concurrent(&[
                 json!([["append", "x", 1], ["r", "x", [1]]]),
                 json!([["r", "x", [1]], ["append", "x", 2]]),
             ]),
@@ -120,57 +120,57 @@ fn anomalies_are_found_from_the_level_on_that_forbids_them() {
         ),
     ];
     for (case, history, expected) in cases {
-        assert_eq!(names(&history), expected, "{case}");
+        assert_eq!(anomalies_by_level(&history), expected, "{case}");
     }
 }
 
 #[test]
 fn snapshot_isolation_forbids_concurrent_appends_that_nobody_reads() {
-    let lost = together(&[
+    let lost = concurrent(&[
         json!([["r", "x", []], ["append", "x", 1]]),
         json!([["r", "x", []], ["append", "x", 2]]),
     ]);
     assert_eq!(
-        names(&lost),
+        anomalies_by_level(&lost),
         ["", "lost update", "lost update", "lost update"]
     );
     let mut aborted = lost;
-    aborted[1].outcome = Outcome::Fail;
-    assert_eq!(names(&aborted), [""; 4]);
+    aborted[1].outcome = OperationOutcome::Fail;
+    assert_eq!(anomalies_by_level(&aborted), [""; 4]);
     // Write skew on x and y shows that the appends to z were concurrent.
-    let conflict = together(&[
+    let conflict = concurrent(&[
         json!([["r", "x", []], ["append", "y", 1], ["append", "z", 1]]),
         json!([["r", "y", []], ["append", "x", 1], ["append", "z", 2]]),
     ]);
     assert_eq!(
-        names(&conflict),
+        anomalies_by_level(&conflict),
         ["", "write conflict", "G2-item", "G2-item"]
     );
-    let blind = together(&[
+    let blind = concurrent(&[
         json!([["r", "x", []], ["append", "x", 1]]),
         json!([["append", "x", 2]]),
     ]);
-    assert_eq!(names(&blind), [""; 4]);
+    assert_eq!(anomalies_by_level(&blind), [""; 4]);
 }
 
 #[test]
 fn a_long_fork_is_g_nonadjacent() {
-    let history = together(&[
+    let history = concurrent(&[
         json!([["append", "x", 1]]),
         json!([["append", "y", 1]]),
         json!([["r", "x", [1]], ["r", "y", []]]),
         json!([["r", "x", []], ["r", "y", [1]]]),
     ]);
     assert_eq!(
-        names(&history),
+        anomalies_by_level(&history),
         ["", "G-nonadjacent", "G-nonadjacent", "G-nonadjacent"]
     );
 }
 
 #[test]
 fn a_transaction_cannot_read_its_own_later_append() {
-    let history = together(&[json!([["r", "x", [1]], ["append", "x", 1]])]);
-    assert_eq!(names(&history), ["future read"; 4]);
+    let history = concurrent(&[json!([["r", "x", [1]], ["append", "x", 1]])]);
+    assert_eq!(anomalies_by_level(&history), ["future read"; 4]);
 }
 
 #[test]
@@ -179,39 +179,39 @@ fn a_read_without_a_result_is_not_an_empty_list() {
         txn(json!([["append", "x", 1]]), 0, Some(10)),
         txn(json!([["r", "x", null]]), 20, Some(30)),
     ];
-    history[1].result = Json::Null;
-    assert_eq!(names(&history), ["undecided"; 4]);
+    history[1].result = ExactJson::Null;
+    assert_eq!(anomalies_by_level(&history), ["undecided"; 4]);
 }
 
 #[test]
 fn a_graph_with_edges_left_out_does_not_pass() {
     let pair = |value| [json!([["append", "x", value]]), json!([["r", "x", []]])];
-    let history = together(&(0..1_001).flat_map(pair).collect::<Vec<_>>());
-    assert_eq!(judge(&history, Level::ReadCommitted), Ok(None));
-    assert!(judge(&history, Level::Serializable).is_err());
+    let history = concurrent(&(0..1_001).flat_map(pair).collect::<Vec<_>>());
+    assert_eq!(check_history(&history, Level::ReadCommitted), Ok(None));
+    assert!(check_history(&history, Level::Serializable).is_err());
 }
 
 #[test]
 fn dirty_reads_are_found_at_every_level() {
-    let mut aborted = together(&[json!([["append", "x", 1]]), json!([["r", "x", [1]]])]);
-    aborted[0].outcome = Outcome::Fail;
-    assert_eq!(names(&aborted), ["G1a"; 4]);
-    let intermediate = together(&[
+    let mut aborted = concurrent(&[json!([["append", "x", 1]]), json!([["r", "x", [1]]])]);
+    aborted[0].outcome = OperationOutcome::Fail;
+    assert_eq!(anomalies_by_level(&aborted), ["G1a"; 4]);
+    let intermediate = concurrent(&[
         json!([["append", "x", 1], ["append", "x", 2]]),
         json!([["r", "x", [1]]]),
     ]);
-    assert_eq!(names(&intermediate), ["G1b"; 4]);
-    let garbage = together(&[json!([["r", "x", [1]]])]);
-    assert_eq!(names(&garbage), ["garbage read"; 4]);
-    let twice = together(&[json!([["append", "x", 1]]), json!([["r", "x", [1, 1]]])]);
-    assert_eq!(names(&twice), ["duplicate"; 4]);
-    let orders = together(&[
+    assert_eq!(anomalies_by_level(&intermediate), ["G1b"; 4]);
+    let garbage = concurrent(&[json!([["r", "x", [1]]])]);
+    assert_eq!(anomalies_by_level(&garbage), ["garbage read"; 4]);
+    let twice = concurrent(&[json!([["append", "x", 1]]), json!([["r", "x", [1, 1]]])]);
+    assert_eq!(anomalies_by_level(&twice), ["duplicate"; 4]);
+    let orders = concurrent(&[
         json!([["append", "x", 1]]),
         json!([["append", "x", 2]]),
         json!([["r", "x", [1]]]),
         json!([["r", "x", [2]]]),
     ]);
-    assert_eq!(names(&orders), ["incompatible order"; 4]);
+    assert_eq!(anomalies_by_level(&orders), ["incompatible order"; 4]);
 }
 
 #[test]
@@ -221,31 +221,36 @@ fn a_transaction_of_unknown_outcome_counts_once_it_is_read() {
         txn(json!([["r", "x", [1]]]), 10, Some(20)),
         txn(json!([["r", "y", []]]), 30, Some(40)),
     ];
-    assert_eq!(names(&history)[3], "G-single-realtime");
-    assert_eq!(names(&history[..1]), [""; 4]);
+    assert_eq!(anomalies_by_level(&history)[3], "G-single-realtime");
+    assert_eq!(anomalies_by_level(&history[..1]), [""; 4]);
 }
 
 #[test]
-fn what_is_no_transaction_is_undecided() {
+fn malformed_transactions_are_undecided() {
     for steps in [
         json!(1),
         json!([1]),
         json!([["r", "x"]]),
         json!([["w", "x", 1]]),
     ] {
-        assert_eq!(names(&[txn(steps, 0, Some(1))]), ["undecided"; 4]);
+        assert_eq!(
+            anomalies_by_level(&[txn(steps, 0, Some(1))]),
+            ["undecided"; 4]
+        );
     }
-    let twice = together(&[json!([["append", "x", 1]]), json!([["append", "x", 1]])]);
-    assert_eq!(names(&twice), ["undecided"; 4]);
+    let twice = concurrent(&[json!([["append", "x", 1]]), json!([["append", "x", 1]])]);
+    assert_eq!(anomalies_by_level(&twice), ["undecided"; 4]);
 }
 
 #[test]
 fn the_proof_names_each_step_of_the_cycle() {
-    let history = together(&[
+    let history = concurrent(&[
         json!([["r", "x", []], ["append", "y", 1]]),
         json!([["r", "y", []], ["append", "x", 1]]),
     ]);
-    let anomaly = judge(&history, Level::Serializable).unwrap().unwrap();
+    let anomaly = check_history(&history, Level::Serializable)
+        .unwrap()
+        .unwrap();
     assert_eq!(anomaly.txns.len(), 2);
     assert_eq!(
         anomaly.proof,
@@ -256,17 +261,19 @@ fn the_proof_names_each_step_of_the_cycle() {
     );
 }
 
-type Lists = BTreeMap<String, Vec<Json>>;
+type ListContents = BTreeMap<String, Vec<ExactJson>>;
 
 /// Executes a transaction on lists; nothing if what it read is not there.
-fn execute(lists: &Lists, operation: &Operation) -> Option<Lists> {
+fn execute(lists: &ListContents, operation: &ClientOperation) -> Option<ListContents> {
     let mut lists = lists.clone();
     for step in operation.argument.as_array().unwrap() {
         let step = step.as_array().unwrap();
         let list = lists.entry(step[1].to_string()).or_default();
-        if step[0] == Json::String("append".into()) {
+        if step[0] == ExactJson::String("append".into()) {
             list.push(step[2].clone());
-        } else if operation.outcome == Outcome::Ok && step[2].as_array() != Some(list.as_slice()) {
+        } else if operation.outcome == OperationOutcome::Ok
+            && step[2].as_array() != Some(list.as_slice())
+        {
             return None;
         }
     }
@@ -274,8 +281,8 @@ fn execute(lists: &Lists, operation: &Operation) -> Option<Lists> {
 }
 
 /// Tries all serial orders.
-fn is_serializable(all: &[Operation], done: u32, lists: &Lists, strict: bool) -> bool {
-    let left = |at: &usize| done & (1 << at) == 0 && all[*at].outcome == Outcome::Ok;
+fn is_serializable(all: &[ClientOperation], done: u32, lists: &ListContents, strict: bool) -> bool {
+    let left = |at: &usize| done & (1 << at) == 0 && all[*at].outcome == OperationOutcome::Ok;
     if !(0..all.len()).any(|at| left(&at)) {
         return true;
     }
@@ -285,7 +292,7 @@ fn is_serializable(all: &[Operation], done: u32, lists: &Lists, strict: bool) ->
     let first_end = ends.map(|end| end.time_ns).min().unwrap_or(u64::MAX);
     (0..all.len()).any(|at| {
         let in_time = !strict || all[at].invoked.time_ns <= first_end;
-        let open = done & (1 << at) == 0 && all[at].outcome != Outcome::Fail;
+        let open = done & (1 << at) == 0 && all[at].outcome != OperationOutcome::Fail;
         open && in_time
             && execute(lists, &all[at])
                 .is_some_and(|lists| is_serializable(all, done | 1 << at, &lists, strict))
@@ -294,10 +301,10 @@ fn is_serializable(all: &[Operation], done: u32, lists: &Lists, strict: bool) ->
 
 /// Steps, which append to or read a key; how long before its effect a transaction begins, how long after
 /// it it ends, and whether its end is known.
-type Shape = (Vec<(bool, u8)>, u64, u64, u8);
+type TxnShape = (Vec<(bool, u8)>, u64, u64, u8);
 
 /// A history that some serial order explains, with the order of effects being that of the vector.
-fn serial(shapes: &[Shape]) -> Vec<Operation> {
+fn serial(shapes: &[TxnShape]) -> Vec<ClientOperation> {
     let mut lists: BTreeMap<String, Vec<Value>> = BTreeMap::new();
     let mut next = 0;
     let mut out = Vec::new();
@@ -321,19 +328,19 @@ fn serial(shapes: &[Shape]) -> Vec<Operation> {
     out
 }
 
-fn shapes() -> impl Strategy<Value = Vec<Shape>> {
+fn shapes() -> impl Strategy<Value = Vec<TxnShape>> {
     let step = (any::<bool>(), 0..3_u8);
     let steps = prop::collection::vec(step, 1..4);
     prop::collection::vec((steps, 0..40_u64, 0..40_u64, 0..8_u8), 1..7)
 }
 
 /// Spoils one read of a history.
-fn spoil(history: &mut [Operation], which: usize, how: u8) {
+fn corrupt_read(history: &mut [ClientOperation], which: usize, how: u8) {
     let mut reads = Vec::new();
     for (at, operation) in history.iter().enumerate() {
         for (step, value) in operation.argument.as_array().unwrap().iter().enumerate() {
-            if value.as_array().unwrap()[0] == Json::String("r".into())
-                && operation.outcome == Outcome::Ok
+            if value.as_array().unwrap()[0] == ExactJson::String("r".into())
+                && operation.outcome == OperationOutcome::Ok
             {
                 reads.push((at, step));
             }
@@ -343,13 +350,13 @@ fn spoil(history: &mut [Operation], which: usize, how: u8) {
         return;
     };
     let mut steps = history[at].argument.clone();
-    let Json::Array(inside) = &mut steps else {
+    let ExactJson::Array(inside) = &mut steps else {
         return;
     };
-    let Json::Array(read) = &mut inside[step] else {
+    let ExactJson::Array(read) = &mut inside[step] else {
         return;
     };
-    let Json::Array(list) = &mut read[2] else {
+    let ExactJson::Array(list) = &mut read[2] else {
         return;
     };
     match how {
@@ -363,7 +370,7 @@ fn spoil(history: &mut [Operation], which: usize, how: u8) {
 
 /// Runs transactions on snapshots that lag by some commits. With `first_committer_wins`, this is snapshot
 /// isolation. Also returns whether a transaction that read a list appended to it despite a conflict.
-fn on_snapshots(shapes: &[Shape], first_committer_wins: bool) -> (Vec<Operation>, bool) {
+fn on_snapshots(shapes: &[TxnShape], first_committer_wins: bool) -> (Vec<ClientOperation>, bool) {
     let mut versions = vec![[const { Vec::<u32>::new() }; 3]];
     let (mut history, mut next, mut lost) = (Vec::new(), 0, false);
     let mut updated = std::collections::BTreeSet::new();
@@ -388,7 +395,7 @@ fn on_snapshots(shapes: &[Shape], first_committer_wins: bool) -> (Vec<Operation>
         }
         let mut operation = txn(json!(done), 0, Some(100));
         match conflict && first_committer_wins {
-            true => operation.outcome = Outcome::Fail,
+            true => operation.outcome = OperationOutcome::Fail,
             false => versions.push(committed),
         }
         history.push(operation);
@@ -400,28 +407,28 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 1_500, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_a_serial_order_explains_passes(shapes in shapes()) {
+    fn serial_histories_pass(shapes in shapes()) {
         let history = serial(&shapes);
-        prop_assert_eq!(names(&history), [""; 4]);
+        prop_assert_eq!(anomalies_by_level(&history), [""; 4]);
     }
 
     #[test]
     fn snapshot_isolation_passes_and_its_lost_updates_fail(shapes in shapes()) {
         let (sound, _) = on_snapshots(&shapes, true);
-        prop_assert_eq!(judge(&sound, Level::SnapshotIsolation), Ok(None));
+        prop_assert_eq!(check_history(&sound, Level::SnapshotIsolation), Ok(None));
         let (broken, lost) = on_snapshots(&shapes, false);
-        prop_assert!(!lost || judge(&broken, Level::SnapshotIsolation).unwrap().is_some());
+        prop_assert!(!lost || check_history(&broken, Level::SnapshotIsolation).unwrap().is_some());
     }
 
     #[test]
-    fn a_spoilt_history_passes_only_if_an_order_explains_it(
+    fn a_corrupted_history_passes_only_if_it_is_serializable(
         shapes in shapes(), which in any::<prop::sample::Index>(), how in 0..3_u8,
     ) {
         let mut history = serial(&shapes);
-        spoil(&mut history, which.index(64), how);
+        corrupt_read(&mut history, which.index(64), how);
         for (level, strict) in [(Level::Serializable, false), (Level::StrictSerializable, true)] {
-            let found = judge(&history, level).unwrap();
-            let explained = is_serializable(&history, 0, &Lists::new(), strict);
+            let found = check_history(&history, level).unwrap();
+            let explained = is_serializable(&history, 0, &ListContents::new(), strict);
             prop_assert_eq!(found.is_none(), explained, "{:?} {:#?}", found, history);
         }
     }
@@ -431,8 +438,8 @@ proptest! {
         shapes in shapes(), which in any::<prop::sample::Index>(), how in 0..3_u8,
     ) {
         let mut history = serial(&shapes);
-        spoil(&mut history, which.index(64), how);
-        let found = names(&history).map(|name| !name.is_empty());
+        corrupt_read(&mut history, which.index(64), how);
+        let found = anomalies_by_level(&history).map(|name| !name.is_empty());
         prop_assert!(found.is_sorted(), "{:?}", found);
     }
 }

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::property::history::{Operation, Outcome};
-use crate::property::json::Json;
+use crate::property::history::{ClientOperation, OperationOutcome};
+use crate::property::json::ExactJson;
 
-/// A step of a transaction. Keys and values are numbers that [`Names`] gives them.
+/// A step of a transaction. Keys and values are numbers that [`JsonInterner`] gives them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Micro {
+pub enum MicroOp {
     /// Appends a value to a list.
     Append {
         /// The list.
@@ -26,32 +26,32 @@ pub enum Micro {
 
 /// A transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Txn {
+pub struct ListTransaction {
     /// Which operation of the history it is.
     pub op: usize,
     /// How it ended.
-    pub outcome: Outcome,
+    pub outcome: OperationOutcome,
     /// Its steps, in order.
-    pub micros: Vec<Micro>,
+    pub micros: Vec<MicroOp>,
     /// When it began, in nanoseconds of world time.
     pub begin_ns: u64,
     /// When it ended, if it was done.
     pub end_ns: Option<u64>,
 }
 
-impl Txn {
+impl ListTransaction {
     /// What it appended to a list, in order.
     pub fn appends(&self) -> impl Iterator<Item = (u32, u32)> + '_ {
         self.micros.iter().filter_map(|micro| match micro {
-            Micro::Append { key, value } => Some((*key, *value)),
-            Micro::Read { .. } => None,
+            MicroOp::Append { key, value } => Some((*key, *value)),
+            MicroOp::Read { .. } => None,
         })
     }
 
     /// What it read, in order, as far as that is known.
     pub fn reads(&self) -> impl Iterator<Item = (u32, &[u32])> {
         self.micros.iter().filter_map(|micro| match micro {
-            Micro::Read {
+            MicroOp::Read {
                 key,
                 list: Some(list),
             } => Some((*key, list.as_slice())),
@@ -62,20 +62,20 @@ impl Txn {
 
 /// Numbers for keys and values, which may be any JSON.
 #[derive(Debug, Clone, Default)]
-pub struct Names {
-    numbers: BTreeMap<Json, u32>,
+pub struct JsonInterner {
+    numbers: BTreeMap<ExactJson, u32>,
     texts: Vec<String>,
 }
 
-impl Names {
-    fn number(&mut self, value: &Json) -> u32 {
+impl JsonInterner {
+    fn intern(&mut self, value: &ExactJson) -> u32 {
         if let Some(number) = self.numbers.get(value) {
             return *number;
         }
         let next = self.texts.len() as u32;
         self.numbers.insert(value.clone(), next);
         self.texts.push(match value {
-            Json::String(text) => text.clone(),
+            ExactJson::String(text) => text.clone(),
             other => other.to_string(),
         });
         next
@@ -101,48 +101,58 @@ impl Names {
 ///
 /// # Errors
 /// If it is none, with the reason.
-pub fn parse(op: usize, operation: &Operation, names: &mut Names) -> Result<Txn, String> {
-    let wrong = |why: &str| format!("{why}: {}", operation.line());
+pub fn parse(
+    op: usize,
+    operation: &ClientOperation,
+    names: &mut JsonInterner,
+) -> Result<ListTransaction, String> {
+    let malformed = |why: &str| format!("{why}: {}", operation.line());
     let steps = match operation.outcome {
-        Outcome::Ok if !operation.result.is_null() => &operation.result,
+        OperationOutcome::Ok if !operation.result.is_null() => &operation.result,
         _ => &operation.argument,
     };
-    let Json::Array(steps) = steps else {
-        return Err(wrong("a transaction has to be a list of steps"));
+    let ExactJson::Array(steps) = steps else {
+        return Err(malformed("a transaction has to be a list of steps"));
     };
     let mut micros = Vec::with_capacity(steps.len());
     for step in steps {
         let step = step.as_array();
-        let Some([Json::String(f), key, value]) = step else {
-            return Err(wrong("a step has to be [\"append\" or \"r\", key, value]"));
+        let Some([ExactJson::String(f), key, value]) = step else {
+            return Err(malformed(
+                "a step has to be [\"append\" or \"r\", key, value]",
+            ));
         };
-        let key = names.number(key);
+        let key = names.intern(key);
         micros.push(match (f.as_str(), value) {
-            ("append", Json::Null) => return Err(wrong("null cannot be appended")),
-            ("append", value) => Micro::Append {
+            ("append", ExactJson::Null) => return Err(malformed("null cannot be appended")),
+            ("append", value) => MicroOp::Append {
                 key,
-                value: names.number(value),
+                value: names.intern(value),
             },
-            ("r" | "read", Json::Array(list)) => Micro::Read {
+            ("r" | "read", ExactJson::Array(list)) => MicroOp::Read {
                 key,
-                list: Some(list.iter().map(|value| names.number(value)).collect()),
+                list: Some(list.iter().map(|value| names.intern(value)).collect()),
             },
-            ("r" | "read", Json::Null)
-                if operation.outcome == Outcome::Ok && operation.result.is_null() =>
+            ("r" | "read", ExactJson::Null)
+                if operation.outcome == OperationOutcome::Ok && operation.result.is_null() =>
             {
-                return Err(wrong(
+                return Err(malformed(
                     "a transaction that reads has to end with what it read",
                 ));
             }
             // A list that was never appended to may be null.
-            ("r" | "read", Json::Null) => Micro::Read {
+            ("r" | "read", ExactJson::Null) => MicroOp::Read {
                 key,
-                list: (operation.outcome == Outcome::Ok).then(Vec::new),
+                list: (operation.outcome == OperationOutcome::Ok).then(Vec::new),
             },
-            _ => return Err(wrong("a step is neither an append nor a read of a list")),
+            _ => {
+                return Err(malformed(
+                    "a step is neither an append nor a read of a list",
+                ));
+            }
         });
     }
-    Ok(Txn {
+    Ok(ListTransaction {
         op,
         outcome: operation.outcome,
         micros,

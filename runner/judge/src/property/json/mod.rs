@@ -11,23 +11,23 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-pub use number::Number;
+pub use number::ExactNumber;
 
 /// How deep lists and maps may lie in each other.
 const MAX_DEPTH: usize = 100;
 /// What an element of a map costs besides its key and value, in bytes.
-const ENTRY: usize = 48;
+const MAP_ENTRY_BYTES: usize = 48;
 
 /// A JSON value. Numbers are equal if their values are: `1` and `1.0`, `100` and `1e2`, `0` and `-0`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Json {
+pub enum ExactJson {
     /// Nothing.
     #[default]
     Null,
     /// True or false.
     Bool(bool),
     /// A number.
-    Number(Number),
+    Number(ExactNumber),
     /// A text.
     String(String),
     /// A list.
@@ -36,45 +36,46 @@ pub enum Json {
     Object(BTreeMap<String, Self>),
 }
 
-impl Json {
+impl ExactJson {
     /// Reads a text.
     ///
     /// # Errors
     /// It is no JSON, is nested deeper than [`MAX_DEPTH`], or has an exponent beyond 64 bits.
     pub fn parse(text: &str) -> Result<Self, String> {
         let raw: &RawValue = serde_json::from_str(text).map_err(|error| error.to_string())?;
-        Self::of_raw(raw, MAX_DEPTH)
+        Self::from_raw(raw, MAX_DEPTH)
     }
 
-    fn of_raw(raw: &RawValue, depth: usize) -> Result<Self, String> {
+    fn from_raw(raw: &RawValue, depth: usize) -> Result<Self, String> {
         let text = raw.get();
         let inside = || {
             let depth = depth.checked_sub(1);
             depth.ok_or_else(|| format!("it is nested deeper than {MAX_DEPTH}"))
         };
-        let told = |error: serde_json::Error| error.to_string();
+        let to_message = |error: serde_json::Error| error.to_string();
         Ok(match text.as_bytes().first() {
             Some(b'{') => {
                 let depth = inside()?;
-                let map: BTreeMap<String, &RawValue> = serde_json::from_str(text).map_err(told)?;
-                let entry = |(key, value)| Ok((key, Self::of_raw(value, depth)?));
+                let map: BTreeMap<String, &RawValue> =
+                    serde_json::from_str(text).map_err(to_message)?;
+                let entry = |(key, value)| Ok((key, Self::from_raw(value, depth)?));
                 Self::Object(map.into_iter().map(entry).collect::<Result<_, String>>()?)
             }
             Some(b'[') => {
                 let depth = inside()?;
-                let list: Vec<&RawValue> = serde_json::from_str(text).map_err(told)?;
-                let element = |value| Self::of_raw(value, depth);
+                let list: Vec<&RawValue> = serde_json::from_str(text).map_err(to_message)?;
+                let element = |value| Self::from_raw(value, depth);
                 Self::Array(
                     list.into_iter()
                         .map(element)
                         .collect::<Result<_, String>>()?,
                 )
             }
-            Some(b'"') => Self::String(serde_json::from_str(text).map_err(told)?),
+            Some(b'"') => Self::String(serde_json::from_str(text).map_err(to_message)?),
             Some(b't') => Self::Bool(true),
             Some(b'f') => Self::Bool(false),
             Some(b'n') | None => Self::Null,
-            Some(_) => Self::Number(Number::parse(text)?),
+            Some(_) => Self::Number(ExactNumber::parse(text)?),
         })
     }
 
@@ -104,14 +105,16 @@ impl Json {
 
     /// About how many bytes of memory it takes, itself included.
     #[must_use]
-    pub fn weight(&self) -> usize {
+    pub fn heap_size(&self) -> usize {
         let inside = match self {
             Self::Null | Self::Bool(_) => 0,
-            Self::Number(number) => number.weight(),
+            Self::Number(number) => number.heap_size(),
             Self::String(text) => text.len(),
-            Self::Array(elements) => elements.iter().map(Self::weight).sum(),
+            Self::Array(elements) => elements.iter().map(Self::heap_size).sum(),
             Self::Object(map) => {
-                let entry = |(key, value): (&String, &Self)| ENTRY + key.len() + value.weight();
+                let entry = |(key, value): (&String, &Self)| {
+                    MAP_ENTRY_BYTES + key.len() + value.heap_size()
+                };
                 map.iter().map(entry).sum()
             }
         };
@@ -119,7 +122,7 @@ impl Json {
     }
 }
 
-impl std::fmt::Display for Json {
+impl std::fmt::Display for ExactJson {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let text = |text: &String| serde_json::to_string(text).unwrap_or_default();
         match self {
@@ -145,13 +148,13 @@ impl std::fmt::Display for Json {
 }
 
 /// A value that a program made, as tests and benchmarks do; it is not what a guest wrote.
-impl From<Value> for Json {
+impl From<Value> for ExactJson {
     fn from(value: Value) -> Self {
         match value {
             Value::Null => Self::Null,
             Value::Bool(value) => Self::Bool(value),
             Value::Number(number) => {
-                Number::parse(&number.to_string()).map_or(Self::Null, Self::Number)
+                ExactNumber::parse(&number.to_string()).map_or(Self::Null, Self::Number)
             }
             Value::String(text) => Self::String(text),
             Value::Array(elements) => Self::Array(elements.into_iter().map(Self::from).collect()),
@@ -172,14 +175,14 @@ mod tests {
     fn every_number_of_a_text_is_exact() {
         let text =
             r#" {"a": [1.0, 100000000000000000000001, {"b": -0}], "a b": "1.0", "n": null} "#;
-        let read = Json::parse(text).expect("it is JSON");
+        let read = ExactJson::parse(text).expect("it is JSON");
         let shown = r#"{"a":[1,100000000000000000000001,{"b":0}],"a b":"1.0","n":null}"#;
         assert_eq!(read.to_string(), shown);
-        assert_eq!(Json::parse(shown), Ok(read));
+        assert_eq!(ExactJson::parse(shown), Ok(read));
     }
 
     #[test]
-    fn what_is_no_json_or_has_no_bound_is_refused() {
+    fn invalid_or_unbounded_json_is_rejected() {
         let deep = format!("{}{}", "[".repeat(30_000), "]".repeat(30_000));
         for text in [
             "",
@@ -193,33 +196,33 @@ mod tests {
             &deep,
         ] {
             assert!(
-                Json::parse(text).is_err(),
+                ExactJson::parse(text).is_err(),
                 "{}",
                 &text[..text.len().min(20)]
             );
         }
         let nested = format!("{}{}", "[".repeat(MAX_DEPTH), "]".repeat(MAX_DEPTH));
-        assert!(Json::parse(&nested).is_ok());
+        assert!(ExactJson::parse(&nested).is_ok());
     }
 
     #[test]
-    fn what_is_short_as_text_is_heavy_in_memory() {
-        let read = Json::parse(&format!("[{}0]", "0,".repeat(999))).expect("it is JSON");
-        assert!(read.weight() >= 1000 * size_of::<Json>());
-        let long = Json::parse(&"7".repeat(1000)).expect("it is JSON");
-        assert!(long.weight() >= 1000);
-        let key = Json::parse(&format!("{{\"{}\":0}}", "k".repeat(1000))).expect("it is JSON");
-        assert!(key.weight() >= 1000 + ENTRY);
+    fn parsed_json_is_larger_than_its_text() {
+        let read = ExactJson::parse(&format!("[{}0]", "0,".repeat(999))).expect("it is JSON");
+        assert!(read.heap_size() >= 1000 * size_of::<ExactJson>());
+        let long = ExactJson::parse(&"7".repeat(1000)).expect("it is JSON");
+        assert!(long.heap_size() >= 1000);
+        let key = ExactJson::parse(&format!("{{\"{}\":0}}", "k".repeat(1000))).expect("it is JSON");
+        assert!(key.heap_size() >= 1000 + MAP_ENTRY_BYTES);
     }
 
     proptest! {
         #[test]
         fn it_accepts_what_serde_json_accepts(text in "[-+0-9.eE\\[\\]{}\",: \\\\a-z]{0,12}") {
             let theirs = serde_json::from_str::<Value>(&text);
-            match Json::parse(&text) {
+            match ExactJson::parse(&text) {
                 Ok(ours) => {
                     prop_assert!(theirs.is_ok() || text.contains(['e', 'E']), "{text}");
-                    prop_assert_eq!(Json::parse(&ours.to_string()), Ok(ours));
+                    prop_assert_eq!(ExactJson::parse(&ours.to_string()), Ok(ours));
                 }
                 Err(why) => prop_assert!(theirs.is_err(), "{text}: {why}"),
             }

@@ -8,7 +8,7 @@
 ///
 /// Two are equal exactly if their values are. The derived order is total and says nothing of size.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Number {
+pub struct ExactNumber {
     negative: bool,
     /// Decimal digits; none for zero.
     digits: String,
@@ -17,9 +17,9 @@ pub struct Number {
 }
 
 /// How many digits a number is written out to before it gets an exponent.
-const MAX_WRITTEN_OUT: i64 = 40;
+const MAX_PLAIN_DIGITS: i64 = 40;
 
-impl Number {
+impl ExactNumber {
     /// The number that a JSON text is. The text is taken to be a number of JSON's grammar.
     ///
     /// # Errors
@@ -60,12 +60,12 @@ impl Number {
 
     /// The memory that its digits take, in bytes.
     #[must_use]
-    pub const fn weight(&self) -> usize {
+    pub const fn heap_size(&self) -> usize {
         self.digits.len()
     }
 }
 
-impl std::fmt::Display for Number {
+impl std::fmt::Display for ExactNumber {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if self.digits.is_empty() {
             return f.write_str("0");
@@ -76,13 +76,13 @@ impl std::fmt::Display for Number {
         let count = self.digits.len() as i64;
         // Where the point is, counted from the first digit.
         let point = self.exponent.saturating_add(count);
-        if self.exponent >= 0 && point <= MAX_WRITTEN_OUT.max(count) {
+        if self.exponent >= 0 && point <= MAX_PLAIN_DIGITS.max(count) {
             let zeros = "0".repeat(self.exponent as usize);
             write!(f, "{}{zeros}", self.digits)
         } else if self.exponent < 0 && point > 0 {
             let (whole, fraction) = self.digits.split_at(point as usize);
             write!(f, "{whole}.{fraction}")
-        } else if self.exponent < 0 && point > -MAX_WRITTEN_OUT {
+        } else if self.exponent < 0 && point > -MAX_PLAIN_DIGITS {
             let zeros = "0".repeat(point.unsigned_abs() as usize);
             write!(f, "0.{zeros}{}", self.digits)
         } else {
@@ -97,12 +97,12 @@ impl std::fmt::Display for Number {
 mod tests {
     use super::*;
 
-    fn number(text: &str) -> Number {
-        Number::parse(text).expect("it is a number")
+    fn number(text: &str) -> ExactNumber {
+        ExactNumber::parse(text).expect("it is a number")
     }
 
     #[test]
-    fn what_is_worth_the_same_is_equal() {
+    fn equal_values_compare_equal() {
         for same in [
             ["1", "1.0", "1e0", "10e-1", "0.1E+1"].as_slice(),
             &["100", "1e2", "1.00e2", "1000E-1"],
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_double_cannot_tell_apart_differs() {
+    fn values_that_round_to_one_double_differ() {
         for (a, b) in [
             ("100000000000000000000001", "100000000000000000000002"),
             ("18446744073709551616", "18446744073709551617"),
@@ -154,8 +154,8 @@ mod tests {
     #[test]
     fn an_exponent_without_bounds_is_refused() {
         for text in ["1e99999999999999999999", "1e-99999999999999999999"] {
-            assert!(Number::parse(text).is_err());
+            assert!(ExactNumber::parse(text).is_err());
         }
-        assert!(Number::parse("0.1e-9223372036854775808").is_err());
+        assert!(ExactNumber::parse("0.1e-9223372036854775808").is_err());
     }
 }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::register::{self, Guard, Op};
-use super::values::Values;
-use super::{Facts, SMALLEST, Violation, smallest};
+use super::register::{self, RegisterGuard, RegisterOp};
+use super::values::ValueInterner;
+use super::{COUNTEREXAMPLE_LABEL, CounterexampleInfo, LinearizabilityViolation, counterexample};
 use crate::outcome::time::counted;
-use crate::property::history::{Operation, shown};
+use crate::property::history::{ClientOperation, abbreviate};
 use chaosrun_language::plan::property::HistoryModel;
 
 /// How many operations or values are shown of each sort, other than of the smallest part.
@@ -15,17 +15,17 @@ const MAX_SHOWN: usize = 12;
 const WRITERS: &str = "what wrote the value that it saw";
 
 /// A history with what it is to the search.
-pub struct History<'a> {
+pub struct SearchHistory<'a> {
     /// All operations.
-    pub operations: &'a [Operation],
+    pub operations: &'a [ClientOperation],
     /// By operation of the search, its place.
     pub kept: &'a [usize],
     /// The operations of the search.
-    pub ops: &'a [Op],
+    pub ops: &'a [RegisterOp],
 }
 
 /// A value as it is told.
-pub fn value_text(model: HistoryModel, values: &Values, value: u32) -> &str {
+pub fn value_text(model: HistoryModel, values: &ValueInterner, value: u32) -> &str {
     match (model, value) {
         (HistoryModel::Set, register::ABSENT) => "absent",
         (HistoryModel::Set, _) => "present",
@@ -34,37 +34,41 @@ pub fn value_text(model: HistoryModel, values: &Values, value: u32) -> &str {
 }
 
 /// A violation of which no small part is known, with the operations before it.
-pub fn unexplained(object: &str, history: &History<'_>, near: usize) -> Violation {
+pub fn without_counterexample(
+    object: &str,
+    history: &SearchHistory<'_>,
+    near: usize,
+) -> LinearizabilityViolation {
     let operations = history.operations;
-    let place = history.kept[near];
+    let index = history.kept[near];
     let ended = |other: &usize| operations[*other].returned.is_some();
     let mut before: Vec<usize> = history.kept.iter().copied().filter(ended).collect();
-    before.retain(|other| operations[*other].returned < operations[place].returned);
+    before.retain(|other| operations[*other].returned < operations[index].returned);
     before.sort_by_key(|at| operations[*at].returned);
     before.drain(..before.len().saturating_sub(MAX_SHOWN));
-    Violation {
+    LinearizabilityViolation {
         object: object.to_owned(),
         why: "no order explains all results. The operation is shown at whose end that was \
               certain; no small part of the history was found that has no order"
             .to_owned(),
-        operation: place,
-        shown: vec![("operation", vec![place]), ("before", before)],
+        operation: index,
+        shown: vec![("operation", vec![index]), ("before", before)],
         part: None,
     }
 }
 
 /// A violation with the smallest part of the history that shows it.
-pub fn explained(
+pub fn with_counterexample(
     object: &str,
-    history: &History<'_>,
-    part: &smallest::Part,
+    history: &SearchHistory<'_>,
+    part: &counterexample::Counterexample,
     named: &dyn Fn(u32) -> String,
-) -> Violation {
-    let place = history.kept[part.unexplained];
+) -> LinearizabilityViolation {
+    let index = history.kept[part.unexplained];
     let mut shown = vec![
-        ("operation", vec![place]),
+        ("operation", vec![index]),
         (
-            SMALLEST,
+            COUNTEREXAMPLE_LABEL,
             part.ops.iter().map(|at| history.kept[*at]).collect(),
         ),
     ];
@@ -72,12 +76,12 @@ pub fn explained(
     if !writers.is_empty() {
         shown.push((WRITERS, writers));
     }
-    Violation {
+    LinearizabilityViolation {
         object: object.to_owned(),
-        why: reason(&history.operations[place], part, named),
-        operation: place,
+        why: reason(&history.operations[index], part, named),
+        operation: index,
         shown,
-        part: Some(Facts {
+        part: Some(CounterexampleInfo {
             whatever_before: part.any_start,
             minimal: part.minimal,
         }),
@@ -86,12 +90,12 @@ pub fn explained(
 
 /// The last operations that wrote what an unexplained one saw, as far as they are not in the part: that they
 /// can't be what it saw follows from the part.
-fn writers(history: &History<'_>, part: &smallest::Part) -> Vec<usize> {
-    let Guard::Is(seen) = history.ops[part.unexplained].action.guard else {
+fn writers(history: &SearchHistory<'_>, part: &counterexample::Counterexample) -> Vec<usize> {
+    let RegisterGuard::Is(seen) = history.ops[part.unexplained].action.guard else {
         return Vec::new();
     };
-    let place = history.kept[part.unexplained];
-    let end = history.operations[place].returned;
+    let index = history.kept[part.unexplained];
+    let end = history.operations[index].returned;
     let inside: BTreeSet<usize> = part.ops.iter().copied().collect();
     let writes = |at: &usize| {
         history.ops[*at].action.put == Some(seen)
@@ -100,12 +104,16 @@ fn writers(history: &History<'_>, part: &smallest::Part) -> Vec<usize> {
     };
     let all = (0..history.ops.len()).filter(writes);
     let mut all: Vec<usize> = all.map(|at| history.kept[at]).collect();
-    all.sort_by_key(|place| history.operations[*place].invoked);
+    all.sort_by_key(|index| history.operations[*index].invoked);
     all.drain(..all.len().saturating_sub(MAX_SHOWN));
     all
 }
 
-fn reason(operation: &Operation, part: &smallest::Part, named: &dyn Fn(u32) -> String) -> String {
+fn reason(
+    operation: &ClientOperation,
+    part: &counterexample::Counterexample,
+    named: &dyn Fn(u32) -> String,
+) -> String {
     let known = part.values.iter().flatten().take(MAX_SHOWN);
     let mut texts: Vec<String> = known.map(|value| named(*value)).collect();
     if part.values.contains(&None) {
@@ -131,8 +139,8 @@ fn reason(operation: &Operation, part: &smallest::Part, named: &dyn Fn(u32) -> S
     format!(
         "`{} {}` -> {} by {}/{} cannot be explained{before}. {count} no order, {start}; {minimal}",
         operation.f,
-        shown(&operation.argument),
-        shown(&operation.result),
+        abbreviate(&operation.argument),
+        abbreviate(&operation.result),
         operation.node,
         operation.process,
     )

@@ -27,11 +27,11 @@
 //! inconclusive, never a pass. So is a history in which no completed operation observed the object, since
 //! any order explains it. A violation comes with the smallest part of the history that shows it.
 
+pub mod counterexample;
 mod explain;
 pub mod queue;
 pub mod register;
 mod set;
-pub mod smallest;
 pub mod values;
 pub mod wing_gong;
 
@@ -40,56 +40,56 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::checker::{Checker, End};
-use super::history::{Operation, Recorder};
-use super::judgement::{Judgement, Seen};
+use super::check_result::{CheckResult, ObservationRef};
+use super::checker::{Checker, RunEnd};
+use super::history::{ClientOperation, HistoryRecorder};
 use super::observation::Observation;
-use crate::outcome::{FindingKind, HistoryPart, PropertyKind};
+use crate::outcome::{FindingKind, HistoryExcerpt, PropertyKind};
 use chaosrun_language::plan::property::HistoryModel;
 use queue::QueueOp;
-use register::{Edge, Limits, Op};
-use values::{Meaning, Values};
+use register::{HistoryEvent, LinearizationLimits, RegisterOp};
+use values::{OperationEffect, ValueInterner};
 
 const KIND: PropertyKind = PropertyKind::Linearizable;
 const MAX_STEPS: u64 = 20_000_000;
 /// How far the search for an order of the operations on one object may go. A step takes up to
 /// half a microsecond; the configurations of a moment take less than 4 MiB.
-pub const LIMITS: Limits = Limits {
+pub const LIMITS: LinearizationLimits = LinearizationLimits {
     steps: MAX_STEPS,
     configs: 20_000,
     thrifty: false,
     ahead: true,
 };
 /// The label of the smallest part of a history that cannot be put in order.
-pub const SMALLEST: &str = "smallest part that no order explains";
+pub const COUNTEREXAMPLE_LABEL: &str = "smallest part that no order explains";
 /// How many operations an object has when it is judged for the first time.
-const FIRST_LOOK: usize = 64;
+const FIRST_CHECK: usize = 64;
 
 /// The checker.
 #[derive(Debug, Clone)]
-pub struct Linearizable {
+pub struct LinearizableChecker {
     name: String,
     model: HistoryModel,
-    recorder: Recorder,
+    recorder: HistoryRecorder,
     /// By object: its operations, and how many there are when it is judged next.
-    objects: BTreeMap<String, Object>,
+    objects: BTreeMap<String, ObjectHistory>,
     /// By key: the reads of a whole set.
     reads: BTreeMap<String, Vec<usize>>,
     /// Operations up to this place have been sorted into objects.
-    sorted: usize,
-    violation: Option<Violation>,
+    assigned: usize,
+    violation: Option<LinearizabilityViolation>,
 }
 
 #[derive(Debug, Clone, Default)]
-struct Object {
+struct ObjectHistory {
     operations: Vec<usize>,
     ended: usize,
-    next_look: usize,
+    next_check: usize,
 }
 
 /// Why an object's part of a history is not linearizable.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Violation {
+pub struct LinearizabilityViolation {
     /// The object; empty if there is only one.
     pub object: String,
     /// What is wrong, in words.
@@ -98,13 +98,13 @@ pub struct Violation {
     pub operation: usize,
     /// Evidence: labels with operations.
     pub shown: Vec<(&'static str, Vec<usize>)>,
-    /// What is known of the operations under [`SMALLEST`].
-    pub part: Option<Facts>,
+    /// What is known of the operations under [`COUNTEREXAMPLE_LABEL`].
+    pub part: Option<CounterexampleInfo>,
 }
 
 /// What is known of a part of a history that no order explains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Facts {
+pub struct CounterexampleInfo {
     /// Whether that is so whatever there was before.
     pub whatever_before: bool,
     /// Whether nothing more can be left out.
@@ -113,31 +113,31 @@ pub struct Facts {
 
 /// What judging an object gives.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verdict {
+pub enum ObjectVerdict {
     /// There is an order.
     Holds,
     /// There is none.
-    Broken(Box<Violation>),
+    Broken(Box<LinearizabilityViolation>),
     /// It could not be decided.
     Undecided(String),
 }
 
-impl Linearizable {
+impl LinearizableChecker {
     /// Judges a history by a model.
     #[must_use]
     pub fn new(name: &str, history: &str, model: HistoryModel) -> Self {
         Self {
             name: name.to_owned(),
             model,
-            recorder: Recorder::new(history),
+            recorder: HistoryRecorder::new(history),
             objects: BTreeMap::new(),
             reads: BTreeMap::new(),
-            sorted: 0,
+            assigned: 0,
             violation: None,
         }
     }
 
-    fn object_of(&self, operation: &Operation) -> String {
+    fn object_of(&self, operation: &ClientOperation) -> String {
         let key = operation.key.clone().unwrap_or_default();
         match self.model {
             HistoryModel::Set => format!("{key} {}", operation.argument),
@@ -146,39 +146,40 @@ impl Linearizable {
     }
 
     /// Sorts new operations into their objects.
-    fn sort(&mut self) {
-        while self.sorted < self.recorder.operations().len() {
-            let operation = &self.recorder.operations()[self.sorted];
+    fn assign_to_objects(&mut self) {
+        while self.assigned < self.recorder.operations().len() {
+            let operation = &self.recorder.operations()[self.assigned];
             if self.model == HistoryModel::Set && operation.f == "read" {
                 let key = operation.key.clone().unwrap_or_default();
-                self.reads.entry(key).or_default().push(self.sorted);
+                self.reads.entry(key).or_default().push(self.assigned);
             } else {
                 let object = self.object_of(operation);
                 let object = self.objects.entry(object).or_default();
-                object.operations.push(self.sorted);
+                object.operations.push(self.assigned);
             }
-            self.sorted += 1;
+            self.assigned += 1;
         }
     }
 
-    fn ended(&mut self, place: usize) {
-        let key = self.object_of(&self.recorder.operations()[place]);
+    fn on_completion(&mut self, index: usize) {
+        let key = self.object_of(&self.recorder.operations()[index]);
         let Some(object) = self.objects.get_mut(&key) else {
             return;
         };
         object.ended += 1;
-        if object.ended < object.next_look.max(FIRST_LOOK) || self.violation.is_some() {
+        if object.ended < object.next_check.max(FIRST_CHECK) || self.violation.is_some() {
             return;
         }
-        object.next_look = object.ended * 2;
+        object.next_check = object.ended * 2;
         let operations = self.recorder.operations();
-        if let Verdict::Broken(violation) = judge(self.model, &key, operations, &object.operations)
+        if let ObjectVerdict::Broken(violation) =
+            check_object(self.model, &key, operations, &object.operations)
         {
             self.violation = Some(*violation);
         }
     }
 
-    fn failed(&self, violation: &Violation) -> Judgement {
+    fn failed(&self, violation: &LinearizabilityViolation) -> CheckResult {
         let operations = self.recorder.operations();
         let operation = &operations[violation.operation];
         let of = match violation.object.as_str() {
@@ -186,24 +187,27 @@ impl Linearizable {
             object => format!("{object}: "),
         };
         let reason = format!("{of}{}", violation.why);
-        let mut failed = Judgement::fail(&self.name, KIND, FindingKind::Invariant, reason);
+        let mut failed = CheckResult::fail(&self.name, KIND, FindingKind::Invariant, reason);
         failed.seqs.push(operation.invoked.seq);
         let end = operation.returned.unwrap_or(operation.invoked);
-        failed = failed.seen(&Seen {
+        failed = failed.observed_at(&ObservationRef {
             seq: end.seq,
             time_ns: end.time_ns,
             node: Some(operation.node.clone()),
         });
-        for (label, places) in &violation.shown {
-            let lines: Vec<String> = places.iter().map(|at| operations[*at].line()).collect();
+        for (label, indices) in &violation.shown {
+            let lines: Vec<String> = indices.iter().map(|at| operations[*at].line()).collect();
             failed = failed.evidence(label, lines.join("\n"));
-            if let Some(facts) = violation.part.filter(|_| *label == SMALLEST) {
-                let mut places = places.clone();
-                places.sort_by_key(|at| operations[*at].invoked);
-                let part = HistoryPart {
-                    operations: places.iter().map(|at| operations[*at].reported()).collect(),
-                    whatever_before: facts.whatever_before,
-                    minimal: facts.minimal,
+            if let Some(info) = violation.part.filter(|_| *label == COUNTEREXAMPLE_LABEL) {
+                let mut indices = indices.clone();
+                indices.sort_by_key(|at| operations[*at].invoked);
+                let part = HistoryExcerpt {
+                    operations: indices
+                        .iter()
+                        .map(|at| operations[*at].to_report())
+                        .collect(),
+                    whatever_before: info.whatever_before,
+                    minimal: info.minimal,
                 };
                 if let Some(last) = failed.evidence.last_mut() {
                     last.part = Some(part);
@@ -213,21 +217,21 @@ impl Linearizable {
         failed
     }
 
-    fn decide(&mut self, end: &End) -> Judgement {
+    fn decide(&mut self, end: &RunEnd) -> CheckResult {
         let operations = self.recorder.operations();
-        let mut undecided = self.recorder.gap();
-        let of_key = |object: &&Object, key: &str| {
+        let mut undecided = self.recorder.inconclusive_reason();
+        let of_key = |object: &&ObjectHistory, key: &str| {
             let first = &operations[object.operations[0]];
             first.key.as_deref().unwrap_or_default() == key
         };
         let alone = self
             .objects
             .iter()
-            .map(|(key, object)| judge(self.model, key, operations, &object.operations));
+            .map(|(key, object)| check_object(self.model, key, operations, &object.operations));
         let whole = self.reads.iter().map(|(key, reads)| {
             let elements = self.objects.values().filter(|object| of_key(object, key));
             let elements: Vec<&[usize]> = elements.map(|o| o.operations.as_slice()).collect();
-            set::judge_whole(key, operations, &elements, reads)
+            set::check_whole_set(key, operations, &elements, reads)
         });
         let found_before = self.violation.is_some();
         for verdict in alone
@@ -235,12 +239,12 @@ impl Linearizable {
             .take(if found_before { 0 } else { usize::MAX })
         {
             match verdict {
-                Verdict::Holds => {}
-                Verdict::Broken(violation) => {
+                ObjectVerdict::Holds => {}
+                ObjectVerdict::Broken(violation) => {
                     self.violation.get_or_insert(*violation);
                     break;
                 }
-                Verdict::Undecided(why) => undecided = undecided.or(Some(why)),
+                ObjectVerdict::Undecided(why) => undecided = undecided.or(Some(why)),
             }
         }
         if let Some(violation) = &self.violation {
@@ -258,18 +262,18 @@ impl Linearizable {
             let cut = end
                 .cut_short()
                 .map_or(String::new(), |cut| format!("; {cut}"));
-            return Judgement::inconclusive(&self.name, KIND, format!("{why}{cut}"));
+            return CheckResult::inconclusive(&self.name, KIND, format!("{why}{cut}"));
         }
-        Judgement::pass(&self.name, KIND, "an order explains every result")
+        CheckResult::pass(&self.name, KIND, "an order explains every result")
     }
 }
 
-impl Checker for Linearizable {
-    fn observe(&mut self, seen: &Observation<'_>) {
-        let ended = self.recorder.observe(seen);
-        self.sort();
-        if let Some(place) = ended {
-            self.ended(place);
+impl Checker for LinearizableChecker {
+    fn observe(&mut self, observation: &Observation<'_>) {
+        let ended = self.recorder.observe(observation);
+        self.assign_to_objects();
+        if let Some(index) = ended {
+            self.on_completion(index);
         }
     }
 
@@ -277,8 +281,8 @@ impl Checker for Linearizable {
         self.violation.is_some()
     }
 
-    fn finish(&mut self, end: &End) -> Vec<Judgement> {
-        let judgement = self.decide(end);
+    fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
+        let result = self.decide(end);
         let all = self.recorder.operations().len() as u64;
         let failed = u64::from(self.violation.is_some());
         let keys: BTreeSet<_> = self
@@ -286,52 +290,56 @@ impl Checker for Linearizable {
             .completed()
             .map(|operation| &operation.key)
             .collect();
-        let checked = self.recorder.amount("operation", keys.len());
-        vec![judgement.counted(all - failed, failed).checked(checked)]
+        let checked = self.recorder.describe_amount("operation", keys.len());
+        vec![result.with_counts(all - failed, failed).checked(checked)]
     }
 }
 
 /// Whether the result of a completed operation depends on the state of its object.
-fn observes(model: HistoryModel, operation: &Operation) -> bool {
-    let values = &mut Values::default();
+fn observes(model: HistoryModel, operation: &ClientOperation) -> bool {
+    let values = &mut ValueInterner::default();
     match model {
         HistoryModel::Queue => matches!(
-            queue::meaning(operation, values),
-            Ok(Some(queue::What::Dequeue { .. }))
+            queue::interpret(operation, values),
+            Ok(Some(queue::QueueAction::Dequeue { .. }))
         ),
         HistoryModel::Set if operation.f == "read" => true,
         HistoryModel::Register
         | HistoryModel::CasRegister
         | HistoryModel::Kv
         | HistoryModel::Set => {
-            let meaning = values::meaning(model, operation, values);
-            matches!(meaning, Ok(Meaning::Sure(action)) if action.guard != register::Guard::Any)
+            let meaning = values::interpret(model, operation, values);
+            matches!(meaning, Ok(OperationEffect::Sure(action)) if action.guard != register::RegisterGuard::Any)
         }
     }
 }
 
 /// Judges the operations on one object; `places` are those of its operations.
 #[must_use]
-pub fn judge(
+pub fn check_object(
     model: HistoryModel,
     object: &str,
-    operations: &[Operation],
-    places: &[usize],
-) -> Verdict {
-    let mut values = Values::default();
-    let judged = match model {
-        HistoryModel::Queue => judge_queue(object, operations, places, &mut values),
-        _ => judge_value(model, object, operations, places, &mut values),
+    operations: &[ClientOperation],
+    indices: &[usize],
+) -> ObjectVerdict {
+    let mut values = ValueInterner::default();
+    let verdict = match model {
+        HistoryModel::Queue => check_queue(object, operations, indices, &mut values),
+        _ => check_register(model, object, operations, indices, &mut values),
     };
-    judged.unwrap_or_else(Verdict::Undecided)
+    verdict.unwrap_or_else(ObjectVerdict::Undecided)
 }
 
 /// The edges of operations in the order of time. At the same time, beginnings come first, so that
 /// operations that touch are concurrent.
-fn in_order(operations: &[Operation], places: &[usize], optional: &[bool]) -> Vec<(usize, bool)> {
-    let mut edges: Vec<(u64, bool, u64, usize)> = Vec::with_capacity(places.len() * 2);
-    for (at, place) in places.iter().enumerate() {
-        let operation = &operations[*place];
+fn events_in_order(
+    operations: &[ClientOperation],
+    indices: &[usize],
+    optional: &[bool],
+) -> Vec<(usize, bool)> {
+    let mut edges: Vec<(u64, bool, u64, usize)> = Vec::with_capacity(indices.len() * 2);
+    for (at, index) in indices.iter().enumerate() {
+        let operation = &operations[*index];
         edges.push((operation.invoked.time_ns, false, operation.invoked.seq, at));
         if let Some(end) = operation.returned.filter(|_| !optional[at]) {
             edges.push((end.time_ns, true, end.seq, at));
@@ -345,33 +353,33 @@ fn in_order(operations: &[Operation], places: &[usize], optional: &[bool]) -> Ve
 }
 
 /// The places of the operations that tell something, what they are to the search, and their edges.
-type Parts = (Vec<usize>, Vec<Op>, Vec<Edge>);
+type SearchInput = (Vec<usize>, Vec<RegisterOp>, Vec<HistoryEvent>);
 
-fn parts(
+fn search_input(
     model: HistoryModel,
-    operations: &[Operation],
-    places: &[usize],
-    values: &mut Values,
-) -> Result<Parts, String> {
+    operations: &[ClientOperation],
+    indices: &[usize],
+    values: &mut ValueInterner,
+) -> Result<SearchInput, String> {
     let mut kept = Vec::new();
     let mut ops = Vec::new();
-    for place in places {
-        let (action, optional) = match values::meaning(model, &operations[*place], values)? {
-            Meaning::Nothing => continue,
-            Meaning::Sure(action) => (action, false),
-            Meaning::Perhaps(action) => (action, true),
+    for index in indices {
+        let (action, optional) = match values::interpret(model, &operations[*index], values)? {
+            OperationEffect::Nothing => continue,
+            OperationEffect::Sure(action) => (action, false),
+            OperationEffect::Perhaps(action) => (action, true),
         };
-        kept.push(*place);
-        ops.push(Op { action, optional });
+        kept.push(*index);
+        ops.push(RegisterOp { action, optional });
     }
     let optional: Vec<bool> = ops.iter().map(|op| op.optional).collect();
-    let edges: Vec<Edge> = in_order(operations, &kept, &optional)
+    let edges: Vec<HistoryEvent> = events_in_order(operations, &kept, &optional)
         .into_iter()
         .map(|(at, ends)| {
             if ends {
-                Edge::Return(at)
+                HistoryEvent::Return(at)
             } else {
-                Edge::Invoke(at)
+                HistoryEvent::Invoke(at)
             }
         })
         .collect();
@@ -382,75 +390,75 @@ fn parts(
 ///
 /// # Errors
 /// If it cannot be judged, or is of a queue.
-pub fn of_value(
+pub fn register_history(
     model: HistoryModel,
-    operations: &[Operation],
-) -> Result<(Vec<Op>, Vec<Edge>), String> {
-    let places: Vec<usize> = (0..operations.len()).collect();
-    let (_, ops, edges) = parts(model, operations, &places, &mut Values::default())?;
+    operations: &[ClientOperation],
+) -> Result<(Vec<RegisterOp>, Vec<HistoryEvent>), String> {
+    let indices: Vec<usize> = (0..operations.len()).collect();
+    let (_, ops, edges) = search_input(model, operations, &indices, &mut ValueInterner::default())?;
     Ok((ops, edges))
 }
 
-fn judge_value(
+fn check_register(
     model: HistoryModel,
     object: &str,
-    operations: &[Operation],
-    places: &[usize],
-    values: &mut Values,
-) -> Result<Verdict, String> {
-    let (kept, ops, edges) = parts(model, operations, places, values)?;
+    operations: &[ClientOperation],
+    indices: &[usize],
+    values: &mut ValueInterner,
+) -> Result<ObjectVerdict, String> {
+    let (kept, ops, edges) = search_input(model, operations, indices, values)?;
     Ok(match register::search(&ops, &edges, LIMITS).0 {
-        register::Found::Order => Verdict::Holds,
-        register::Found::GaveUp { op, why } => {
+        register::RegisterResult::Order => ObjectVerdict::Holds,
+        register::RegisterResult::GaveUp { op, why } => {
             let line = operations[kept[op]].line();
-            Verdict::Undecided(format!("{why}, at {line}"))
+            ObjectVerdict::Undecided(format!("{why}, at {line}"))
         }
-        register::Found::Violation { op, .. } => {
-            let part = smallest::smallest(&ops, &edges, op);
+        register::RegisterResult::Violation { op, .. } => {
+            let part = counterexample::find(&ops, &edges, op);
             let named = |value: u32| explain::value_text(model, values, value).to_owned();
-            let history = explain::History {
+            let history = explain::SearchHistory {
                 operations,
                 kept: &kept,
                 ops: &ops,
             };
             let violation = match part {
-                Some(part) => explain::explained(object, &history, &part, &named),
-                None => explain::unexplained(object, &history, op),
+                Some(part) => explain::with_counterexample(object, &history, &part, &named),
+                None => explain::without_counterexample(object, &history, op),
             };
-            Verdict::Broken(Box::new(violation))
+            ObjectVerdict::Broken(Box::new(violation))
         }
     })
 }
 
-fn judge_queue(
+fn check_queue(
     object: &str,
-    operations: &[Operation],
-    places: &[usize],
-    values: &mut Values,
-) -> Result<Verdict, String> {
+    operations: &[ClientOperation],
+    indices: &[usize],
+    values: &mut ValueInterner,
+) -> Result<ObjectVerdict, String> {
     let mut kept = Vec::new();
-    let mut whats = Vec::new();
-    for place in places {
-        if let Some(what) = queue::meaning(&operations[*place], values)? {
-            kept.push(*place);
-            whats.push(what);
+    let mut actions = Vec::new();
+    for index in indices {
+        if let Some(what) = queue::interpret(&operations[*index], values)? {
+            kept.push(*index);
+            actions.push(what);
         }
     }
     let mut ops: Vec<QueueOp> = kept
         .iter()
-        .zip(whats)
-        .map(|(place, what)| QueueOp {
+        .zip(actions)
+        .map(|(index, what)| QueueOp {
             what,
             begin: 0,
             end: u64::MAX,
-            op: *place,
+            op: *index,
         })
         .collect();
     let optional: Vec<bool> = kept
         .iter()
-        .map(|place| operations[*place].returned.is_none())
+        .map(|index| operations[*index].returned.is_none())
         .collect();
-    for (time, (at, ends)) in in_order(operations, &kept, &optional)
+    for (time, (at, ends)) in events_in_order(operations, &kept, &optional)
         .into_iter()
         .enumerate()
     {
@@ -461,17 +469,17 @@ fn judge_queue(
         }
     }
     Ok(match queue::check(&ops, values) {
-        queue::Found::Order => Verdict::Holds,
-        queue::Found::GaveUp(why) => Verdict::Undecided(why.to_owned()),
-        queue::Found::Violation { why, ops, minimal } => {
+        queue::QueueResult::Order => ObjectVerdict::Holds,
+        queue::QueueResult::GaveUp(why) => ObjectVerdict::Undecided(why.to_owned()),
+        queue::QueueResult::Violation { why, ops, minimal } => {
             let ended = |at: &usize| operations[*at].returned;
             let last = ops.iter().copied().max_by_key(ended).unwrap_or_default();
-            Verdict::Broken(Box::new(Violation {
+            ObjectVerdict::Broken(Box::new(LinearizabilityViolation {
                 object: object.to_owned(),
                 why,
                 operation: last,
-                shown: vec![(SMALLEST, ops)],
-                part: Some(Facts {
+                shown: vec![(COUNTEREXAMPLE_LABEL, ops)],
+                part: Some(CounterexampleInfo {
                     whatever_before: false,
                     minimal,
                 }),

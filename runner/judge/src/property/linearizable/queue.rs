@@ -13,20 +13,20 @@
 //!
 //! A history in which values repeat is searched, as far as that goes.
 
-mod repeat;
+mod duplicates;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::values::{Values, wrong_form};
-use crate::property::history::{Operation, Outcome};
-use crate::property::json::Json;
+use super::values::{ValueInterner, malformed};
+use crate::property::history::{ClientOperation, OperationOutcome};
+use crate::property::json::ExactJson;
 
 /// An operation on a queue. Times are places in the order of edges; one that never returned has the
 /// last place of all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueOp {
     /// What it does.
-    pub what: What,
+    pub what: QueueAction,
     /// The place of its beginning.
     pub begin: u64,
     /// The place of its end, or `u64::MAX`.
@@ -37,7 +37,7 @@ pub struct QueueOp {
 
 /// What an operation on a queue does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum What {
+pub enum QueueAction {
     /// Adds a value.
     Enqueue {
         /// Its number.
@@ -58,34 +58,37 @@ pub enum What {
 ///
 /// # Errors
 /// If queues have no such operation.
-pub fn meaning(operation: &Operation, values: &mut Values) -> Result<Option<What>, String> {
+pub fn interpret(
+    operation: &ClientOperation,
+    values: &mut ValueInterner,
+) -> Result<Option<QueueAction>, String> {
     let known = match operation.outcome {
-        Outcome::Fail => return Ok(None),
-        Outcome::Ok => true,
-        Outcome::Unknown => false,
+        OperationOutcome::Fail => return Ok(None),
+        OperationOutcome::Ok => true,
+        OperationOutcome::Unknown => false,
     };
     match operation.f.as_str() {
         "enqueue" | "push" if operation.argument.is_null() => {
-            Err(wrong_form(operation, "null cannot be enqueued"))
+            Err(malformed(operation, "null cannot be enqueued"))
         }
-        "enqueue" | "push" => Ok(Some(What::Enqueue {
-            value: values.number(&operation.argument),
+        "enqueue" | "push" => Ok(Some(QueueAction::Enqueue {
+            value: values.intern(&operation.argument),
             sure: known,
         })),
-        "dequeue" | "pop" if !known => Ok(Some(What::Unknown)),
-        "dequeue" | "pop" => Ok(Some(What::Dequeue {
+        "dequeue" | "pop" if !known => Ok(Some(QueueAction::Unknown)),
+        "dequeue" | "pop" => Ok(Some(QueueAction::Dequeue {
             got: match &operation.result {
-                Json::Null => None,
-                value => Some(values.number(value)),
+                ExactJson::Null => None,
+                value => Some(values.intern(value)),
             },
         })),
-        _ => Err(wrong_form(operation, "the model has no such operation")),
+        _ => Err(malformed(operation, "the model has no such operation")),
     }
 }
 
 /// What was found.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Found {
+pub enum QueueResult {
     /// There is an order.
     Order,
     /// There is none.
@@ -103,56 +106,57 @@ pub enum Found {
 
 /// A value of a queue with distinct values.
 #[derive(Debug, Clone, Copy)]
-struct Item {
+struct QueueItem {
     value: u32,
     enqueue: QueueOp,
     /// Who took it, and from when on it may have been gone.
     dequeue: Option<QueueOp>,
 }
 
-impl Item {
-    fn gone_from(&self) -> u64 {
+impl QueueItem {
+    fn earliest_removal(&self) -> u64 {
         self.dequeue.map_or(u64::MAX, |op| op.begin)
     }
-    fn gone_until(&self) -> u64 {
+    fn latest_removal(&self) -> u64 {
         self.dequeue.map_or(u64::MAX, |op| op.end)
     }
 }
 
 /// Judges a queue.
 #[must_use]
-pub fn check(ops: &[QueueOp], values: &Values) -> Found {
+pub fn check(ops: &[QueueOp], values: &ValueInterner) -> QueueResult {
     let mut enqueued = BTreeSet::new();
     let distinct = ops.iter().all(|op| match op.what {
-        What::Enqueue { value, .. } => enqueued.insert(value),
+        QueueAction::Enqueue { value, .. } => enqueued.insert(value),
         _ => true,
     });
     if distinct {
         distinct_values(ops, values)
     } else {
-        repeat::check(ops)
+        duplicates::check(ops)
     }
 }
 
-fn distinct_values(ops: &[QueueOp], values: &Values) -> Found {
-    let mut items = match match_up(ops, values) {
+fn distinct_values(ops: &[QueueOp], values: &ValueInterner) -> QueueResult {
+    let mut items = match pair_operations(ops, values) {
         Ok(items) => items,
         Err(found) => return found,
     };
     let unknown: Vec<QueueOp> = ops
         .iter()
-        .filter(|op| op.what == What::Unknown)
+        .filter(|op| op.what == QueueAction::Unknown)
         .copied()
         .collect();
     let empties: Vec<QueueOp> = ops
         .iter()
-        .filter(|op| op.what == What::Dequeue { got: None })
+        .filter(|op| op.what == QueueAction::Dequeue { got: None })
         .copied()
         .collect();
     assign_unknown(&mut items, &unknown, &empties);
-    let found = overtaken(&items, values).or_else(|| falsely_empty(&items, &empties, values));
+    let found =
+        find_reordering(&items, values).or_else(|| find_false_empty(&items, &empties, values));
     let Some(found) = found else {
-        return Found::Order;
+        return QueueResult::Order;
     };
     let left = items.iter().any(|item| item.dequeue.is_none());
     let spare = unknown.len() > items.iter().filter(|item| is_unknown(item)).count();
@@ -165,39 +169,41 @@ fn distinct_values(ops: &[QueueOp], values: &Values) -> Found {
                 item.dequeue = earliest;
             }
         }
-        let still = overtaken(&items, values).or_else(|| falsely_empty(&items, &empties, values));
+        let still =
+            find_reordering(&items, values).or_else(|| find_false_empty(&items, &empties, values));
         if still.is_none() {
-            return Found::GaveUp("too many dequeues have an unknown outcome");
+            return QueueResult::GaveUp("too many dequeues have an unknown outcome");
         }
     }
     found
 }
 
 /// A violation that these operations show, and no fewer values.
-const fn violation(why: String, ops: Vec<usize>) -> Found {
-    Found::Violation {
+const fn violation(why: String, ops: Vec<usize>) -> QueueResult {
+    QueueResult::Violation {
         why,
         ops,
         minimal: true,
     }
 }
 
-fn is_unknown(item: &Item) -> bool {
-    item.dequeue.is_some_and(|op| op.what == What::Unknown)
+fn is_unknown(item: &QueueItem) -> bool {
+    item.dequeue
+        .is_some_and(|op| op.what == QueueAction::Unknown)
 }
 
 /// Puts each value's enqueue and dequeue together.
-fn match_up(ops: &[QueueOp], values: &Values) -> Result<Vec<Item>, Found> {
-    let mut items: BTreeMap<u32, Item> = BTreeMap::new();
+fn pair_operations(ops: &[QueueOp], values: &ValueInterner) -> Result<Vec<QueueItem>, QueueResult> {
+    let mut items: BTreeMap<u32, QueueItem> = BTreeMap::new();
     let mut unsure = BTreeSet::new();
     for op in ops {
-        if let What::Enqueue { value, sure } = op.what {
+        if let QueueAction::Enqueue { value, sure } = op.what {
             let mut enqueue = *op;
             if !sure {
                 enqueue.end = u64::MAX;
                 unsure.insert(value);
             }
-            let item = Item {
+            let item = QueueItem {
                 value,
                 enqueue,
                 dequeue: None,
@@ -206,7 +212,7 @@ fn match_up(ops: &[QueueOp], values: &Values) -> Result<Vec<Item>, Found> {
         }
     }
     for op in ops {
-        let What::Dequeue { got: Some(value) } = op.what else {
+        let QueueAction::Dequeue { got: Some(value) } = op.what else {
             continue;
         };
         let text = values.text(value);
@@ -235,13 +241,13 @@ fn match_up(ops: &[QueueOp], values: &Values) -> Result<Vec<Item>, Found> {
 /// Lets dequeues of unknown outcome take the values that must have been taken, the most urgent
 /// first. A value must be gone before one that was enqueued behind it is gone, and before a dequeue
 /// that began behind its enqueue has found the queue empty.
-fn assign_unknown(items: &mut [Item], unknown: &[QueueOp], empties: &[QueueOp]) {
+fn assign_unknown(items: &mut [QueueItem], unknown: &[QueueOp], empties: &[QueueOp]) {
     if unknown.is_empty() {
         return;
     }
     let overtaking = items
         .iter()
-        .map(|item| (item.enqueue.begin, item.gone_until()));
+        .map(|item| (item.enqueue.begin, item.latest_removal()));
     let overtaking = EarliestEnd::new(overtaking.collect());
     let empties = EarliestEnd::new(empties.iter().map(|op| (op.begin, op.end)).collect());
     let mut urgent: Vec<(u64, usize)> = Vec::new();
@@ -284,22 +290,22 @@ impl EarliestEnd {
 /// By the ends of their enqueues, values are added to a set of those that were certainly enqueued
 /// before the next one begins to be; of these the one that stays longest is the most likely to have
 /// been overtaken.
-fn overtaken(items: &[Item], values: &Values) -> Option<Found> {
-    let mut by_end: Vec<&Item> = items.iter().collect();
+fn find_reordering(items: &[QueueItem], values: &ValueInterner) -> Option<QueueResult> {
+    let mut by_end: Vec<&QueueItem> = items.iter().collect();
     by_end.sort_by_key(|item| item.enqueue.end);
-    let mut by_begin: Vec<&Item> = items.iter().collect();
+    let mut by_begin: Vec<&QueueItem> = items.iter().collect();
     by_begin.sort_by_key(|item| item.enqueue.begin);
     let mut before = by_end.into_iter().peekable();
-    let mut longest: Option<&Item> = None;
+    let mut longest: Option<&QueueItem> = None;
     for item in by_begin {
         while let Some(earlier) = before.next_if(|e| e.enqueue.end < item.enqueue.begin) {
-            if longest.is_none_or(|l| earlier.gone_from() > l.gone_from()) {
+            if longest.is_none_or(|l| earlier.earliest_removal() > l.earliest_removal()) {
                 longest = Some(earlier);
             }
         }
         if let Some(first) = longest
             && let Some(taken) = item.dequeue
-            && taken.end < first.gone_from()
+            && taken.end < first.earliest_removal()
         {
             let (a, b) = (values.text(first.value), values.text(item.value));
             let end = match first.dequeue {
@@ -316,11 +322,15 @@ fn overtaken(items: &[Item], values: &Values) -> Option<Found> {
 }
 
 /// Looks for a dequeue that found the queue empty, though it never can have been.
-fn falsely_empty(items: &[Item], empties: &[QueueOp], values: &Values) -> Option<Found> {
+fn find_false_empty(
+    items: &[QueueItem],
+    empties: &[QueueOp],
+    values: &ValueInterner,
+) -> Option<QueueResult> {
     // The times at which a value is certainly in the queue.
-    let mut inside: Vec<(u64, u64, &Item)> = items
+    let mut inside: Vec<(u64, u64, &QueueItem)> = items
         .iter()
-        .map(|item| (item.enqueue.end, item.gone_from(), item))
+        .map(|item| (item.enqueue.end, item.earliest_removal(), item))
         .filter(|(from, until, _)| from < until)
         .collect();
     inside.sort_unstable_by_key(|(from, until, item)| (*from, *until, item.value));
@@ -336,7 +346,7 @@ fn falsely_empty(items: &[Item], empties: &[QueueOp], values: &Values) -> Option
     }
     for empty in empties {
         // Values that follow one another without a gap, as few as there are.
-        let mut cover: Vec<&Item> = Vec::new();
+        let mut cover: Vec<&QueueItem> = Vec::new();
         let mut moment = empty.begin;
         loop {
             let before = inside.partition_point(|(from, ..)| *from < moment);
@@ -355,7 +365,7 @@ fn falsely_empty(items: &[Item], empties: &[QueueOp], values: &Values) -> Option
                 } else {
                     format!("the queue was found empty, though {text} or one behind it is in it")
                 };
-                let of = |item: &&Item| [Some(item.enqueue.op), item.dequeue.map(|op| op.op)];
+                let of = |item: &&QueueItem| [Some(item.enqueue.op), item.dequeue.map(|op| op.op)];
                 let mut ops: Vec<usize> = cover.iter().flat_map(of).flatten().collect();
                 ops.push(empty.op);
                 return Some(violation(why, ops));

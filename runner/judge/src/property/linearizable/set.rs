@@ -18,15 +18,18 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::register::{self, Action, Edge, Guard};
-use super::values::{Meaning, Values};
-use super::{Facts, SMALLEST, Verdict, Violation, in_order, judge, values, wing_gong};
-use crate::property::history::{Operation, Outcome, shown};
-use crate::property::json::Json;
+use super::register::{self, HistoryEvent, RegisterAction, RegisterGuard};
+use super::values::{OperationEffect, ValueInterner};
+use super::{
+    COUNTEREXAMPLE_LABEL, CounterexampleInfo, LinearizabilityViolation, ObjectVerdict,
+    check_object, events_in_order, values, wing_gong,
+};
+use crate::property::history::{ClientOperation, OperationOutcome, abbreviate};
+use crate::property::json::ExactJson;
 use chaosrun_language::plan::property::HistoryModel;
 
 /// How many times a read may tell of an element, over all of both.
-const MAX_TOLD: usize = 5_000_000;
+const MAX_READ_ELEMENT_PAIRS: usize = 5_000_000;
 
 /// How many steps a search of all orders takes at most, and how many words of what it tried it keeps.
 const MAX_STEPS: u64 = 200_000;
@@ -34,78 +37,87 @@ const MAX_WORDS: u64 = 16 << 20;
 
 /// A read of the whole set.
 #[derive(Clone)]
-struct Read<'a> {
-    place: usize,
-    operation: &'a Operation,
-    list: BTreeSet<&'a Json>,
+struct WholeSetRead<'a> {
+    index: usize,
+    operation: &'a ClientOperation,
+    list: BTreeSet<&'a ExactJson>,
 }
 
 /// Judges the set with a key: `elements` are the places of the operations on each element.
 #[must_use]
-pub fn judge_whole(
+pub fn check_whole_set(
     key: &str,
-    operations: &[Operation],
+    operations: &[ClientOperation],
     elements: &[&[usize]],
     reads: &[usize],
-) -> Verdict {
+) -> ObjectVerdict {
     let reads = match whole_reads(operations, reads) {
         Ok(reads) => reads,
-        Err(why) => return Verdict::Undecided(why),
+        Err(why) => return ObjectVerdict::Undecided(why),
     };
-    let mut by_element: BTreeMap<&Json, &[usize]> = BTreeMap::new();
-    for places in elements {
-        by_element.insert(&operations[places[0]].argument, places);
+    let mut by_element: BTreeMap<&ExactJson, &[usize]> = BTreeMap::new();
+    for indices in elements {
+        by_element.insert(&operations[indices[0]].argument, indices);
     }
     for read in &reads {
         for element in &read.list {
             by_element.entry(element).or_default();
         }
     }
-    if by_element.len().saturating_mul(reads.len()) > MAX_TOLD {
+    if by_element.len().saturating_mul(reads.len()) > MAX_READ_ELEMENT_PAIRS {
         let (elements, reads) = (by_element.len(), reads.len());
-        return Verdict::Undecided(format!(
+        return ObjectVerdict::Undecided(format!(
             "{reads} reads of {elements} elements are more than can be compared"
         ));
     }
-    let apart = each(key, operations, &by_element, &reads, None);
-    if matches!(apart, Verdict::Broken(_)) {
-        return apart;
+    let per_element = check_elements(key, operations, &by_element, &reads, None);
+    if matches!(per_element, ObjectVerdict::Broken(_)) {
+        return per_element;
     }
-    let removed = |place: &usize| removes(&operations[*place]);
-    if !by_element.values().any(|places| places.iter().any(removed)) {
-        let crossed =
-            disagree(key, &reads).or_else(|| out_of_turn(key, operations, &by_element, &reads));
-        return crossed.map_or(apart, |violation| Verdict::Broken(Box::new(violation)));
+    let removed = |index: &usize| removes(&operations[*index]);
+    if !by_element
+        .values()
+        .any(|indices| indices.iter().any(removed))
+    {
+        let crossed = find_incomparable_reads(key, &reads)
+            .or_else(|| find_out_of_order_read(key, operations, &by_element, &reads));
+        return crossed.map_or(per_element, |violation| {
+            ObjectVerdict::Broken(Box::new(violation))
+        });
     }
-    if !matches!(apart, Verdict::Holds) {
-        return apart;
+    if !matches!(per_element, ObjectVerdict::Holds) {
+        return per_element;
     }
-    let moments = moments(&reads);
-    match each(key, operations, &by_element, &reads, Some(&moments)) {
-        Verdict::Broken(_) => searched(key, operations, &by_element, &reads),
+    let read_times = earliest_read_times(&reads);
+    match check_elements(key, operations, &by_element, &reads, Some(&read_times)) {
+        ObjectVerdict::Broken(_) => search_all_orders(key, operations, &by_element, &reads),
         other => other,
     }
 }
 
 /// Whether an operation may have removed an element.
-fn removes(operation: &Operation) -> bool {
-    let told_no = operation.outcome == Outcome::Ok && operation.result == Json::Bool(false);
-    operation.f == "remove" && operation.outcome != Outcome::Fail && !told_no
+fn removes(operation: &ClientOperation) -> bool {
+    let was_absent =
+        operation.outcome == OperationOutcome::Ok && operation.result == ExactJson::Bool(false);
+    operation.f == "remove" && operation.outcome != OperationOutcome::Fail && !was_absent
 }
 
-fn whole_reads<'a>(operations: &'a [Operation], reads: &[usize]) -> Result<Vec<Read<'a>>, String> {
+fn whole_reads<'a>(
+    operations: &'a [ClientOperation],
+    reads: &[usize],
+) -> Result<Vec<WholeSetRead<'a>>, String> {
     let mut out = Vec::new();
-    for place in reads {
-        let operation = &operations[*place];
-        if operation.outcome != Outcome::Ok {
+    for index in reads {
+        let operation = &operations[*index];
+        if operation.outcome != OperationOutcome::Ok {
             continue;
         }
         let Some(list) = operation.result.as_array() else {
             let why = "the result has to be the list of all elements";
-            return Err(values::wrong_form(operation, why));
+            return Err(values::malformed(operation, why));
         };
-        out.push(Read {
-            place: *place,
+        out.push(WholeSetRead {
+            index: *index,
             operation,
             list: list.iter().collect(),
         });
@@ -114,69 +126,69 @@ fn whole_reads<'a>(operations: &'a [Operation], reads: &[usize]) -> Result<Vec<R
 }
 
 /// Judges each element with what the reads tell of it; at the moments given, if there are some.
-fn each(
+fn check_elements(
     key: &str,
-    operations: &[Operation],
-    by_element: &BTreeMap<&Json, &[usize]>,
-    reads: &[Read<'_>],
-    moments: Option<&[u64]>,
-) -> Verdict {
-    let scale = moments.map_or(1, |_| scale(reads));
+    operations: &[ClientOperation],
+    by_element: &BTreeMap<&ExactJson, &[usize]>,
+    reads: &[WholeSetRead<'_>],
+    read_times: Option<&[u64]>,
+) -> ObjectVerdict {
+    let scale = read_times.map_or(1, |_| scale(reads));
     let mut undecided = None;
-    for (element, places) in by_element {
-        let mut history = Vec::with_capacity(places.len() + reads.len());
-        let mut from = Vec::with_capacity(places.len() + reads.len());
-        for place in *places {
-            let mut operation = operations[*place].clone();
+    for (element, indices) in by_element {
+        let mut history = Vec::with_capacity(indices.len() + reads.len());
+        let mut from = Vec::with_capacity(indices.len() + reads.len());
+        for index in *indices {
+            let mut operation = operations[*index].clone();
             operation.invoked.time_ns = operation.invoked.time_ns.saturating_mul(scale);
             if let Some(end) = &mut operation.returned {
                 end.time_ns = end.time_ns.saturating_mul(scale);
             }
             history.push(operation);
-            from.push(*place);
+            from.push(*index);
         }
         for (at, read) in reads.iter().enumerate() {
-            let mut told = Operation {
+            let mut result = ClientOperation {
                 f: "contains".to_owned(),
                 argument: (*element).clone(),
-                result: Json::Bool(read.list.contains(element)),
+                result: ExactJson::Bool(read.list.contains(element)),
                 node: read.operation.node.clone(),
                 key: None,
                 ..*read.operation
             };
-            if let (Some(moments), Some(end)) = (moments, &mut told.returned) {
-                told.invoked.time_ns = moments[at];
-                end.time_ns = moments[at];
+            if let (Some(read_times), Some(end)) = (read_times, &mut result.returned) {
+                result.invoked.time_ns = read_times[at];
+                end.time_ns = read_times[at];
             }
-            history.push(told);
-            from.push(read.place);
+            history.push(result);
+            from.push(read.index);
         }
         let all: Vec<usize> = (0..history.len()).collect();
         let object = format!("{key} {element}");
-        match judge(HistoryModel::Set, &object, &history, &all) {
-            Verdict::Holds => {}
-            Verdict::Undecided(why) => undecided = undecided.or(Some(why)),
-            Verdict::Broken(mut broken) => {
+        match check_object(HistoryModel::Set, &object, &history, &all) {
+            ObjectVerdict::Holds => {}
+            ObjectVerdict::Undecided(why) => undecided = undecided.or(Some(why)),
+            ObjectVerdict::Broken(mut broken) => {
                 broken.operation = from[broken.operation];
-                for (_, places) in &mut broken.shown {
-                    places.iter_mut().for_each(|place| *place = from[*place]);
+                for (_, indices) in &mut broken.shown {
+                    indices.iter_mut().for_each(|index| *index = from[*index]);
                 }
-                return Verdict::Broken(broken);
+                return ObjectVerdict::Broken(broken);
             }
         }
     }
-    undecided.map_or(Verdict::Holds, Verdict::Undecided)
+    undecided.map_or(ObjectVerdict::Holds, ObjectVerdict::Undecided)
 }
 
 /// How many moments a nanosecond has, so that no two reads are at the same one.
-const fn scale(reads: &[Read<'_>]) -> u64 {
+const fn scale(reads: &[WholeSetRead<'_>]) -> u64 {
     reads.len() as u64 + 2
 }
 
 /// The earliest moments of the reads, in parts of nanoseconds.
-fn moments(reads: &[Read<'_>]) -> Vec<u64> {
+fn earliest_read_times(reads: &[WholeSetRead<'_>]) -> Vec<u64> {
     let mut order: Vec<usize> = (0..reads.len()).collect();
-    order.sort_by_key(|at| (reads[*at].operation.invoked, reads[*at].place));
+    order.sort_by_key(|at| (reads[*at].operation.invoked, reads[*at].index));
     let scale = scale(reads);
     let mut out = vec![0; reads.len()];
     let mut last = 0;
@@ -189,15 +201,18 @@ fn moments(reads: &[Read<'_>]) -> Vec<u64> {
 }
 
 /// Two reads of which each has what the other one lacks, where nothing is ever removed.
-fn disagree(key: &str, reads: &[Read<'_>]) -> Option<Violation> {
-    let mut order: Vec<&Read<'_>> = reads.iter().collect();
-    order.sort_by_key(|read| (read.list.len(), read.operation.invoked, read.place));
+fn find_incomparable_reads(
+    key: &str,
+    reads: &[WholeSetRead<'_>],
+) -> Option<LinearizabilityViolation> {
+    let mut order: Vec<&WholeSetRead<'_>> = reads.iter().collect();
+    order.sort_by_key(|read| (read.list.len(), read.operation.invoked, read.index));
     let pair = order
         .windows(2)
         .find(|pair| !pair[0].list.is_subset(&pair[1].list))?;
-    let missing = |of: &Read<'_>, inside: &Read<'_>| {
+    let missing = |of: &WholeSetRead<'_>, inside: &WholeSetRead<'_>| {
         let element = of.list.difference(&inside.list).next();
-        element.map_or_else(String::new, |element| shown(element))
+        element.map_or_else(String::new, |element| abbreviate(element))
     };
     let why = format!(
         "of two reads of the whole set, one has {} and not {}, and the other one the reverse, though \
@@ -206,21 +221,26 @@ fn disagree(key: &str, reads: &[Read<'_>]) -> Option<Violation> {
         missing(pair[1], pair[0]),
     );
     let last = pair.iter().max_by_key(|read| read.operation.returned)?;
-    Some(crossed(
+    Some(set_violation(
         key,
         why,
-        last.place,
-        vec![pair[0].place, pair[1].place],
+        last.index,
+        vec![pair[0].index, pair[1].index],
     ))
 }
 
-fn crossed(key: &str, why: String, operation: usize, part: Vec<usize>) -> Violation {
-    Violation {
+fn set_violation(
+    key: &str,
+    why: String,
+    operation: usize,
+    part: Vec<usize>,
+) -> LinearizabilityViolation {
+    LinearizabilityViolation {
         object: key.to_owned(),
         why,
         operation,
-        shown: vec![("operation", vec![operation]), (SMALLEST, part)],
-        part: Some(Facts {
+        shown: vec![("operation", vec![operation]), (COUNTEREXAMPLE_LABEL, part)],
+        part: Some(CounterexampleInfo {
             whatever_before: false,
             minimal: true,
         }),
@@ -229,21 +249,21 @@ fn crossed(key: &str, why: String, operation: usize, part: Vec<usize>) -> Violat
 
 /// A read with an element that was certainly not there yet when one that it lacks certainly was, where
 /// nothing is ever removed.
-fn out_of_turn(
+fn find_out_of_order_read(
     key: &str,
-    operations: &[Operation],
-    by_element: &BTreeMap<&Json, &[usize]>,
-    reads: &[Read<'_>],
-) -> Option<Violation> {
-    let absent: BTreeMap<&Json, (u64, Vec<usize>)> = by_element
+    operations: &[ClientOperation],
+    by_element: &BTreeMap<&ExactJson, &[usize]>,
+    reads: &[WholeSetRead<'_>],
+) -> Option<LinearizabilityViolation> {
+    let absent: BTreeMap<&ExactJson, (u64, Vec<usize>)> = by_element
         .iter()
-        .filter_map(|(element, places)| Some((*element, absent_until(operations, places)?)))
+        .filter_map(|(element, indices)| Some((*element, absent_until(operations, indices)?)))
         .collect();
-    let present: Vec<(u64, usize, &Json)> = by_element
+    let present: Vec<(u64, usize, &ExactJson)> = by_element
         .iter()
-        .filter_map(|(element, places)| {
-            let (moment, place) = present_from(operations, places)?;
-            Some((moment, place, *element))
+        .filter_map(|(element, indices)| {
+            let (moment, index) = present_from(operations, indices)?;
+            Some((moment, index, *element))
         })
         .collect();
     for read in reads {
@@ -256,18 +276,18 @@ fn out_of_turn(
             .iter()
             .filter(|(.., element)| !read.list.contains(element));
         let early = early.min_by_key(|(moment, ..)| *moment);
-        if let (Some((late, (begin, adds))), Some((end, place, early))) = (late, early)
+        if let (Some((late, (begin, adds))), Some((end, index, early))) = (late, early)
             && end < begin
         {
             let why = format!(
                 "a read of the whole set has {} and not {}, which was there before the other one was \
                  added, though nothing was ever removed",
-                shown(late),
-                shown(early),
+                abbreviate(late),
+                abbreviate(early),
             );
             let mut part = adds.clone();
-            part.extend([*place, read.place]);
-            return Some(crossed(key, why, read.place, part));
+            part.extend([*index, read.index]);
+            return Some(set_violation(key, why, read.index, part));
         }
     }
     None
@@ -275,123 +295,126 @@ fn out_of_turn(
 
 /// Until when an element that is never removed was certainly not there, with the operations that show it;
 /// nothing if it never was.
-fn absent_until(operations: &[Operation], places: &[usize]) -> Option<(u64, Vec<usize>)> {
-    let begin = |place: &usize| operations[*place].invoked.time_ns;
-    let told = |place: &usize| {
-        let operation = &operations[*place];
+fn absent_until(operations: &[ClientOperation], indices: &[usize]) -> Option<(u64, Vec<usize>)> {
+    let begin = |index: &usize| operations[*index].invoked.time_ns;
+    let told = |index: &usize| {
+        let operation = &operations[*index];
         let result = operation.result.as_bool();
-        result.filter(|_| operation.outcome == Outcome::Ok)
+        result.filter(|_| operation.outcome == OperationOutcome::Ok)
     };
-    let is = |place: &usize, f: &str| operations[*place].f == f;
-    let mut adds: Vec<usize> = places
+    let is = |index: &usize, f: &str| operations[*index].f == f;
+    let mut adds: Vec<usize> = indices
         .iter()
         .copied()
-        .filter(|place| is(place, "add"))
+        .filter(|index| is(index, "add"))
         .collect();
-    adds.retain(|place| operations[*place].outcome != Outcome::Fail);
+    adds.retain(|index| operations[*index].outcome != OperationOutcome::Fail);
     let first = adds.iter().map(begin).min()?;
     // What found it absent did so before it was added.
-    let absent = places.iter().filter(|place| match told(place) {
-        Some(true) => is(place, "add"),
-        Some(false) => is(place, "contains") || is(place, "remove"),
+    let absent = indices.iter().filter(|index| match told(index) {
+        Some(true) => is(index, "add"),
+        Some(false) => is(index, "contains") || is(index, "remove"),
         None => false,
     });
-    match absent.max_by_key(|place| begin(place)) {
-        Some(place) if begin(place) >= first => Some((begin(place), vec![*place])),
+    match absent.max_by_key(|index| begin(index)) {
+        Some(index) if begin(index) >= first => Some((begin(index), vec![*index])),
         _ => Some((first, adds)),
     }
 }
 
 /// When an element that is never removed was certainly there, with the operation that shows it.
-fn present_from(operations: &[Operation], places: &[usize]) -> Option<(u64, usize)> {
-    let shows = |place: &&usize| {
-        let operation = &operations[**place];
-        operation.outcome == Outcome::Ok
+fn present_from(operations: &[ClientOperation], indices: &[usize]) -> Option<(u64, usize)> {
+    let shows = |index: &&usize| {
+        let operation = &operations[**index];
+        operation.outcome == OperationOutcome::Ok
             && (operation.f == "add"
-                || (operation.f == "contains" && operation.result == Json::Bool(true)))
+                || (operation.f == "contains" && operation.result == ExactJson::Bool(true)))
     };
-    let shown = places.iter().filter(shows);
+    let shown = indices.iter().filter(shows);
     shown
-        .filter_map(|place| Some((operations[*place].returned?.time_ns, *place)))
+        .filter_map(|index| Some((operations[*index].returned?.time_ns, *index)))
         .min()
 }
 
 /// Searches all orders.
-fn searched(
+fn search_all_orders(
     key: &str,
-    operations: &[Operation],
-    by_element: &BTreeMap<&Json, &[usize]>,
-    reads: &[Read<'_>],
-) -> Verdict {
-    match order_of(operations, by_element, reads) {
-        Ok(Some(true)) => return Verdict::Holds,
+    operations: &[ClientOperation],
+    by_element: &BTreeMap<&ExactJson, &[usize]>,
+    reads: &[WholeSetRead<'_>],
+) -> ObjectVerdict {
+    match is_linearizable(operations, by_element, reads) {
+        Ok(Some(true)) => return ObjectVerdict::Holds,
         Ok(Some(false)) => {}
         Ok(None) => {
             let why = "each element has an order, but whether all of them have one with the reads of the \
                        whole set was not found out in the steps that there are";
-            return Verdict::Undecided(why.to_owned());
+            return ObjectVerdict::Undecided(why.to_owned());
         }
-        Err(why) => return Verdict::Undecided(why),
+        Err(why) => return ObjectVerdict::Undecided(why),
     }
     // A set of which some elements are not looked at is a set of the others, and a read changes nothing.
     let mut elements = by_element.clone();
     for element in by_element.keys() {
         let mut fewer = elements.clone();
         fewer.remove(element);
-        if order_of(operations, &fewer, reads) == Ok(Some(false)) {
+        if is_linearizable(operations, &fewer, reads) == Ok(Some(false)) {
             elements = fewer;
         }
     }
-    let mut left: Vec<Read<'_>> = reads.to_vec();
+    let mut left: Vec<WholeSetRead<'_>> = reads.to_vec();
     for read in reads {
-        let fewer = left.iter().filter(|other| other.place != read.place);
-        let fewer: Vec<Read<'_>> = fewer.cloned().collect();
-        if order_of(operations, &elements, &fewer) == Ok(Some(false)) {
+        let fewer = left.iter().filter(|other| other.index != read.index);
+        let fewer: Vec<WholeSetRead<'_>> = fewer.cloned().collect();
+        if is_linearizable(operations, &elements, &fewer) == Ok(Some(false)) {
             left = fewer;
         }
     }
-    let names: Vec<String> = elements.keys().map(|element| shown(element)).collect();
+    let names: Vec<String> = elements.keys().map(|element| abbreviate(element)).collect();
     let why = format!(
         "each element has an order, but {} have none together with the reads of the whole set",
         names.join(" and ")
     );
     let mut part: Vec<usize> = elements
         .values()
-        .flat_map(|places| places.iter().copied())
+        .flat_map(|indices| indices.iter().copied())
         .collect();
-    part.extend(left.iter().map(|read| read.place));
+    part.extend(left.iter().map(|read| read.index));
     let last = left.iter().max_by_key(|read| read.operation.returned);
-    let last = last.map_or(reads[0].place, |read| read.place);
-    let mut violation = crossed(key, why, last, part);
-    violation.part = violation.part.map(|facts| Facts {
+    let last = last.map_or(reads[0].index, |read| read.index);
+    let mut violation = set_violation(key, why, last, part);
+    violation.part = violation.part.map(|facts| CounterexampleInfo {
         minimal: false,
         ..facts
     });
-    Verdict::Broken(Box::new(violation))
+    ObjectVerdict::Broken(Box::new(violation))
 }
 
 /// Whether these elements and reads have an order; nothing if that was not found out.
-fn order_of(
-    operations: &[Operation],
-    by_element: &BTreeMap<&Json, &[usize]>,
-    reads: &[Read<'_>],
+fn is_linearizable(
+    operations: &[ClientOperation],
+    by_element: &BTreeMap<&ExactJson, &[usize]>,
+    reads: &[WholeSetRead<'_>],
 ) -> Result<Option<bool>, String> {
     let mut kept = Vec::new();
     let mut optional = Vec::new();
     // What each does: to which element, or which of them are there.
-    let mut does: Vec<Result<(usize, Action), Vec<u64>>> = Vec::new();
-    for (at, places) in by_element.values().enumerate() {
-        for place in *places {
-            let operation = &operations[*place];
-            let (action, perhaps) =
-                match values::meaning(HistoryModel::Set, operation, &mut Values::default())? {
-                    Meaning::Nothing => continue,
-                    Meaning::Sure(action) => (action, false),
-                    Meaning::Perhaps(action) => (action, true),
-                };
-            kept.push(*place);
-            optional.push(perhaps);
-            does.push(Ok((at, action)));
+    let mut effects: Vec<Result<(usize, RegisterAction), Vec<u64>>> = Vec::new();
+    for (at, indices) in by_element.values().enumerate() {
+        for index in *indices {
+            let operation = &operations[*index];
+            let (action, is_optional) = match values::interpret(
+                HistoryModel::Set,
+                operation,
+                &mut ValueInterner::default(),
+            )? {
+                OperationEffect::Nothing => continue,
+                OperationEffect::Sure(action) => (action, false),
+                OperationEffect::Perhaps(action) => (action, true),
+            };
+            kept.push(*index);
+            optional.push(is_optional);
+            effects.push(Ok((at, action)));
         }
     }
     let words = by_element.len().div_ceil(64);
@@ -400,19 +423,19 @@ fn order_of(
         for (at, element) in by_element.keys().enumerate() {
             list[at / 64] |= u64::from(read.list.contains(element)) << (at % 64);
         }
-        kept.push(read.place);
+        kept.push(read.index);
         optional.push(false);
-        does.push(Err(list));
+        effects.push(Err(list));
     }
-    let edges = in_order(operations, &kept, &optional);
+    let edges = events_in_order(operations, &kept, &optional);
     let edge = |(at, ends)| {
         if ends {
-            Edge::Return(at)
+            HistoryEvent::Return(at)
         } else {
-            Edge::Invoke(at)
+            HistoryEvent::Invoke(at)
         }
     };
-    let edges: Vec<Edge> = edges.into_iter().map(edge).collect();
+    let edges: Vec<HistoryEvent> = edges.into_iter().map(edge).collect();
     // What was tried is remembered, at some bytes for each operation and element.
     let steps = MAX_STEPS.min(MAX_WORDS / (words + kept.len() / 64 + 8) as u64);
     let start = vec![0_u64; words];
@@ -421,7 +444,7 @@ fn order_of(
         &edges,
         steps,
         start,
-        |op, set| match &does[op] {
+        |op, set| match &effects[op] {
             Err(list) => (list == set).then(|| set.clone()),
             Ok((at, action)) => {
                 let there = set[at / 64] >> (at % 64) & 1 == 1;
@@ -431,9 +454,9 @@ fn order_of(
                     register::ABSENT
                 };
                 let can = match action.guard {
-                    Guard::Any => true,
-                    Guard::Is(wanted) => value == wanted,
-                    Guard::IsNot(unwanted) => value != unwanted,
+                    RegisterGuard::Any => true,
+                    RegisterGuard::Is(wanted) => value == wanted,
+                    RegisterGuard::IsNot(unwanted) => value != unwanted,
                 };
                 can.then(|| {
                     let mut set = set.clone();

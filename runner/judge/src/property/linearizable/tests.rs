@@ -4,21 +4,21 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use super::{Verdict, judge};
-use crate::property::history::{Operation, Outcome};
-use crate::property::json::Json;
+use super::{ObjectVerdict, check_object};
+use crate::property::history::{ClientOperation, OperationOutcome};
+use crate::property::json::ExactJson;
 use crate::property::sample::{apply, operation, simulated};
 use chaosrun_language::plan::property::HistoryModel;
 
-fn verdict(model: HistoryModel, operations: &[Operation]) -> Verdict {
-    let places: Vec<usize> = (0..operations.len()).collect();
-    judge(model, "", operations, &places)
+fn verdict(model: HistoryModel, operations: &[ClientOperation]) -> ObjectVerdict {
+    let indices: Vec<usize> = (0..operations.len()).collect();
+    check_object(model, "", operations, &indices)
 }
 
 /// Tries all orders.
-fn has_order(model: HistoryModel, ops: &[Operation], done: u32, state: &[Json]) -> bool {
+fn has_order(model: HistoryModel, ops: &[ClientOperation], done: u32, state: &[ExactJson]) -> bool {
     let open = |at: usize| done & (1 << at) == 0;
-    let sure_left = |at: &usize| open(*at) && ops[*at].outcome == Outcome::Ok;
+    let sure_left = |at: &usize| open(*at) && ops[*at].outcome == OperationOutcome::Ok;
     if !(0..ops.len()).any(|at| sure_left(&at)) {
         return true;
     }
@@ -40,22 +40,22 @@ fn small_value() -> impl Strategy<Value = Value> {
     prop_oneof![Just(Value::Null), (1..4_u8).prop_map(|v| json!(v))]
 }
 
-fn told() -> impl Strategy<Value = Value> {
+fn boolean_result() -> impl Strategy<Value = Value> {
     prop_oneof![Just(json!(true)), Just(json!(false)), Just(Value::Null)]
 }
 
-fn an_operation(model: HistoryModel) -> BoxedStrategy<Operation> {
+fn an_operation(model: HistoryModel) -> BoxedStrategy<ClientOperation> {
     let what = match model {
         HistoryModel::Set => {
             let f = prop::sample::select(vec!["add", "remove", "contains"]);
-            (f, told())
-                .prop_map(|(f, told)| {
-                    let told = if f == "contains" && told.is_null() {
+            (f, boolean_result())
+                .prop_map(|(f, answer)| {
+                    let answer = if f == "contains" && answer.is_null() {
                         json!(true)
                     } else {
-                        told
+                        answer
                     };
-                    (f, json!("x"), told)
+                    (f, json!("x"), answer)
                 })
                 .boxed()
         }
@@ -67,9 +67,9 @@ fn an_operation(model: HistoryModel) -> BoxedStrategy<Operation> {
         _ => prop_oneof![
             3 => small_value().prop_map(|v| ("read", Value::Null, v)),
             3 => (1..4_u8).prop_map(|v| ("write", json!(v), Value::Null)),
-            2 => (small_value(), 1..4_u8, told())
-                .prop_map(|(old, new, told)| ("cas", json!([old, new]), told)),
-            1 => told().prop_map(|told| ("delete", Value::Null, told)),
+            2 => (small_value(), 1..4_u8, boolean_result())
+                .prop_map(|(old, new, answer)| ("cas", json!([old, new]), answer)),
+            1 => boolean_result().prop_map(|answer| ("delete", Value::Null, answer)),
         ]
         .boxed(),
     };
@@ -81,14 +81,16 @@ fn an_operation(model: HistoryModel) -> BoxedStrategy<Operation> {
         .boxed()
 }
 
-fn agrees(model: HistoryModel, mut ops: Vec<Operation>) -> Result<(), TestCaseError> {
+fn agrees(model: HistoryModel, mut ops: Vec<ClientOperation>) -> Result<(), TestCaseError> {
     ops.sort_by_key(|op| op.invoked);
     let expected = has_order(model, &ops, 0, &[]);
     match verdict(model, &ops) {
-        Verdict::Holds => prop_assert!(expected, "no order, but it passes: {ops:#?}"),
-        Verdict::Broken(v) => prop_assert!(!expected, "{} but: {ops:#?}", v.why),
+        ObjectVerdict::Holds => prop_assert!(expected, "no order, but it passes: {ops:#?}"),
+        ObjectVerdict::Broken(v) => prop_assert!(!expected, "{} but: {ops:#?}", v.why),
         // Only queues in which dequeues of unknown outcome meet empty ones may stay undecided.
-        Verdict::Undecided(why) => prop_assert!(model == HistoryModel::Queue, "{why}: {ops:#?}"),
+        ObjectVerdict::Undecided(why) => {
+            prop_assert!(model == HistoryModel::Queue, "{why}: {ops:#?}")
+        }
     }
     Ok(())
 }
@@ -131,13 +133,13 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 60, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_really_happened_is_linearizable(seed in any::<u64>()) {
+    fn simulated_histories_are_linearizable(seed in any::<u64>()) {
         for model in [HistoryModel::Kv, HistoryModel::Set, HistoryModel::Queue] {
             let ops = simulated(model, 300, 6, seed);
             match verdict(model, &ops) {
-                Verdict::Holds => {}
+                ObjectVerdict::Holds => {}
                 // Whether some other assignment of unknown dequeues works is not always known.
-                Verdict::Undecided(_) if model == HistoryModel::Queue => {}
+                ObjectVerdict::Undecided(_) if model == HistoryModel::Queue => {}
                 other => prop_assert!(false, "{other:?}"),
             }
         }
@@ -151,23 +153,23 @@ fn a_stale_read_in_a_long_history_is_found() {
         .filter(|at| ops[*at].f == "read" && ops[*at].returned.is_some())
         .collect();
     let read = reads[reads.len() / 2];
-    assert_eq!(verdict(HistoryModel::Kv, &ops), Verdict::Holds);
+    assert_eq!(verdict(HistoryModel::Kv, &ops), ObjectVerdict::Holds);
     // A value that was overwritten long ago.
     ops[read].result = json!(3).into();
-    let Verdict::Broken(violation) = verdict(HistoryModel::Kv, &ops) else {
+    let ObjectVerdict::Broken(violation) = verdict(HistoryModel::Kv, &ops) else {
         panic!("not found");
     };
     assert_eq!(violation.operation, read);
     assert!(violation.why.contains("-> 3"), "{}", violation.why);
     let (label, part) = &violation.shown[1];
-    assert_eq!(*label, super::SMALLEST);
+    assert_eq!(*label, super::COUNTEREXAMPLE_LABEL);
     // Nobody wrote it, so that the read alone shows it.
     assert_eq!(part, &[read]);
 }
 
 /// Lets a late read see what an early one saw, which was certainly overwritten long before. Hands out
 /// the late one.
-fn spoil(ops: &mut [Operation]) -> usize {
+fn inject_stale_read(ops: &mut [ClientOperation]) -> usize {
     let reads: Vec<usize> = (0..ops.len())
         .filter(|at| ops[*at].f == "read" && ops[*at].returned.is_some())
         .filter(|at| !ops[*at].result.is_null())
@@ -189,18 +191,22 @@ fn histories_of_many_clients_are_decided() {
             let mut ops = simulated(model, 10_000, open, 1);
             let unknown = ops.iter().filter(|op| op.returned.is_none()).count();
             assert!((400..600).contains(&unknown), "{unknown}");
-            assert_eq!(verdict(model, &ops), Verdict::Holds, "{model:?} {open}");
-            let late = spoil(&mut ops);
-            let Verdict::Broken(violation) = verdict(model, &ops) else {
+            assert_eq!(
+                verdict(model, &ops),
+                ObjectVerdict::Holds,
+                "{model:?} {open}"
+            );
+            let late = inject_stale_read(&mut ops);
+            let ObjectVerdict::Broken(violation) = verdict(model, &ops) else {
                 panic!("{model:?} {open}: not found");
             };
             let (label, part) = &violation.shown[1];
-            assert_eq!(*label, super::SMALLEST, "{model:?} {open}");
+            assert_eq!(*label, super::COUNTEREXAMPLE_LABEL, "{model:?} {open}");
             assert!(part.contains(&late), "{model:?} {open}: {late} in {part:?}");
             assert!(part.len() < 8, "{part:?}");
             assert!(violation.part.is_some_and(|facts| facts.minimal));
-            let alone: Vec<Operation> = part.iter().map(|at| ops[*at].clone()).collect();
-            assert!(matches!(verdict(model, &alone), Verdict::Broken(_)));
+            let alone: Vec<ClientOperation> = part.iter().map(|at| ops[*at].clone()).collect();
+            assert!(matches!(verdict(model, &alone), ObjectVerdict::Broken(_)));
         }
     }
 }
@@ -209,7 +215,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 3_000, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_part_of_a_queue_has_no_order_and_has_one_without_any_of_its_values(
+    fn queue_counterexamples_are_non_linearizable_and_minimal(
         ops in vec(an_operation(HistoryModel::Queue), 1..8),
         distinct in any::<bool>(),
     ) {
@@ -220,20 +226,20 @@ proptest! {
             op.argument = json!(next).into();
         }
         ops.sort_by_key(|op| op.invoked);
-        if let Verdict::Broken(violation) = verdict(HistoryModel::Queue, &ops) {
+        if let ObjectVerdict::Broken(violation) = verdict(HistoryModel::Queue, &ops) {
             let part = &violation.shown[0].1;
-            let part: Vec<Operation> = part.iter().map(|at| ops[*at].clone()).collect();
+            let part: Vec<ClientOperation> = part.iter().map(|at| ops[*at].clone()).collect();
             prop_assert!(!has_order(HistoryModel::Queue, &part, 0, &[]), "{part:#?} of {ops:#?}");
-            let value = |op: &Operation| match op.f.as_str() {
+            let value = |op: &ClientOperation| match op.f.as_str() {
                 "enqueue" => (op.argument.clone(), 0),
-                _ if op.outcome != Outcome::Ok => (json!("?").into(), 0),
-                _ if op.result.is_null() => (Json::Null, op.invoked.seq),
+                _ if op.outcome != OperationOutcome::Ok => (json!("?").into(), 0),
+                _ if op.result.is_null() => (ExactJson::Null, op.invoked.seq),
                 _ => (op.result.clone(), 0),
             };
-            let unknown = part.iter().any(|op| op.f == "dequeue" && op.outcome != Outcome::Ok);
+            let unknown = part.iter().any(|op| op.f == "dequeue" && op.outcome != OperationOutcome::Ok);
             for left_out in part.iter().map(value).filter(|_| !unknown) {
                 let fewer = part.iter().filter(|op| value(op) != left_out).cloned();
-                let fewer: Vec<Operation> = fewer.collect();
+                let fewer: Vec<ClientOperation> = fewer.collect();
                 prop_assert!(has_order(HistoryModel::Queue, &fewer, 0, &[]), "{fewer:#?} of {ops:#?}");
             }
         }
@@ -253,45 +259,45 @@ fn a_lost_value_of_a_long_queue_is_found() {
     swapped[b].result = first.clone();
     assert!(matches!(
         verdict(HistoryModel::Queue, &swapped),
-        Verdict::Broken(_)
+        ObjectVerdict::Broken(_)
     ));
     let mut twice = ops;
     twice[b].result = first;
-    let Verdict::Broken(violation) = verdict(HistoryModel::Queue, &twice) else {
+    let ObjectVerdict::Broken(violation) = verdict(HistoryModel::Queue, &twice) else {
         panic!("not found");
     };
     assert!(violation.why.contains("twice"), "{}", violation.why);
 }
 
 #[test]
-fn what_the_model_does_not_know_is_undecided() {
+fn unknown_operations_are_undecided() {
     let ops = [operation("increment", json!(1), Value::Null, 0, Some(1))];
     for model in [
         HistoryModel::Register,
         HistoryModel::Set,
         HistoryModel::Queue,
     ] {
-        assert!(matches!(verdict(model, &ops), Verdict::Undecided(_)));
+        assert!(matches!(verdict(model, &ops), ObjectVerdict::Undecided(_)));
     }
     let ops = [operation("cas", json!([1, 2]), Value::Null, 0, Some(1))];
     assert!(matches!(
         verdict(HistoryModel::Register, &ops),
-        Verdict::Undecided(_)
+        ObjectVerdict::Undecided(_)
     ));
     assert!(matches!(
         verdict(HistoryModel::CasRegister, &ops),
-        Verdict::Broken(_)
+        ObjectVerdict::Broken(_)
     ));
 }
 
 #[test]
 fn too_many_open_operations_are_undecided() {
-    let ops: Vec<Operation> = (0..600)
+    let ops: Vec<ClientOperation> = (0..600)
         .map(|at| operation("write", json!(at), Value::Null, at, Some(1_000 + at)))
         .collect();
     assert!(matches!(
         verdict(HistoryModel::Register, &ops),
-        Verdict::Undecided(_)
+        ObjectVerdict::Undecided(_)
     ));
 }
 
@@ -301,13 +307,16 @@ fn operations_that_touch_are_concurrent() {
         operation("write", json!(1), Value::Null, 0, Some(10)),
         operation("read", Value::Null, Value::Null, 10, Some(20)),
     ];
-    assert_eq!(verdict(HistoryModel::Register, &touching), Verdict::Holds);
+    assert_eq!(
+        verdict(HistoryModel::Register, &touching),
+        ObjectVerdict::Holds
+    );
     let apart = [
         operation("write", json!(1), Value::Null, 0, Some(10)),
         operation("read", Value::Null, Value::Null, 11, Some(20)),
     ];
     assert!(matches!(
         verdict(HistoryModel::Register, &apart),
-        Verdict::Broken(_)
+        ObjectVerdict::Broken(_)
     ));
 }

@@ -2,21 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use super::register::{ABSENT, Action, Guard};
-use crate::property::history::{Operation, Outcome};
-use crate::property::json::Json;
+use super::register::{ABSENT, RegisterAction, RegisterGuard};
+use crate::property::history::{ClientOperation, OperationOutcome};
+use crate::property::json::ExactJson;
 use chaosrun_language::plan::property::HistoryModel;
 
 /// Numbers for values: equal JSON has equal numbers, and null is [`ABSENT`].
 #[derive(Debug, Clone, Default)]
-pub struct Values {
-    numbers: BTreeMap<Json, u32>,
+pub struct ValueInterner {
+    numbers: BTreeMap<ExactJson, u32>,
     texts: Vec<String>,
 }
 
-impl Values {
+impl ValueInterner {
     /// The number of a value.
-    pub fn number(&mut self, value: &Json) -> u32 {
+    pub fn intern(&mut self, value: &ExactJson) -> u32 {
         if value.is_null() {
             return ABSENT;
         }
@@ -41,74 +41,76 @@ impl Values {
 
 /// What an operation means for an object that has a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Meaning {
+pub enum OperationEffect {
     /// Nothing can be learnt from it.
     Nothing,
     /// It takes effect.
-    Sure(Action),
+    Sure(RegisterAction),
     /// It may take effect.
-    Perhaps(Action),
+    Perhaps(RegisterAction),
 }
 
 /// What an operation means; an error says why it cannot be judged.
 ///
 /// # Errors
 /// If the model has no such operation, or its argument or result has the wrong form.
-pub fn meaning(
+pub fn interpret(
     model: HistoryModel,
-    operation: &Operation,
-    values: &mut Values,
-) -> Result<Meaning, String> {
+    operation: &ClientOperation,
+    values: &mut ValueInterner,
+) -> Result<OperationEffect, String> {
     let action = match model {
         HistoryModel::Set => set(operation)?,
         _ => register(model, operation, values)?,
     };
     Ok(match (operation.outcome, action) {
-        (Outcome::Fail, _) | (_, None) => Meaning::Nothing,
-        (Outcome::Ok, Some(action)) => Meaning::Sure(action),
+        (OperationOutcome::Fail, _) | (_, None) => OperationEffect::Nothing,
+        (OperationOutcome::Ok, Some(action)) => OperationEffect::Sure(action),
         // One that changes nothing, whether done or not, tells nothing.
-        (Outcome::Unknown, Some(Action { put: None, .. })) => Meaning::Nothing,
-        (Outcome::Unknown, Some(action)) => Meaning::Perhaps(action),
+        (OperationOutcome::Unknown, Some(RegisterAction { put: None, .. })) => {
+            OperationEffect::Nothing
+        }
+        (OperationOutcome::Unknown, Some(action)) => OperationEffect::Perhaps(action),
     })
 }
 
 /// What reads, writes and so on do; nothing if it tells nothing.
 fn register(
     model: HistoryModel,
-    operation: &Operation,
-    values: &mut Values,
-) -> Result<Option<Action>, String> {
-    let known = operation.outcome == Outcome::Ok;
+    operation: &ClientOperation,
+    values: &mut ValueInterner,
+) -> Result<Option<RegisterAction>, String> {
+    let known = operation.outcome == OperationOutcome::Ok;
     let has_cas = model != HistoryModel::Register;
     let put = |guard, value| {
-        let put = (guard != Guard::Is(value)).then_some(value);
-        Some(Action { guard, put })
+        let put = (guard != RegisterGuard::Is(value)).then_some(value);
+        Some(RegisterAction { guard, put })
     };
-    let look = |guard| Some(Action { guard, put: None });
+    let read = |guard| Some(RegisterAction { guard, put: None });
     match operation.f.as_str() {
-        "read" | "get" if known => Ok(look(Guard::Is(values.number(&operation.result)))),
+        "read" | "get" if known => Ok(read(RegisterGuard::Is(values.intern(&operation.result)))),
         "read" | "get" => Ok(None),
-        "write" | "put" | "set" => Ok(put(Guard::Any, values.number(&operation.argument))),
+        "write" | "put" | "set" => Ok(put(RegisterGuard::Any, values.intern(&operation.argument))),
         "cas" if has_cas => {
             let Some(pair) = operation.argument.as_array() else {
-                return Err(wrong_form(operation, "the argument has to be [old, new]"));
+                return Err(malformed(operation, "the argument has to be [old, new]"));
             };
             let [old, new] = pair else {
-                return Err(wrong_form(operation, "the argument has to be [old, new]"));
+                return Err(malformed(operation, "the argument has to be [old, new]"));
             };
-            let (old, new) = (values.number(old), values.number(new));
-            if known && operation.result == Json::Bool(false) {
-                Ok(look(Guard::IsNot(old)))
+            let (old, new) = (values.intern(old), values.intern(new));
+            if known && operation.result == ExactJson::Bool(false) {
+                Ok(read(RegisterGuard::IsNot(old)))
             } else {
-                Ok(put(Guard::Is(old), new))
+                Ok(put(RegisterGuard::Is(old), new))
             }
         }
         "delete" | "remove" if model == HistoryModel::Kv => Ok(match &operation.result {
-            Json::Bool(true) if known => put(Guard::IsNot(ABSENT), ABSENT),
-            Json::Bool(false) if known => look(Guard::Is(ABSENT)),
-            _ => put(Guard::Any, ABSENT),
+            ExactJson::Bool(true) if known => put(RegisterGuard::IsNot(ABSENT), ABSENT),
+            ExactJson::Bool(false) if known => read(RegisterGuard::Is(ABSENT)),
+            _ => put(RegisterGuard::Any, ABSENT),
         }),
-        _ => Err(wrong_form(operation, "the model has no such operation")),
+        _ => Err(malformed(operation, "the model has no such operation")),
     }
 }
 
@@ -116,26 +118,26 @@ fn register(
 pub const PRESENT: u32 = 1;
 
 /// What operations on one element of a set do: each element is an object of its own.
-fn set(operation: &Operation) -> Result<Option<Action>, String> {
-    let known = operation.outcome == Outcome::Ok;
+fn set(operation: &ClientOperation) -> Result<Option<RegisterAction>, String> {
+    let known = operation.outcome == OperationOutcome::Ok;
     let result = operation.result.as_bool().filter(|_| known);
     let (guard, put) = match (operation.f.as_str(), result) {
-        ("add", Some(true)) => (Guard::Is(ABSENT), Some(PRESENT)),
-        ("add", Some(false)) | ("contains", Some(true)) => (Guard::Is(PRESENT), None),
-        ("add", None) => (Guard::Any, Some(PRESENT)),
-        ("remove", Some(true)) => (Guard::Is(PRESENT), Some(ABSENT)),
-        ("remove", Some(false)) | ("contains", Some(false)) => (Guard::Is(ABSENT), None),
-        ("remove", None) => (Guard::Any, Some(ABSENT)),
+        ("add", Some(true)) => (RegisterGuard::Is(ABSENT), Some(PRESENT)),
+        ("add", Some(false)) | ("contains", Some(true)) => (RegisterGuard::Is(PRESENT), None),
+        ("add", None) => (RegisterGuard::Any, Some(PRESENT)),
+        ("remove", Some(true)) => (RegisterGuard::Is(PRESENT), Some(ABSENT)),
+        ("remove", Some(false)) | ("contains", Some(false)) => (RegisterGuard::Is(ABSENT), None),
+        ("remove", None) => (RegisterGuard::Any, Some(ABSENT)),
         ("contains", None) if !known => return Ok(None),
         ("contains", None) => {
-            return Err(wrong_form(operation, "the result has to be true or false"));
+            return Err(malformed(operation, "the result has to be true or false"));
         }
-        _ => return Err(wrong_form(operation, "the model has no such operation")),
+        _ => return Err(malformed(operation, "the model has no such operation")),
     };
-    Ok(Some(Action { guard, put }))
+    Ok(Some(RegisterAction { guard, put }))
 }
 
 /// Why an operation cannot be judged.
-pub fn wrong_form(operation: &Operation, why: &str) -> String {
+pub fn malformed(operation: &ClientOperation, why: &str) -> String {
     format!("{why}: {}", operation.line())
 }

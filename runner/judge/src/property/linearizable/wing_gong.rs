@@ -8,11 +8,11 @@
 
 use std::collections::BTreeSet;
 
-use super::register::{ABSENT, Action, Edge, Guard, Op};
+use super::register::{ABSENT, HistoryEvent, RegisterAction, RegisterGuard, RegisterOp};
 
 /// Whether there is an order; nothing if that was not found out in as many steps.
 #[must_use]
-pub fn has_order(ops: &[Op], edges: &[Edge], steps: u64) -> Option<bool> {
+pub fn has_order(ops: &[RegisterOp], edges: &[HistoryEvent], steps: u64) -> Option<bool> {
     let optional: Vec<bool> = ops.iter().map(|op| op.optional).collect();
     search(&optional, edges, steps, ABSENT, |op, value| {
         apply(&ops[op].action, *value)
@@ -23,12 +23,12 @@ pub fn has_order(ops: &[Op], edges: &[Edge], steps: u64) -> Option<bool> {
 /// each does to it, if it can take effect.
 pub fn search<S: Ord + Clone>(
     optional: &[bool],
-    edges: &[Edge],
+    edges: &[HistoryEvent],
     steps: u64,
     start: S,
     apply: impl Fn(usize, &S) -> Option<S>,
 ) -> Option<bool> {
-    let mut search = List::new(optional.len(), edges);
+    let mut search = PendingEventList::new(optional.len(), edges);
     let mut tried: BTreeSet<(Vec<u64>, S)> = BTreeSet::new();
     let mut done = vec![0_u64; optional.len().div_ceil(64)];
     let mut left = optional.iter().filter(|optional| !**optional).count();
@@ -47,7 +47,7 @@ pub fn search<S: Ord + Clone>(
         // Behind the last edge, and where an operation that has not taken effect returns, nothing more
         // is possible.
         let call = search.edges.get(at.wrapping_sub(1)).copied();
-        if let Some(Edge::Invoke(op)) = call {
+        if let Some(HistoryEvent::Invoke(op)) = call {
             if let Some(after) = apply(op, &value) {
                 done[op / 64] |= 1 << (op % 64);
                 if tried.insert((done.clone(), after.clone())) {
@@ -73,31 +73,31 @@ pub fn search<S: Ord + Clone>(
     }
 }
 
-fn apply(action: &Action, value: u32) -> Option<u32> {
+fn apply(action: &RegisterAction, value: u32) -> Option<u32> {
     let holds = match action.guard {
-        Guard::Any => true,
-        Guard::Is(wanted) => wanted == value,
-        Guard::IsNot(unwanted) => unwanted != value,
+        RegisterGuard::Any => true,
+        RegisterGuard::Is(wanted) => wanted == value,
+        RegisterGuard::IsNot(unwanted) => unwanted != value,
     };
     holds.then(|| action.put.unwrap_or(value))
 }
 
 /// The edges of operations that have not taken effect, linked in both directions from 0.
-struct List<'a> {
-    edges: &'a [Edge],
+struct PendingEventList<'a> {
+    edges: &'a [HistoryEvent],
     next: Vec<usize>,
-    before: Vec<usize>,
+    prev: Vec<usize>,
     /// By operation: the places of its edges; 0 if it has no return.
     call: Vec<usize>,
     ret: Vec<usize>,
 }
 
-impl<'a> List<'a> {
-    fn new(ops: usize, edges: &'a [Edge]) -> Self {
+impl<'a> PendingEventList<'a> {
+    fn new(ops: usize, edges: &'a [HistoryEvent]) -> Self {
         let mut list = Self {
             edges,
             next: (1..=edges.len() + 1).collect(),
-            before: (0..=edges.len() + 1)
+            prev: (0..=edges.len() + 1)
                 .map(|at| at.saturating_sub(1))
                 .collect(),
             call: vec![0; ops],
@@ -106,8 +106,8 @@ impl<'a> List<'a> {
         list.next.push(0);
         for (at, edge) in edges.iter().enumerate() {
             match *edge {
-                Edge::Invoke(op) => list.call[op] = at + 1,
-                Edge::Return(op) => list.ret[op] = at + 1,
+                HistoryEvent::Invoke(op) => list.call[op] = at + 1,
+                HistoryEvent::Return(op) => list.ret[op] = at + 1,
             }
         }
         list
@@ -116,8 +116,8 @@ impl<'a> List<'a> {
     fn lift(&mut self, op: usize) {
         for at in [self.call[op], self.ret[op]] {
             if at > 0 {
-                self.next[self.before[at]] = self.next[at];
-                self.before[self.next[at]] = self.before[at];
+                self.next[self.prev[at]] = self.next[at];
+                self.prev[self.next[at]] = self.prev[at];
             }
         }
     }
@@ -125,8 +125,8 @@ impl<'a> List<'a> {
     fn unlift(&mut self, op: usize) {
         for at in [self.ret[op], self.call[op]] {
             if at > 0 {
-                self.next[self.before[at]] = at;
-                self.before[self.next[at]] = at;
+                self.next[self.prev[at]] = at;
+                self.prev[self.next[at]] = at;
             }
         }
     }

@@ -7,16 +7,16 @@ use chaosrun_protocol::{Envelope, Message, OpKind, Operation as Sent};
 #[test]
 fn linearizable_histories() {
     let name = "linearizable: h";
-    let mut run = Run::of("linearizable \"h\" model=\"register\"");
+    let mut run = CheckerHarness::of("linearizable \"h\" model=\"register\"");
     assert_eq!(run.verdict(name), Inconclusive, "nobody recorded anything");
-    run.step(1, 1, Step::Invoke, "write", json!(1))
-        .step(2, 1, Step::Ok, "write", Value::Null);
-    run.step(3, 2, Step::Invoke, "read", Value::Null)
-        .step(4, 2, Step::Ok, "read", json!(1));
+    run.step(1, 1, HistoryStepKind::Invoke, "write", json!(1))
+        .step(2, 1, HistoryStepKind::Ok, "write", Value::Null);
+    run.step(3, 2, HistoryStepKind::Invoke, "read", Value::Null)
+        .step(4, 2, HistoryStepKind::Ok, "read", json!(1));
     assert_eq!(run.verdict(name), Pass);
-    run.step(5, 2, Step::Invoke, "read", Value::Null)
-        .step(6, 2, Step::Ok, "read", Value::Null);
-    let failed = run.one(name, &End::completed(END));
+    run.step(5, 2, HistoryStepKind::Invoke, "read", Value::Null)
+        .step(6, 2, HistoryStepKind::Ok, "read", Value::Null);
+    let failed = run.one(name, &RunEnd::completed(END));
     assert_eq!(failed.verdict, Fail);
     let labels: Vec<&str> = failed.evidence.iter().map(|e| e.label.as_str()).collect();
     assert_eq!(
@@ -32,20 +32,20 @@ fn linearizable_histories() {
         .part
         .as_ref()
         .expect("it is there as fields, too");
-    let told: Vec<(&str, &str, Option<&str>)> = part
+    let operations: Vec<(&str, &str, Option<&str>)> = part
         .operations
         .iter()
         .map(|op| (op.f.as_str(), op.argument.as_str(), op.result.as_deref()))
         .collect();
     assert_eq!(
-        told,
+        operations,
         [("write", "1", Some("null")), ("read", "null", Some("null"))]
     );
     assert_eq!(part.operations[1].returned_ns, Some(6 * MS));
     assert!(part.whatever_before && part.minimal);
     assert_eq!(failed.moment.unwrap().vtime_ns, 6 * MS);
-    let mut run = Run::of("linearizable \"h\" model=\"register\"");
-    run.step(1, 1, Step::Ok, "write", json!(1));
+    let mut run = CheckerHarness::of("linearizable \"h\" model=\"register\"");
+    run.step(1, 1, HistoryStepKind::Ok, "write", json!(1));
     assert_eq!(
         run.verdict(name),
         Inconclusive,
@@ -55,7 +55,7 @@ fn linearizable_histories() {
 
 /// A history of one write and one read, as guests send them.
 fn written_and_read(written: &str, read: &str) -> Verdict {
-    let mut run = Run::of("linearizable \"h\" model=\"register\"");
+    let mut run = CheckerHarness::of("linearizable \"h\" model=\"register\"");
     for (at, (op, f, value)) in [
         (OpKind::Invoke, "write", written),
         (OpKind::Ok, "write", ""),
@@ -112,32 +112,43 @@ fn numbers_of_histories_are_compared_by_value_and_exactly() {
 
 #[test]
 fn a_violation_of_a_history_is_noticed_while_the_run_goes() {
-    let mut run = Run::of("linearizable \"h\" model=\"register\"");
+    let mut run = CheckerHarness::of("linearizable \"h\" model=\"register\"");
     for at in 0..2_000 {
         let value = if at == 200 {
             json!("lost")
         } else {
             Value::Null
         };
-        run.step(2 * at, 1, Step::Invoke, "read", Value::Null);
-        run.step(2 * at + 1, 1, Step::Ok, "read", value);
+        run.step(2 * at, 1, HistoryStepKind::Invoke, "read", Value::Null);
+        run.step(2 * at + 1, 1, HistoryStepKind::Ok, "read", value);
     }
-    assert!(run.judge.has_failed());
+    assert!(run.checkers.has_failed());
 }
 
 #[test]
 fn consistent_transactions() {
     let name = "append-list: h";
-    let mut run = Run::of("append-list \"h\" level=\"serializable\"");
+    let mut run = CheckerHarness::of("append-list \"h\" level=\"serializable\"");
     assert_eq!(run.verdict(name), Inconclusive, "nobody recorded anything");
     let append = json!([["append", "x", 1]]);
-    run.step(1, 1, Step::Invoke, "txn", append.clone())
-        .step(2, 1, Step::Ok, "txn", append);
+    run.step(1, 1, HistoryStepKind::Invoke, "txn", append.clone())
+        .step(2, 1, HistoryStepKind::Ok, "txn", append);
     let read = json!([["r", "x", null]]);
-    run.step(3, 2, Step::Invoke, "txn", read)
-        .step(4, 2, Step::Ok, "txn", json!([["r", "x", [1]]]));
+    run.step(3, 2, HistoryStepKind::Invoke, "txn", read).step(
+        4,
+        2,
+        HistoryStepKind::Ok,
+        "txn",
+        json!([["r", "x", [1]]]),
+    );
     assert_eq!(run.verdict(name), Pass);
-    run.step(5, 2, Step::Invoke, "txn", json!([["r", "x", null]]));
-    run.step(6, 2, Step::Ok, "txn", json!([["r", "x", [2]]]));
+    run.step(
+        5,
+        2,
+        HistoryStepKind::Invoke,
+        "txn",
+        json!([["r", "x", null]]),
+    );
+    run.step(6, 2, HistoryStepKind::Ok, "txn", json!([["r", "x", [2]]]));
     assert_eq!(run.verdict(name), Fail);
 }

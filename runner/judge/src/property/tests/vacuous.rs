@@ -4,13 +4,13 @@ use super::*;
 use crate::property::assertions::MAX_ASSERTIONS;
 use crate::property::lines::MAX_LINE_BYTES;
 
-const DONE: End = End::completed(END * MS);
+const DONE: RunEnd = RunEnd::completed(END * MS);
 
 /// Judges sequential operations, each given as its name, argument, last step and result.
-fn history(property: &str, operations: &[(&str, Value, Step, Value)]) -> Judgement {
-    let mut run = Run::of(property);
+fn history(property: &str, operations: &[(&str, Value, HistoryStepKind, Value)]) -> CheckResult {
+    let mut run = CheckerHarness::of(property);
     for (at, (f, argument, end, result)) in (0..).zip(operations) {
-        run.step(2 * at, at, Step::Invoke, f, argument.clone());
+        run.step(2 * at, at, HistoryStepKind::Invoke, f, argument.clone());
         run.step(2 * at + 1, at, *end, f, result.clone());
     }
     run.all(&DONE)
@@ -31,17 +31,17 @@ fn a_history_needs_a_completed_operation_that_reads() {
     ] {
         let property = format!("linearizable \"h\" model=\"{model}\"");
         for (written, was_read, expected) in [
-            (Step::Fail, Step::Fail, Inconclusive),
-            (Step::Info, Step::Info, Inconclusive),
-            (Step::Ok, Step::Info, Inconclusive),
-            (Step::Ok, Step::Ok, Pass),
+            (HistoryStepKind::Fail, HistoryStepKind::Fail, Inconclusive),
+            (HistoryStepKind::Info, HistoryStepKind::Info, Inconclusive),
+            (HistoryStepKind::Ok, HistoryStepKind::Info, Inconclusive),
+            (HistoryStepKind::Ok, HistoryStepKind::Ok, Pass),
         ] {
             let operations = [
                 (write, json!(1), written, null()),
                 (read, null(), was_read, result.clone()),
             ];
-            let judged = history(&property, &operations);
-            assert_eq!(judged.verdict, expected, "{model} {written:?} {was_read:?}");
+            let check = history(&property, &operations);
+            assert_eq!(check.verdict, expected, "{model} {written:?} {was_read:?}");
         }
     }
 }
@@ -60,20 +60,24 @@ fn transactions_need_a_committed_read() {
             json!([["r", "x", [1]], ["r", "y", []]]),
         )
     };
-    let judged = |operations: &[_]| history("append-list \"h\"", operations);
+    let check = |operations: &[_]| history("append-list \"h\"", operations);
     assert_eq!(
-        judged(&[append(1, Step::Info), read(Step::Fail)]).verdict,
+        check(&[
+            append(1, HistoryStepKind::Info),
+            read(HistoryStepKind::Fail)
+        ])
+        .verdict,
         Inconclusive
     );
     assert_eq!(
-        judged(&[append(1, Step::Ok), read(Step::Info)]).verdict,
+        check(&[append(1, HistoryStepKind::Ok), read(HistoryStepKind::Info)]).verdict,
         Inconclusive
     );
-    let passed = judged(&[
-        append(1, Step::Ok),
-        append(2, Step::Fail),
-        append(3, Step::Info),
-        read(Step::Ok),
+    let passed = check(&[
+        append(1, HistoryStepKind::Ok),
+        append(2, HistoryStepKind::Fail),
+        append(3, HistoryStepKind::Info),
+        read(HistoryStepKind::Ok),
     ]);
     assert_eq!(passed.verdict, Pass);
     assert_eq!(
@@ -84,7 +88,7 @@ fn transactions_need_a_committed_read() {
 
 #[test]
 fn a_first_value_is_not_progress() {
-    let mut run = Run::of("progress \"commit\" within=\"5s\"");
+    let mut run = CheckerHarness::of("progress \"commit\" within=\"5s\"");
     run.quiet()
         .publish(11_000, "n1", "commit", 7)
         .publish(12_000, "n1", "commit", 7);
@@ -99,7 +103,7 @@ fn a_first_value_is_not_progress() {
 #[test]
 fn the_limit_on_assertions_hides_no_violation() {
     for properties in ["", "assertions"] {
-        let mut run = Run::of(properties);
+        let mut run = CheckerHarness::of(properties);
         for number in 0..=MAX_ASSERTIONS {
             run.catalog(&number.to_string(), AlwaysOrUnreachable);
         }
@@ -111,9 +115,9 @@ fn the_limit_on_assertions_hides_no_violation() {
 fn a_long_line_without_the_pattern_is_not_forgotten() {
     for length in [MAX_LINE_BYTES, 2 * MAX_LINE_BYTES] {
         for (start, expected) in [("no", Fail), ("ok", Pass)] {
-            let mut run = Run::of("always console=\"ok\"");
-            run.say(1, "n1", &format!("{start}{}\n", "x".repeat(length - 2)));
-            run.say(2, "n2", "ok\n").say(3, "n1", "ok\n");
+            let mut run = CheckerHarness::of("always console=\"ok\"");
+            run.console(1, "n1", &format!("{start}{}\n", "x".repeat(length - 2)));
+            run.console(2, "n2", "ok\n").console(3, "n1", "ok\n");
             let all = run.all(&DONE);
             let always = all
                 .iter()
@@ -129,7 +133,7 @@ fn a_long_line_without_the_pattern_is_not_forgotten() {
 
 #[test]
 fn a_failed_assertion_claims_only_what_was_reported() {
-    let mut run = Run::of("assertions");
+    let mut run = CheckerHarness::of("assertions");
     let failed = run
         .hit(1, "a", Always, true)
         .hit(2, "a", Always, false)
@@ -140,12 +144,12 @@ fn a_failed_assertion_claims_only_what_was_reported() {
 
 #[test]
 fn every_kind_of_property_says_how_much_it_checked() {
-    let mut run = Run::of(
+    let mut run = CheckerHarness::of(
         r#"always "a"; never console="x"; sometimes "a"; eventually "a"; reachable "a"; exit
         progress "v"; converge "v"; unique "v"; monotonic "v"; linearizable "h" model="kv"; append-list "h""#,
     );
     run.started(0)
-        .say(1, "n1", "hello\n")
+        .console(1, "n1", "hello\n")
         .publish(2, "n1", "v", 1)
         .publish(3, "n1", "v", 2);
     let all = run.all(&DONE);

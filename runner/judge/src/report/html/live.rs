@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{STYLE, filled, pack, story};
+use super::{STYLE, embed, fill_template, preceding_events};
 use crate::outcome::finding::Finding;
 use crate::report::json::bounded;
 
@@ -17,18 +17,18 @@ const SCRIPT: &str = concat!(
 );
 
 /// The page. It asks for nothing but `events` beside it, a stream of server-sent events, each with what
-/// [`news`] makes.
+/// [`encode_update`] makes.
 #[must_use]
 pub fn page() -> String {
     let fill = |name: &str| match name {
-        "style hash" => pack::source_hash(STYLE),
-        "script hash" => pack::source_hash(SCRIPT),
+        "style hash" => embed::source_hash(STYLE),
+        "script hash" => embed::source_hash(SCRIPT),
         "style" => STYLE.to_owned(),
         "script" => SCRIPT.to_owned(),
         other => unreachable!("the page asks for `{other}`"),
     };
     let mut page = Vec::new();
-    filled(PAGE, &fill, &mut page).expect("memory can be written to");
+    fill_template(PAGE, &fill, &mut page).expect("memory can be written to");
     String::from_utf8_lossy(&page).into_owned()
 }
 
@@ -38,15 +38,15 @@ pub fn finding(finding: &Finding) -> Value {
     let mut brief = finding.clone();
     brief.nearest_events.clear();
     // A finding is made of strings and numbers.
-    let mut told = bounded(&brief).unwrap_or_default();
-    told["nearest_events"] = story(finding);
-    told
+    let mut value = bounded(&brief).unwrap_or_default();
+    value["nearest_events"] = preceding_events(finding);
+    value
 }
 
 /// News as text of one line, in which nothing that guests said acts.
 #[must_use]
-pub fn news(told: Value) -> String {
-    pack::safe(told).to_string()
+pub fn encode_update(value: Value) -> String {
+    embed::sanitize(value).to_string()
 }
 
 #[cfg(test)]
@@ -61,9 +61,9 @@ mod tests {
     }
 
     #[test]
-    fn news_are_one_line_without_hidden_characters() {
-        let told = serde_json::json!({ "name": "a\u{202e}b\nc", "count": 3 });
-        let line = news(told);
+    fn an_update_is_one_line_without_hidden_characters() {
+        let value = serde_json::json!({ "name": "a\u{202e}b\nc", "count": 3 });
+        let line = encode_update(value);
         assert!(!line.contains('\n') && !line.contains('\u{202e}'), "{line}");
         assert!(line.contains("\"count\":3"), "{line}");
     }

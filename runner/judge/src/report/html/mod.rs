@@ -4,10 +4,10 @@
 //! Content Security Policy allows exactly these. What guests said is data, and the scripts show it as text
 //! only. It is bounded, whatever there is to tell: what does not fit is left out, and the page says so.
 
-mod beside;
+mod attachments;
+mod embed;
+mod headline;
 pub mod live;
-mod pack;
-mod words;
 
 #[cfg(test)]
 mod tests;
@@ -20,9 +20,9 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::json::bounded;
-use crate::outcome::event::Event;
+use crate::outcome::event::RunEvent;
 use crate::outcome::finding::Finding;
-use crate::outcome::model::{Document, Report};
+use crate::outcome::model::{ReportDocument, RunReport};
 use crate::outcome::text;
 
 /// The largest page, in bytes.
@@ -34,7 +34,7 @@ const MAX_RUNS: usize = 4_000;
 /// The most runs whose events are shown.
 const MAX_TIMELINES: usize = 24;
 /// So many of them are read at once.
-const AT_ONCE: usize = 3;
+const PARALLEL_TIMELINES: usize = 3;
 /// The most events that are shown of a run. Browsers draw so many smoothly.
 const MAX_MARKS: usize = 100_000;
 
@@ -59,28 +59,28 @@ const SCRIPT: &str = concat!(
 ///
 /// # Errors
 /// What the writer says. A file that can't be read is no error: the page says what is missing.
-pub fn write(document: &Document, folder: &Path, mut out: impl Write) -> io::Result<()> {
+pub fn write(document: &ReportDocument, dir: &Path, mut out: impl Write) -> io::Result<()> {
     let order = by_importance(document);
-    let (parts, shown) = details(document, folder, &order)?;
-    let overview = overview(document, folder, &order, &shown);
-    let headline = words::document(document);
+    let (parts, shown) = details(document, dir, &order)?;
+    let overview = overview(document, dir, &order, &shown);
+    let headline = headline::document(document);
     let fill = |name: &str| match name {
-        "title" => pack::escaped(&format!("{} · chaosrun", headline.title)),
-        "headline" => pack::escaped(&headline.sentence),
-        "verdict" => document.verdict.word().to_owned(),
-        "style hash" => pack::source_hash(STYLE),
-        "script hash" => pack::source_hash(SCRIPT),
+        "title" => embed::escaped(&format!("{} · chaosrun", headline.title)),
+        "headline" => embed::escaped(&headline.sentence),
+        "verdict" => document.verdict.as_str().to_owned(),
+        "style hash" => embed::source_hash(STYLE),
+        "script hash" => embed::source_hash(SCRIPT),
         "style" => STYLE.to_owned(),
         "script" => SCRIPT.to_owned(),
-        "overview" => pack::json_block(&overview),
+        "overview" => embed::json_block(&overview),
         "runs" => parts.clone(),
         other => unreachable!("the page asks for `{other}`"),
     };
-    filled(PAGE, &fill, &mut out)
+    fill_template(PAGE, &fill, &mut out)
 }
 
 /// Writes a page with what `fill` has for the names in it.
-fn filled(page: &str, fill: &dyn Fn(&str) -> String, out: &mut dyn Write) -> io::Result<()> {
+fn fill_template(page: &str, fill: &dyn Fn(&str) -> String, out: &mut dyn Write) -> io::Result<()> {
     // One pass, so that nothing is filled into what was filled in.
     let mut rest = page;
     while let Some((before, after)) = rest.split_once("{{") {
@@ -93,20 +93,20 @@ fn filled(page: &str, fill: &dyn Fn(&str) -> String, out: &mut dyn Write) -> io:
 }
 
 /// The numbers of the runs: first those that failed, then those that were not decided.
-fn by_importance(document: &Document) -> Vec<usize> {
+fn by_importance(document: &ReportDocument) -> Vec<usize> {
     let mut order: Vec<usize> = (0..document.reports.len()).collect();
     order.sort_by_key(|&index| Reverse(document.reports[index].verdict));
     order
 }
 
 /// What there is to know of all runs, and a line for each.
-fn overview(document: &Document, folder: &Path, order: &[usize], shown: &[usize]) -> Value {
+fn overview(document: &ReportDocument, dir: &Path, order: &[usize], shown: &[usize]) -> Value {
     let names = document.unique_names();
     let mut listed = order[..order.len().min(MAX_RUNS)].to_vec();
     listed.sort_unstable();
     let run = |&index: &usize| {
         let report = &document.reports[index];
-        let trouble = words::first_trouble(report).map(
+        let problem = headline::first_problem(report).map(
             |(what, why)| json!({ "what": text::line(what, 100), "why": text::line(why, 160) }),
         );
         json!({
@@ -116,8 +116,8 @@ fn overview(document: &Document, folder: &Path, order: &[usize], shown: &[usize]
             "seed": text::line(&report.run.seed, 24),
             "verdict": report.verdict,
             "errors": report.totals.errors,
-            "sentence": words::run(report),
-            "trouble": trouble,
+            "sentence": headline::run(report),
+            "trouble": problem,
             "shown": shown.contains(&index),
         })
     };
@@ -126,8 +126,8 @@ fn overview(document: &Document, folder: &Path, order: &[usize], shown: &[usize]
         .iter()
         .find_map(|report| report.exploration.as_ref());
     json!({
-        "exploration": explored.map(|explored| pack::safe(json!(explored))),
-        "assertions": explored.map(|_| pack::safe(beside::assertions(folder))),
+        "exploration": explored.map(|explored| embed::sanitize(json!(explored))),
+        "assertions": explored.map(|_| embed::sanitize(attachments::assertions(dir))),
         "version": text::line(&document.chaosrun_version, 40),
         "verdict": document.verdict,
         "totals": document.totals,
@@ -138,44 +138,47 @@ fn overview(document: &Document, folder: &Path, order: &[usize], shown: &[usize]
 
 /// The details of as many runs as there is room for, each in a data block of its own, and which those are.
 fn details(
-    document: &Document,
-    folder: &Path,
+    document: &ReportDocument,
+    dir: &Path,
     order: &[usize],
 ) -> io::Result<(String, Vec<usize>)> {
-    let mut room = MAX_BYTES - MAX_FRAME_BYTES;
+    let mut budget = MAX_BYTES - MAX_FRAME_BYTES;
     let (mut blocks, mut shown) = (String::new(), Vec::new());
     // One run must not take the room of all that come after it.
-    let share = |room: usize| if order.len() == 1 { room } else { room / 2 };
-    let make = |place: usize, room| {
+    let share = |budget: usize| if order.len() == 1 { budget } else { budget / 2 };
+    let render = |position: usize, budget| {
         detail(
-            &document.reports[order[place]],
-            folder,
-            place < MAX_TIMELINES,
-            share(room),
+            &document.reports[order[position]],
+            dir,
+            position < MAX_TIMELINES,
+            share(budget),
         )
     };
     std::thread::scope(|scope| {
         let mut ahead = VecDeque::new();
-        for (place, &index) in order.iter().enumerate() {
-            for later in place + ahead.len()..(place + AT_ONCE).min(order.len()).min(MAX_TIMELINES)
+        for (position, &index) in order.iter().enumerate() {
+            for later in position + ahead.len()
+                ..(position + PARALLEL_TIMELINES)
+                    .min(order.len())
+                    .min(MAX_TIMELINES)
             {
                 ahead.push_back(
-                    std::thread::Builder::new().spawn_scoped(scope, move || make(later, room)),
+                    std::thread::Builder::new().spawn_scoped(scope, move || render(later, budget)),
                 );
             }
             // What was made when there was more room is the same if it still fits.
             let early = ahead
                 .pop_front()
                 .and_then(|thread| thread.ok()?.join().ok()?.ok()?);
-            let data = match early.filter(|data| data.len() <= share(room)) {
-                None => make(place, room)?,
+            let data = match early.filter(|data| data.len() <= share(budget)) {
+                None => render(position, budget)?,
                 fitting => fitting,
             };
             let Some(data) = data else {
                 break;
             };
             let block = format!("<script type=\"text/plain\" id=\"run-{index}\">{data}</script>\n");
-            room = room.saturating_sub(block.len());
+            budget = budget.saturating_sub(block.len());
             blocks.push_str(&block);
             shown.push(index);
         }
@@ -185,39 +188,39 @@ fn details(
 
 /// The details of a run in at most `room` bytes; none if they do not fit even without its events.
 fn detail(
-    report: &Report,
-    folder: &Path,
+    report: &RunReport,
+    dir: &Path,
     with_events: bool,
-    room: usize,
+    budget: usize,
 ) -> io::Result<Option<String>> {
     let mut data = json!({
-        "report": pack::safe(told(report)?),
-        "sources": beside::sources(report),
+        "report": embed::sanitize(report_json(report)?),
+        "sources": attachments::sources(report),
     });
     if with_events {
-        let (mut timeline, trouble) = beside::timeline(report, folder);
-        data["trouble"] = trouble.map(|trouble| text::short_line(&trouble)).into();
-        let mut most = MAX_MARKS;
-        while let Some(timeline) = timeline.as_mut().filter(|_| most > 100) {
-            timeline.keep(most);
+        let (mut timeline, problem) = attachments::timeline(report, dir);
+        data["trouble"] = problem.map(|problem| text::short_line(&problem)).into();
+        let mut max_marks = MAX_MARKS;
+        while let Some(timeline) = timeline.as_mut().filter(|_| max_marks > 100) {
+            timeline.truncate(max_marks);
             data["timeline"] = timeline.to_json();
-            let packed = pack::compressed(&data)?;
-            if packed.len() <= room {
+            let packed = embed::compressed(&data)?;
+            if packed.len() <= budget {
                 return Ok(Some(packed));
             }
-            most = timeline.count() / 2;
+            max_marks = timeline.count() / 2;
         }
         if timeline.is_some() {
             data["timeline"] = Value::Null;
             data["trouble"] = "there is no room for the events of this run".into();
         }
     }
-    let packed = pack::compressed(&data)?;
-    Ok((packed.len() <= room).then_some(packed))
+    let packed = embed::compressed(&data)?;
+    Ok((packed.len() <= budget).then_some(packed))
 }
 
 /// The report as data. Events before a finding are one line each, as everywhere else.
-fn told(report: &Report) -> io::Result<Value> {
+fn report_json(report: &RunReport) -> io::Result<Value> {
     let mut brief = report.clone();
     // It is about all runs, and told with them.
     brief.exploration = None;
@@ -226,14 +229,14 @@ fn told(report: &Report) -> io::Result<Value> {
     }
     let mut data = bounded(&brief)?;
     for (index, finding) in report.findings.iter().enumerate() {
-        data["findings"][index]["nearest_events"] = story(finding);
+        data["findings"][index]["nearest_events"] = preceding_events(finding);
     }
     Ok(data)
 }
 
 /// The events before a finding, a line each.
-fn story(finding: &Finding) -> Value {
-    let event = |event: &Event| {
+fn preceding_events(finding: &Finding) -> Value {
+    let event = |event: &RunEvent| {
         json!({
             "at": event.vtime_ns,
             "node": event.node,

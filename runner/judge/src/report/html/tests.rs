@@ -3,35 +3,35 @@
 use std::fs;
 use std::path::Path;
 
-use crate::outcome::event::{Event, EventKind};
-use crate::outcome::model::{Attachment, Document};
+use crate::outcome::event::{RunEvent, RunEventKind};
+use crate::outcome::model::{ReportAttachment, ReportDocument};
 use crate::outcome::sample;
 use crate::report::events::EventWriter;
 
 use super::{MAX_BYTES, MAX_MARKS, SCRIPT, STYLE, write};
 
-fn page(document: &Document, folder: &Path) -> String {
+fn page(document: &ReportDocument, dir: &Path) -> String {
     let mut bytes = Vec::new();
-    write(document, folder, &mut bytes).expect("memory can be written to");
+    write(document, dir, &mut bytes).expect("memory can be written to");
     String::from_utf8(bytes).expect("a page is UTF-8")
 }
 
 /// A folder in which the sample's run has left these events, and a document that says so.
-fn with_events(events: impl IntoIterator<Item = Event>) -> (tempfile::TempDir, Document) {
-    let folder = tempfile::tempdir().expect("a folder can be made");
-    let file = fs::File::create(folder.path().join("events.jsonl")).expect("a file can be made");
+fn with_events(events: impl IntoIterator<Item = RunEvent>) -> (tempfile::TempDir, ReportDocument) {
+    let dir = tempfile::tempdir().expect("a folder can be made");
+    let file = fs::File::create(dir.path().join("events.jsonl")).expect("a file can be made");
     let mut writer = EventWriter::new(std::io::BufWriter::new(file));
     for event in events {
         writer.write(&event).expect("events can be written");
     }
     writer.finish().expect("events can be written");
     let mut report = sample::failing();
-    report.attachments.push(Attachment {
+    report.attachments.push(ReportAttachment {
         name: "events".to_owned(),
         path: "events.jsonl".to_owned(),
         content_type: "application/jsonl".to_owned(),
     });
-    (folder, sample::of(report))
+    (dir, sample::of(report))
 }
 
 /// The tags of a page, in order, without what is between them.
@@ -43,11 +43,8 @@ fn tags(page: &str) -> Vec<&str> {
 
 #[test]
 fn the_same_report_gives_the_same_bytes() {
-    let (folder, document) = with_events(sample::events());
-    assert_eq!(
-        page(&document, folder.path()),
-        page(&document, folder.path())
-    );
+    let (dir, document) = with_events(sample::events());
+    assert_eq!(page(&document, dir.path()), page(&document, dir.path()));
 }
 
 #[test]
@@ -75,9 +72,9 @@ fn code_can_not_end_its_own_element() {
 }
 
 #[test]
-fn a_page_asks_for_nothing_else() {
-    let (folder, document) = with_events(sample::events());
-    let page = page(&document, folder.path());
+fn a_page_loads_no_external_resources() {
+    let (dir, document) = with_events(sample::events());
+    let page = page(&document, dir.path());
     assert!(page.contains("default-src 'none'; script-src 'sha256-"));
     assert!(!page.contains("unsafe-inline"));
     let outside = page.match_indices("http").filter(|(at, _)| {
@@ -100,10 +97,10 @@ fn a_flood_of_events_stays_under_the_bound() {
             format!("{noise:016x}")
         };
         let line = (0..6).map(|_| word()).collect();
-        Event::new(seq, seq * 1_000, Some("n1"), EventKind::Console { line })
+        RunEvent::new(seq, seq * 1_000, Some("n1"), RunEventKind::Console { line })
     });
-    let (folder, document) = with_events(flood);
-    let page = page(&document, folder.path());
+    let (dir, document) = with_events(flood);
+    let page = page(&document, dir.path());
     assert!(page.len() <= MAX_BYTES, "{} bytes", page.len());
     assert!(page.contains("id=\"run-0\""));
 }
@@ -112,7 +109,7 @@ fn a_flood_of_events_stays_under_the_bound() {
 fn a_sweep_of_many_seeds_stays_under_the_bound_and_shows_failures() {
     let mut reports = vec![sample::passing(); 20_000];
     reports.push(sample::failing());
-    let page = page(&Document::new("0.1.0", reports), Path::new("nowhere"));
+    let page = page(&ReportDocument::new("0.1.0", reports), Path::new("nowhere"));
     assert!(page.len() <= MAX_BYTES, "{} bytes", page.len());
     assert!(page.contains("id=\"run-20000\""));
     assert!(page.contains("1 of 20,001 runs failed"));

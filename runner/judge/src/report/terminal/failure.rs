@@ -1,9 +1,9 @@
 //! One failure on a terminal.
 
-use super::style::{Paint, Style};
-use crate::outcome::event::{Event, EventKind};
+use super::style::{TerminalStyle, TextRole};
+use crate::outcome::event::{RunEvent, RunEventKind};
 use crate::outcome::finding::{FaultSchedule, Finding};
-use crate::outcome::model::{FileLocation, Report};
+use crate::outcome::model::{FileLocation, RunReport};
 use crate::outcome::{text, time};
 use crate::report::schedule::describe;
 
@@ -17,16 +17,16 @@ const MAX_STEPS: usize = 30;
 /// Appends a finding. `scenario` names the scenario where there are several.
 pub(super) fn finding(
     out: &mut String,
-    report: &Report,
+    report: &RunReport,
     finding: &Finding,
     scenario: Option<&str>,
-    style: Style,
+    style: TerminalStyle,
 ) {
     let of = scenario
         .map(|name| format!("  in {}", text::line(name, 80)))
         .unwrap_or_default();
     let title = style.paint(
-        Paint::Bad,
+        TextRole::Bad,
         &format!("✗ {}", text::line(&finding.property, 100)),
     );
     out.push_str(&format!(
@@ -40,9 +40,9 @@ pub(super) fn finding(
     ));
     out.push_str(&format!(
         "  {}\n\n",
-        style.dim(&circumstances(finding, report))
+        style.dim(&context_line(finding, report))
     ));
-    places(out, report, finding, style);
+    source_locations(out, report, finding, style);
     for evidence in &finding.evidence {
         heading(out, &text::line(&evidence.label, 80), "", style);
         evidence_lines(out, &evidence.text, style);
@@ -57,7 +57,7 @@ pub(super) fn finding(
     ));
 }
 
-fn circumstances(finding: &Finding, report: &Report) -> String {
+fn context_line(finding: &Finding, report: &RunReport) -> String {
     let node = finding
         .moment
         .node
@@ -65,7 +65,7 @@ fn circumstances(finding: &Finding, report: &Report) -> String {
         .map(|node| format!(" on {}", text::line(node, 40)));
     let when = time::seconds_micros(finding.moment.vtime_ns);
     let mut parts = vec![
-        finding.kind.word().to_owned(),
+        finding.kind.as_str().to_owned(),
         format!("at {when} s{}", node.unwrap_or_default()),
         format!("seed {}", text::line(&finding.seed, 24)),
     ];
@@ -80,7 +80,7 @@ fn circumstances(finding: &Finding, report: &Report) -> String {
     parts.join(" · ")
 }
 
-fn places(out: &mut String, report: &Report, finding: &Finding, style: Style) {
+fn source_locations(out: &mut String, report: &RunReport, finding: &Finding, style: TerminalStyle) {
     let property = report
         .properties
         .iter()
@@ -109,15 +109,15 @@ fn places(out: &mut String, report: &Report, finding: &Finding, style: Style) {
     }
 }
 
-fn heading(out: &mut String, title: &str, note: &str, style: Style) {
+fn heading(out: &mut String, title: &str, note: &str, style: TerminalStyle) {
     out.push_str(&format!(
         "  {}{}\n",
-        style.paint(Paint::Note, title),
+        style.paint(TextRole::Note, title),
         style.dim(note)
     ));
 }
 
-fn evidence_lines(out: &mut String, evidence: &str, style: Style) {
+fn evidence_lines(out: &mut String, evidence: &str, style: TerminalStyle) {
     let block = text::block(evidence);
     let bar = style.dim("│");
     for line in block.lines().take(MAX_EVIDENCE_LINES) {
@@ -135,13 +135,13 @@ fn evidence_lines(out: &mut String, evidence: &str, style: Style) {
 }
 
 /// The events before the failure, faults set apart by colour and mark, and the moment itself.
-fn events(out: &mut String, finding: &Finding, style: Style) {
+fn events(out: &mut String, finding: &Finding, style: TerminalStyle) {
     if finding.nearest_events.is_empty() {
         return;
     }
     heading(out, "what happened before", "", style);
     let first = finding.nearest_events.len().saturating_sub(MAX_EVENTS);
-    let shown: Vec<&Event> = finding.nearest_events[first..].iter().collect();
+    let shown: Vec<&RunEvent> = finding.nearest_events[first..].iter().collect();
     let column = node_column(&shown);
     for event in shown {
         out.push_str(&event_line(event, column, style));
@@ -154,40 +154,43 @@ fn events(out: &mut String, finding: &Finding, style: Style) {
     );
     out.push_str(&format!(
         "{}\n\n",
-        style.paint(Paint::Bad, &style.fit(&end, 0))
+        style.paint(TextRole::Bad, &style.fit(&end, 0))
     ));
 }
 
 /// How wide the names of the events' nodes are.
-pub(super) fn node_column(events: &[&Event]) -> usize {
-    let width = |event: &&Event| event.node.as_deref().map_or(1, |node| node.chars().count());
+pub(super) fn node_column(events: &[&RunEvent]) -> usize {
+    let width = |event: &&RunEvent| event.node.as_deref().map_or(1, |node| node.chars().count());
     events.iter().map(width).max().unwrap_or(1).min(16)
 }
 
-pub(super) fn event_line(event: &Event, column: usize, style: Style) -> String {
+pub(super) fn event_line(event: &RunEvent, column: usize, style: TerminalStyle) -> String {
     let when = format!("{:>14} s", time::seconds_micros(event.vtime_ns));
     let node = text::line(event.node.as_deref().unwrap_or("·"), column);
     let mark = match &event.kind {
         _ if event.is_disturbance() => "↯",
-        EventKind::Console { .. } => "│",
+        RunEventKind::Console { .. } => "│",
         _ => "•",
     };
     let summary = style.fit(&event.summary(), 16 + 2 + column + 2 + 2);
     let body = format!("{node:<column$}  {mark} {summary}");
     let body = match &event.kind {
-        _ if event.is_disturbance() => style.paint(Paint::Fault, &body),
-        EventKind::Console { .. } => body,
+        _ if event.is_disturbance() => style.paint(TextRole::Fault, &body),
+        RunEventKind::Console { .. } => body,
         _ => style.dim(&body),
     };
     format!("{}  {body}\n", style.dim(&when))
 }
 
-fn schedule(out: &mut String, faults: &FaultSchedule, style: Style) {
+fn schedule(out: &mut String, faults: &FaultSchedule, style: TerminalStyle) {
     let (title, note) = describe(faults);
     heading(out, title, &format!("  {note}"), style);
     for step in faults.steps.iter().take(MAX_STEPS) {
         let when = format!("{:>14} s", time::seconds_micros(step.at_ns));
-        let fault = style.paint(Paint::Fault, &style.fit(&text::short_line(&step.fault), 18));
+        let fault = style.paint(
+            TextRole::Fault,
+            &style.fit(&text::short_line(&step.fault), 18),
+        );
         out.push_str(&format!("{}  {fault}\n", style.dim(&when)));
     }
     let more = faults.steps.len().saturating_sub(MAX_STEPS);

@@ -2,7 +2,7 @@
 
 /// How a report looks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Style {
+pub struct TerminalStyle {
     /// Whether ANSI colours are used.
     pub color: bool,
     /// The terminal's columns; `None` cuts no line.
@@ -11,45 +11,45 @@ pub struct Style {
 
 /// What a colour means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Paint {
+pub(super) enum TextRole {
     Good,
     Bad,
-    Unsure,
+    Inconclusive,
     Note,
     Fault,
     Bold,
     Dim,
 }
 
-impl Style {
+impl TerminalStyle {
     /// Without colours and without a width, as for a file.
     pub const PLAIN: Self = Self {
         color: false,
         width: None,
     };
 
-    pub(super) fn paint(self, paint: Paint, text: &str) -> String {
+    pub(super) fn paint(self, paint: TextRole, text: &str) -> String {
         if !self.color {
             return text.to_owned();
         }
         let code = match paint {
-            Paint::Good => "1;32",
-            Paint::Bad => "1;31",
-            Paint::Unsure => "1;33",
-            Paint::Note => "1;36",
-            Paint::Fault => "35",
-            Paint::Bold => "1",
-            Paint::Dim => "2",
+            TextRole::Good => "1;32",
+            TextRole::Bad => "1;31",
+            TextRole::Inconclusive => "1;33",
+            TextRole::Note => "1;36",
+            TextRole::Fault => "35",
+            TextRole::Bold => "1",
+            TextRole::Dim => "2",
         };
         format!("\u{1b}[{code}m{text}\u{1b}[0m")
     }
 
     pub(super) fn bold(self, text: &str) -> String {
-        self.paint(Paint::Bold, text)
+        self.paint(TextRole::Bold, text)
     }
 
     pub(super) fn dim(self, text: &str) -> String {
-        self.paint(Paint::Dim, text)
+        self.paint(TextRole::Dim, text)
     }
 
     /// Cuts a line so that it fits behind `used` columns; at least 20 columns stay, since a wrapped
@@ -58,11 +58,11 @@ impl Style {
         let Some(width) = self.width else {
             return line.to_owned();
         };
-        let room = width.saturating_sub(used).max(20);
-        if line.chars().count() <= room {
+        let available = width.saturating_sub(used).max(20);
+        if line.chars().count() <= available {
             return line.to_owned();
         }
-        line.chars().take(room - 1).chain(['…']).collect()
+        line.chars().take(available - 1).chain(['…']).collect()
     }
 
     /// Cuts a line to the terminal's width.
@@ -83,11 +83,17 @@ mod tests {
 
     #[test]
     fn a_line_is_cut_to_the_columns_that_are_left() {
-        let style = Style {
+        let style = TerminalStyle {
             color: false,
             width: Some(50),
         };
         assert_eq!(style.fit(&"x".repeat(60), 20).chars().count(), 30);
-        assert_eq!(Style::PLAIN.fit(&"x".repeat(60), 20).chars().count(), 60);
+        assert_eq!(
+            TerminalStyle::PLAIN
+                .fit(&"x".repeat(60), 20)
+                .chars()
+                .count(),
+            60
+        );
     }
 }

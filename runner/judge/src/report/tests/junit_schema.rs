@@ -6,12 +6,12 @@
 use quick_xml::Reader;
 use quick_xml::events::{BytesStart, Event};
 
-use crate::outcome::model::Document;
+use crate::outcome::model::ReportDocument;
 use crate::outcome::sample;
-use crate::report::junit::{Flavour, Options, Undecided, to_string};
+use crate::report::junit::{JunitFlavor, JunitInconclusive, JunitOptions, to_string};
 
 /// What the schema says about one element.
-struct Rule {
+struct ElementRule {
     name: &'static str,
     children: &'static [&'static str],
     required: &'static [&'static str],
@@ -33,15 +33,15 @@ const SUITE_OPTIONAL: &[&str] = &[
 ];
 const OUTCOMES: &[&str] = &["skipped", "error", "failure", "system-out", "system-err"];
 
-const RULES: &[Rule] = &[
-    Rule {
+const RULES: &[ElementRule] = &[
+    ElementRule {
         name: "testsuites",
         children: &["testsuite"],
         required: &[],
         optional: &["name", "time", "tests", "failures", "errors"],
         text: false,
     },
-    Rule {
+    ElementRule {
         name: "testsuite",
         children: &[
             "testsuite",
@@ -54,56 +54,56 @@ const RULES: &[Rule] = &[
         optional: SUITE_OPTIONAL,
         text: false,
     },
-    Rule {
+    ElementRule {
         name: "testcase",
         children: OUTCOMES,
         required: &["name"],
         optional: &["time", "classname", "group"],
         text: false,
     },
-    Rule {
+    ElementRule {
         name: "properties",
         children: &["property"],
         required: &[],
         optional: &[],
         text: false,
     },
-    Rule {
+    ElementRule {
         name: "property",
         children: &[],
         required: &["name", "value"],
         optional: &[],
         text: false,
     },
-    Rule {
+    ElementRule {
         name: "failure",
         children: &[],
         required: &[],
         optional: &["type", "message"],
         text: true,
     },
-    Rule {
+    ElementRule {
         name: "error",
         children: &[],
         required: &[],
         optional: &["type", "message"],
         text: true,
     },
-    Rule {
+    ElementRule {
         name: "skipped",
         children: &[],
         required: &[],
         optional: &["type", "message"],
         text: true,
     },
-    Rule {
+    ElementRule {
         name: "system-out",
         children: &[],
         required: &[],
         optional: &[],
         text: true,
     },
-    Rule {
+    ElementRule {
         name: "system-err",
         children: &[],
         required: &[],
@@ -115,7 +115,7 @@ const RULES: &[Rule] = &[
 /// Everything in `xml` that the schema forbids.
 fn violations(xml: &str) -> Vec<String> {
     let mut found = Vec::new();
-    let mut open: Vec<&'static Rule> = Vec::new();
+    let mut open: Vec<&'static ElementRule> = Vec::new();
     let mut reader = Reader::from_str(xml);
     loop {
         match reader.read_event() {
@@ -148,9 +148,9 @@ fn violations(xml: &str) -> Vec<String> {
 
 fn enter(
     tag: &BytesStart<'_>,
-    parent: Option<&&'static Rule>,
+    parent: Option<&&'static ElementRule>,
     found: &mut Vec<String>,
-) -> Option<&'static Rule> {
+) -> Option<&'static ElementRule> {
     let name = String::from_utf8_lossy(tag.name().as_ref()).into_owned();
     let Some(rule) = RULES.iter().find(|rule| rule.name == name) else {
         found.push(format!("unknown element <{name}>"));
@@ -193,28 +193,29 @@ fn is_surefire_time(value: &[u8]) -> bool {
             .all(|byte| byte.is_ascii_digit() || *byte == b'.')
 }
 
-fn strict(document: &Document) -> String {
-    let options = Options {
-        flavour: Flavour::Strict,
-        ..Options::default()
+fn strict(document: &ReportDocument) -> String {
+    let options = JunitOptions {
+        flavour: JunitFlavor::Strict,
+        ..JunitOptions::default()
     };
     to_string(document, options).expect("a sample can be written")
 }
 
 #[test]
-fn the_strict_flavour_keeps_the_schema() {
+fn the_strict_flavor_conforms_to_the_schema() {
     for document in [
         sample::every_verdict(),
         sample::of(sample::hostile()),
-        Document::new("0.1.0", Vec::new()),
+        ReportDocument::new("0.1.0", Vec::new()),
     ] {
         assert_eq!(violations(&strict(&document)), Vec::<String>::new());
     }
 }
 
 #[test]
-fn the_validator_finds_what_the_lenient_flavour_adds() {
-    let xml = to_string(&sample::every_verdict(), Options::default()).expect("it can be written");
+fn the_validator_finds_what_the_lenient_flavor_adds() {
+    let xml =
+        to_string(&sample::every_verdict(), JunitOptions::default()).expect("it can be written");
     let found = violations(&xml);
     assert!(
         found.contains(&"<testcase> has an attribute file".to_owned()),
@@ -258,7 +259,7 @@ fn the_validator_refuses_broken_files() {
 #[test]
 fn counts_and_statuses_survive_reading_back() {
     let document = sample::every_verdict();
-    let xml = to_string(&document, Options::default()).expect("a sample can be written");
+    let xml = to_string(&document, JunitOptions::default()).expect("a sample can be written");
     let read = quick_junit::Report::deserialize_from_str(&xml).expect("it was just written");
     let totals = document.totals;
     assert_eq!(read.failures as u64, totals.failed);
@@ -266,16 +267,16 @@ fn counts_and_statuses_survive_reading_back() {
     assert_eq!(read.skipped as u64, totals.skipped + totals.inconclusive);
     assert_eq!(
         read.tests as u64,
-        totals.judged() + totals.skipped + totals.errors
+        totals.checked() + totals.skipped + totals.errors
     );
 }
 
 #[test]
 fn undecided_properties_become_errors_on_request() {
     let document = sample::every_verdict();
-    let options = Options {
-        undecided: Undecided::Error,
-        ..Options::default()
+    let options = JunitOptions {
+        undecided: JunitInconclusive::Error,
+        ..JunitOptions::default()
     };
     let xml = to_string(&document, options).expect("a sample can be written");
     let read = quick_junit::Report::deserialize_from_str(&xml).expect("it was just written");
@@ -288,18 +289,19 @@ fn undecided_properties_become_errors_on_request() {
 #[test]
 fn hostile_text_gives_a_file_that_reads_back_with_the_same_number_of_cases() {
     let document = sample::of(sample::hostile());
-    let xml = to_string(&document, Options::default()).expect("hostile text can be written");
+    let xml = to_string(&document, JunitOptions::default()).expect("hostile text can be written");
     let read = quick_junit::Report::deserialize_from_str(&xml).expect("it is well-formed");
     let totals = document.totals;
     assert_eq!(
         read.tests as u64,
-        totals.judged() + totals.skipped + totals.errors
+        totals.checked() + totals.skipped + totals.errors
     );
     assert!(xml.len() < 1 << 20, "{} bytes", xml.len());
 }
 
 #[test]
 fn nothing_is_ever_called_flaky() {
-    let xml = to_string(&sample::every_verdict(), Options::default()).expect("it can be written");
+    let xml =
+        to_string(&sample::every_verdict(), JunitOptions::default()).expect("it can be written");
     assert!(!xml.contains("flaky") && !xml.contains("rerun"));
 }

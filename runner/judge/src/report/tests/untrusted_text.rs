@@ -5,23 +5,25 @@ use std::path::Path;
 use proptest::prelude::*;
 use quick_xml::events::Event as Xml;
 
-use crate::outcome::event::{Event, EventKind};
-use crate::outcome::model::{Attachment, Document, Evidence, FileLocation, Moment};
+use crate::outcome::event::{RunEvent, RunEventKind};
+use crate::outcome::model::{
+    Evidence, FileLocation, ReportAttachment, ReportDocument, TimelinePoint,
+};
 use crate::outcome::sample;
 use crate::outcome::text::strategy::{assert_inert, seeded, text};
-use crate::report::terminal::{self, Style};
-use crate::report::triage::Triage;
+use crate::report::terminal::{self, TerminalStyle};
+use crate::report::triage::TriageReport;
 use crate::report::{github, html, junit, plain};
 
 /// A report of each verdict with `text` wherever there is room for it.
-fn document_with(text: &str) -> Document {
+fn document_with(text: &str) -> ReportDocument {
     let own = || text.to_owned();
     let mut document = sample::every_verdict();
     for report in &mut document.reports {
         (report.run.scenario, report.run.scenario_file) = (own(), own());
         (report.run.command, report.run.caveats) = (own(), vec![own()]);
         report.notes = vec![own()];
-        report.attachments = vec![Attachment {
+        report.attachments = vec![ReportAttachment {
             name: own(),
             path: format!("consoles/{text}.log"),
             content_type: "text/plain".to_owned(),
@@ -37,9 +39,9 @@ fn document_with(text: &str) -> Document {
             (finding.summary, finding.replay_command) = (own(), own());
             finding.evidence = vec![Evidence::new(text, own())];
             finding.faults.steps[0].fault = own();
-            finding.moment = Moment::on(text, 1);
-            let line = EventKind::Console { line: own() };
-            finding.nearest_events = vec![Event::new(0, 1, Some(text), line)];
+            finding.moment = TimelinePoint::on(text, 1);
+            let line = RunEventKind::Console { line: own() };
+            finding.nearest_events = vec![RunEvent::new(0, 1, Some(text), line)];
         }
         for skipped in &mut report.skipped {
             (skipped.name, skipped.reason) = (own(), own());
@@ -103,13 +105,13 @@ fn markup(markdown: &str) -> String {
     found
 }
 
-fn markdown(document: &Document) -> String {
+fn markdown(document: &ReportDocument) -> String {
     let report = &document.reports[1];
-    let triage = Triage::new(report, &report.findings[0], Some(&report.notes[0]), &[]);
+    let triage = TriageReport::new(report, &report.findings[0], Some(&report.notes[0]), &[]);
     github::summary(document) + &triage.unwrap().markdown()
 }
 
-fn page(document: &Document) -> String {
+fn page(document: &ReportDocument) -> String {
     let mut bytes = Vec::new();
     html::write(document, Path::new("nowhere"), &mut bytes).unwrap();
     String::from_utf8(bytes).unwrap()
@@ -121,9 +123,9 @@ proptest! {
     #[test]
     fn terminal_and_plain_reports_are_inert(text in text()) {
         let document = document_with(&text);
-        assert_inert(&terminal::render(&document, Style::PLAIN, Some(&text)));
+        assert_inert(&terminal::render(&document, TerminalStyle::PLAIN, Some(&text)));
         assert_inert(&plain::render(&document));
-        let colored = terminal::render(&document, Style { color: true, width: None }, None);
+        let colored = terminal::render(&document, TerminalStyle { color: true, width: None }, None);
         prop_assert!(!colored.contains("\u{1b}[31m"), "a colour of the text is in {colored:?}");
         assert_inert(&colored.replace("\u{1b}[", ""));
     }
@@ -144,7 +146,7 @@ proptest! {
 
     #[test]
     fn junit_gains_no_element_and_no_marker(text in text()) {
-        let xml = |text: &str| junit::to_string(&document_with(text), junit::Options::default()).unwrap();
+        let xml = |text: &str| junit::to_string(&document_with(text), junit::JunitOptions::default()).unwrap();
         let (xml, expected) = (xml(&text), xml("x"));
         prop_assert_eq!(elements(&xml), elements(&expected));
         prop_assert!(!xml.contains(|c: char| (c.is_control() && c != '\n') || c == '\u{ffff}'), "{xml}");

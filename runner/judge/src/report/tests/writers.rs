@@ -1,8 +1,8 @@
 //! Snapshots of each format, and what hostile text does to them.
 
-use crate::outcome::model::{Document, FileLocation};
+use crate::outcome::model::{FileLocation, ReportDocument};
 use crate::outcome::sample;
-use crate::report::terminal::Style;
+use crate::report::terminal::TerminalStyle;
 use crate::report::{ctrf, events, github, json, junit, plain, terminal};
 
 /// The snapshots lie beside the crate's other tests.
@@ -14,13 +14,13 @@ macro_rules! looks_as_it_did {
     };
 }
 
-fn json_text(document: &Document) -> String {
+fn json_text(document: &ReportDocument) -> String {
     let mut bytes = Vec::new();
     json::write(document, &mut bytes).expect("memory can be written to");
     String::from_utf8(bytes).expect("JSON is UTF-8")
 }
 
-fn ctrf_text(document: &Document) -> String {
+fn ctrf_text(document: &ReportDocument) -> String {
     let mut bytes = Vec::new();
     ctrf::write(document, &mut bytes).expect("memory can be written to");
     String::from_utf8(bytes).expect("JSON is UTF-8")
@@ -42,7 +42,7 @@ fn event_text() -> String {
 
 #[test]
 fn terminal_shows_every_verdict_without_colours() {
-    let style = Style {
+    let style = TerminalStyle {
         color: false,
         width: Some(100),
     };
@@ -52,7 +52,7 @@ fn terminal_shows_every_verdict_without_colours() {
 
 #[test]
 fn terminal_shows_a_failure_in_colours() {
-    let style = Style {
+    let style = TerminalStyle {
         color: true,
         width: Some(100),
     };
@@ -62,7 +62,7 @@ fn terminal_shows_a_failure_in_colours() {
 
 #[test]
 fn terminal_of_a_pass_is_short() {
-    let text = terminal::render(&sample::of(sample::passing()), Style::PLAIN, None);
+    let text = terminal::render(&sample::of(sample::passing()), TerminalStyle::PLAIN, None);
     looks_as_it_did!(text);
 }
 
@@ -73,11 +73,11 @@ fn every_report_says_how_much_each_property_checked() {
         property.checked = format!("{number} operations on 8 keys");
     }
     let document = sample::of(report.clone());
-    let shown = terminal::render(&document, Style::PLAIN, None);
+    let shown = terminal::render(&document, TerminalStyle::PLAIN, None);
     for output in [
         &shown,
         &plain::render(&document),
-        &junit::to_string(&document, junit::Options::default()).unwrap(),
+        &junit::to_string(&document, junit::JunitOptions::default()).unwrap(),
         &github::summary(&document),
         &ctrf_text(&document),
     ] {
@@ -94,7 +94,7 @@ fn every_report_says_how_much_each_property_checked() {
 
 #[test]
 fn junit_has_a_case_for_every_property() {
-    let xml = junit::to_string(&sample::every_verdict(), junit::Options::default());
+    let xml = junit::to_string(&sample::every_verdict(), junit::JunitOptions::default());
     looks_as_it_did!(xml.expect("a sample can be written"));
 }
 
@@ -126,7 +126,8 @@ fn github_annotations_point_at_the_scenario() {
 #[test]
 fn report_json_reads_back_as_the_same_model() {
     let document = sample::every_verdict();
-    let read: Document = serde_json::from_str(&json_text(&document)).expect("it was just written");
+    let read: ReportDocument =
+        serde_json::from_str(&json_text(&document)).expect("it was just written");
     assert_eq!(read, document);
 }
 
@@ -165,7 +166,7 @@ fn no_json_has_a_floating_point_number() {
 
 #[test]
 fn hostile_text_stays_inert_and_bounded_on_a_terminal() {
-    let style = Style {
+    let style = TerminalStyle {
         color: false,
         width: Some(100),
     };
@@ -240,5 +241,5 @@ fn a_fence_is_longer_than_any_in_the_text() {
 fn hostile_json_is_bounded() {
     let text = json_text(&sample::of(sample::hostile()));
     assert!(text.len() < 4 << 20, "{} bytes", text.len());
-    let _: Document = serde_json::from_str(&text).expect("it is still a document");
+    let _: ReportDocument = serde_json::from_str(&text).expect("it is still a document");
 }

@@ -14,19 +14,19 @@ const MAX_CURVES: usize = 200;
 
 /// The curves, by the name of the value and the number of the node.
 #[derive(Debug, Default)]
-pub(super) struct Curves(BTreeMap<(String, usize), Curve>);
+pub(super) struct ValueCurves(BTreeMap<(String, usize), ValueCurve>);
 
 /// The changes of a number.
 #[derive(Debug)]
-struct Curve {
+struct ValueCurve {
     points: Vec<(u64, Number)>,
     /// How many changes there were.
     changes: usize,
     /// Each change whose number is a multiple of this is a point.
-    each: usize,
+    stride: usize,
 }
 
-impl Curves {
+impl ValueCurves {
     /// Adds what a node has published, if it is a number.
     pub fn add(&mut self, key: &str, node: usize, at: u64, value: &Value) {
         let Value::Number(number) = value else { return };
@@ -34,16 +34,16 @@ impl Curves {
         if self.0.len() >= MAX_CURVES && !self.0.contains_key(&key) {
             return;
         }
-        let empty = || Curve {
+        let empty = || ValueCurve {
             points: Vec::new(),
             changes: 0,
-            each: 1,
+            stride: 1,
         };
         let curve = self.0.entry(key).or_insert_with(empty);
         if curve.points.last().is_some_and(|(_, last)| last == number) {
             return;
         }
-        if curve.changes.is_multiple_of(curve.each) {
+        if curve.changes.is_multiple_of(curve.stride) {
             curve.points.push((at, number.clone()));
         }
         curve.changes += 1;
@@ -54,12 +54,12 @@ impl Curves {
                     .next()
                     .is_some_and(|index: usize| index.is_multiple_of(2))
             });
-            curve.each *= 2;
+            curve.stride *= 2;
         }
     }
 }
 
-impl Curves {
+impl ValueCurves {
     /// The points of all curves: the value's name, the node's number, the moment, and the value.
     pub fn points(&self) -> impl Iterator<Item = (&str, usize, u64, &Number)> {
         self.0.iter().flat_map(|((key, node), curve)| {
@@ -69,9 +69,9 @@ impl Curves {
     }
 }
 
-impl Serialize for Curves {
+impl Serialize for ValueCurves {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let curve = |((key, node), curve): (&(String, usize), &Curve)| {
+        let curve = |((key, node), curve): (&(String, usize), &ValueCurve)| {
             let (at, value): (Vec<_>, Vec<_>) = curve.points.iter().cloned().unzip();
             json!({ "key": key, "node": node, "at": at, "value": value })
         };
@@ -85,19 +85,19 @@ mod tests {
 
     #[test]
     fn a_long_curve_keeps_its_shape_in_few_points() {
-        let mut curves = Curves::default();
+        let mut curves = ValueCurves::default();
         for at in 0..100_000 {
             curves.add("operations", 0, at, &at.into());
         }
         let curve = &curves.0[&("operations".to_owned(), 0)];
         assert!((MAX_POINTS / 2..=MAX_POINTS).contains(&curve.points.len()));
         let steps = curve.points.windows(2).map(|pair| pair[1].0 - pair[0].0);
-        assert!(steps.clone().all(|step| step == curve.each as u64));
+        assert!(steps.clone().all(|step| step == curve.stride as u64));
     }
 
     #[test]
-    fn what_does_not_change_or_is_no_number_is_no_point() {
-        let mut curves = Curves::default();
+    fn repeated_and_non_numeric_values_add_no_points() {
+        let mut curves = ValueCurves::default();
         for (at, value) in [
             (1, json!(4)),
             (2, json!(4)),

@@ -11,13 +11,13 @@ use pcap_file::pcapng::{Block, PcapNgReader, PcapNgState};
 use serde_json::{Value, json};
 use thiserror::Error;
 
-use super::Timeline;
+use super::RunTimeline;
 
 /// The most messages that are kept while a file is read.
 const MAX_MESSAGES: usize = 200_000;
 /// The option in which chaosrun writes when copies of a frame arrive: for each, the number of the receiving
 /// interface and the moment in nanoseconds, which is the highest number if the copy was lost.
-const COPIES: u16 = 0x8001;
+const DELIVERIES_OPTION: u16 = 0x8001;
 
 /// Recorded traffic can't be read.
 #[derive(Debug, Error)]
@@ -26,7 +26,7 @@ pub struct TrafficError(String);
 
 /// A frame from one node to another that carries something.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Message {
+pub(super) struct NodeMessage {
     pub at: u64,
     /// The numbers of the nodes.
     pub from: usize,
@@ -37,7 +37,7 @@ pub(super) struct Message {
     pub text: usize,
 }
 
-impl Timeline {
+impl RunTimeline {
     /// Adds the traffic of a network, which is a pcapng file of chaosrun's. Segments of TCP that carry
     /// nothing are left out, and so are frames of neighbours that look for each other. Of very many messages,
     /// those next to a failure or to the end are kept.
@@ -53,7 +53,7 @@ impl Timeline {
                 self.add_frame(&packet, state);
             }
             if self.messages.len() >= 2 * MAX_MESSAGES {
-                self.keep_messages(MAX_MESSAGES);
+                self.truncate_messages(MAX_MESSAGES);
             }
         }
         Ok(())
@@ -61,11 +61,14 @@ impl Timeline {
 
     fn add_frame(&mut self, packet: &EnhancedPacketBlock<'_>, state: &PcapNgState) {
         let node = |interface: u32| self.node_of(interface, state);
-        let (Some(from), Some(about)) = (node(packet.interface_id), told(&packet.data)) else {
+        let (Some(from), Some(about)) = (node(packet.interface_id), describe_frame(&packet.data))
+        else {
             return;
         };
         let copies = packet.options.iter().find_map(|option| match option {
-            EnhancedPacketOption::Common(CommonOption::Unknown(own)) if own.code == COPIES => {
+            EnhancedPacketOption::Common(CommonOption::Unknown(own))
+                if own.code == DELIVERIES_OPTION =>
+            {
                 Some(&own.value)
             }
             _ => None,
@@ -75,16 +78,16 @@ impl Timeline {
             let (interface, arrival) = copy.split_first_chunk::<4>()?;
             let arrival = u64::from_le_bytes(*arrival.first_chunk()?);
             let to = node(u32::from_le_bytes(*interface))?;
-            Some((to, Some(arrival).filter(|moment| *moment != u64::MAX)))
+            Some((to, Some(arrival).filter(|time| *time != u64::MAX)))
         });
         let copies: Vec<(usize, Option<u64>)> = copies.collect();
         if copies.is_empty() {
             return;
         }
         let at = u64::try_from(packet.timestamp.as_nanos()).unwrap_or(u64::MAX);
-        let text = self.text(&about);
+        let text = self.intern_text(&about);
         self.messages
-            .extend(copies.into_iter().map(|(to, arrives)| Message {
+            .extend(copies.into_iter().map(|(to, arrives)| NodeMessage {
                 at,
                 from,
                 to,
@@ -104,9 +107,9 @@ impl Timeline {
     }
 
     /// Keeps no more than so many messages: those next to a failure, or to the end if nothing failed.
-    pub fn keep_messages(&mut self, most: usize) {
-        if self.messages.len() > most {
-            let kept = self.nearest(self.messages.iter().map(|message| (message.at, 1)), most);
+    pub fn truncate_messages(&mut self, max: usize) {
+        if self.messages.len() > max {
+            let kept = self.nearest(self.messages.iter().map(|message| (message.at, 1)), max);
             self.messages_left_out += self.messages.len() - kept.len();
             self.messages = kept.iter().map(|at| self.messages[*at].clone()).collect();
         }
@@ -114,15 +117,13 @@ impl Timeline {
 }
 
 /// The data of the page, in columns as that of marks. `text` gives the numbers that texts have there.
-pub(super) fn to_json(messages: &[Message], text: &mut dyn FnMut(usize) -> usize) -> Value {
-    let mut sorted: Vec<&Message> = messages.iter().collect();
+pub(super) fn to_json(messages: &[NodeMessage], text: &mut dyn FnMut(usize) -> usize) -> Value {
+    let mut sorted: Vec<&NodeMessage> = messages.iter().collect();
     sorted.sort_by_key(|message| message.at);
     let mut columns = BTreeMap::<&str, Vec<Value>>::new();
     let mut last = 0;
     for message in sorted {
-        let took = message
-            .arrives
-            .map(|moment| moment.saturating_sub(message.at));
+        let took = message.arrives.map(|time| time.saturating_sub(message.at));
         let row = [
             (
                 "at",
@@ -142,7 +143,7 @@ pub(super) fn to_json(messages: &[Message], text: &mut dyn FnMut(usize) -> usize
 
 /// A frame of Ethernet in a few words; none if it only keeps a connection or a neighbourhood going.
 #[must_use]
-pub fn told(frame: &[u8]) -> Option<String> {
+pub fn describe_frame(frame: &[u8]) -> Option<String> {
     let Ok(packet) = SlicedPacket::from_ethernet(frame) else {
         return Some(format!("{} bytes that are no packet", frame.len()));
     };
@@ -208,10 +209,10 @@ mod tests {
     }
 
     /// When a frame is sent, its bytes, and the receiver and the arrival of each copy.
-    type Frame<'a> = (u64, Vec<u8>, &'a [(u32, u64)]);
+    type TestFrame<'a> = (u64, Vec<u8>, &'a [(u32, u64)]);
 
     /// A file with frames of the first node.
-    fn traffic(frames: &[Frame<'_>]) -> Vec<u8> {
+    fn traffic(frames: &[TestFrame<'_>]) -> Vec<u8> {
         let mut writer = PcapNgWriter::new(Vec::new()).expect("memory can be written to");
         for name in ["n1", "n2", "somebody else"] {
             let name = InterfaceDescriptionOption::IfName(name.into());
@@ -229,7 +230,7 @@ mod tests {
                 [&to.to_le_bytes()[..], &arrival.to_le_bytes()].concat()
             };
             let copies: Vec<u8> = copies.iter().flat_map(copy).collect();
-            let own = UnknownOption::new(COPIES, &copies);
+            let own = UnknownOption::new(DELIVERIES_OPTION, &copies);
             let packet = EnhancedPacketBlock {
                 interface_id: 0,
                 timestamp: Duration::from_nanos(*at),
@@ -243,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn what_carries_something_is_a_message_for_each_receiver_that_has_a_lane() {
+    fn a_payload_becomes_one_message_per_known_receiver() {
         let hello = segment(false, b"hello");
         let file = traffic(&[
             (5, segment(true, b""), &[(1, 9)]),
@@ -251,7 +252,7 @@ mod tests {
             (7, hello.clone(), &[(1, 12), (2, 13), (1, u64::MAX)]),
             (8, hello, &[]),
         ]);
-        let mut timeline = Timeline::of_nodes(["n1", "n2"]);
+        let mut timeline = RunTimeline::of_nodes(["n1", "n2"]);
         timeline.add_traffic(&file[..]).expect("it can be read");
         let texts: BTreeMap<usize, &str> = timeline
             .texts
@@ -272,12 +273,12 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_told_and_leaves_what_stands_before_it() {
+    fn a_damaged_file_is_an_error_and_keeps_earlier_frames() {
         let mut file = traffic(&[(5, segment(false, b"hello"), &[(1, 9)])]);
         let good = file.len();
         file.extend(&file.clone()[good - 40..]);
         for damaged in [&file[..], &file[..good - 3], b"rubbish", b""] {
-            let mut timeline = Timeline::of_nodes(["n1", "n2"]);
+            let mut timeline = RunTimeline::of_nodes(["n1", "n2"]);
             assert!(timeline.add_traffic(damaged).is_err());
             assert_eq!(timeline.messages.len(), usize::from(damaged.len() > good));
         }
@@ -289,12 +290,12 @@ mod tests {
         let frames: Vec<_> = (0..10)
             .map(|at| (at, hello.clone(), &[(1, 20)][..]))
             .collect();
-        let mut timeline = Timeline::of_nodes(["n1", "n2"]);
+        let mut timeline = RunTimeline::of_nodes(["n1", "n2"]);
         timeline.end = 9;
         timeline
             .add_traffic(&traffic(&frames)[..])
             .expect("it can be read");
-        timeline.keep(3);
+        timeline.truncate(3);
         let kept: Vec<u64> = timeline.messages.iter().map(|message| message.at).collect();
         assert_eq!((kept, timeline.messages_left_out), (vec![7, 8, 9], 7));
     }

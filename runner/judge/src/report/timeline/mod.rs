@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use self::curves::Curves;
-use self::messages::Message;
-pub use self::messages::{TrafficError, told};
-use super::faults::Faults;
-use crate::outcome::event::{AssertType, AssertionRecord, Event, EventKind, NodeState};
-use crate::outcome::model::{Report, Verdict};
+use self::curves::ValueCurves;
+use self::messages::NodeMessage;
+pub use self::messages::{TrafficError, describe_frame};
+use super::faults::FaultSpans;
+use crate::outcome::event::{AssertType, AssertionRecord, NodeLifecycle, RunEvent, RunEventKind};
+use crate::outcome::model::{RunReport, Verdict};
 use crate::outcome::text;
 
 /// The longest text of an event, in characters.
@@ -49,7 +49,7 @@ const KINDS: [&str; 8] = [
 
 /// An event.
 #[derive(Debug, Clone, Copy)]
-struct Mark {
+struct TimelineMark {
     at: u64,
     /// The node's number; none for the whole world.
     node: Option<usize>,
@@ -60,7 +60,7 @@ struct Mark {
 
 /// A node was in a state from a moment on.
 #[derive(Debug)]
-struct State {
+struct NodeStateChange {
     node: usize,
     from: u64,
     state: &'static str,
@@ -69,15 +69,15 @@ struct State {
 
 /// The events of a run.
 #[derive(Debug, Default)]
-pub struct Timeline {
+pub struct RunTimeline {
     nodes: Vec<String>,
     end: u64,
-    states: Vec<State>,
-    faults: Faults,
+    states: Vec<NodeStateChange>,
+    faults: FaultSpans,
     phases: Vec<(u64, String)>,
-    curves: Curves,
-    marks: Vec<Mark>,
-    messages: Vec<Message>,
+    curves: ValueCurves,
+    marks: Vec<TimelineMark>,
+    messages: Vec<NodeMessage>,
     texts: BTreeMap<String, usize>,
     /// The moments at which properties failed.
     failures: Vec<u64>,
@@ -85,17 +85,17 @@ pub struct Timeline {
     messages_left_out: usize,
 }
 
-impl Timeline {
+impl RunTimeline {
     /// The empty timeline of a report's nodes.
-    pub fn new(report: &Report) -> Self {
+    pub fn new(report: &RunReport) -> Self {
         let failed = report
             .properties
             .iter()
             .filter(|property| property.verdict == Verdict::Fail);
-        let moments = failed.filter_map(|property| property.moment.as_ref());
+        let points = failed.filter_map(|property| property.moment.as_ref());
         let found = report.findings.iter().map(|finding| &finding.moment);
         Self {
-            failures: moments.chain(found).map(|moment| moment.vtime_ns).collect(),
+            failures: points.chain(found).map(|moment| moment.vtime_ns).collect(),
             ..Self::of_nodes(report.nodes.iter().map(|node| node.name.as_str()))
         }
     }
@@ -109,52 +109,52 @@ impl Timeline {
     }
 
     /// Adds an event.
-    pub fn add(&mut self, event: &Event) {
+    pub fn add(&mut self, event: &RunEvent) {
         let at = event.vtime_ns;
         self.end = self.end.max(at);
-        let node = event.node.as_deref().and_then(|name| self.number(name));
+        let node = event.node.as_deref().and_then(|name| self.node_index(name));
         let (kind, text) = match &event.kind {
-            EventKind::Console { line } => (MarkKind::Console, line.clone()),
-            EventKind::Guest { name, details } => (MarkKind::Event, with(name, details)),
-            EventKind::Published { key, value } => {
+            RunEventKind::Console { line } => (MarkKind::Console, line.clone()),
+            RunEventKind::Guest { name, details } => (MarkKind::Event, with_details(name, details)),
+            RunEventKind::Published { key, value } => {
                 if let Some(node) = node {
                     self.curves.add(key, node, at, value);
                 }
                 (MarkKind::Value, event.summary())
             }
-            EventKind::Setup { antithesis_setup } => {
+            RunEventKind::Setup { antithesis_setup } => {
                 self.state(node, at, "ready", "");
                 (
                     MarkKind::Event,
-                    with("set-up complete", &antithesis_setup.details),
+                    with_details("set-up complete", &antithesis_setup.details),
                 )
             }
-            EventKind::Assertion { antithesis_assert } if !antithesis_assert.hit => return,
-            EventKind::Assertion { antithesis_assert } => assertion(antithesis_assert),
-            EventKind::Node { state, detail } => {
+            RunEventKind::Assertion { antithesis_assert } if !antithesis_assert.hit => return,
+            RunEventKind::Assertion { antithesis_assert } => assertion(antithesis_assert),
+            RunEventKind::Node { state, detail } => {
                 let before = self.before_pause(node);
-                let (state, told) = lane(*state, before);
-                self.state(node, at, state, detail.as_deref().unwrap_or(told));
+                let (state, description) = lane(*state, before);
+                self.state(node, at, state, detail.as_deref().unwrap_or(description));
                 (MarkKind::Node, event.summary())
             }
-            EventKind::Fault(record) => {
+            RunEventKind::Fault(record) => {
                 let names = record.fault.affected_nodes.iter();
-                let mut hit: Vec<usize> = names.filter_map(|name| self.number(name)).collect();
+                let mut hit: Vec<usize> = names.filter_map(|name| self.node_index(name)).collect();
                 if record.fault.affected_nodes.iter().any(|name| name == "ALL") {
                     hit = (0..self.nodes.len()).collect();
                 }
-                self.faults.take(at, &record.fault, hit);
+                self.faults.record(at, &record.fault, hit);
                 (MarkKind::Fault, event.summary())
             }
-            EventKind::Phase { phase } => {
+            RunEventKind::Phase { phase } => {
                 self.phases.push((at, text::line(phase, 40)));
                 (MarkKind::Phase, event.summary())
             }
-            EventKind::Checkpoint { .. } => return,
-            EventKind::Verdict { .. } => (MarkKind::Event, event.summary()),
+            RunEventKind::Checkpoint { .. } => return,
+            RunEventKind::Verdict { .. } => (MarkKind::Event, event.summary()),
         };
-        let text = self.text(&text);
-        self.marks.push(Mark {
+        let text = self.intern_text(&text);
+        self.marks.push(TimelineMark {
             at,
             node,
             kind,
@@ -163,14 +163,14 @@ impl Timeline {
     }
 
     /// The number of a text.
-    fn text(&mut self, text: &str) -> usize {
+    fn intern_text(&mut self, text: &str) -> usize {
         let next = self.texts.len();
         let text = text::line(text, MAX_CHARS);
         *self.texts.entry(text).or_insert(next)
     }
 
     /// The number of a node; a name that the report does not list gets the next one.
-    fn number(&mut self, name: &str) -> Option<usize> {
+    fn node_index(&mut self, name: &str) -> Option<usize> {
         let known = self.nodes.iter().position(|known| known == name);
         if known.is_none() && name != "ALL" && self.nodes.len() < MAX_NODES {
             self.nodes.push(name.to_owned());
@@ -182,7 +182,7 @@ impl Timeline {
     fn state(&mut self, node: Option<usize>, from: u64, state: &'static str, detail: &str) {
         let Some(node) = node else { return };
         let detail = text::line(detail, MAX_CHARS);
-        self.states.push(State {
+        self.states.push(NodeStateChange {
             node,
             from,
             state,
@@ -199,37 +199,37 @@ impl Timeline {
 
     /// Keeps no more than so many marks and as many messages: those about faults and nodes first, then those
     /// next to a failure, or to the end if nothing failed.
-    pub fn keep(&mut self, most: usize) {
-        self.keep_messages(most);
-        if self.marks.len() <= most {
+    pub fn truncate(&mut self, max: usize) {
+        self.truncate_messages(max);
+        if self.marks.len() <= max {
             return;
         }
-        let weight = |mark: &Mark| match mark.kind {
+        let weight = |mark: &TimelineMark| match mark.kind {
             MarkKind::Fault | MarkKind::Node | MarkKind::Phase => 0,
             // Of these there are many, and each says little.
             MarkKind::Assertion | MarkKind::Value => 4,
             _ => 1,
         };
         let weighed = self.marks.iter().map(|mark| (mark.at, weight(mark)));
-        let kept = self.nearest(weighed, most);
+        let kept = self.nearest(weighed, max);
         self.left_out += self.marks.len() - kept.len();
         self.marks = kept.into_iter().map(|index| self.marks[index]).collect();
     }
 
     /// The places of so many moments, in order, that are the nearest ones to a failure, or to the end if
     /// nothing failed. Distances are multiplied by weights.
-    fn nearest(&self, weighed: impl Iterator<Item = (u64, u64)>, most: usize) -> Vec<usize> {
-        let moments = match self.failures.as_slice() {
+    fn nearest(&self, weighed: impl Iterator<Item = (u64, u64)>, max: usize) -> Vec<usize> {
+        let points = match self.failures.as_slice() {
             [] => vec![self.end],
             failures => failures.to_vec(),
         };
         let far = |(at, weight): (u64, u64)| {
-            let distances = moments.iter().map(|moment| moment.abs_diff(at));
+            let distances = points.iter().map(|moment| moment.abs_diff(at));
             distances.min().unwrap_or(0).saturating_mul(weight)
         };
         let mut order: Vec<(u64, usize)> = weighed.map(far).zip(0..).collect();
         order.sort_unstable();
-        order.truncate(most);
+        order.truncate(max);
         let mut kept: Vec<usize> = order.into_iter().map(|(_, index)| index).collect();
         kept.sort_unstable();
         kept
@@ -242,7 +242,7 @@ impl Timeline {
 
     /// The data of the page. Marks are in columns, and their moments are differences, because that is small.
     pub fn to_json(&self) -> Value {
-        let mut marks: Vec<&Mark> = self.marks.iter().collect();
+        let mut marks: Vec<&TimelineMark> = self.marks.iter().collect();
         marks.sort_by_key(|mark| mark.at);
         let mut texts = vec![""; self.texts.len()];
         for (text, number) in &self.texts {
@@ -258,12 +258,13 @@ impl Timeline {
         };
         let text: Vec<usize> = marks.iter().map(|mark| number_of(mark.text)).collect();
         let mut last = 0;
-        let mut since_last = |mark: &&Mark| mark.at - std::mem::replace(&mut last, mark.at);
+        let mut since_last = |mark: &&TimelineMark| mark.at - std::mem::replace(&mut last, mark.at);
         let at: Vec<u64> = marks.iter().map(&mut since_last).collect();
-        let node = |mark: &&Mark| mark.node.map_or(-1, |node| node as i64);
+        let node = |mark: &&TimelineMark| mark.node.map_or(-1, |node| node as i64);
         let node: Vec<i64> = marks.iter().map(node).collect();
         let kind: Vec<u8> = marks.iter().map(|mark| mark.kind as u8).collect();
-        let state = |state: &State| json!([state.node, state.from, state.state, state.detail]);
+        let state =
+            |state: &NodeStateChange| json!([state.node, state.from, state.state, state.detail]);
         let messages = messages::to_json(&self.messages, &mut number_of);
         json!({
             "end": self.end,
@@ -284,19 +285,19 @@ impl Timeline {
 
 /// The word of a lane for a node's new state, and what is told with it. `before` is what it goes back to
 /// after a pause.
-const fn lane(state: NodeState, before: &'static str) -> (&'static str, &'static str) {
+const fn lane(state: NodeLifecycle, before: &'static str) -> (&'static str, &'static str) {
     match state {
-        NodeState::Booting | NodeState::Restarted => ("booting", ""),
-        NodeState::Ready => ("ready", ""),
-        NodeState::Paused => ("paused", ""),
-        NodeState::Resumed => (before, ""),
-        NodeState::Crashed => ("down", "it was killed or lost power"),
-        NodeState::Panicked => ("down", "it panicked"),
-        NodeState::Exited => ("down", "it powered off by itself"),
+        NodeLifecycle::Booting | NodeLifecycle::Restarted => ("booting", ""),
+        NodeLifecycle::Ready => ("ready", ""),
+        NodeLifecycle::Paused => ("paused", ""),
+        NodeLifecycle::Resumed => (before, ""),
+        NodeLifecycle::Crashed => ("down", "it was killed or lost power"),
+        NodeLifecycle::Panicked => ("down", "it panicked"),
+        NodeLifecycle::Exited => ("down", "it powered off by itself"),
     }
 }
 
-fn with(name: &str, details: &Value) -> String {
+fn with_details(name: &str, details: &Value) -> String {
     match details {
         Value::Null => name.to_owned(),
         details => format!("{name} {details}"),
@@ -304,7 +305,7 @@ fn with(name: &str, details: &Value) -> String {
 }
 
 fn assertion(record: &AssertionRecord) -> (MarkKind, String) {
-    let message = with(&record.message, &record.details);
+    let message = with_details(&record.message, &record.details);
     match (record.assert_type, record.condition, record.must_hit) {
         (AssertType::Always, false, _) | (AssertType::Reachability, _, false) => {
             (MarkKind::Violation, format!("violated: {message}"))

@@ -10,7 +10,7 @@ use std::io::{self, Write};
 use serde::Serialize;
 use serde_json::json;
 
-use super::{KINDS, MarkKind, Timeline};
+use super::{KINDS, MarkKind, RunTimeline};
 use crate::outcome::text;
 
 /// The process of what is about no node in particular. Those of nodes follow.
@@ -20,7 +20,7 @@ const THREADS: usize = 2 + KINDS.len();
 /// The most messages that are written. Each takes about 600 bytes.
 const MAX_MESSAGES: usize = 10_000;
 /// Marks that are events of a thread. Faults and states are spans.
-const SAID: [MarkKind; 5] = [
+const INSTANT_KINDS: [MarkKind; 5] = [
     MarkKind::Violation,
     MarkKind::Assertion,
     MarkKind::Event,
@@ -30,34 +30,44 @@ const SAID: [MarkKind; 5] = [
 
 /// The threads of a process.
 #[derive(Clone, Copy)]
-enum Row {
+enum TraceThread {
     State,
     Messages,
-    Said(MarkKind),
+    Marks(MarkKind),
 }
 
-impl Timeline {
+impl RunTimeline {
     /// Writes the timeline for trace viewers. Of many messages, only those next to the end are written.
     ///
     /// # Errors
     /// What the writer says.
     pub fn write_trace(&mut self, out: impl Write) -> io::Result<()> {
-        self.keep_messages(MAX_MESSAGES);
-        let mut trace = Trace::begin(out)?;
+        self.truncate_messages(MAX_MESSAGES);
+        let mut trace = TraceWriter::begin(out)?;
         self.names(&mut trace)?;
         self.lanes(&mut trace)?;
         self.spans(&mut trace)?;
         for (key, node, at, value) in self.curves.points() {
             let value = json!({ "args": { "value": value } });
-            trace.add("C", thread(process(Some(node)), Row::State), at, key, value)?;
+            trace.add(
+                "C",
+                thread(process(Some(node)), TraceThread::State),
+                at,
+                key,
+                value,
+            )?;
         }
         let mut texts = vec![""; self.texts.len()];
         for (text, number) in &self.texts {
             texts[*number] = text;
         }
         self.flows(&mut trace, &texts)?;
-        for mark in self.marks.iter().filter(|mark| SAID.contains(&mark.kind)) {
-            let thread = thread(process(mark.node), Row::Said(mark.kind));
+        for mark in self
+            .marks
+            .iter()
+            .filter(|mark| INSTANT_KINDS.contains(&mark.kind))
+        {
+            let thread = thread(process(mark.node), TraceThread::Marks(mark.kind));
             let of_thread = json!({ "s": "t" });
             trace.add("i", thread, mark.at, texts[mark.text], of_thread)?;
         }
@@ -65,7 +75,7 @@ impl Timeline {
     }
 
     /// What processes and threads are called.
-    fn names<W: Write>(&self, trace: &mut Trace<W>) -> io::Result<()> {
+    fn names<W: Write>(&self, trace: &mut TraceWriter<W>) -> io::Result<()> {
         let nodes = self.nodes.iter().map(String::as_str);
         for (pid, name) in (WORLD..).zip(std::iter::once("the world").chain(nodes)) {
             let mut call = |what: &str, thread, name: &str| {
@@ -74,15 +84,19 @@ impl Timeline {
             let state = if pid == WORLD { "phase" } else { "state" };
             call(
                 "process_name",
-                thread(pid, Row::State),
+                thread(pid, TraceThread::State),
                 &text::line(name, 80),
             )?;
-            call("thread_name", thread(pid, Row::State), state)?;
-            call("thread_name", thread(pid, Row::Messages), "messages")?;
-            for kind in SAID {
+            call("thread_name", thread(pid, TraceThread::State), state)?;
+            call(
+                "thread_name",
+                thread(pid, TraceThread::Messages),
+                "messages",
+            )?;
+            for kind in INSTANT_KINDS {
                 call(
                     "thread_name",
-                    thread(pid, Row::Said(kind)),
+                    thread(pid, TraceThread::Marks(kind)),
                     KINDS[kind as usize],
                 )?;
             }
@@ -91,7 +105,7 @@ impl Timeline {
     }
 
     /// What each node was, and the phases of the run.
-    fn lanes<W: Write>(&self, trace: &mut Trace<W>) -> io::Result<()> {
+    fn lanes<W: Write>(&self, trace: &mut TraceWriter<W>) -> io::Result<()> {
         let mut lanes = vec![Vec::new(); WORLD + 1 + self.nodes.len()];
         for (at, phase) in &self.phases {
             lanes[WORLD].push((*at, phase.as_str(), ""));
@@ -104,14 +118,14 @@ impl Timeline {
             for ((from, name, detail), to) in lane.iter().zip(ends.chain([self.end])) {
                 let lasts = micros(to.saturating_sub(*from));
                 let more = json!({ "dur": lasts, "args": { "detail": detail } });
-                trace.add("X", thread(pid, Row::State), *from, name, more)?;
+                trace.add("X", thread(pid, TraceThread::State), *from, name, more)?;
             }
         }
         Ok(())
     }
 
     /// Faults, which overlap, so that they are no part of a thread.
-    fn spans<W: Write>(&self, trace: &mut Trace<W>) -> io::Result<()> {
+    fn spans<W: Write>(&self, trace: &mut TraceWriter<W>) -> io::Result<()> {
         for (id, span) in self.faults.spans.iter().enumerate() {
             let hit: Vec<usize> = match span.nodes.as_slice() {
                 [] => vec![WORLD],
@@ -126,19 +140,19 @@ impl Timeline {
                 });
                 trace.add(
                     "b",
-                    thread(pid, Row::State),
+                    thread(pid, TraceThread::State),
                     span.from,
                     &span.name,
                     more.clone(),
                 )?;
-                trace.add("e", thread(pid, Row::State), to, &span.name, more)?;
+                trace.add("e", thread(pid, TraceThread::State), to, &span.name, more)?;
             }
         }
         Ok(())
     }
 
     /// Messages: what was sent and what was received are spans of no length to speak of, which a flow joins.
-    fn flows<W: Write>(&self, trace: &mut Trace<W>, texts: &[&str]) -> io::Result<()> {
+    fn flows<W: Write>(&self, trace: &mut TraceWriter<W>, texts: &[&str]) -> io::Result<()> {
         #[derive(Serialize)]
         struct Span<'a> {
             dur: f64,
@@ -157,14 +171,14 @@ impl Timeline {
                 message.arrives.map(|at| (at, message.to)),
             ];
             let other = [message.to, message.from].map(|node| self.nodes[node].as_str());
-            let words = match message.arrives {
+            let labels = match message.arrives {
                 Some(_) => ["to", "from"],
                 None => ["lost on the way to", ""],
             };
             for (side, end) in ends.into_iter().enumerate() {
                 let Some((at, node)) = end else { continue };
-                let thread = thread(process(Some(node)), Row::Messages);
-                let args = BTreeMap::from([(words[side], other[side])]);
+                let thread = thread(process(Some(node)), TraceThread::Messages);
+                let args = BTreeMap::from([(labels[side], other[side])]);
                 trace.add("X", thread, at, text, Span { dur: 0.001, args })?;
                 if message.arrives.is_some() {
                     let binds = Flow {
@@ -189,11 +203,11 @@ const fn process(node: Option<usize>) -> usize {
 }
 
 /// The process, and one of its threads. No two threads share a number.
-fn thread(pid: usize, row: Row) -> (usize, usize) {
+fn thread(pid: usize, row: TraceThread) -> (usize, usize) {
     let row = match row {
-        Row::State => 0,
-        Row::Messages => 1,
-        Row::Said(kind) => 2 + kind as usize,
+        TraceThread::State => 0,
+        TraceThread::Messages => 1,
+        TraceThread::Marks(kind) => 2 + kind as usize,
     };
     (pid, pid * THREADS + row)
 }
@@ -204,7 +218,7 @@ fn micros(ns: u64) -> f64 {
 
 /// An event of the format. There are too many to make a JSON value of each.
 #[derive(Serialize)]
-struct Entry<'a, More> {
+struct TraceEvent<'a, More> {
     ph: &'a str,
     pid: usize,
     tid: usize,
@@ -215,12 +229,12 @@ struct Entry<'a, More> {
 }
 
 /// A file of events that is being written.
-struct Trace<W> {
+struct TraceWriter<W> {
     out: W,
     first: bool,
 }
 
-impl<W: Write> Trace<W> {
+impl<W: Write> TraceWriter<W> {
     fn begin(mut out: W) -> io::Result<Self> {
         out.write_all(b"{\"displayTimeUnit\":\"ns\",\"traceEvents\":[")?;
         Ok(Self { out, first: true })
@@ -235,7 +249,7 @@ impl<W: Write> Trace<W> {
         name: &str,
         more: impl Serialize,
     ) -> io::Result<()> {
-        let event = Entry {
+        let event = TraceEvent {
             ph: phase,
             pid,
             tid,
@@ -263,21 +277,23 @@ impl<W: Write> Trace<W> {
 mod tests {
     use serde_json::Value;
 
-    use super::super::messages::Message;
+    use super::super::messages::NodeMessage;
     use super::*;
-    use crate::outcome::event::{Event, EventKind, Fault, FaultRecord, NodeState};
+    use crate::outcome::event::{
+        FaultRecord, InjectedFault, NodeLifecycle, RunEvent, RunEventKind,
+    };
 
     const MS: u64 = 1_000_000;
 
-    fn trace(events: &[(u64, Option<&str>, EventKind)]) -> Vec<Value> {
-        let mut timeline = Timeline::of_nodes(["n1", "n2"]);
+    fn trace(events: &[(u64, Option<&str>, RunEventKind)]) -> Vec<Value> {
+        let mut timeline = RunTimeline::of_nodes(["n1", "n2"]);
         for (seq, (at, node, kind)) in (0..).zip(events.iter().cloned()) {
-            timeline.add(&Event::new(seq, at, node, kind));
+            timeline.add(&RunEvent::new(seq, at, node, kind));
         }
         written(&mut timeline)
     }
 
-    fn written(timeline: &mut Timeline) -> Vec<Value> {
+    fn written(timeline: &mut RunTimeline) -> Vec<Value> {
         let mut bytes = Vec::new();
         timeline
             .write_trace(&mut bytes)
@@ -305,8 +321,8 @@ mod tests {
             .collect()
     }
 
-    fn state(state: NodeState) -> EventKind {
-        EventKind::Node {
+    fn state(state: NodeLifecycle) -> RunEventKind {
+        RunEventKind::Node {
             state,
             detail: None,
         }
@@ -314,12 +330,12 @@ mod tests {
 
     #[test]
     fn states_follow_each_other_and_the_last_one_lasts_to_the_end() {
-        let line = EventKind::Console {
+        let line = RunEventKind::Console {
             line: "<b>hello".to_owned(),
         };
         let trace = trace(&[
-            (0, Some("n2"), state(NodeState::Booting)),
-            (3 * MS, Some("n2"), state(NodeState::Ready)),
+            (0, Some("n2"), state(NodeLifecycle::Booting)),
+            (3 * MS, Some("n2"), state(NodeLifecycle::Ready)),
             (10 * MS, Some("n2"), line),
         ]);
         let spans = of(&trace, "X");
@@ -332,11 +348,11 @@ mod tests {
 
     #[test]
     fn a_fault_is_a_span_of_each_node_that_it_hits() {
-        let fault = Fault::new("partition", "network", &["n1", "n2"]).lasting(5 * MS);
-        let record = EventKind::Fault(FaultRecord::new(2 * MS, fault));
+        let fault = InjectedFault::new("partition", "network", &["n1", "n2"]).lasting(5 * MS);
+        let record = RunEventKind::Fault(FaultRecord::new(2 * MS, fault));
         let trace = trace(&[
             (2 * MS, None, record),
-            (9 * MS, Some("n1"), state(NodeState::Ready)),
+            (9 * MS, Some("n1"), state(NodeLifecycle::Ready)),
         ]);
         for (ph, ts) in [("b", 2000.0), ("e", 7000.0)] {
             let at = |node: &str| (node.to_owned(), "partition".to_owned(), ts);
@@ -346,9 +362,9 @@ mod tests {
 
     #[test]
     fn a_message_is_a_flow_that_begins_and_ends_in_spans() {
-        let mut timeline = Timeline::of_nodes(["n1", "n2"]);
-        let text = timeline.text("hello");
-        let message = |arrives| Message {
+        let mut timeline = RunTimeline::of_nodes(["n1", "n2"]);
+        let text = timeline.intern_text("hello");
+        let message = |arrives| NodeMessage {
             at: MS,
             from: 0,
             to: 1,
@@ -369,7 +385,7 @@ mod tests {
 
     #[test]
     fn numbers_are_counters_of_their_node() {
-        let published = |value: Value| EventKind::Published {
+        let published = |value: Value| RunEventKind::Published {
             key: "term".to_owned(),
             value,
         };

@@ -7,20 +7,20 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use serde_json::Value;
 
 use super::{
-    ClockAction, DiskAction, InterruptAction, MemoryAction, NetworkAction, NodeAction,
-    ProcessAction, Target,
+    ClockAction, DiskAction, FaultTarget, InterruptAction, MemoryAction, NetworkAction, NodeAction,
+    ProcessAction,
 };
-use crate::plan::human::pick_name;
-use crate::plan::lower::Lower;
-use crate::plan::model::Range;
-use crate::scenario::block::Block;
+use crate::plan::lower::Lowerer;
+use crate::plan::model::DurationRange;
+use crate::plan::summary::describe_target;
+use crate::scenario::block::ScenarioBlock;
 use crate::scenario::vocab::{Family, FaultKind};
 
 /// What a fault does. In JSON the family is not seen: the field `kind` has the kind's name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 #[allow(missing_docs, reason = "the families are documented where they are")]
-pub enum Action {
+pub enum FaultEffect {
     Network(NetworkAction),
     Disk(DiskAction),
     Node(NodeAction),
@@ -31,18 +31,18 @@ pub enum Action {
 }
 
 /// What a fault hits.
-pub(super) enum Aim<'a> {
+pub(super) enum FaultScope<'a> {
     /// Networks, by name.
     Networks(&'a [String]),
     /// Nodes.
-    Nodes(&'a Target),
+    Nodes(&'a FaultTarget),
 }
 
-impl Action {
+impl FaultEffect {
     pub(in crate::plan) fn lower(
         kind: FaultKind,
-        lower: &mut Lower<'_>,
-        block: &Block,
+        lower: &mut Lowerer<'_>,
+        block: &ScenarioBlock,
     ) -> Option<Self> {
         Some(match kind {
             FaultKind::Network(kind) => Self::Network(NetworkAction::lower(kind, lower, block)?),
@@ -72,23 +72,23 @@ impl Action {
     }
 
     /// What it hits.
-    fn aim(&self) -> Aim<'_> {
+    fn scope(&self) -> FaultScope<'_> {
         match self {
-            Self::Network(action) => action.aim(),
-            Self::Disk(action) => action.aim(),
-            Self::Node(action) => action.aim(),
-            Self::Process(action) => action.aim(),
-            Self::Clock(action) => action.aim(),
-            Self::Memory(action) => action.aim(),
-            Self::Interrupt(action) => action.aim(),
+            Self::Network(action) => action.scope(),
+            Self::Disk(action) => action.scope(),
+            Self::Node(action) => action.scope(),
+            Self::Process(action) => action.scope(),
+            Self::Clock(action) => action.scope(),
+            Self::Memory(action) => action.scope(),
+            Self::Interrupt(action) => action.scope(),
         }
     }
 
     /// The nodes that it takes from the cluster at once, where the plan tells how many.
-    pub(in crate::plan) const fn takes_away(&self) -> Option<&Target> {
+    pub(in crate::plan) const fn unavailable_nodes(&self) -> Option<&FaultTarget> {
         match self {
-            Self::Network(action) => action.takes_away(),
-            Self::Node(action) => action.takes_away(),
+            Self::Network(action) => action.unavailable_nodes(),
+            Self::Node(action) => action.unavailable_nodes(),
             Self::Disk(_)
             | Self::Process(_)
             | Self::Clock(_)
@@ -99,7 +99,7 @@ impl Action {
 
     /// When what it stops starts again by itself, if the plan says so.
     #[must_use]
-    pub const fn restart_after(&self) -> Option<&Range> {
+    pub const fn restart_after(&self) -> Option<&DurationRange> {
         match self {
             Self::Node(action) => action.restart_after(),
             Self::Process(action) => action.restart_after(),
@@ -114,23 +114,23 @@ impl Action {
     /// A fault in a few words, e.g. `kill n1`.
     pub(in crate::plan) fn describe(&self) -> String {
         let kind = self.kind().name();
-        match self.aim() {
-            Aim::Networks(networks) => format!("{kind} {}", networks.join(",")),
-            Aim::Nodes(target) => format!("{kind} {}", pick_name(target)),
+        match self.scope() {
+            FaultScope::Networks(networks) => format!("{kind} {}", networks.join(",")),
+            FaultScope::Nodes(target) => format!("{kind} {}", describe_target(target)),
         }
     }
 }
 
-impl<'de> Deserialize<'de> for Action {
+impl<'de> Deserialize<'de> for FaultEffect {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         /// The part that says which of the others there are.
         #[derive(Deserialize)]
-        struct Tag {
+        struct KindTag {
             kind: FaultKind,
         }
         let value = Value::deserialize(deserializer)?;
         let read = || -> Result<Self, serde_json::Error> {
-            Ok(match Tag::deserialize(&value)?.kind {
+            Ok(match KindTag::deserialize(&value)?.kind {
                 FaultKind::Network(_) => Self::Network(NetworkAction::deserialize(&value)?),
                 FaultKind::Disk(_) => Self::Disk(DiskAction::deserialize(&value)?),
                 FaultKind::Node(_) => Self::Node(NodeAction::deserialize(&value)?),
@@ -144,7 +144,7 @@ impl<'de> Deserialize<'de> for Action {
     }
 }
 
-impl JsonSchema for Action {
+impl JsonSchema for FaultEffect {
     fn schema_name() -> Cow<'static, str> {
         "Action".into()
     }

@@ -3,9 +3,9 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Aim, Target};
-use crate::plan::lower::Lower;
-use crate::scenario::block::Block;
+use super::{FaultScope, FaultTarget};
+use crate::plan::lower::Lowerer;
+use crate::scenario::block::ScenarioBlock;
 use crate::scenario::vocab::ClockKind;
 
 /// What a fault of clocks does.
@@ -17,18 +17,18 @@ use crate::scenario::vocab::ClockKind;
 )]
 pub enum ClockAction {
     /// Clocks are off.
-    ClockSkew { target: Target, by_ns: i64 },
+    ClockSkew { target: FaultTarget, by_ns: i64 },
     /// Clocks run wrong.
-    ClockDrift { target: Target, by_ppb: i64 },
+    ClockDrift { target: FaultTarget, by_ppb: i64 },
     /// Clocks jump.
-    ClockJump { target: Target, by_ns: i64 },
+    ClockJump { target: FaultTarget, by_ns: i64 },
 }
 
 impl ClockAction {
     pub(in crate::plan) fn lower(
         kind: ClockKind,
-        lower: &mut Lower<'_>,
-        block: &Block,
+        lower: &mut Lowerer<'_>,
+        block: &ScenarioBlock,
     ) -> Option<Self> {
         let target = lower.target(block)?;
         Some(match kind {
@@ -59,7 +59,7 @@ impl ClockAction {
 
     /// The nodes that it hits.
     #[must_use]
-    pub const fn target(&self) -> &Target {
+    pub const fn target(&self) -> &FaultTarget {
         match self {
             Self::ClockSkew { target, .. }
             | Self::ClockDrift { target, .. }
@@ -68,7 +68,7 @@ impl ClockAction {
     }
 
     /// What it hits.
-    pub(super) const fn aim(&self) -> Aim<'_> {
-        Aim::Nodes(self.target())
+    pub(super) const fn scope(&self) -> FaultScope<'_> {
+        FaultScope::Nodes(self.target())
     }
 }

@@ -4,17 +4,18 @@ use chaosrun_chance::Chance;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Aim, Target};
-use crate::plan::lower::Lower;
-use crate::plan::model::Range;
-use crate::scenario::block::Block;
+use super::{FaultScope, FaultTarget};
+use crate::plan::lower::Lowerer;
+use crate::plan::model::DurationRange;
+use crate::scenario::block::ScenarioBlock;
 use crate::scenario::vocab::DiskKind;
 
 /// Which disk operations a disk fault touches.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct DiskOps {
+#[schemars(rename = "DiskOps")]
+pub struct DiskOpFilter {
     /// The nodes.
-    pub target: Target,
+    pub target: FaultTarget,
     /// The disk of those nodes; all without it.
     pub disk: Option<String>,
     /// How many operations are hit.
@@ -36,28 +37,31 @@ pub struct DiskOps {
 )]
 pub enum DiskAction {
     /// Reads fail.
-    DiskReadError { disks: DiskOps },
+    DiskReadError { disks: DiskOpFilter },
     /// Writes fail.
-    DiskWriteError { disks: DiskOps },
+    DiskWriteError { disks: DiskOpFilter },
     /// Interrupted writes are kept in part.
-    TornWrite { disks: DiskOps },
+    TornWrite { disks: DiskOpFilter },
     /// Writes land elsewhere.
-    MisdirectedWrite { disks: DiskOps },
+    MisdirectedWrite { disks: DiskOpFilter },
     /// Bits turn over.
-    BitFlip { disks: DiskOps, bits: u64 },
+    BitFlip { disks: DiskOpFilter, bits: u64 },
     /// Flushes do nothing.
-    LostFlush { disks: DiskOps },
+    LostFlush { disks: DiskOpFilter },
     /// No space is left.
-    DiskFull { disks: DiskOps },
+    DiskFull { disks: DiskOpFilter },
     /// Operations take longer.
-    DiskSlow { disks: DiskOps, by: Range },
+    DiskSlow {
+        disks: DiskOpFilter,
+        by: DurationRange,
+    },
 }
 
 impl DiskAction {
     pub(in crate::plan) fn lower(
         kind: DiskKind,
-        lower: &mut Lower<'_>,
-        block: &Block,
+        lower: &mut Lowerer<'_>,
+        block: &ScenarioBlock,
     ) -> Option<Self> {
         let disks = lower.disk_ops(block)?;
         Some(match kind {
@@ -95,7 +99,7 @@ impl DiskAction {
 
     /// The operations that it hits.
     #[must_use]
-    pub const fn ops(&self) -> &DiskOps {
+    pub const fn ops(&self) -> &DiskOpFilter {
         match self {
             Self::DiskReadError { disks }
             | Self::DiskWriteError { disks }
@@ -109,7 +113,7 @@ impl DiskAction {
     }
 
     /// What it hits.
-    pub(super) const fn aim(&self) -> Aim<'_> {
-        Aim::Nodes(&self.ops().target)
+    pub(super) const fn scope(&self) -> FaultScope<'_> {
+        FaultScope::Nodes(&self.ops().target)
     }
 }

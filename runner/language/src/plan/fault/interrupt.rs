@@ -3,10 +3,10 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Aim, Target};
-use crate::plan::lower::Lower;
-use crate::plan::model::{Range, Rate};
-use crate::scenario::block::Block;
+use super::{FaultScope, FaultTarget};
+use crate::plan::lower::Lowerer;
+use crate::plan::model::{DurationRange, EventRate};
+use crate::scenario::block::ScenarioBlock;
 use crate::scenario::vocab::InterruptKind;
 
 /// What a fault of interrupts does.
@@ -18,20 +18,26 @@ use crate::scenario::vocab::InterruptKind;
 )]
 pub enum InterruptAction {
     /// A stray interrupt.
-    Irq { target: Target, line: u32 },
+    Irq { target: FaultTarget, line: u32 },
     /// A non-maskable interrupt.
-    Nmi { target: Target, vcpu: u32 },
+    Nmi { target: FaultTarget, vcpu: u32 },
     /// Stray timer interrupts.
-    SpuriousTimer { target: Target, rate: Rate },
+    SpuriousTimer {
+        target: FaultTarget,
+        rate: EventRate,
+    },
     /// Late timer interrupts.
-    DelayedTimer { target: Target, by: Range },
+    DelayedTimer {
+        target: FaultTarget,
+        by: DurationRange,
+    },
 }
 
 impl InterruptAction {
     pub(in crate::plan) fn lower(
         kind: InterruptKind,
-        lower: &mut Lower<'_>,
-        block: &Block,
+        lower: &mut Lowerer<'_>,
+        block: &ScenarioBlock,
     ) -> Option<Self> {
         let target = lower.target(block)?;
         let small = |key: &str| block.unsigned(key).and_then(|n| u32::try_from(n).ok());
@@ -48,7 +54,7 @@ impl InterruptAction {
                 let rate = block.rate("rate")?;
                 Self::SpuriousTimer {
                     target,
-                    rate: Rate {
+                    rate: EventRate {
                         count: rate.count,
                         per_ns: rate.per_ns,
                     },
@@ -74,7 +80,7 @@ impl InterruptAction {
 
     /// The nodes that it hits.
     #[must_use]
-    pub const fn target(&self) -> &Target {
+    pub const fn target(&self) -> &FaultTarget {
         match self {
             Self::Irq { target, .. }
             | Self::Nmi { target, .. }
@@ -84,7 +90,7 @@ impl InterruptAction {
     }
 
     /// What it hits.
-    pub(super) const fn aim(&self) -> Aim<'_> {
-        Aim::Nodes(self.target())
+    pub(super) const fn scope(&self) -> FaultScope<'_> {
+        FaultScope::Nodes(self.target())
     }
 }

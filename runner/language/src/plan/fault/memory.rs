@@ -3,9 +3,9 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Aim, Target};
-use crate::plan::lower::Lower;
-use crate::scenario::block::Block;
+use super::{FaultScope, FaultTarget};
+use crate::plan::lower::Lowerer;
+use crate::scenario::block::ScenarioBlock;
 use crate::scenario::vocab::MemoryKind;
 
 /// What a fault of memory does.
@@ -17,14 +17,17 @@ use crate::scenario::vocab::MemoryKind;
 )]
 pub enum MemoryAction {
     /// Memory is taken away.
-    MemoryPressure { target: Target, take_bytes: u64 },
+    MemoryPressure {
+        target: FaultTarget,
+        take_bytes: u64,
+    },
 }
 
 impl MemoryAction {
     pub(in crate::plan) fn lower(
         kind: MemoryKind,
-        lower: &mut Lower<'_>,
-        block: &Block,
+        lower: &mut Lowerer<'_>,
+        block: &ScenarioBlock,
     ) -> Option<Self> {
         let target = lower.target(block)?;
         Some(match kind {
@@ -45,14 +48,14 @@ impl MemoryAction {
 
     /// The nodes that it hits.
     #[must_use]
-    pub const fn target(&self) -> &Target {
+    pub const fn target(&self) -> &FaultTarget {
         match self {
             Self::MemoryPressure { target, .. } => target,
         }
     }
 
     /// What it hits.
-    pub(super) const fn aim(&self) -> Aim<'_> {
-        Aim::Nodes(self.target())
+    pub(super) const fn scope(&self) -> FaultScope<'_> {
+        FaultScope::Nodes(self.target())
     }
 }

@@ -4,27 +4,29 @@ use chaosrun_chance::Chance;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Aim, Target};
-use crate::plan::lower::Lower;
-use crate::plan::model::Range;
-use crate::scenario::block::Block;
+use super::{FaultScope, FaultTarget};
+use crate::plan::lower::Lowerer;
+use crate::plan::model::DurationRange;
+use crate::scenario::block::ScenarioBlock;
 use crate::scenario::vocab::NetworkKind;
 
 /// Which frames a network fault touches.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Frames {
+#[schemars(rename = "Frames")]
+pub struct FrameFilter {
     /// The networks, sorted.
     pub networks: Vec<String>,
     /// The senders.
-    pub from: Target,
+    pub from: FaultTarget,
     /// The receivers.
-    pub to: Target,
+    pub to: FaultTarget,
 }
 
 /// How a network is cut.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
-pub enum Split {
+#[schemars(rename = "Split")]
+pub enum PartitionLayout {
     /// Between these node sets.
     Sides {
         /// The sides, in order.
@@ -41,7 +43,7 @@ pub enum Split {
     /// Each of these off from all others.
     Isolate {
         /// Who.
-        target: Target,
+        target: FaultTarget,
         /// From whom: a node set. Who is not in it still reaches them.
         #[serde(default = "everybody")]
         among: String,
@@ -64,14 +66,14 @@ pub enum NetworkAction {
     /// Cuts networks. One-way: only frames from the first side (or the isolated) to the others.
     Partition {
         networks: Vec<String>,
-        split: Split,
+        split: PartitionLayout,
         one_way: bool,
     },
     /// Ends network faults.
     Heal { networks: Vec<String> },
     /// Frames travel longer.
     Latency {
-        frames: Frames,
+        frames: FrameFilter,
         by_ns: u64,
         jitter_ns: u64,
         #[serde(default = "crate::plan::compat::overtake")]
@@ -79,48 +81,51 @@ pub enum NetworkAction {
     },
     /// Frames travel longer by a drawn time.
     Jitter {
-        frames: Frames,
+        frames: FrameFilter,
         by_ns: u64,
         #[serde(default = "crate::plan::compat::overtake")]
         overtake: bool,
     },
     /// A network gets slow.
-    Bandwidth { frames: Frames, bandwidth_bps: u64 },
+    Bandwidth {
+        frames: FrameFilter,
+        bandwidth_bps: u64,
+    },
     /// Frames get lost.
-    Loss { frames: Frames, chance: Chance },
+    Loss { frames: FrameFilter, chance: Chance },
     /// Frames are damaged.
-    Corrupt { frames: Frames, chance: Chance },
+    Corrupt { frames: FrameFilter, chance: Chance },
     /// Frames are overtaken.
     Reorder {
-        frames: Frames,
+        frames: FrameFilter,
         chance: Chance,
         window_ns: u64,
     },
     /// Frames arrive twice.
-    Duplicate { frames: Frames, chance: Chance },
+    Duplicate { frames: FrameFilter, chance: Chance },
     /// Links go down and up.
     Flap {
-        frames: Frames,
-        down: Range,
-        up: Range,
+        frames: FrameFilter,
+        down: DurationRange,
+        up: DurationRange,
     },
 }
 
 impl NetworkAction {
     pub(in crate::plan) fn lower(
         kind: NetworkKind,
-        lower: &mut Lower<'_>,
-        block: &Block,
+        lower: &mut Lowerer<'_>,
+        block: &ScenarioBlock,
     ) -> Option<Self> {
         let chance = || block.ratio("chance");
         Some(match kind {
             NetworkKind::Partition => Self::Partition {
-                networks: lower.networks_hit(block)?,
+                networks: lower.affected_networks(block)?,
                 split: lower.split(block)?,
                 one_way: block.bool("one-way"),
             },
             NetworkKind::Heal => Self::Heal {
-                networks: lower.networks_hit(block)?,
+                networks: lower.affected_networks(block)?,
             },
             NetworkKind::Latency => Self::Latency {
                 frames: lower.frames(block)?,
@@ -180,8 +185,8 @@ impl NetworkAction {
     }
 
     /// What it hits.
-    pub(super) fn aim(&self) -> Aim<'_> {
-        Aim::Networks(match self {
+    pub(super) fn scope(&self) -> FaultScope<'_> {
+        FaultScope::Networks(match self {
             Self::Partition { networks, .. } | Self::Heal { networks } => networks,
             Self::Latency { frames, .. }
             | Self::Jitter { frames, .. }
@@ -195,14 +200,14 @@ impl NetworkAction {
     }
 
     /// The nodes that a network loses, if the plan tells how many.
-    pub(in crate::plan) const fn takes_away(&self) -> Option<&Target> {
+    pub(in crate::plan) const fn unavailable_nodes(&self) -> Option<&FaultTarget> {
         match self {
             Self::Partition {
-                split: Split::Isolate { target, .. },
+                split: PartitionLayout::Isolate { target, .. },
                 ..
             } => Some(target),
             Self::Partition {
-                split: Split::Sides { .. } | Split::Groups { .. },
+                split: PartitionLayout::Sides { .. } | PartitionLayout::Groups { .. },
                 ..
             }
             | Self::Heal { .. }

@@ -4,10 +4,10 @@ use chaosrun_chance::Chance;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Aim, Target};
-use crate::plan::lower::Lower;
-use crate::plan::model::Range;
-use crate::scenario::block::Block;
+use super::{FaultScope, FaultTarget};
+use crate::plan::lower::Lowerer;
+use crate::plan::model::DurationRange;
+use crate::scenario::block::ScenarioBlock;
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::vocab::NodeKind;
@@ -22,33 +22,33 @@ use crate::scenario::vocab::NodeKind;
 pub enum NodeAction {
     /// Nodes stop at once; restarted after a time, or at the quiet period.
     Kill {
-        target: Target,
-        restart_after: Option<Range>,
+        target: FaultTarget,
+        restart_after: Option<DurationRange>,
     },
     /// Nodes start again.
-    Restart { target: Target },
+    Restart { target: FaultTarget },
     /// Nodes stand still.
-    Pause { target: Target },
+    Pause { target: FaultTarget },
     /// Nodes go on.
-    Resume { target: Target },
+    Resume { target: FaultTarget },
     /// Nodes lose power; `torn` of the unflushed writes are kept in part.
     PowerLoss {
-        target: Target,
-        restart_after: Option<Range>,
+        target: FaultTarget,
+        restart_after: Option<DurationRange>,
         torn: Chance,
     },
     /// Nodes compute at this part of their speed.
-    Throttle { target: Target, to: Chance },
+    Throttle { target: FaultTarget, to: Chance },
 }
 
 impl NodeAction {
     pub(in crate::plan) fn lower(
         kind: NodeKind,
-        lower: &mut Lower<'_>,
-        block: &Block,
+        lower: &mut Lowerer<'_>,
+        block: &ScenarioBlock,
     ) -> Option<Self> {
         let target = lower.target(block)?;
-        let restart_after = block.range("restart-after").map(Range::from);
+        let restart_after = block.range("restart-after").map(DurationRange::from);
         Some(match kind {
             NodeKind::Kill => Self::Kill {
                 target,
@@ -92,7 +92,7 @@ impl NodeAction {
 
     /// The nodes that it hits.
     #[must_use]
-    pub const fn target(&self) -> &Target {
+    pub const fn target(&self) -> &FaultTarget {
         match self {
             Self::Kill { target, .. }
             | Self::Restart { target }
@@ -104,12 +104,12 @@ impl NodeAction {
     }
 
     /// What it hits.
-    pub(super) const fn aim(&self) -> Aim<'_> {
-        Aim::Nodes(self.target())
+    pub(super) const fn scope(&self) -> FaultScope<'_> {
+        FaultScope::Nodes(self.target())
     }
 
     /// The nodes that it takes from the cluster, where a budget is to be checked before a run.
-    pub(in crate::plan) const fn takes_away(&self) -> Option<&Target> {
+    pub(in crate::plan) const fn unavailable_nodes(&self) -> Option<&FaultTarget> {
         match self {
             Self::Kill { target, .. } | Self::Pause { target } | Self::PowerLoss { target, .. } => {
                 Some(target)
@@ -120,7 +120,7 @@ impl NodeAction {
 
     /// When what it stops starts again by itself, if it does.
     #[must_use]
-    pub const fn restart_after(&self) -> Option<&Range> {
+    pub const fn restart_after(&self) -> Option<&DurationRange> {
         match self {
             Self::Kill { restart_after, .. } | Self::PowerLoss { restart_after, .. } => {
                 restart_after.as_ref()

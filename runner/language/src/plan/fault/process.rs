@@ -3,10 +3,10 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Aim, Target};
-use crate::plan::lower::Lower;
-use crate::plan::model::Range;
-use crate::scenario::block::Block;
+use super::{FaultScope, FaultTarget};
+use crate::plan::lower::Lowerer;
+use crate::plan::model::DurationRange;
+use crate::scenario::block::ScenarioBlock;
 use crate::scenario::vocab::ProcessKind;
 
 /// What a fault of processes does.
@@ -19,18 +19,18 @@ use crate::scenario::vocab::ProcessKind;
 pub enum ProcessAction {
     /// A process is killed; all of the node without a name.
     ProcessKill {
-        target: Target,
+        target: FaultTarget,
         process: Option<String>,
-        restart_after: Option<Range>,
+        restart_after: Option<DurationRange>,
     },
     /// A process is stopped, and later continued.
     ProcessPause {
-        target: Target,
+        target: FaultTarget,
         process: Option<String>,
     },
     /// A process is killed and started anew.
     ProcessRestart {
-        target: Target,
+        target: FaultTarget,
         process: Option<String>,
         #[serde(default)]
         grace_ns: u64,
@@ -40,7 +40,7 @@ pub enum ProcessAction {
     },
     /// A command is run.
     Exec {
-        target: Target,
+        target: FaultTarget,
         /// Whose user, environment and directory it has; of the node's first one without a name.
         process: Option<String>,
         /// The program and its arguments, as they were written.
@@ -52,8 +52,8 @@ pub enum ProcessAction {
 impl ProcessAction {
     pub(in crate::plan) fn lower(
         kind: ProcessKind,
-        lower: &mut Lower<'_>,
-        block: &Block,
+        lower: &mut Lowerer<'_>,
+        block: &ScenarioBlock,
     ) -> Option<Self> {
         let target = lower.target(block)?;
         let key = match kind {
@@ -68,7 +68,7 @@ impl ProcessAction {
             ProcessKind::ProcessKill => Self::ProcessKill {
                 target,
                 process,
-                restart_after: block.range("restart-after").map(Range::from),
+                restart_after: block.range("restart-after").map(DurationRange::from),
             },
             ProcessKind::ProcessPause => Self::ProcessPause { target, process },
             ProcessKind::ProcessRestart => Self::ProcessRestart {
@@ -99,7 +99,7 @@ impl ProcessAction {
 
     /// The nodes that it hits.
     #[must_use]
-    pub const fn target(&self) -> &Target {
+    pub const fn target(&self) -> &FaultTarget {
         match self {
             Self::ProcessKill { target, .. }
             | Self::ProcessPause { target, .. }
@@ -120,13 +120,13 @@ impl ProcessAction {
     }
 
     /// What it hits.
-    pub(super) const fn aim(&self) -> Aim<'_> {
-        Aim::Nodes(self.target())
+    pub(super) const fn scope(&self) -> FaultScope<'_> {
+        FaultScope::Nodes(self.target())
     }
 
     /// When what it stops starts again by itself, if the plan says so.
     #[must_use]
-    pub const fn restart_after(&self) -> Option<&Range> {
+    pub const fn restart_after(&self) -> Option<&DurationRange> {
         match self {
             Self::ProcessKill { restart_after, .. } => restart_after.as_ref(),
             Self::ProcessPause { .. } | Self::ProcessRestart { .. } | Self::Exec { .. } => None,

@@ -5,14 +5,15 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 
-use super::words::choice;
-use super::{Lower, NodeInfo, clip, sorted};
-use crate::plan::guest::Program;
-use crate::plan::kernel::{KernelChoice, KernelName};
+use super::enums::choice;
+use super::{Lowerer, NodeSymbol, clip, sorted};
+use crate::plan::guest::GuestSource;
+use crate::plan::kernel::{DebianKernel, KernelName};
 use crate::plan::model::{
-    Clock, Console, CpuLevel, DEFAULT_DATE_NS, Engine, Interleave, Kernel, Nic, Node, Workload,
+    ClockSpec, ConsoleSpec, CpuLevel, DEFAULT_DATE_NS, EngineSetting, InterleaveSpec, KernelSpec,
+    NicSpec, NodeSpec, ProcessSpec,
 };
-use crate::scenario::block::{Block, merge};
+use crate::scenario::block::{ScenarioBlock, merge};
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::{Span, Spanned};
@@ -36,7 +37,7 @@ enum InterleaveMode {
 }
 
 /// The nodes that a block `node` stands for.
-fn names_of(block: &Block) -> Vec<String> {
+fn names_of(block: &ScenarioBlock) -> Vec<String> {
     match (&block.name, block.unsigned("replicas")) {
         (Some(name), Some(count)) => (1..=count).map(|i| format!("{}{i}", name.value)).collect(),
         (Some(name), None) => vec![name.value.clone()],
@@ -44,7 +45,7 @@ fn names_of(block: &Block) -> Vec<String> {
     }
 }
 
-impl Lower<'_> {
+impl Lowerer<'_> {
     pub(super) fn duplicate_name(&mut self, what: &str, name: &str, span: Span, first: Span) {
         let diag = Diag::error(
             codes::DUPLICATE_NAME,
@@ -58,7 +59,7 @@ impl Lower<'_> {
     }
 
     /// The nodes that are written, and are not to be there.
-    fn left_out(&mut self, body: &Block) -> BTreeSet<String> {
+    fn left_out(&mut self, body: &ScenarioBlock) -> BTreeSet<String> {
         let names = body.texts("leave-out");
         let mut unknown: BTreeMap<_, _> =
             names.iter().map(|name| (&name.value, name.span)).collect();
@@ -83,17 +84,17 @@ impl Lower<'_> {
     }
 
     /// Lowers all nodes: templates joined, replicas made.
-    pub(super) fn nodes(&mut self, body: &Block) -> Vec<Node> {
-        let templates: BTreeMap<String, Arc<Block>> = body
+    pub(super) fn nodes(&mut self, body: &ScenarioBlock) -> Vec<NodeSpec> {
+        let templates: BTreeMap<String, Arc<ScenarioBlock>> = body
             .blocks("template")
             .filter_map(|b| Some((b.name.as_ref()?.value.clone(), Arc::clone(b))))
             .collect();
         let default_kernel = match body.block("kernel") {
             Some(block) => self.kernel(&Arc::clone(block)),
             None => {
-                let choice = self.of_suite(KernelChoice::default());
+                let choice = self.with_default_suite(DebianKernel::default());
                 let image = self.named_kernel(&choice.name(), body.span);
-                image.map(|image| Kernel {
+                image.map(|image| KernelSpec {
                     name: KernelName::Debian,
                     choice,
                     image,
@@ -123,7 +124,7 @@ impl Lower<'_> {
                 );
                 return out;
             }
-            let (noted, before) = (self.noted.len(), out.len());
+            let (first_pending, before) = (self.pending_texts.len(), out.len());
             let first = self.node(&joined, body, default_kernel.as_ref());
             for node_name in names {
                 if let Some(index) = self.node_index.get(&node_name) {
@@ -131,14 +132,14 @@ impl Lower<'_> {
                     self.duplicate_name("node", &node_name, name.span, earlier);
                     continue;
                 }
-                let node = Node {
+                let node = NodeSpec {
                     name: node_name,
                     ..first.clone()
                 };
-                self.remember(&node, name.span);
+                self.register_node(&node, name.span);
                 out.push(node);
             }
-            self.noted_for(noted, &(before..out.len()));
+            self.set_pending_nodes(first_pending, &(before..out.len()));
             if count.is_some() {
                 let all = (before..out.len()).collect();
                 self.replicas.insert(name.value.clone(), all);
@@ -157,22 +158,22 @@ impl Lower<'_> {
 
     fn with_templates(
         &mut self,
-        block: &Arc<Block>,
-        templates: &BTreeMap<String, Arc<Block>>,
-    ) -> Arc<Block> {
-        let mut base: Option<Block> = None;
+        block: &Arc<ScenarioBlock>,
+        templates: &BTreeMap<String, Arc<ScenarioBlock>>,
+    ) -> Arc<ScenarioBlock> {
+        let mut base: Option<ScenarioBlock> = None;
         for name in block.texts("template") {
             self.used.insert(("template", name.value.clone()));
             let Some(joined) = self.template(&name, templates, 0) else {
                 continue;
             };
             base = Some(match base {
-                Some(base) => join_machine(&base, &joined),
+                Some(base) => merge_node_settings(&base, &joined),
                 None => joined,
             });
         }
         match base {
-            Some(base) => Arc::new(join_machine(&base, block)),
+            Some(base) => Arc::new(merge_node_settings(&base, block)),
             None => Arc::clone(block),
         }
     }
@@ -181,13 +182,13 @@ impl Lower<'_> {
     fn template(
         &mut self,
         name: &Spanned<String>,
-        templates: &BTreeMap<String, Arc<Block>>,
+        templates: &BTreeMap<String, Arc<ScenarioBlock>>,
         depth: usize,
-    ) -> Option<Block> {
+    ) -> Option<ScenarioBlock> {
         let Some(block) = templates.get(&name.value) else {
             let known: Vec<&str> = templates.keys().map(String::as_str).collect();
             let defined = templates.values().next().map(|b| b.span);
-            self.undefined("template", &name.value, name.span, &known, defined);
+            self.report_undefined("template", &name.value, name.span, &known, defined);
             return None;
         };
         if depth > 16 {
@@ -201,22 +202,22 @@ impl Lower<'_> {
             );
             return None;
         }
-        let mut base: Option<Block> = None;
+        let mut base: Option<ScenarioBlock> = None;
         for inner in block.texts("template") {
             self.used.insert(("template", inner.value.clone()));
             let joined = self.template(&inner, templates, depth + 1)?;
             base = Some(match base {
-                Some(base) => join_machine(&base, &joined),
+                Some(base) => merge_node_settings(&base, &joined),
                 None => joined,
             });
         }
         Some(match base {
-            Some(base) => join_machine(&base, block),
-            None => Block::clone(block),
+            Some(base) => merge_node_settings(&base, block),
+            None => ScenarioBlock::clone(block),
         })
     }
 
-    fn remember(&mut self, node: &Node, span: Span) {
+    fn register_node(&mut self, node: &NodeSpec, span: Span) {
         let index = self.nodes.len();
         self.node_index.insert(node.name.clone(), index);
         for tag in &node.tags {
@@ -225,7 +226,7 @@ impl Lower<'_> {
         for role in &node.roles {
             self.roles.entry(role.clone()).or_default().push(index);
         }
-        self.nodes.push(NodeInfo {
+        self.nodes.push(NodeSymbol {
             name: node.name.clone(),
             span,
             tags: node.tags.clone(),
@@ -236,27 +237,35 @@ impl Lower<'_> {
         });
     }
 
-    fn node(&mut self, block: &Block, body: &Block, default_kernel: Option<&Kernel>) -> Node {
+    fn node(
+        &mut self,
+        block: &ScenarioBlock,
+        body: &ScenarioBlock,
+        default_kernel: Option<&KernelSpec>,
+    ) -> NodeSpec {
         let kernel = match block.block("kernel") {
             Some(own) => self.kernel(&Arc::clone(own)),
             None => default_kernel.cloned(),
         };
-        let kernel = kernel.unwrap_or_else(no_kernel);
+        let kernel = kernel.unwrap_or_else(placeholder_kernel);
         let disks = self.disks(block, kernel.name);
-        self.count_devices(block);
+        self.check_device_count(block);
         let memory_bytes = self.memory(block);
         let console = block.block("console").cloned();
         let clock = block.block("clock").cloned();
         let clock_value = |key: &str| clock.as_ref().and_then(|c| c.int(key)).unwrap_or(0);
         let console = console.unwrap_or_else(|| {
-            Arc::new(Block::empty(&crate::scenario::vocab::CONSOLE, block.span))
+            Arc::new(ScenarioBlock::empty(
+                &crate::scenario::vocab::CONSOLE,
+                block.span,
+            ))
         });
         let workloads = self.workloads(block);
         self.check_mounts(block, &disks, &workloads, kernel.name);
         let engine = choice(block, "engine")
             .or_else(|| choice(body, "engine"))
-            .unwrap_or(Engine::Auto);
-        Node {
+            .unwrap_or(EngineSetting::Auto);
+        NodeSpec {
             name: String::new(),
             memory_bytes,
             vcpus: block
@@ -264,8 +273,8 @@ impl Lower<'_> {
                 .and_then(|n| u32::try_from(n).ok())
                 .unwrap_or(1),
             cpu: choice(block, "cpu").unwrap_or(match engine {
-                Engine::Kvm => CpuLevel::V2,
-                Engine::Auto | Engine::Exact => CpuLevel::V3,
+                EngineSetting::Kvm => CpuLevel::V2,
+                EngineSetting::Auto | EngineSetting::Exact => CpuLevel::V3,
             }),
             interleave: self.interleave(block),
             instructions_per_us: block.unsigned("speed").unwrap_or(1000),
@@ -290,14 +299,14 @@ impl Lower<'_> {
             files: self.added_files(block),
             disks,
             nics: self.nics(block),
-            clock: Clock {
+            clock: ClockSpec {
                 date_ns: body.int("date").unwrap_or(DEFAULT_DATE_NS),
                 skew_ns: clock_value("skew"),
                 drift_ppb: clock_value("drift"),
             },
             tags: sorted(block.texts("tag")),
             roles: sorted(block.texts("role")),
-            console: Console {
+            console: ConsoleSpec {
                 capture: console.bool("capture"),
                 limit_bytes: console.amount("limit").unwrap_or(0),
                 loglevel: console
@@ -308,7 +317,7 @@ impl Lower<'_> {
         }
     }
 
-    fn count_devices(&mut self, node: &Block) {
+    fn check_device_count(&mut self, node: &ScenarioBlock) {
         let count = node.blocks("disk").count() + node.blocks("network").count();
         if count > MAX_DISKS_AND_NETWORKS {
             let title =
@@ -319,7 +328,7 @@ impl Lower<'_> {
         }
     }
 
-    fn memory(&mut self, block: &Block) -> u64 {
+    fn memory(&mut self, block: &ScenarioBlock) -> u64 {
         let bytes = block.amount("memory").unwrap_or(256 << 20);
         let span = block.span_of("memory");
         if !(MIN_MEMORY_BYTES..=1 << 40).contains(&bytes) {
@@ -344,9 +353,9 @@ impl Lower<'_> {
         bytes
     }
 
-    fn interleave(&mut self, block: &Block) -> Interleave {
+    fn interleave(&mut self, block: &ScenarioBlock) -> InterleaveSpec {
         let Some(block) = block.block("interleave").cloned() else {
-            return Interleave::RoundRobin { quantum: 10_000 };
+            return InterleaveSpec::RoundRobin { quantum: 10_000 };
         };
         let mode = choice(&block, "mode").unwrap_or(InterleaveMode::RoundRobin);
         let wrong: &[&str] = match mode {
@@ -373,19 +382,19 @@ impl Lower<'_> {
         }
         let max = block.unsigned("max").unwrap_or(1_000_000);
         match mode {
-            InterleaveMode::RoundRobin => Interleave::RoundRobin {
+            InterleaveMode::RoundRobin => InterleaveSpec::RoundRobin {
                 quantum: block.unsigned("quantum").unwrap_or(10_000),
             },
             InterleaveMode::Random => self.random_interleave(&block),
-            InterleaveMode::Races => Interleave::Races { max },
-            InterleaveMode::Pct => Interleave::Pct {
+            InterleaveMode::Races => InterleaveSpec::Races { max },
+            InterleaveMode::Pct => InterleaveSpec::Pct {
                 depth: block.unsigned("depth").unwrap_or(3) as u8,
                 max,
             },
         }
     }
 
-    fn random_interleave(&mut self, block: &Block) -> Interleave {
+    fn random_interleave(&mut self, block: &ScenarioBlock) -> InterleaveSpec {
         let (min, max) = (
             block.unsigned("min").unwrap_or(1),
             block.unsigned("max").unwrap_or(20_000),
@@ -398,18 +407,18 @@ impl Lower<'_> {
                     .help("exchange them"),
             );
         }
-        Interleave::Random {
+        InterleaveSpec::Random {
             min,
             max: max.max(min),
         }
     }
 
-    fn workloads(&mut self, block: &Block) -> Vec<Workload> {
+    fn workloads(&mut self, block: &ScenarioBlock) -> Vec<ProcessSpec> {
         let node_env = block.map("env");
-        self.note(block, &[], &["env"]);
+        self.defer_texts(block, &[], &["env"]);
         let uses: Vec<_> = block.blocks("guest").cloned().collect();
-        let mut out: Vec<Workload> = Vec::new();
-        let mut whole: Option<(bool, Span)> = None;
+        let mut out: Vec<ProcessSpec> = Vec::new();
+        let mut root_guest: Option<(bool, Span)> = None;
         let mut needs: Vec<(String, String, Span)> = Vec::new();
         for guest_use in &uses {
             let Some(name) = guest_use.spanned_text("name") else {
@@ -420,7 +429,7 @@ impl Lower<'_> {
                 let known: Vec<String> = self.guests.keys().cloned().collect();
                 let known: Vec<&str> = known.iter().map(String::as_str).collect();
                 let defined = self.guests.values().map(|(_, s)| *s).min();
-                self.undefined("guest", name.value, name.span, &known, defined);
+                self.report_undefined("guest", name.value, name.span, &known, defined);
                 continue;
             };
             let all = guest.needs.iter().cloned();
@@ -430,10 +439,10 @@ impl Lower<'_> {
             env.extend(guest_use.map("env").into_iter().map(|(k, v)| (k.value, v)));
             let mut args = guest.args.clone();
             args.extend(guest_use.texts("args").into_iter().map(|t| t.value));
-            let of_packages = matches!(guest.program, Program::Packages { .. });
-            if guest.program.is_whole()
-                && let Some((others, first)) = whole.replace((of_packages, name.span))
-                && !(others && of_packages)
+            let is_packages = matches!(guest.program, GuestSource::Packages { .. });
+            if guest.program.is_root_filesystem()
+                && let Some((others, first)) = root_guest.replace((is_packages, name.span))
+                && !(others && is_packages)
             {
                 self.push(
                     Diag::error(
@@ -463,29 +472,29 @@ impl Lower<'_> {
                 continue;
             }
             let guest = name.value.to_owned();
-            let noted = self.noted.len();
-            self.note(guest_use, &["args"], &["env"]);
-            self.noted_of_guest(noted, &guest);
-            out.push(Workload { guest, args, env });
+            let first_pending = self.pending_texts.len();
+            self.defer_texts(guest_use, &["args"], &["env"]);
+            self.set_pending_guest(first_pending, &guest);
+            out.push(ProcessSpec { guest, args, env });
         }
-        self.needed(&out, needs);
+        self.check_needs(&out, needs);
         out
     }
 
     /// Complains about guests that need what never is ready. `needs` has who needs whom, and where that one
     /// is given to the node with these workloads.
-    fn needed(&mut self, workloads: &[Workload], needs: Vec<(String, String, Span)>) {
+    fn check_needs(&mut self, workloads: &[ProcessSpec], needs: Vec<(String, String, Span)>) {
         for (guest, need, span) in needs {
-            let in_turn = self.needs(&need, &guest);
+            let is_cycle = self.depends_on(&need, &guest);
             let is_here = workloads.iter().any(|workload| workload.guest == need);
-            let says = self
+            let has_probe = self
                 .guests
                 .get(&need)
                 .is_some_and(|(guest, _)| guest.ready.is_some());
-            if in_turn || !(is_here && says) {
+            if is_cycle || !(is_here && has_probe) {
                 let title = format!("this guest would wait for `{}` for ever", clip(&need));
                 let diag = Diag::error(codes::MISSING_SOURCE, title).label(span, "never starts");
-                self.push(diag.help(match (is_here, in_turn) {
+                self.push(diag.help(match (is_here, is_cycle) {
                     (_, true) => "that one waits for this one; remove one of them from `needs`",
                     (true, _) => "give that one a `ready`, so that it is known when it is",
                     (false, _) => "have that one on the node, too, or remove it from `needs`",
@@ -495,7 +504,7 @@ impl Lower<'_> {
     }
 
     /// Whether a guest is another one, or needs that, or one that needs it.
-    fn needs(&self, guest: &str, other: &str) -> bool {
+    fn depends_on(&self, guest: &str, other: &str) -> bool {
         let mut found = BTreeSet::from([guest]);
         let mut pending = vec![guest];
         while let Some(next) = pending.pop() {
@@ -506,9 +515,9 @@ impl Lower<'_> {
         found.contains(other)
     }
 
-    fn nics(&mut self, block: &Block) -> Vec<Nic> {
+    fn nics(&mut self, block: &ScenarioBlock) -> Vec<NicSpec> {
         let nics: Vec<_> = block.blocks("network").cloned().collect();
-        let mut out: Vec<Nic> = Vec::new();
+        let mut out: Vec<NicSpec> = Vec::new();
         for nic in &nics {
             let Some(name) = &nic.name else { continue };
             self.used.insert(("network", name.value.clone()));
@@ -518,7 +527,7 @@ impl Lower<'_> {
                 self.duplicate_name("network", &name.value, name.span, name.span);
             } else {
                 // Addresses are given when all nodes are known.
-                out.push(Nic {
+                out.push(NicSpec {
                     network: name.value.clone(),
                     address: String::new(),
                     prefix_len: 0,
@@ -533,12 +542,12 @@ impl Lower<'_> {
         let known: Vec<String> = self.networks.keys().cloned().collect();
         let known: Vec<&str> = known.iter().map(String::as_str).collect();
         let defined = self.networks.values().min().copied();
-        self.undefined("network", name, span, &known, defined);
+        self.report_undefined("network", name, span, &known, defined);
     }
 }
 
 /// Joins machine blocks. A node that says which guests it runs means only those.
-fn join_machine(base: &Block, over: &Block) -> Block {
+fn merge_node_settings(base: &ScenarioBlock, over: &ScenarioBlock) -> ScenarioBlock {
     let mut base = base.clone();
     base.fields
         .retain(|f| f.key.name != "template" && !(f.key.name == "guest" && over.has("guest")));
@@ -549,10 +558,10 @@ fn join_machine(base: &Block, over: &Block) -> Block {
 }
 
 /// Stands where a kernel could not be found; the plan has errors then and is not used.
-fn no_kernel() -> Kernel {
-    Kernel {
+fn placeholder_kernel() -> KernelSpec {
+    KernelSpec {
         name: KernelName::Debian,
-        choice: KernelChoice::default(),
+        choice: DebianKernel::default(),
         image: crate::plan::model::Artifact::Content {
             blake3: String::new(),
             size_bytes: 0,

@@ -2,19 +2,19 @@
 
 use serde::Deserialize;
 
-use super::files::FileKind;
-use super::words::choice;
-use super::{Lower, clip};
+use super::enums::choice;
+use super::files::PathKind;
+use super::{Lowerer, clip};
 use crate::plan::disk::ROOT;
 use crate::plan::kernel::KernelName;
-use crate::plan::model::{Disk, DiskSource, Filesystem};
-use crate::scenario::block::Block;
+use crate::plan::model::{DiskSource, DiskSpec, Filesystem};
+use crate::scenario::block::ScenarioBlock;
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::Spanned;
 
 /// The smallest disks that file systems fit on, with their journals.
-const fn least(filesystem: Filesystem) -> u64 {
+const fn min_size(filesystem: Filesystem) -> u64 {
     match filesystem {
         Filesystem::Ext4 => 2 << 20,
         Filesystem::Xfs => 300 << 20,
@@ -32,11 +32,11 @@ enum CacheMode {
     Writethrough,
 }
 
-impl Lower<'_> {
+impl Lowerer<'_> {
     /// The disks of a node with this kernel.
-    pub(super) fn disks(&mut self, block: &Block, kernel: KernelName) -> Vec<Disk> {
+    pub(super) fn disks(&mut self, block: &ScenarioBlock, kernel: KernelName) -> Vec<DiskSpec> {
         let disks: Vec<_> = block.blocks("disk").cloned().collect();
-        let mut out: Vec<Disk> = Vec::new();
+        let mut out: Vec<DiskSpec> = Vec::new();
         for disk in &disks {
             let Some(name) = &disk.name else { continue };
             if out.iter().any(|d| d.name == name.value) {
@@ -48,7 +48,12 @@ impl Lower<'_> {
         out
     }
 
-    fn disk(&mut self, disk: &Block, name: &Spanned<String>, kernel: KernelName) -> Option<Disk> {
+    fn disk(
+        &mut self,
+        disk: &ScenarioBlock,
+        name: &Spanned<String>,
+        kernel: KernelName,
+    ) -> Option<DiskSpec> {
         if name.value.len() > 20 {
             self.push(
                 Diag::error(
@@ -66,7 +71,7 @@ impl Lower<'_> {
         self.check_filesystem(disk, &source, kernel);
         let size = self.size(disk, name, &source)?;
         let mount = self.mount(disk, &source);
-        Some(Disk {
+        Some(DiskSpec {
             name: name.value.clone(),
             size_bytes: size,
             source,
@@ -81,7 +86,7 @@ impl Lower<'_> {
     }
 
     /// What is on the disk when the run begins.
-    fn source(&mut self, disk: &Block) -> Option<DiskSource> {
+    fn source(&mut self, disk: &ScenarioBlock) -> Option<DiskSource> {
         Some(match (disk.has("image"), disk.has("base")) {
             (true, true) => {
                 self.push(
@@ -96,10 +101,10 @@ impl Lower<'_> {
                 return None;
             }
             (true, _) => DiskSource::Image {
-                file: self.artifact(disk, "image", FileKind::Disk)?.1,
+                file: self.artifact(disk, "image", PathKind::Disk)?.1,
             },
             (_, true) => DiskSource::Base {
-                file: self.artifact(disk, "base", FileKind::Disk)?.1,
+                file: self.artifact(disk, "base", PathKind::Disk)?.1,
             },
             (false, false) if disk.has("filesystem") => DiskSource::Formatted {
                 filesystem: choice(disk, "filesystem").unwrap_or(Filesystem::Ext4),
@@ -109,8 +114,13 @@ impl Lower<'_> {
     }
 
     /// The disk's size in bytes: that which is written down, or that of what is on it.
-    fn size(&mut self, disk: &Block, name: &Spanned<String>, source: &DiskSource) -> Option<u64> {
-        let least = match source {
+    fn size(
+        &mut self,
+        disk: &ScenarioBlock,
+        name: &Spanned<String>,
+        source: &DiskSource,
+    ) -> Option<u64> {
+        let min_bytes = match source {
             DiskSource::Image {
                 file: crate::plan::model::Artifact::Content { size_bytes, .. },
             }
@@ -119,13 +129,13 @@ impl Lower<'_> {
             } => Some(*size_bytes),
             _ => None,
         };
-        let size = match (disk.amount("size"), least) {
-            (Some(size), Some(least)) if size < least => {
+        let size = match (disk.amount("size"), min_bytes) {
+            (Some(size), Some(min_bytes)) if size < min_bytes => {
                 self.push(
                     Diag::error(
                         codes::OUT_OF_RANGE,
                         format!(
-                            "the disk `{}` is smaller than its image of {least} bytes",
+                            "the disk `{}` is smaller than its image of {min_bytes} bytes",
                             clip(&name.value)
                         ),
                     )
@@ -135,7 +145,7 @@ impl Lower<'_> {
                 size
             }
             (Some(size), _) => size,
-            (None, Some(least)) => least.next_multiple_of(512),
+            (None, Some(min_bytes)) => min_bytes.next_multiple_of(512),
             (None, None) if disk.has("size") => return None,
             (None, None) => {
                 self.push(
@@ -164,7 +174,7 @@ impl Lower<'_> {
     }
 
     /// Complains about a file system that cannot be made.
-    fn check_filesystem(&mut self, disk: &Block, source: &DiskSource, kernel: KernelName) {
+    fn check_filesystem(&mut self, disk: &ScenarioBlock, source: &DiskSource, kernel: KernelName) {
         if !disk.has("filesystem") {
             return;
         }
@@ -184,7 +194,7 @@ impl Lower<'_> {
             self.push(diag);
         }
         if filesystem.package().is_some() && !disk.has("mount") {
-            let title = format!("nobody makes the {} of this disk", filesystem.word());
+            let title = format!("nobody makes the {} of this disk", filesystem.name());
             let diag = Diag::error(codes::MISSING_SOURCE, title)
                 .label(disk.span, "`mount` is missing")
                 .help("nodes make it before they mount it: write e.g. `mount=\"/data\"`, too");
@@ -194,20 +204,20 @@ impl Lower<'_> {
         if filesystem.package().is_some() && !has_modules {
             let title = format!(
                 "the kernel `{}` has no {}",
-                kernel.word(),
-                filesystem.word()
+                kernel.name(),
+                filesystem.name()
             );
             let diag = Diag::error(codes::CONFLICTING_KEYS, title)
                 .label(disk.span_of("filesystem"), "can't be mounted");
             self.push(diag.help("write `kernel \"debian\"`, or take ext4"));
         }
-        let least = least(filesystem);
-        let size = disk.amount("size").unwrap_or(least);
-        if !(least..=MAX_FILESYSTEM_BYTES).contains(&size) {
+        let min_bytes = min_size(filesystem);
+        let size = disk.amount("size").unwrap_or(min_bytes);
+        if !(min_bytes..=MAX_FILESYSTEM_BYTES).contains(&size) {
             let title = format!(
                 "a disk with {} has {}MiB to 64GiB",
-                filesystem.word(),
-                least >> 20
+                filesystem.name(),
+                min_bytes >> 20
             );
             let diag = Diag::error(codes::OUT_OF_RANGE, title)
                 .label(disk.span_of("size"), "not such a size")
@@ -217,7 +227,7 @@ impl Lower<'_> {
     }
 
     /// Where the disk is mounted.
-    fn mount(&mut self, disk: &Block, source: &DiskSource) -> Option<String> {
+    fn mount(&mut self, disk: &ScenarioBlock, source: &DiskSource) -> Option<String> {
         let path = disk.spanned_text("mount")?;
         if matches!(source, DiskSource::Blank) {
             let diag = Diag::error(codes::MISSING_SOURCE, "a blank disk can't be mounted")

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-use super::words::variant;
-use super::{Lower, clip};
-use crate::plan::fault::{Action, Fault, Faults, Scheduled, Signal, Trigger};
-use crate::plan::model::Range;
-use crate::scenario::block::{Block, Field};
+use super::enums::variant;
+use super::{Lowerer, clip};
+use crate::plan::fault::{
+    FaultEffect, FaultPlan, FaultSpec, FaultTrigger, ScheduledFaults, TriggerSignal,
+};
+use crate::plan::model::DurationRange;
+use crate::scenario::block::{BlockField, ScenarioBlock};
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::Span;
@@ -16,7 +18,7 @@ use crate::scenario::units::duration;
 use crate::scenario::vocab::{FaultKind, KINDS};
 
 /// The moment from which on nothing goes wrong, and where that is written.
-pub(super) struct Horizon {
+pub(super) struct FaultWindow {
     pub quiet_from_ns: u64,
     /// `quiet`, if it is written.
     pub quiet: Option<Span>,
@@ -26,11 +28,11 @@ pub(super) struct Horizon {
 
 /// Names given so far, with how often each was wanted.
 #[derive(Default)]
-pub(super) struct Names {
+pub(super) struct UniqueNames {
     counts: BTreeMap<String, u32>,
 }
 
-impl Names {
+impl UniqueNames {
     /// Makes a name unique by a number behind it.
     pub(super) fn unique(&mut self, wanted: String) -> String {
         let count = self.counts.entry(wanted.clone()).or_default();
@@ -44,7 +46,7 @@ impl Names {
 }
 
 /// A fault that happens once at a known moment, kept for finding faults that cancel each other.
-pub(super) struct Moment {
+pub(super) struct TimedFault {
     pub at_ns: u64,
     pub span: Span,
     pub fault: usize,
@@ -61,45 +63,49 @@ enum TriggerKind {
     After,
 }
 
-impl Lower<'_> {
+impl Lowerer<'_> {
     /// Lowers the block `faults`.
-    pub(super) fn faults(&mut self, body: &Block, duration_ns: u64) -> Faults {
-        let empty = Block::empty(&crate::scenario::vocab::FAULTS, body.span);
+    pub(super) fn faults(&mut self, body: &ScenarioBlock, duration_ns: u64) -> FaultPlan {
+        let empty = ScenarioBlock::empty(&crate::scenario::vocab::FAULTS, body.span);
         let block = body.block("faults").cloned();
         let block = block.as_deref().unwrap_or(&empty);
-        let horizon = self.horizon(body, block, duration_ns);
+        let window = self.fault_window(body, block, duration_ns);
         let budget = self.budget(block.block("budget").map(|b| &**b));
-        let (mut names, mut schedule, mut moments) = (Names::default(), Vec::new(), Vec::new());
+        let (mut names, mut schedule, mut timed_faults) =
+            (UniqueNames::default(), Vec::new(), Vec::new());
         let mut explicit: BTreeMap<String, Span> = BTreeMap::new();
         for field in &block.fields {
-            let crate::scenario::block::Datum::Block(trigger_block) = &field.value.value else {
+            let crate::scenario::block::FieldValue::Block(trigger_block) = &field.value.value
+            else {
                 continue;
             };
             // These are lowered on their own.
             if matches!(field.key.name, "budget" | "random") {
                 continue;
             }
-            let Some((trigger, label)) = self.trigger(field.key.name, trigger_block, &horizon)
+            let Some((trigger, label)) = self.trigger(field.key.name, trigger_block, &window)
             else {
                 continue;
             };
             let faults = self.actions(trigger_block, &label, &mut names, &mut explicit);
             if faults.is_empty() {
-                self.expect_a_fault(field.key.name, trigger_block);
+                self.report_empty_trigger(field.key.name, trigger_block);
                 continue;
             }
-            if let Trigger::At { at_ns } = trigger {
-                moments.extend(faults.iter().enumerate().map(|(fault, (_, span))| Moment {
-                    at_ns,
-                    span: *span,
-                    fault,
-                    scheduled: schedule.len(),
+            if let FaultTrigger::At { at_ns } = trigger {
+                timed_faults.extend(faults.iter().enumerate().map(|(fault, (_, span))| {
+                    TimedFault {
+                        at_ns,
+                        span: *span,
+                        fault,
+                        scheduled: schedule.len(),
+                    }
                 }));
             }
-            let faults: Vec<Fault> = faults
+            let faults: Vec<FaultSpec> = faults
                 .into_iter()
                 .map(|(fault, span)| {
-                    self.within_budget(&fault, &budget, span, block);
+                    self.check_budget(&fault, &budget, span, block);
                     fault
                 })
                 .collect();
@@ -113,45 +119,50 @@ impl Lower<'_> {
             let name = names.unique(format!("trigger {name}"));
             let location = self.location(trigger_block.span);
             self.origins.faults.insert(name.clone(), location);
-            schedule.push(Scheduled {
+            schedule.push(ScheduledFaults {
                 name,
                 trigger,
                 faults,
             });
         }
-        let random = self.generators(block, &horizon);
-        self.cancelled(&schedule, &random, moments, horizon.quiet_from_ns);
+        let random = self.generators(block, &window);
+        self.check_conflicts(&schedule, &random, timed_faults, window.quiet_from_ns);
         schedule.sort_by(|a, b| {
-            (first_moment(&a.trigger), &a.name).cmp(&(first_moment(&b.trigger), &b.name))
+            (earliest_time(&a.trigger), &a.name).cmp(&(earliest_time(&b.trigger), &b.name))
         });
-        Faults {
+        FaultPlan {
             schedule,
             random,
             budget,
-            quiet_from_ns: horizon.quiet_from_ns,
+            quiet_from_ns: window.quiet_from_ns,
         }
     }
 
     /// Where the time for faults ends.
-    fn horizon(&mut self, body: &Block, faults: &Block, duration_ns: u64) -> Horizon {
+    fn fault_window(
+        &mut self,
+        body: &ScenarioBlock,
+        faults: &ScenarioBlock,
+        duration_ns: u64,
+    ) -> FaultWindow {
         let quiet_ns = faults.amount("quiet").unwrap_or(0);
         let run = body.block("run").filter(|run| run.has("duration"));
-        let horizon = Horizon {
+        let window = FaultWindow {
             quiet_from_ns: duration_ns.saturating_sub(quiet_ns),
             quiet: faults.has("quiet").then(|| faults.span_of("quiet")),
             duration: run.map(|run| run.span_of("duration")),
         };
         if quiet_ns > 0 && quiet_ns >= duration_ns {
             let diag = Diag::error(codes::OUTSIDE_RUN, "the quiet period is as long as the run")
-                .label_opt(horizon.quiet, "so long")
-                .label_opt(horizon.duration, "the run's duration");
+                .label_opt(window.quiet, "so long")
+                .label_opt(window.duration, "the run's duration");
             self.push(diag.help("make the run longer, so that there is time for faults"));
         }
-        horizon
+        window
     }
 
     /// Complains about a trigger in which no fault is written, not even a wrong one.
-    fn expect_a_fault(&mut self, kind: &str, trigger: &Block) {
+    fn report_empty_trigger(&mut self, kind: &str, trigger: &ScenarioBlock) {
         let mut keys = trigger.fields.iter().map(|field| field.key.name);
         if keys.any(|key| KINDS.iter().any(|kind| kind.name == key)) {
             return;
@@ -171,14 +182,14 @@ impl Lower<'_> {
     fn trigger(
         &mut self,
         kind: &str,
-        block: &Block,
-        horizon: &Horizon,
-    ) -> Option<(Trigger, String)> {
+        block: &ScenarioBlock,
+        window: &FaultWindow,
+    ) -> Option<(FaultTrigger, String)> {
         match variant(kind) {
             TriggerKind::At => {
                 let at_ns = block.amount("time")?;
-                self.inside("this moment", at_ns, block.span_of("time"), horizon)?;
-                Some((Trigger::At { at_ns }, format!("@{}", duration(at_ns))))
+                self.check_in_window("this moment", at_ns, block.span_of("time"), window)?;
+                Some((FaultTrigger::At { at_ns }, format!("@{}", duration(at_ns))))
             }
             TriggerKind::Every => {
                 let period_ns = block.amount("period")?;
@@ -191,7 +202,7 @@ impl Lower<'_> {
                     return None;
                 }
                 let start_ns = block.amount("start").unwrap_or(period_ns);
-                self.inside(
+                self.check_in_window(
                     "the first time",
                     start_ns,
                     block.span_of(if block.has("start") {
@@ -199,9 +210,9 @@ impl Lower<'_> {
                     } else {
                         "period"
                     }),
-                    horizon,
+                    window,
                 )?;
-                let until_ns = self.until(block, horizon);
+                let until_ns = self.until(block, window);
                 if until_ns <= start_ns {
                     self.push(
                         Diag::error(codes::OUTSIDE_RUN, "`until` is not after the first time")
@@ -210,7 +221,7 @@ impl Lower<'_> {
                     );
                     return None;
                 }
-                let trigger = Trigger::Every {
+                let trigger = FaultTrigger::Every {
                     period_ns,
                     jitter_ns: block.amount("jitter").unwrap_or(0),
                     start_ns,
@@ -221,7 +232,7 @@ impl Lower<'_> {
             }
             TriggerKind::Between => {
                 let (start_ns, end_ns) = (block.amount("start")?, block.amount("end")?);
-                self.inside("the span", start_ns, block.span_of("start"), horizon)?;
+                self.check_in_window("the span", start_ns, block.span_of("start"), window)?;
                 if end_ns <= start_ns {
                     self.push(
                         Diag::error(codes::OUT_OF_RANGE, "the span ends before it begins")
@@ -231,12 +242,17 @@ impl Lower<'_> {
                     );
                     return None;
                 }
-                if end_ns > horizon.quiet_from_ns {
-                    self.late("the end of the span", end_ns, block.span_of("end"), horizon);
+                if end_ns > window.quiet_from_ns {
+                    self.report_too_late(
+                        "the end of the span",
+                        end_ns,
+                        block.span_of("end"),
+                        window,
+                    );
                     return None;
                 }
                 Some((
-                    Trigger::Between {
+                    FaultTrigger::Between {
                         start_ns,
                         end_ns,
                         times: block.unsigned("times").unwrap_or(1),
@@ -248,7 +264,7 @@ impl Lower<'_> {
         }
     }
 
-    fn after(&mut self, block: &Block) -> Option<(Trigger, String)> {
+    fn after(&mut self, block: &ScenarioBlock) -> Option<(FaultTrigger, String)> {
         let (signal, label) = match (block.spanned_text("event"), block.has("console")) {
             (event, console) if block.has("fault") => {
                 if event.is_some() || console {
@@ -266,8 +282,8 @@ impl Lower<'_> {
                     .map(|word| word.value.as_str())
                     .collect::<Vec<_>>();
                 let label = format!("@after {}", clip(&label.join(",")));
-                let kinds = self.kind_words(&words)?;
-                (Signal::FaultEnded { kinds }, label)
+                let kinds = self.parse_kinds(&words)?;
+                (TriggerSignal::FaultEnded { kinds }, label)
             }
             (Some(event), true) => {
                 self.push(
@@ -282,7 +298,7 @@ impl Lower<'_> {
                 return None;
             }
             (Some(event), false) => (
-                Signal::Event {
+                TriggerSignal::Event {
                     name: event.value.to_owned(),
                 },
                 format!("@after {}", clip(event.value)),
@@ -290,7 +306,7 @@ impl Lower<'_> {
             (None, true) => {
                 let pattern = self.pattern(block, "console")?;
                 let label = format!("@after {}", clip(block.text("console").unwrap_or_default()));
-                (Signal::Console { pattern }, label)
+                (TriggerSignal::Console { pattern }, label)
             }
             (None, false) => {
                 self.push(
@@ -307,7 +323,7 @@ impl Lower<'_> {
         let on = self.nodes_of(block, "on")?;
         let delay = block.range("delay").unwrap_or((0, 0)).into();
         Some((
-            Trigger::After {
+            FaultTrigger::After {
                 signal,
                 on,
                 delay,
@@ -318,26 +334,26 @@ impl Lower<'_> {
     }
 
     /// Tells a moment that lies in the quiet period or behind the run.
-    pub(super) fn inside(
+    pub(super) fn check_in_window(
         &mut self,
         what: &str,
         at_ns: u64,
         span: Span,
-        horizon: &Horizon,
+        window: &FaultWindow,
     ) -> Option<()> {
-        if at_ns < horizon.quiet_from_ns {
+        if at_ns < window.quiet_from_ns {
             return Some(());
         }
         // A run or a quiet period that leaves no time has its own message.
-        if horizon.quiet_from_ns > 0 {
-            self.late(what, at_ns, span, horizon);
+        if window.quiet_from_ns > 0 {
+            self.report_too_late(what, at_ns, span, window);
         }
         None
     }
 
-    fn late(&mut self, what: &str, at_ns: u64, span: Span, horizon: &Horizon) {
-        let end = duration(horizon.quiet_from_ns);
-        let diag = match horizon.quiet {
+    fn report_too_late(&mut self, what: &str, at_ns: u64, span: Span, window: &FaultWindow) {
+        let end = duration(window.quiet_from_ns);
+        let diag = match window.quiet {
             Some(quiet) => Diag::error(
                 codes::OUTSIDE_RUN,
                 format!(
@@ -357,7 +373,7 @@ impl Lower<'_> {
             .label(span, "too late"),
         };
         self.push(
-            diag.label_opt(horizon.duration, "the run's duration")
+            diag.label_opt(window.duration, "the run's duration")
                 .help(format!(
                     "choose an earlier moment, before {end}, or make the run longer"
                 )),
@@ -365,14 +381,14 @@ impl Lower<'_> {
     }
 
     /// The end of a generator's time: as written, but not later than the quiet period.
-    pub(super) fn until(&mut self, block: &Block, horizon: &Horizon) -> u64 {
+    pub(super) fn until(&mut self, block: &ScenarioBlock, window: &FaultWindow) -> u64 {
         match block.amount("until") {
-            Some(until) if until > horizon.quiet_from_ns => {
-                self.late("`until`", until, block.span_of("until"), horizon);
-                horizon.quiet_from_ns
+            Some(until) if until > window.quiet_from_ns => {
+                self.report_too_late("`until`", until, block.span_of("until"), window);
+                window.quiet_from_ns
             }
             Some(until) => until,
-            None => horizon.quiet_from_ns,
+            None => window.quiet_from_ns,
         }
     }
 
@@ -380,19 +396,19 @@ impl Lower<'_> {
     /// the keys of a TOML table have no order of their own.
     fn actions(
         &mut self,
-        block: &Block,
+        block: &ScenarioBlock,
         label: &str,
-        names: &mut Names,
+        names: &mut UniqueNames,
         explicit: &mut BTreeMap<String, Span>,
-    ) -> Vec<(Fault, Span)> {
+    ) -> Vec<(FaultSpec, Span)> {
         let mut out = Vec::new();
         for kind in FaultKind::ALL {
-            let fields: Vec<&Field> = block.all(kind.name()).collect();
+            let fields: Vec<&BlockField> = block.all(kind.name()).collect();
             for field in fields {
-                let crate::scenario::block::Datum::Block(fault) = &field.value.value else {
+                let crate::scenario::block::FieldValue::Block(fault) = &field.value.value else {
                     continue;
                 };
-                let Some(action) = Action::lower(*kind, self, fault) else {
+                let Some(action) = FaultEffect::lower(*kind, self, fault) else {
                     continue;
                 };
                 let name = match fault.spanned_text("name") {
@@ -413,10 +429,10 @@ impl Lower<'_> {
                     None => names.unique(format!("{} {label}", action.describe())),
                 };
                 out.push((
-                    Fault {
+                    FaultSpec {
                         name,
                         action,
-                        duration: fault.range("for").map(Range::from),
+                        duration: fault.range("for").map(DurationRange::from),
                     },
                     fault.span,
                 ));
@@ -427,10 +443,10 @@ impl Lower<'_> {
 }
 
 /// When a trigger can happen first.
-fn first_moment(trigger: &Trigger) -> u64 {
+fn earliest_time(trigger: &FaultTrigger) -> u64 {
     match trigger {
-        Trigger::At { at_ns } => *at_ns,
-        Trigger::Every { start_ns, .. } | Trigger::Between { start_ns, .. } => *start_ns,
-        Trigger::After { delay, .. } => delay.min_ns,
+        FaultTrigger::At { at_ns } => *at_ns,
+        FaultTrigger::Every { start_ns, .. } | FaultTrigger::Between { start_ns, .. } => *start_ns,
+        FaultTrigger::After { delay, .. } => delay.min_ns,
     }
 }

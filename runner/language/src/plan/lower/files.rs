@@ -3,23 +3,23 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use super::{Lower, clip};
-use crate::plan::artifacts::{KERNELS, Package, Problem};
+use super::{Lowerer, clip};
+use crate::plan::artifacts::{ArtifactLookupError, CargoPackage, KERNELS};
 use crate::plan::compat;
-use crate::plan::kernel::{self, KernelChoice, KernelName, suite_problem};
-use crate::plan::model::{AddedFile, Artifact, FileContent, Kernel, Made};
-use crate::scenario::block::Block;
+use crate::plan::kernel::{self, DebianKernel, KernelName, suite_problem};
+use crate::plan::model::{AddedFile, Artifact, BuildStep, FileContent, KernelSpec};
+use crate::scenario::block::ScenarioBlock;
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::{Span, Spanned};
 use crate::scenario::suggest::did_you_mean;
 
 /// What came of hashing a path, with the name of a crate's program.
-pub(super) type Hashed = Result<(String, Artifact), Problem>;
+pub(super) type HashResult = Result<(String, Artifact), ArtifactLookupError>;
 
 /// What a path must lead to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum FileKind {
+pub(super) enum PathKind {
     File,
     ContainerImage,
     Disk,
@@ -29,13 +29,13 @@ pub(super) enum FileKind {
     Crate,
 }
 
-impl Lower<'_> {
+impl Lowerer<'_> {
     /// The artifact of a path under a key, if the key is written.
     pub(super) fn artifact(
         &mut self,
-        block: &Block,
+        block: &ScenarioBlock,
         key: &str,
-        kind: FileKind,
+        kind: PathKind,
     ) -> Option<(String, Artifact)> {
         let text = block.spanned_text(key)?;
         let path = self.sources.resolve(text.value, text.span);
@@ -54,8 +54,8 @@ impl Lower<'_> {
             }
             Err(problem) => {
                 let (code, why) = match &problem {
-                    Problem::Missing(why) => (codes::MISSING_FILE, why),
-                    Problem::Wrong(why) => (codes::BAD_FILE, why),
+                    ArtifactLookupError::Missing(why) => (codes::MISSING_FILE, why),
+                    ArtifactLookupError::Wrong(why) => (codes::BAD_FILE, why),
                 };
                 let diag = Diag::error(
                     code,
@@ -68,24 +68,24 @@ impl Lower<'_> {
         }
     }
 
-    fn hash(&self, kind: FileKind, path: &Path) -> Hashed {
+    fn hash(&self, kind: PathKind, path: &Path) -> HashResult {
         let artifact = match kind {
-            FileKind::Crate => {
-                let Package { bin, source, .. } = self.files.package(path)?;
+            PathKind::Crate => {
+                let CargoPackage { bin, source, .. } = self.files.package(path)?;
                 return Ok((bin, source));
             }
-            FileKind::Tree => self.files.tree(path),
-            FileKind::Sources => self.files.sources(path),
-            FileKind::Disk => self.files.disk(path),
-            FileKind::File | FileKind::ContainerImage => self.files.file(path),
+            PathKind::Tree => self.files.tree(path),
+            PathKind::Sources => self.files.sources(path),
+            PathKind::Disk => self.files.disk(path),
+            PathKind::File | PathKind::ContainerImage => self.files.file(path),
         };
         Ok((String::new(), artifact?))
     }
 
     /// A kernel, by name or path.
-    pub(super) fn kernel(&mut self, block: &Block) -> Option<Kernel> {
+    pub(super) fn kernel(&mut self, block: &ScenarioBlock) -> Option<KernelSpec> {
         let initrd = self
-            .artifact(block, "initrd", FileKind::File)
+            .artifact(block, "initrd", PathKind::File)
             .map(|(_, a)| a);
         let modules = self.kernel_modules(block);
         if block.has("path") {
@@ -96,11 +96,11 @@ impl Lower<'_> {
                     .help("keep one of them");
                 self.push(diag);
             }
-            self.no_choice(block, "a kernel of your own is what it is");
-            let (_, image) = self.artifact(block, "path", FileKind::File)?;
-            return Some(Kernel {
+            self.reject_debian_keys(block, "a kernel of your own is what it is");
+            let (_, image) = self.artifact(block, "path", PathKind::File)?;
+            return Some(KernelSpec {
                 name: KernelName::File,
-                choice: KernelChoice::default(),
+                choice: DebianKernel::default(),
                 image,
                 initrd,
                 modules,
@@ -117,17 +117,17 @@ impl Lower<'_> {
             );
             return None;
         };
-        let choice = match KernelChoice::parse(name.value) {
+        let choice = match DebianKernel::parse(name.value) {
             Some(named) => {
-                let choice = self.choice(named, name.span, block)?;
-                self.of_suite(choice)
+                let choice = self.debian_kernel(named, name.span, block)?;
+                self.with_default_suite(choice)
             }
             None => {
-                self.no_choice(block, "this kernel is built by chaosrun");
-                KernelChoice::default()
+                self.reject_debian_keys(block, "this kernel is built by chaosrun");
+                DebianKernel::default()
             }
         };
-        let is_debian = KernelChoice::parse(name.value).is_some();
+        let is_debian = DebianKernel::parse(name.value).is_some();
         let plain = if is_debian {
             kernel::DEBIAN
         } else {
@@ -138,8 +138,8 @@ impl Lower<'_> {
             false => choice.name(),
         };
         let image = self.named_kernel(&artifact, name.span)?;
-        Some(Kernel {
-            name: KernelName::named(plain)?,
+        Some(KernelSpec {
+            name: KernelName::from_name(plain)?,
             choice,
             image,
             initrd,
@@ -148,14 +148,14 @@ impl Lower<'_> {
     }
 
     /// The modules that a kernel loads, which only Debian's have.
-    fn kernel_modules(&mut self, block: &Block) -> Vec<String> {
+    fn kernel_modules(&mut self, block: &ScenarioBlock) -> Vec<String> {
         let modules: Vec<String> = block
             .texts("modules")
             .into_iter()
             .map(|m| m.value)
             .collect();
         let name = block.text("name").unwrap_or_default();
-        if !modules.is_empty() && KernelChoice::parse(name).is_none() {
+        if !modules.is_empty() && DebianKernel::parse(name).is_none() {
             let diag = Diag::error(codes::CONFLICTING_KEYS, "this kernel comes without modules")
                 .label(block.span_of("modules"), "not there");
             self.push(diag.help("one of Debian's has them: `kernel \"debian\"`"));
@@ -164,7 +164,7 @@ impl Lower<'_> {
     }
 
     /// Reads from where packages and kernels come.
-    pub(super) fn suite(&mut self, body: &Block) {
+    pub(super) fn suite(&mut self, body: &ScenarioBlock) {
         let Some(suite) = body.spanned_text("suite") else {
             return;
         };
@@ -179,8 +179,8 @@ impl Lower<'_> {
     }
 
     /// A kernel that comes from there, unless it says itself from where.
-    pub(super) fn of_suite(&self, choice: KernelChoice) -> KernelChoice {
-        KernelChoice {
+    pub(super) fn with_default_suite(&self, choice: DebianKernel) -> DebianKernel {
+        DebianKernel {
             suite: choice.suite.or_else(|| self.suite.clone()),
             ..choice
         }
@@ -188,18 +188,18 @@ impl Lower<'_> {
 
     /// Which of Debian's kernels is meant: what its name says, and its keys; none if that is not
     /// understood.
-    fn choice(
+    fn debian_kernel(
         &mut self,
-        named: Result<KernelChoice, &'static str>,
+        named: Result<DebianKernel, &'static str>,
         span: Span,
-        block: &Block,
-    ) -> Option<KernelChoice> {
+        block: &ScenarioBlock,
+    ) -> Option<DebianKernel> {
         let mut good = named.is_ok();
         let mut choice = named.unwrap_or_else(|why| {
             let text = "there is no such kernel of Debian's";
             let diag = Diag::error(codes::BAD_VALUE, text).label(span, why);
             self.push(diag.help("e.g. `debian:suite=sid` or `debian:version=6.12*,suite=trixie`"));
-            KernelChoice::default()
+            DebianKernel::default()
         });
         for key in kernel::KEYS {
             let Some(value) = block.spanned_text(key) else {
@@ -218,7 +218,7 @@ impl Lower<'_> {
     }
 
     /// Complains if one of Debian's kernels is chosen, but the kernel is another.
-    fn no_choice(&mut self, block: &Block, why: &str) {
+    fn reject_debian_keys(&mut self, block: &ScenarioBlock, why: &str) {
         for key in kernel::KEYS.into_iter().filter(|key| block.has(key)) {
             let text = format!("`{key}` is for the kernel `{}`", kernel::DEBIAN);
             let diag = Diag::error(codes::CONFLICTING_KEYS, text).label(block.span_of(key), why);
@@ -256,12 +256,12 @@ impl Lower<'_> {
     }
 
     /// The files to add under a block's `file` keys.
-    pub(super) fn added_files(&mut self, block: &Block) -> Vec<AddedFile> {
+    pub(super) fn added_files(&mut self, block: &ScenarioBlock) -> Vec<AddedFile> {
         let blocks: Vec<_> = block.blocks("file").cloned().collect();
         blocks.iter().filter_map(|b| self.added_file(b)).collect()
     }
 
-    fn added_file(&mut self, block: &Block) -> Option<AddedFile> {
+    fn added_file(&mut self, block: &ScenarioBlock) -> Option<AddedFile> {
         let path = block.spanned_text("path")?;
         let bad = !path.value.starts_with('/')
             || path.value.ends_with('/')
@@ -292,10 +292,10 @@ impl Lower<'_> {
                 return None;
             }
             (Some(content), false) => {
-                self.note_text(Spanned::new(content.value.to_owned(), content.span));
+                self.defer_text(Spanned::new(content.value.to_owned(), content.span));
                 FileContent::Text(content.value.to_owned())
             }
-            (None, true) => self.of_the_host(block)?,
+            (None, true) => self.host_content(block)?,
             (None, false) => {
                 self.push(
                     Diag::error(
@@ -333,7 +333,7 @@ impl Lower<'_> {
     }
 
     /// The permissions of a file whose block sets none.
-    fn default_mode(&self, block: &Block, content: &FileContent) -> &'static str {
+    fn default_mode(&self, block: &ScenarioBlock, content: &FileContent) -> &'static str {
         let is_executable = |from: Spanned<&str>| {
             let metadata = self.sources.resolve(from.value, from.span).metadata();
             metadata.is_ok_and(|metadata| metadata.permissions().mode() & 0o111 != 0)
@@ -345,29 +345,29 @@ impl Lower<'_> {
     }
 
     /// A file or directory of the host, or what a command makes of it.
-    fn of_the_host(&mut self, block: &Block) -> Option<FileContent> {
+    fn host_content(&mut self, block: &ScenarioBlock) -> Option<FileContent> {
         let from = block.spanned_text("from");
         let is_tree = from.map(|from| self.sources.resolve(from.value, from.span).is_dir());
         let mut of = |kind| Some(self.artifact(block, "from", kind)?.1);
         Some(match (block.text("build"), is_tree) {
-            (Some(command), is_tree) => FileContent::Made(Made {
+            (Some(command), is_tree) => FileContent::Made(BuildStep {
                 command: command.to_owned(),
                 from: match is_tree {
-                    Some(true) => Some(of(FileKind::Sources)?),
-                    Some(false) => Some(of(FileKind::File)?),
+                    Some(true) => Some(of(PathKind::Sources)?),
+                    Some(false) => Some(of(PathKind::File)?),
                     None => None,
                 },
             }),
-            (None, Some(true)) => FileContent::Tree(of(FileKind::Tree)?),
-            (None, _) => FileContent::Artifact(of(FileKind::File)?),
+            (None, Some(true)) => FileContent::Tree(of(PathKind::Tree)?),
+            (None, _) => FileContent::Artifact(of(PathKind::File)?),
         })
     }
 }
 
 /// What to do about a path that can't be used.
-fn path_help(kind: FileKind, path: &str) -> String {
+fn path_help(kind: PathKind, path: &str) -> String {
     match image_reference(path) {
-        Some(reference) if kind == FileKind::ContainerImage => format!(
+        Some(reference) if kind == PathKind::ContainerImage => format!(
             "run `docker save {reference} -o image.tar` and write `image=\"image.tar\"`; `image` \
              names a file, and chaosrun pulls nothing from registries"
         ),

@@ -1,28 +1,28 @@
 //! Faults that are drawn, and the budget of all.
 
-use super::{Lower, clip};
-use crate::plan::fault::{Budget, Fault, Generator, Pick};
-use crate::plan::model::Rate;
-use crate::scenario::block::Block;
+use super::{Lowerer, clip};
+use crate::plan::fault::{FaultBudget, FaultGenerator, FaultSpec, NodePick};
+use crate::plan::model::EventRate;
+use crate::scenario::block::ScenarioBlock;
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::{Span, Spanned};
 use crate::scenario::suggest::{did_you_mean, one_of};
 use crate::scenario::vocab::{Family, FaultKind};
 
-use super::fault::{Horizon, Names};
+use super::fault::{FaultWindow, UniqueNames};
 
-impl Lower<'_> {
-    pub(super) fn budget(&mut self, block: Option<&Block>) -> Budget {
+impl Lowerer<'_> {
+    pub(super) fn budget(&mut self, block: Option<&ScenarioBlock>) -> FaultBudget {
         let Some(block) = block else {
-            return Budget {
+            return FaultBudget {
                 nodes: None,
                 disks: None,
                 faults: None,
                 gap_ns: 0,
             };
         };
-        Budget {
+        FaultBudget {
             nodes: self.count(block, "nodes"),
             disks: self.count(block, "disks"),
             faults: block.unsigned("faults"),
@@ -31,22 +31,22 @@ impl Lower<'_> {
     }
 
     /// Tells a fault that the budget can never allow.
-    pub(super) fn within_budget(
+    pub(super) fn check_budget(
         &mut self,
-        fault: &Fault,
-        budget: &Budget,
+        fault: &FaultSpec,
+        budget: &FaultBudget,
         span: Span,
-        faults: &Block,
+        faults: &ScenarioBlock,
     ) {
-        let Some(target) = fault.action.takes_away() else {
+        let Some(target) = fault.action.unavailable_nodes() else {
             return;
         };
         let size = self.members(&target.from).len() as u64;
         let least = match target.pick {
-            Pick::All => size,
-            Pick::Any { count } => count,
-            Pick::Minority => 1,
-            Pick::Majority => size / 2 + 1,
+            NodePick::All => size,
+            NodePick::Any { count } => count,
+            NodePick::Minority => 1,
+            NodePick::Majority => size / 2 + 1,
         };
         if let Some(most) = budget.nodes.filter(|most| least > *most) {
             let budget_span = faults.block("budget").map(|b| b.span_of("nodes"));
@@ -62,17 +62,21 @@ impl Lower<'_> {
         }
     }
 
-    pub(super) fn generators(&mut self, block: &Block, horizon: &Horizon) -> Vec<Generator> {
+    pub(super) fn generators(
+        &mut self,
+        block: &ScenarioBlock,
+        horizon: &FaultWindow,
+    ) -> Vec<FaultGenerator> {
         let blocks: Vec<_> = block.blocks("random").cloned().collect();
-        let mut names = Names::default();
-        let mut out: Vec<Generator> = Vec::new();
+        let mut names = UniqueNames::default();
+        let mut out: Vec<FaultGenerator> = Vec::new();
         for random in &blocks {
             let (Some(rate), Some(kinds)) = (random.rate("rate"), self.kinds(random)) else {
                 continue;
             };
             let start_ns = random.amount("start").unwrap_or(0);
             if self
-                .inside("`start`", start_ns, random.span_of("start"), horizon)
+                .check_in_window("`start`", start_ns, random.span_of("start"), horizon)
                 .is_none()
             {
                 continue;
@@ -107,9 +111,9 @@ impl Lower<'_> {
             let name = names.unique(name);
             let location = self.location(random.span);
             self.origins.faults.insert(name.clone(), location);
-            out.push(Generator {
+            out.push(FaultGenerator {
                 name,
-                rate: Rate {
+                rate: EventRate {
                     count: rate.count,
                     per_ns: rate.per_ns,
                 },
@@ -125,9 +129,9 @@ impl Lower<'_> {
     }
 
     /// The kinds that a generator draws from, in the order of the language.
-    fn kinds(&mut self, block: &Block) -> Option<Vec<FaultKind>> {
-        let mut wanted = self.kind_words(&block.texts("from"))?;
-        for out in self.kind_words(&if block.has("except") {
+    fn kinds(&mut self, block: &ScenarioBlock) -> Option<Vec<FaultKind>> {
+        let mut wanted = self.parse_kinds(&block.texts("from"))?;
+        for out in self.parse_kinds(&if block.has("except") {
             block.texts("except")
         } else {
             Vec::new()
@@ -146,17 +150,17 @@ impl Lower<'_> {
         Some(order.filter(|kind| wanted.contains(kind)).collect())
     }
 
-    pub(super) fn kind_words(&mut self, words: &[Spanned<String>]) -> Option<Vec<FaultKind>> {
+    pub(super) fn parse_kinds(&mut self, words: &[Spanned<String>]) -> Option<Vec<FaultKind>> {
         let mut out = Vec::new();
         for word in words {
             let family = Family::from_name(&word.value);
-            let kind = FaultKind::from_name(&word.value).filter(|kind| kind.is_drawn());
+            let kind = FaultKind::from_name(&word.value).filter(|kind| kind.is_random_candidate());
             match (family, kind) {
-                (Some(family), _) => out.extend(family.drawn()),
+                (Some(family), _) => out.extend(family.random_kinds()),
                 (None, Some(kind)) => out.push(kind),
                 (None, None) => {
                     let families = || Family::ALL.iter().map(|family| family.name());
-                    let kinds = Family::ALL.iter().flat_map(|family| family.drawn());
+                    let kinds = Family::ALL.iter().flat_map(|family| family.random_kinds());
                     let all = families().chain(kinds.map(FaultKind::name));
                     let help = did_you_mean(&word.value, all)
                         .unwrap_or_else(|| format!("the families are {}", one_of(families())));

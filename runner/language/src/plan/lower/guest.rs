@@ -2,21 +2,23 @@
 
 use serde::Deserialize;
 
-use super::files::FileKind;
-use super::words::{choice, variant};
-use super::{Lower, clip, sorted};
-use crate::plan::account::Account;
+use super::enums::{choice, variant};
+use super::files::PathKind;
+use super::{Lowerer, clip, sorted};
 use crate::plan::entry_problem;
-use crate::plan::model::{AddedFile, Artifact, Guest, GuestReady, Program, RestartPolicy};
-use crate::scenario::block::{Block, MADE_OF};
+use crate::plan::model::{
+    AddedFile, Artifact, GuestSource, GuestSpec, ReadinessProbe, RestartPolicy,
+};
+use crate::plan::user::GuestUser;
+use crate::scenario::block::{GUEST_SOURCE_KEYS, ScenarioBlock};
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::Spanned;
 
-/// The keys of [`MADE_OF`].
+/// The keys of [`GUEST_SOURCE_KEYS`].
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
-enum ProgramKind {
+enum GuestSourceKind {
     Crate,
     Binary,
     Initrd,
@@ -25,9 +27,9 @@ enum ProgramKind {
     Image,
 }
 
-impl Lower<'_> {
+impl Lowerer<'_> {
     /// Lowers all guests.
-    pub(super) fn guests(&mut self, body: &Block) {
+    pub(super) fn guests(&mut self, body: &ScenarioBlock) {
         let blocks: Vec<_> = body.blocks("guest").cloned().collect();
         for block in blocks {
             let Some(name) = &block.name else { continue };
@@ -36,10 +38,10 @@ impl Lower<'_> {
                 self.duplicate_name("guest", &name.value, name.span, first);
                 continue;
             }
-            let noted = self.noted.len();
+            let first_pending = self.pending_texts.len();
             let Some(program) = self.program(&block, name) else {
                 // The name is known even though the guest can't be made: one mistake, one message.
-                let program = Program::Binary {
+                let program = GuestSource::Binary {
                     file: Artifact::Content {
                         blake3: String::new(),
                         size_bytes: 0,
@@ -52,17 +54,21 @@ impl Lower<'_> {
                 continue;
             };
             let files = self.added_files(&block);
-            self.note(&block, &["command", "args"], &["env"]);
+            self.defer_texts(&block, &["command", "args"], &["env"]);
             let mut guest = guest(&block, program, files);
             guest.ready = self.guest_ready(&block);
-            self.who_and_where(&block);
-            self.noted_of_guest(noted, &name.value);
+            self.check_user_and_paths(&block);
+            self.set_pending_guest(first_pending, &name.value);
             self.guests.insert(name.value.clone(), (guest, name.span));
         }
     }
 
-    fn program(&mut self, block: &Block, name: &Spanned<String>) -> Option<Program> {
-        let written: Vec<&str> = MADE_OF.iter().copied().filter(|k| block.has(k)).collect();
+    fn program(&mut self, block: &ScenarioBlock, name: &Spanned<String>) -> Option<GuestSource> {
+        let written: Vec<&str> = GUEST_SOURCE_KEYS
+            .iter()
+            .copied()
+            .filter(|k| block.has(k))
+            .collect();
         let kind = match written.as_slice() {
             [one] => *one,
             [] => {
@@ -99,33 +105,33 @@ impl Lower<'_> {
                 return None;
             }
         };
-        self.keys_of_others(block, kind);
+        self.reject_inapplicable_keys(block, kind);
         let mut artifact = |file_kind| Some(self.artifact(block, kind, file_kind)?.1);
         Some(match variant(kind) {
-            ProgramKind::Crate => self.cargo_crate(block, &name.value)?,
-            ProgramKind::Packages => self.packages(block)?,
-            ProgramKind::Binary => Program::Binary {
-                file: artifact(FileKind::File)?,
+            GuestSourceKind::Crate => self.cargo_crate(block, &name.value)?,
+            GuestSourceKind::Packages => self.packages(block)?,
+            GuestSourceKind::Binary => GuestSource::Binary {
+                file: artifact(PathKind::File)?,
             },
-            ProgramKind::Initrd => Program::Initrd {
-                file: artifact(FileKind::File)?,
+            GuestSourceKind::Initrd => GuestSource::Initrd {
+                file: artifact(PathKind::File)?,
             },
-            ProgramKind::Image => Program::Image {
-                file: artifact(FileKind::ContainerImage)?,
+            GuestSourceKind::Image => GuestSource::Image {
+                file: artifact(PathKind::ContainerImage)?,
             },
-            ProgramKind::Directory => Program::Directory {
-                tree: artifact(FileKind::Tree)?,
+            GuestSourceKind::Directory => GuestSource::Directory {
+                tree: artifact(PathKind::Tree)?,
             },
         })
     }
 
     /// A guest that cargo builds.
-    fn cargo_crate(&mut self, block: &Block, guest: &str) -> Option<Program> {
-        let (bin, source) = self.artifact(block, "crate", FileKind::Crate)?;
+    fn cargo_crate(&mut self, block: &ScenarioBlock, guest: &str) -> Option<GuestSource> {
+        let (bin, source) = self.artifact(block, "crate", PathKind::Crate)?;
         let path = block.spanned_text("crate")?;
-        let folder = self.sources.resolve(path.value, path.span);
-        self.guest_folders.insert(guest.to_owned(), folder);
-        Some(Program::Crate {
+        let dir = self.sources.resolve(path.value, path.span);
+        self.crate_dirs.insert(guest.to_owned(), dir);
+        Some(GuestSource::Crate {
             source,
             bin: block.text("bin").unwrap_or(&bin).to_owned(),
             features: sorted(block.texts("features")),
@@ -134,7 +140,7 @@ impl Lower<'_> {
     }
 
     /// Complains about keys that guests of another kind have.
-    fn keys_of_others(&mut self, block: &Block, kind: &str) {
+    fn reject_inapplicable_keys(&mut self, block: &ScenarioBlock, kind: &str) {
         let trees: &[&str] = &["directory", "packages", "image"];
         for (key, of, others) in [
             ("bin", "crates", &["crate"][..]),
@@ -160,7 +166,7 @@ impl Lower<'_> {
     }
 
     /// A guest made of Debian packages.
-    fn packages(&mut self, block: &Block) -> Option<Program> {
+    fn packages(&mut self, block: &ScenarioBlock) -> Option<GuestSource> {
         let without = block.texts("without").into_iter();
         let without = without.map(|name| Spanned::new(format!("-{}", name.value), name.span));
         let entries: Vec<_> = block.texts("packages").into_iter().chain(without).collect();
@@ -183,7 +189,7 @@ impl Lower<'_> {
         let suite = self.suite.iter().map(|suite| format!("@{suite}"));
         let packages: Vec<String> = suite.chain(sorted(entries)).collect();
         match self.files.packages(&packages) {
-            Ok(tree) => Some(Program::Packages { packages, tree }),
+            Ok(tree) => Some(GuestSource::Packages { packages, tree }),
             Err(problem) => {
                 let diag = Diag::error(codes::BAD_FILE, format!("`packages`: {problem}"))
                     .label(block.span_of("packages"), "these packages");
@@ -194,9 +200,9 @@ impl Lower<'_> {
     }
 
     /// Complains about a user that can't be one, and a directory without a place.
-    fn who_and_where(&mut self, block: &Block) {
+    fn check_user_and_paths(&mut self, block: &ScenarioBlock) {
         if let Some(user) = block.spanned_text("user")
-            && Account::parse(user.value).is_none()
+            && GuestUser::parse(user.value).is_none()
         {
             let title = format!("`{}` is not a user", clip(user.value));
             let diag = Diag::error(codes::BAD_VALUE, title).label(user.span, "who runs the guest");
@@ -204,13 +210,13 @@ impl Lower<'_> {
         }
         let cwd = block.spanned_text("cwd");
         let cwd = cwd.map(|cwd| Spanned::new(cwd.value.to_owned(), cwd.span));
-        self.absolute(cwd, "where the guest starts", "e.g. `cwd \"/var/lib/app\"`");
+        self.require_absolute(cwd, "where the guest starts", "e.g. `cwd \"/var/lib/app\"`");
         let help = "e.g. `collect \"/var/log/*.log\"`";
-        self.absolute(block.texts("collect"), "what is in the reports", help);
+        self.require_absolute(block.texts("collect"), "what is in the reports", help);
     }
 
     /// Complains about paths in a guest that are not absolute.
-    fn absolute(
+    fn require_absolute(
         &mut self,
         paths: impl IntoIterator<Item = Spanned<String>>,
         label: &'static str,
@@ -227,9 +233,9 @@ impl Lower<'_> {
     }
 
     /// How to find out that a guest is ready, if its block says so.
-    fn guest_ready(&mut self, block: &Block) -> Option<GuestReady> {
+    fn guest_ready(&mut self, block: &ScenarioBlock) -> Option<ReadinessProbe> {
         let ready = block.block("ready").cloned()?;
-        self.note(&ready, &["command"], &[]);
+        self.defer_texts(&ready, &["command"], &[]);
         let command = ready.texts("command").into_iter().map(|text| text.value);
         let command: Vec<String> = command.collect();
         let port = ready
@@ -245,12 +251,12 @@ impl Lower<'_> {
                     diag.help("a program that tells when it is ready needs nobody who looks"),
                 );
             }
-            return Some(GuestReady::Notify);
+            return Some(ReadinessProbe::Notify);
         }
         match (port, command.is_empty()) {
-            (Some(port), true) => Some(GuestReady::Port(port)),
-            (None, false) => Some(GuestReady::Command(command)),
-            (Some(port), false) => Some(GuestReady::PortThenCommand(port, command)),
+            (Some(port), true) => Some(ReadinessProbe::Port(port)),
+            (None, false) => Some(ReadinessProbe::Command(command)),
+            (Some(port), false) => Some(ReadinessProbe::PortThenCommand(port, command)),
             (None, true) => {
                 let title = "nothing says when the guest is ready";
                 let diag = Diag::error(codes::MISSING_SOURCE, title)
@@ -262,10 +268,10 @@ impl Lower<'_> {
     }
 }
 
-fn guest(block: &Block, program: Program, files: Vec<AddedFile>) -> Guest {
+fn guest(block: &ScenarioBlock, program: GuestSource, files: Vec<AddedFile>) -> GuestSpec {
     let texts = |key: &str| block.texts(key).into_iter().map(|t| t.value).collect();
     let written = |key: &str| Some(block.spanned_text(key)?.value.to_owned());
-    Guest {
+    GuestSpec {
         program,
         command: texts("command"),
         args: texts("args"),

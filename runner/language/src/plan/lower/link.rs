@@ -1,28 +1,28 @@
 //! Links: what is different between certain nodes of a network.
 
-use super::Lower;
+use super::Lowerer;
 use super::network::shape;
-use crate::plan::model::{LinkRule, LinkShape};
-use crate::scenario::block::{Block, Datum};
+use crate::plan::model::{LinkOverride, LinkSpec};
+use crate::scenario::block::{FieldValue, ScenarioBlock};
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::Spanned;
 
-impl Lower<'_> {
+impl Lowerer<'_> {
     /// The rules of a network's `link` blocks, one per direction.
     pub(super) fn links(
         &mut self,
-        block: &Block,
+        block: &ScenarioBlock,
         network: &str,
-        base: &LinkShape,
-    ) -> Vec<LinkRule> {
+        base: &LinkSpec,
+    ) -> Vec<LinkOverride> {
         let blocks: Vec<_> = block.blocks("link").cloned().collect();
         let mut out = Vec::new();
         for link in &blocks {
             let Some((from, to, both)) = self.ends(link, network) else {
                 continue;
             };
-            let rule = |from: &str, to: &str| LinkRule {
+            let rule = |from: &str, to: &str| LinkOverride {
                 from: from.to_owned(),
                 to: to.to_owned(),
                 down: link.bool("down"),
@@ -37,13 +37,13 @@ impl Lower<'_> {
     }
 
     /// The two ends of a link as node sets, and whether it is meant in both directions.
-    fn ends(&mut self, link: &Block, network: &str) -> Option<(String, String, bool)> {
+    fn ends(&mut self, link: &ScenarioBlock, network: &str) -> Option<(String, String, bool)> {
         let directed = link.has("from") || link.has("to");
         let between = match link
             .field("between")
             .map(|f| (&f.value.value, f.value.span))
         {
-            Some((Datum::Texts(words), span)) => Some((words.clone(), span)),
+            Some((FieldValue::Texts(words), span)) => Some((words.clone(), span)),
             Some(_) => return None,
             None => None,
         };
@@ -113,13 +113,13 @@ impl Lower<'_> {
 
     fn end_of(&mut self, words: &[Spanned<String>], network: &str) -> Option<String> {
         let span = words.first()?.span;
-        let set = self.fixed(words, span)?;
-        self.connected(&set, network, span)?;
+        let set = self.fixed_set(words, span)?;
+        self.check_connected(&set, network, span)?;
         Some(set)
     }
 
     /// Tells a set none of whose nodes is on the network.
-    pub(super) fn connected(
+    pub(super) fn check_connected(
         &mut self,
         set: &str,
         network: &str,

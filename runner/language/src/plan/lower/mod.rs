@@ -1,44 +1,44 @@
 //! From a checked scenario to a plan. Each file lowers one part of it.
 
-mod action;
-mod check;
 mod cluster;
+mod conflicts;
 mod disk;
+mod enums;
 mod fault;
+mod fault_target;
 mod files;
 mod generator;
 mod guest;
-mod line_ends;
+mod line_endings;
 mod link;
+mod merged_packages;
 mod mounts;
 mod network;
 mod pattern;
 mod placeholder;
 mod property;
 mod run;
-mod select;
-mod united;
-mod words;
+mod selector;
 
-pub use run::explore_by_default;
+pub use run::default_explore;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use super::artifacts::Artifacts;
-use super::model::{FORMAT, Guest, Plan};
-use super::{Compiled, Location, Origins, compat};
+use super::artifacts::ArtifactResolver;
+use super::model::{FORMAT, GuestSpec, Plan};
+use super::{CompiledPlan, PlanOrigins, ScenarioLocation, compat};
 use crate::scenario::Scenario;
-use crate::scenario::block::Block;
+use crate::scenario::block::ScenarioBlock;
 use crate::scenario::codes;
 use crate::scenario::diag::{Diag, Diags};
-use crate::scenario::source::{Source, Sources, Span, Spanned};
+use crate::scenario::source::{SourceFile, SourceMap, Span, Spanned};
 use crate::scenario::suggest::{did_you_mean, one_of};
 use crate::scenario::wording::clipped;
 
 /// What is known of a node while the rest refers to it.
-struct NodeInfo {
+struct NodeSymbol {
     name: String,
     span: Span,
     tags: Vec<String>,
@@ -49,12 +49,12 @@ struct NodeInfo {
 }
 
 /// The state of one lowering.
-pub(super) struct Lower<'a> {
-    sources: &'a Sources,
-    files: &'a dyn Artifacts,
+pub(super) struct Lowerer<'a> {
+    sources: &'a SourceMap,
+    files: &'a dyn ArtifactResolver,
     diags: &'a mut Diags,
-    origins: Origins,
-    nodes: Vec<NodeInfo>,
+    origins: PlanOrigins,
+    nodes: Vec<NodeSymbol>,
     node_index: BTreeMap<String, usize>,
     /// The nodes that one name with `replicas` stands for.
     replicas: BTreeMap<String, Vec<usize>>,
@@ -63,12 +63,12 @@ pub(super) struct Lower<'a> {
     roles: BTreeMap<String, Vec<usize>>,
     /// Node sets made so far: their members, in the order of nodes.
     sets: BTreeMap<String, Vec<usize>>,
-    guests: BTreeMap<String, (Guest, Span)>,
-    guest_folders: BTreeMap<String, PathBuf>,
+    guests: BTreeMap<String, (GuestSpec, Span)>,
+    crate_dirs: BTreeMap<String, PathBuf>,
     networks: BTreeMap<String, Span>,
     used: BTreeSet<(&'static str, String)>,
-    hashed: BTreeMap<(files::FileKind, PathBuf), files::Hashed>,
-    noted: Vec<placeholder::Noted>,
+    hashed: BTreeMap<(files::PathKind, PathBuf), files::HashResult>,
+    pending_texts: Vec<placeholder::PendingText>,
     /// Where packages and kernels come from, if the scenario says so.
     suite: Option<String>,
     /// The machine model.
@@ -78,25 +78,25 @@ pub(super) struct Lower<'a> {
 /// Lowers one scenario.
 pub(super) fn lower(
     scenario: &Scenario,
-    sources: &Sources,
-    files: &dyn Artifacts,
+    sources: &SourceMap,
+    files: &dyn ArtifactResolver,
     diags: &mut Diags,
     default_model: u32,
-) -> Compiled {
+) -> CompiledPlan {
     let model = (scenario.body.unsigned("model")).map_or(default_model, |model| model as u32);
     let body = match compat::normalizes_line_ends(model) {
-        true => line_ends::normalized(&scenario.body, sources),
+        true => line_endings::normalized(&scenario.body, sources),
         false => Cow::Borrowed(&scenario.body),
     };
     let body = &*body;
-    let text = |source: &Source| (source.name.clone(), source.text.to_string());
-    let mut ctx = Lower {
+    let text = |source: &SourceFile| (source.name.clone(), source.text.to_string());
+    let mut ctx = Lowerer {
         sources,
         files,
         diags,
-        origins: Origins {
+        origins: PlanOrigins {
             texts: sources.all().iter().map(text).collect(),
-            ..Origins::default()
+            ..PlanOrigins::default()
         },
         nodes: Vec::new(),
         node_index: BTreeMap::new(),
@@ -105,11 +105,11 @@ pub(super) fn lower(
         roles: BTreeMap::new(),
         sets: BTreeMap::new(),
         guests: BTreeMap::new(),
-        guest_folders: BTreeMap::new(),
+        crate_dirs: BTreeMap::new(),
         networks: BTreeMap::new(),
         used: BTreeSet::new(),
         hashed: BTreeMap::new(),
-        noted: Vec::new(),
+        pending_texts: Vec::new(),
         suite: None,
         model,
     };
@@ -117,15 +117,15 @@ pub(super) fn lower(
     ctx.guests(body);
     ctx.network_names(body);
     let mut nodes = ctx.nodes(body);
-    ctx.unite(&nodes);
+    ctx.merge_packages(&nodes);
     let networks = ctx.networks(body, &mut nodes);
     let ready = ctx.ready(body);
     let run = ctx.run(body, &nodes);
     let faults = ctx.faults(body, run.duration_ns);
     let properties = ctx.properties(body, run.duration_ns, &faults);
     let explore = ctx.explore(body);
-    ctx.placeholders(&nodes);
-    ctx.unused(body);
+    ctx.check_placeholders(&nodes);
+    ctx.warn_unused(body);
     let plan = Plan {
         format: FORMAT,
         model,
@@ -147,7 +147,7 @@ pub(super) fn lower(
         explore,
         shard: run::shard(body),
     };
-    Compiled {
+    CompiledPlan {
         plan,
         origins: ctx.origins,
     }
@@ -168,24 +168,24 @@ fn clip(text: &str) -> String {
     clipped(text, 60).escape_debug().to_string()
 }
 
-impl Lower<'_> {
+impl Lowerer<'_> {
     pub(super) fn push(&mut self, diag: Diag) {
         self.diags.push(diag);
     }
 
-    fn location(&self, span: Span) -> Location {
+    fn location(&self, span: Span) -> ScenarioLocation {
         let (line, column) = self.sources.line_column(span);
         let file = self
             .sources
             .get(span.file)
             .map(|s| s.name.clone())
             .unwrap_or_default();
-        Location { file, line, column }
+        ScenarioLocation { file, line, column }
     }
 
     /// Tells that a name is not defined: what kind of thing, what would be right, and where such
     /// things are defined.
-    fn undefined(
+    fn report_undefined(
         &mut self,
         what: &str,
         name: &str,
@@ -211,7 +211,7 @@ impl Lower<'_> {
     }
 
     /// Warns of what is defined and never used.
-    fn unused(&mut self, body: &Block) {
+    fn warn_unused(&mut self, body: &ScenarioBlock) {
         for kind in ["guest", "network", "template"] {
             for block in body.blocks(kind) {
                 let Some(name) = &block.name else { continue };

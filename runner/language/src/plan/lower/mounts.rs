@@ -1,23 +1,23 @@
 //! Where a node's disks are mounted: each at a place of its own, and for the root file system only such as
 //! can keep what is written to it.
 
-use super::Lower;
-use crate::plan::disk::{Disk, DiskSource, Filesystem};
-use crate::plan::guest::{Program, Root};
+use super::Lowerer;
+use crate::plan::disk::{DiskSource, DiskSpec, Filesystem};
+use crate::plan::guest::{GuestSource, RootStorage};
 use crate::plan::kernel::KernelName;
-use crate::plan::model::Workload;
-use crate::scenario::block::Block;
+use crate::plan::model::ProcessSpec;
+use crate::scenario::block::ScenarioBlock;
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::Span;
 
-impl Lower<'_> {
+impl Lowerer<'_> {
     /// Complains about mounts that can't be on this node.
     pub(super) fn check_mounts(
         &mut self,
-        node: &Block,
-        disks: &[Disk],
-        workloads: &[Workload],
+        node: &ScenarioBlock,
+        disks: &[DiskSpec],
+        workloads: &[ProcessSpec],
         kernel: KernelName,
     ) {
         let mut taken: Vec<(&str, Span)> = Vec::new();
@@ -40,8 +40,8 @@ impl Lower<'_> {
                 self.push(diag.help("give each a directory of its own"));
             }
             taken.push((path, span));
-            if disk.keeps_root()
-                && let Some((title, help)) = self.no_root(disk, workloads, kernel)
+            if disk.is_root_overlay()
+                && let Some((title, help)) = self.root_overlay_problem(disk, workloads, kernel)
             {
                 let diag = Diag::error(codes::CONFLICTING_KEYS, title);
                 let label = "would keep what the node writes to its root file system";
@@ -51,10 +51,10 @@ impl Lower<'_> {
     }
 
     /// Why a disk can't keep what this node writes to its root file system, and what to do about it.
-    fn no_root(
+    fn root_overlay_problem(
         &self,
-        disk: &Disk,
-        workloads: &[Workload],
+        disk: &DiskSpec,
+        workloads: &[ProcessSpec],
         kernel: KernelName,
     ) -> Option<(String, &'static str)> {
         let ext4 = DiskSource::Formatted {
@@ -67,7 +67,7 @@ impl Lower<'_> {
             return Some((title.to_owned(), help));
         }
         if !matches!(kernel, KernelName::Debian | KernelName::File) {
-            let title = format!("the kernel `{}` has no overlayfs", kernel.word());
+            let title = format!("the kernel `{}` has no overlayfs", kernel.name());
             return Some((
                 title,
                 "write `kernel \"debian\"`, or mount the disk elsewhere",
@@ -77,11 +77,11 @@ impl Lower<'_> {
             .iter()
             .filter_map(|workload| Some((&workload.guest, &self.guests.get(&workload.guest)?.0)));
         guests.find_map(|(name, guest)| match guest.program {
-            Program::Initrd { .. } => Some((
+            GuestSource::Initrd { .. } => Some((
                 format!("the guest `{name}` has an init of its own"),
                 "it mounts disks itself: remove `mount`",
             )),
-            _ if guest.root == Root::Memory => Some((
+            _ if guest.root == RootStorage::Memory => Some((
                 format!("the guest `{name}` has its root file system in memory"),
                 "remove `root \"memory\"` from it",
             )),
@@ -94,9 +94,9 @@ impl Lower<'_> {
 mod tests {
     use std::path::Path;
 
-    use crate::plan::{NamesOnly, compile_all};
+    use crate::plan::{NameOnlyResolver, compile_all};
     use crate::scenario::load_text;
-    use crate::scenario::source::Language;
+    use crate::scenario::source::ScenarioSyntax;
 
     /// What is wrong with a node that has these disks, with something said of its guest and its kernel.
     fn problems(disks: &str, guest: &str, kernel: &str) -> Vec<String> {
@@ -108,14 +108,14 @@ mod tests {
                 run duration="1s"
             }}"#
         );
-        let mut loaded = load_text(&text, Language::Kdl, "a.kdl", Path::new(""));
-        let _ = compile_all(&mut loaded, &NamesOnly);
+        let mut loaded = load_text(&text, ScenarioSyntax::Kdl, "a.kdl", Path::new(""));
+        let _ = compile_all(&mut loaded, &NameOnlyResolver);
         let diags = std::mem::take(&mut loaded.diags).into_sorted();
         diags.into_iter().map(|diag| diag.message).collect()
     }
 
     #[test]
-    fn the_root_file_system_is_kept_on_an_ext4_of_its_own() {
+    fn a_root_overlay_needs_an_empty_ext4_disk() {
         let good = r#"disk "root" size="1GiB" filesystem="ext4" mount="/""#;
         let none: [&str; 0] = [];
         assert_eq!(problems(good, "", "debian"), none);
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn disks_are_mounted_at_places_of_their_own() {
+    fn mount_points_must_be_distinct() {
         let disk = |name: &str, at: &str| {
             format!(r#"disk "{name}" size="1GiB" filesystem="ext4" mount="{at}"; "#)
         };

@@ -7,28 +7,28 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 
-use super::words::{choice, variant};
-use super::{Lower, clip};
-use crate::plan::model::{Layer, LinkShape, Network, Nic, Node, Topology};
-use crate::scenario::block::Block;
+use super::enums::{choice, variant};
+use super::{Lowerer, clip};
+use crate::plan::model::{FaultLayer, LinkSpec, NetworkSpec, NicSpec, NodeSpec, TopologySpec};
+use crate::scenario::block::ScenarioBlock;
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::Span;
 
 /// A range of IPv4 addresses.
 #[derive(Clone, Copy)]
-struct Subnet {
+struct Ipv4Subnet {
     first: u32,
     prefix_len: u8,
 }
 
-impl Subnet {
+impl Ipv4Subnet {
     fn size(self) -> u64 {
         1 << (32 - u32::from(self.prefix_len))
     }
 
     /// Whether hosts may have the address: not the first, not the last.
-    fn has(self, address: u32) -> bool {
+    fn is_host_address(self, address: u32) -> bool {
         let offset = u64::from(address).wrapping_sub(u64::from(self.first));
         offset > 0 && offset < self.size() - 1
     }
@@ -44,9 +44,9 @@ enum TopologyKind {
     Links,
 }
 
-impl Lower<'_> {
+impl Lowerer<'_> {
     /// Notes the networks' names, before nodes refer to them.
-    pub(super) fn network_names(&mut self, body: &Block) {
+    pub(super) fn network_names(&mut self, body: &ScenarioBlock) {
         for block in body.blocks("network") {
             let Some(name) = &block.name else { continue };
             if let Some(first) = self.networks.insert(name.value.clone(), name.span) {
@@ -64,8 +64,12 @@ impl Lower<'_> {
     }
 
     /// Lowers all networks, and gives the nodes their addresses.
-    pub(super) fn networks(&mut self, body: &Block, nodes: &mut [Node]) -> Vec<Network> {
-        let mut blocks: Vec<Arc<Block>> = body.blocks("network").cloned().collect();
+    pub(super) fn networks(
+        &mut self,
+        body: &ScenarioBlock,
+        nodes: &mut [NodeSpec],
+    ) -> Vec<NetworkSpec> {
+        let mut blocks: Vec<Arc<ScenarioBlock>> = body.blocks("network").cloned().collect();
         blocks.sort_by(|a, b| {
             a.name
                 .as_ref()
@@ -73,7 +77,7 @@ impl Lower<'_> {
                 .cmp(&b.name.as_ref().map(|n| &n.value))
         });
         let nics = declared_addresses(body);
-        let mut out: Vec<Network> = Vec::new();
+        let mut out: Vec<NetworkSpec> = Vec::new();
         for (index, block) in blocks.iter().enumerate() {
             let Some(name) = &block.name else { continue };
             let Some(subnet) = self.subnet(block, index) else {
@@ -86,7 +90,7 @@ impl Lower<'_> {
             let shape = shape(block, None);
             let links = self.links(block, &name.value, &shape);
             let topology = self.topology(block, &name.value);
-            out.push(Network {
+            out.push(NetworkSpec {
                 name: name.value.clone(),
                 subnet: Ipv4Addr::from(subnet.first).to_string(),
                 prefix_len: subnet.prefix_len,
@@ -96,17 +100,17 @@ impl Lower<'_> {
                     .unwrap_or(1500),
                 topology,
                 shape,
-                layer: choice(block, "layer").unwrap_or(Layer::Ip),
+                layer: choice(block, "layer").unwrap_or(FaultLayer::Ip),
                 links,
                 members: members.iter().map(|i| nodes[*i].name.clone()).collect(),
                 pcap: block.bool("pcap"),
             });
         }
-        self.overlaps(&blocks, &out);
+        self.check_overlaps(&blocks, &out);
         out
     }
 
-    fn subnet(&mut self, block: &Block, index: usize) -> Option<Subnet> {
+    fn subnet(&mut self, block: &ScenarioBlock, index: usize) -> Option<Ipv4Subnet> {
         let Some(text) = block.spanned_text("subnet") else {
             // 10.1.0.0/16 for the first network, and so on.
             let Ok(second @ 1..=255) = u32::try_from(index + 1) else {
@@ -120,7 +124,7 @@ impl Lower<'_> {
                 );
                 return None;
             };
-            return Some(Subnet {
+            return Some(Ipv4Subnet {
                 first: (10 << 24) | (second << 16),
                 prefix_len: 16,
             });
@@ -149,7 +153,7 @@ impl Lower<'_> {
                     );
                     return None;
                 }
-                Some(Subnet { first, prefix_len })
+                Some(Ipv4Subnet { first, prefix_len })
             }
             _ => {
                 self.push(
@@ -170,16 +174,16 @@ impl Lower<'_> {
         &mut self,
         network: &str,
         span: Span,
-        subnet: Subnet,
+        subnet: Ipv4Subnet,
         members: &[usize],
-        nodes: &mut [Node],
-        declared: &Declared,
+        nodes: &mut [NodeSpec],
+        declared: &DeclaredAddresses,
     ) {
         let mut taken: BTreeSet<u32> = BTreeSet::new();
         let mut chosen: Vec<Option<(u32, Option<String>)>> = Vec::new();
         for &index in members {
             let own = declared.get(&(self.nodes[index].span, network.to_owned()));
-            chosen.push(own.and_then(|block| self.own_address(block, subnet, &mut taken)));
+            chosen.push(own.and_then(|block| self.requested_address(block, subnet, &mut taken)));
         }
         let mut next = u64::from(subnet.first) + 1;
         for (&index, chosen) in members.iter().zip(chosen) {
@@ -190,7 +194,7 @@ impl Lower<'_> {
                         next += 1;
                     }
                     let free = u32::try_from(next).unwrap_or(u32::MAX);
-                    if !subnet.has(free) {
+                    if !subnet.is_host_address(free) {
                         self.push(
                             Diag::error(
                                 codes::BAD_ADDRESS,
@@ -208,7 +212,7 @@ impl Lower<'_> {
             let [a, b, c, d] = address.to_be_bytes();
             let mac = mac.unwrap_or_else(|| format!("52:54:{a:02x}:{b:02x}:{c:02x}:{d:02x}"));
             if let Some(nic) = nodes[index].nics.iter_mut().find(|n| n.network == network) {
-                *nic = Nic {
+                *nic = NicSpec {
                     network: network.to_owned(),
                     address: Ipv4Addr::from(address).to_string(),
                     prefix_len: subnet.prefix_len,
@@ -219,10 +223,10 @@ impl Lower<'_> {
     }
 
     /// The address (0 for none) and the Ethernet address that a node asks for.
-    fn own_address(
+    fn requested_address(
         &mut self,
-        block: &Block,
-        subnet: Subnet,
+        block: &ScenarioBlock,
+        subnet: Ipv4Subnet,
         taken: &mut BTreeSet<u32>,
     ) -> Option<(u32, Option<String>)> {
         let mac = match block.spanned_text("mac") {
@@ -235,7 +239,7 @@ impl Lower<'_> {
         let address = text.value.parse::<Ipv4Addr>().map(u32::from).ok();
         let why = match address {
             None => "is not an IPv4 address",
-            Some(a) if !subnet.has(a) => "is not one of the network's addresses",
+            Some(a) if !subnet.is_host_address(a) => "is not one of the network's addresses",
             Some(a) if !taken.insert(a) => "is taken by another node",
             Some(a) => return Some((a, mac)),
         };
@@ -276,14 +280,14 @@ impl Lower<'_> {
         }
     }
 
-    fn topology(&mut self, block: &Block, network: &str) -> Topology {
+    fn topology(&mut self, block: &ScenarioBlock, network: &str) -> TopologySpec {
         let kind = block.text("topology").unwrap_or("mesh").to_owned();
         let hub = block.spanned_text("hub");
         let without_hub = match variant(&kind) {
-            TopologyKind::Mesh => Some(Topology::Mesh),
-            TopologyKind::Ring => Some(Topology::Ring),
-            TopologyKind::Line => Some(Topology::Line),
-            TopologyKind::Links => Some(Topology::Links),
+            TopologyKind::Mesh => Some(TopologySpec::Mesh),
+            TopologyKind::Ring => Some(TopologySpec::Ring),
+            TopologyKind::Line => Some(TopologySpec::Line),
+            TopologyKind::Links => Some(TopologySpec::Links),
             TopologyKind::Star => None,
         };
         if let Some(topology) = without_hub {
@@ -302,7 +306,7 @@ impl Lower<'_> {
                     .label(block.span_of("topology"), "which node is in the middle?")
                     .help("add `hub \"n1\"`"),
             );
-            return Topology::Mesh;
+            return TopologySpec::Mesh;
         };
         let name = hub.value.to_owned();
         match self.node_index.get(&name) {
@@ -314,7 +318,7 @@ impl Lower<'_> {
                     .map(|n| n.name.clone())
                     .collect();
                 let known: Vec<&str> = known.iter().map(String::as_str).collect();
-                self.undefined(
+                self.report_undefined(
                     "node",
                     &name,
                     hub.span,
@@ -336,11 +340,11 @@ impl Lower<'_> {
             }
             Some(_) => {}
         }
-        Topology::Star { hub: name }
+        TopologySpec::Star { hub: name }
     }
 
     /// Two networks with the same addresses would confuse every guest that is on both.
-    fn overlaps(&mut self, blocks: &[Arc<Block>], networks: &[Network]) {
+    fn check_overlaps(&mut self, blocks: &[Arc<ScenarioBlock>], networks: &[NetworkSpec]) {
         let mut ranges: Vec<(u64, u64, usize)> = Vec::new();
         for (index, network) in networks.iter().enumerate() {
             let Ok(first) = network.subnet.parse::<Ipv4Addr>() else {
@@ -381,10 +385,10 @@ impl Lower<'_> {
 }
 
 /// What nodes ask for on a network, by the place where the node was written.
-type Declared = std::collections::BTreeMap<(Span, String), Arc<Block>>;
+type DeclaredAddresses = std::collections::BTreeMap<(Span, String), Arc<ScenarioBlock>>;
 
-fn declared_addresses(body: &Block) -> Declared {
-    let mut out = Declared::new();
+fn declared_addresses(body: &ScenarioBlock) -> DeclaredAddresses {
+    let mut out = DeclaredAddresses::new();
     for node in body.blocks("node") {
         let Some(name) = &node.name else { continue };
         for nic in node.blocks("network") {
@@ -399,7 +403,7 @@ fn declared_addresses(body: &Block) -> Declared {
 }
 
 /// How links treat frames: as written, or else as in `base`, or else the default.
-pub(super) fn shape(block: &Block, base: Option<&LinkShape>) -> LinkShape {
+pub(super) fn shape(block: &ScenarioBlock, base: Option<&LinkSpec>) -> LinkSpec {
     let amount = |key: &str, base: Option<u64>| {
         if block.has(key) {
             block.amount(key)
@@ -416,7 +420,7 @@ pub(super) fn shape(block: &Block, base: Option<&LinkShape>) -> LinkShape {
         }
         .unwrap_or(Chance::NEVER)
     };
-    LinkShape {
+    LinkSpec {
         latency_ns: amount("latency", base.map(|b| b.latency_ns)),
         jitter_ns: amount("jitter", base.map(|b| b.jitter_ns)),
         overtake: match base {

@@ -4,9 +4,9 @@ use std::sync::LazyLock;
 
 use regex::{Regex, RegexBuilder};
 
-use super::{Lower, clip};
-use crate::plan::model::Pattern;
-use crate::scenario::block::Block;
+use super::{Lowerer, clip};
+use crate::plan::model::ConsolePattern;
+use crate::scenario::block::ScenarioBlock;
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 
@@ -26,13 +26,13 @@ static WILDCARDS: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"^\*\w|\w\*$").expect("the expression is valid"));
 
 /// Why a pattern is misleading, and what to write instead.
-type Doubt = (String, String);
+type PatternWarning = (String, String);
 
-impl Lower<'_> {
+impl Lowerer<'_> {
     /// Reads a pattern: a piece of text, or a regular expression between slashes.
-    pub(super) fn pattern(&mut self, block: &Block, key: &str) -> Option<Pattern> {
+    pub(super) fn pattern(&mut self, block: &ScenarioBlock, key: &str) -> Option<ConsolePattern> {
         let text = block.spanned_text(key)?;
-        let (pattern, doubt) = match between_slashes(text.value) {
+        let (pattern, warning) = match between_slashes(text.value) {
             None if text.value.is_empty() => {
                 self.push(
                     Diag::error(codes::BAD_PATTERN, format!("`{key}` looks for nothing"))
@@ -41,11 +41,14 @@ impl Lower<'_> {
                 );
                 return None;
             }
-            None => (Pattern::Text(text.value.to_owned()), doubt_text(text.value)),
+            None => (
+                ConsolePattern::Text(text.value.to_owned()),
+                lint_text(text.value),
+            ),
             // The limit keeps a short pattern from becoming a huge automaton.
             Some(inner) => {
                 match RegexBuilder::new(inner).size_limit(1 << 20).build() {
-                    Ok(regex) => (Pattern::Regex(inner.to_owned()), doubt_regex(&regex)),
+                    Ok(regex) => (ConsolePattern::Regex(inner.to_owned()), lint_regex(&regex)),
                     Err(e) => {
                         let title = format!("`{key}` is no regular expression: {}", cause(&e));
                         self.push(
@@ -58,7 +61,7 @@ impl Lower<'_> {
                 }
             }
         };
-        if let Some((why, help)) = doubt_characters(text.value).or(doubt) {
+        if let Some((why, help)) = lint_characters(text.value).or(warning) {
             let diag = Diag::warning(codes::MISLEADING_PATTERN, format!("the pattern {why}"));
             self.push(diag.label(text.span, "this pattern").help(help));
         }
@@ -82,14 +85,14 @@ fn cause(error: &regex::Error) -> &str {
     cause.unwrap_or("syntax error")
 }
 
-fn line_break() -> Doubt {
+fn line_break() -> PatternWarning {
     let why = "has a line break, but each line is matched on its own";
     let help = "look for text within one line; `$` in a regular expression matches at its end";
     (why.into(), help.into())
 }
 
 /// Characters that no line has, or that can't be seen in the scenario.
-fn doubt_characters(text: &str) -> Option<Doubt> {
+fn lint_characters(text: &str) -> Option<PatternWarning> {
     // With this flag a regular expression ignores its own line breaks.
     let is_verbose = text.starts_with("/(?x");
     text.chars().find_map(|c| match c {
@@ -111,7 +114,7 @@ fn doubt_characters(text: &str) -> Option<Doubt> {
     })
 }
 
-fn doubt_text(text: &str) -> Option<Doubt> {
+fn lint_text(text: &str) -> Option<PatternWarning> {
     let (why, help) = if let Some(parts) = TRAILING_FLAGS.captures(text) {
         let flags = if parts[2].contains('i') { "(?i)" } else { "" };
         (
@@ -155,7 +158,7 @@ fn doubt_text(text: &str) -> Option<Doubt> {
     Some((why.to_owned(), help))
 }
 
-fn doubt_regex(regex: &Regex) -> Option<Doubt> {
+fn lint_regex(regex: &Regex) -> Option<PatternWarning> {
     if ["", "\u{1} a0"].iter().all(|line| regex.is_match(line)) && !regex.as_str().starts_with('^')
     {
         let help =

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-use super::words::{choice, variant};
-use super::{Lower, clip};
-use crate::plan::fault::Faults;
+use super::enums::{choice, variant};
+use super::{Lowerer, clip};
+use crate::plan::fault::FaultPlan;
 use crate::plan::model::RestartPolicy;
-use crate::plan::property::{Check, Property, Since, Subject};
-use crate::scenario::block::{Block, Datum};
+use crate::plan::property::{DeadlineStart, PropertyCheck, PropertySpec, PropertySubject};
+use crate::scenario::block::{FieldValue, ScenarioBlock};
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::Span;
@@ -18,7 +18,7 @@ use crate::scenario::units::duration;
 use crate::scenario::vocab;
 
 /// The time that properties after the quiet period have.
-struct Time {
+struct RunTiming {
     duration_ns: u64,
     quiet_from_ns: u64,
 }
@@ -26,7 +26,7 @@ struct Time {
 /// The keys of the block `properties`.
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
-enum PropertyKind {
+enum PropertyKey {
     Assertions,
     Always,
     Never,
@@ -44,24 +44,24 @@ enum PropertyKind {
     AppendList,
 }
 
-impl Lower<'_> {
+impl Lowerer<'_> {
     /// Lowers the block `properties`, with those that are judged always.
     pub(super) fn properties(
         &mut self,
-        body: &Block,
+        body: &ScenarioBlock,
         duration_ns: u64,
-        faults: &Faults,
-    ) -> Vec<Property> {
-        let empty = Block::empty(&vocab::PROPERTIES, body.span);
+        faults: &FaultPlan,
+    ) -> Vec<PropertySpec> {
+        let empty = ScenarioBlock::empty(&vocab::PROPERTIES, body.span);
         let block = body.block("properties").cloned();
         let block = block.as_deref().unwrap_or(&empty);
-        let time = Time {
+        let time = RunTiming {
             duration_ns,
             quiet_from_ns: faults.quiet_from_ns,
         };
-        let mut out: BTreeMap<String, (Property, Option<Span>)> = BTreeMap::new();
+        let mut out: BTreeMap<String, (PropertySpec, Option<Span>)> = BTreeMap::new();
         for field in &block.fields {
-            let Datum::Block(inner) = &field.value.value else {
+            let FieldValue::Block(inner) = &field.value.value else {
                 continue;
             };
             let kind = field.key.name;
@@ -89,18 +89,21 @@ impl Lower<'_> {
             }
             let location = self.location(inner.span);
             self.origins.properties.insert(name.clone(), location);
-            out.insert(name.clone(), (Property { name, check }, Some(inner.span)));
+            out.insert(
+                name.clone(),
+                (PropertySpec { name, check }, Some(inner.span)),
+            );
         }
-        self.built_in(block, &mut out);
+        self.add_built_in_checks(block, &mut out);
         if !block.has("exit") {
-            self.services(&mut out);
+            self.add_service_checks(&mut out);
         }
         out.into_values().map(|(p, _)| p).collect()
     }
 
     /// Adds for each guest of which it is said when it is ready that it does not fail: a server that has
     /// ended answers nobody, and a run in which nothing was asked finds nothing wrong.
-    fn services(&mut self, out: &mut BTreeMap<String, (Property, Option<Span>)>) {
+    fn add_service_checks(&mut self, out: &mut BTreeMap<String, (PropertySpec, Option<Span>)>) {
         let used = |name: &str| {
             self.nodes
                 .iter()
@@ -112,23 +115,27 @@ impl Lower<'_> {
                 continue;
             }
             let name = format!("exit: {process}");
-            let check = Check::Exit {
+            let check = PropertyCheck::Exit {
                 on: "all".into(),
                 process: Some(process.clone()),
                 codes: vec![0],
                 required: false,
             };
-            out.insert(name.clone(), (Property { name, check }, None));
+            out.insert(name.clone(), (PropertySpec { name, check }, None));
         }
     }
 
     /// Adds `no-panic` and `no-hang` unless they are written or turned off.
-    fn built_in(&mut self, block: &Block, out: &mut BTreeMap<String, (Property, Option<Span>)>) {
+    fn add_built_in_checks(
+        &mut self,
+        block: &ScenarioBlock,
+        out: &mut BTreeMap<String, (PropertySpec, Option<Span>)>,
+    ) {
         for (name, check) in [
-            ("no-panic", Check::NoPanic { on: "all".into() }),
+            ("no-panic", PropertyCheck::NoPanic { on: "all".into() }),
             (
                 "no-hang",
-                Check::NoHang {
+                PropertyCheck::NoHang {
                     on: "all".into(),
                     within_ns: 10_000_000_000,
                 },
@@ -138,7 +145,7 @@ impl Lower<'_> {
                 out.insert(
                     name.into(),
                     (
-                        Property {
+                        PropertySpec {
                             name: name.into(),
                             check,
                         },
@@ -150,54 +157,59 @@ impl Lower<'_> {
     }
 
     /// One property: what it is called, and what must hold. Nothing if it is turned off or invalid.
-    fn property(&mut self, kind: &str, block: &Block, time: &Time) -> Option<(String, Check)> {
+    fn property(
+        &mut self,
+        kind: &str,
+        block: &ScenarioBlock,
+        time: &RunTiming,
+    ) -> Option<(String, PropertyCheck)> {
         let check = match variant(kind) {
-            PropertyKind::Assertions => self.assertions(block)?,
-            PropertyKind::Always => Check::Always {
+            PropertyKey::Assertions => self.assertions(block)?,
+            PropertyKey::Always => PropertyCheck::Always {
                 subject: self.subject(kind, block)?,
             },
-            PropertyKind::Never => Check::Never {
+            PropertyKey::Never => PropertyCheck::Never {
                 subject: self.subject(kind, block)?,
             },
-            PropertyKind::Sometimes => Check::Sometimes {
+            PropertyKey::Sometimes => PropertyCheck::Sometimes {
                 subject: self.subject(kind, block)?,
             },
-            PropertyKind::Eventually => {
+            PropertyKey::Eventually => {
                 let subject = self.subject(kind, block)?;
-                let (within_ns, after) = self.when(block, time)?;
-                Check::Eventually {
+                let (within_ns, after) = self.deadline(block, time)?;
+                PropertyCheck::Eventually {
                     subject,
                     within_ns,
                     after,
                 }
             }
-            PropertyKind::Reachable => Check::Reachable {
+            PropertyKey::Reachable => PropertyCheck::Reachable {
                 message: self.assertion(kind, block)?,
             },
-            PropertyKind::Exit => return self.exit(block),
-            PropertyKind::NoPanic | PropertyKind::NoHang if !block.bool("enabled") => return None,
-            PropertyKind::NoPanic => Check::NoPanic {
+            PropertyKey::Exit => return self.exit(block),
+            PropertyKey::NoPanic | PropertyKey::NoHang if !block.bool("enabled") => return None,
+            PropertyKey::NoPanic => PropertyCheck::NoPanic {
                 on: self.nodes_of(block, "on")?,
             },
-            PropertyKind::NoHang => Check::NoHang {
+            PropertyKey::NoHang => PropertyCheck::NoHang {
                 on: self.nodes_of(block, "on")?,
                 within_ns: block.amount("within")?,
             },
-            PropertyKind::Progress => self.progress(block, time)?,
-            PropertyKind::Converge => self.converge(block, time)?,
-            PropertyKind::Unique => self.unique(block)?,
-            PropertyKind::Monotonic => Check::Monotonic {
-                value: self.reported(kind, block)?,
+            PropertyKey::Progress => self.progress(block, time)?,
+            PropertyKey::Converge => self.converge(block, time)?,
+            PropertyKey::Unique => self.unique(block)?,
+            PropertyKey::Monotonic => PropertyCheck::Monotonic {
+                value: self.reported_name(kind, block)?,
                 on: self.nodes_of(block, "on")?,
                 strict: block.bool("strict"),
                 across_restarts: block.bool("across-restarts"),
             },
-            PropertyKind::Linearizable => Check::Linearizable {
-                history: self.reported(kind, block)?,
+            PropertyKey::Linearizable => PropertyCheck::Linearizable {
+                history: self.reported_name(kind, block)?,
                 model: choice(block, "model")?,
             },
-            PropertyKind::AppendList => Check::AppendList {
-                history: self.reported(kind, block)?,
+            PropertyKey::AppendList => PropertyCheck::AppendList {
+                history: self.reported_name(kind, block)?,
                 level: choice(block, "level")?,
             },
         };
@@ -209,29 +221,29 @@ impl Lower<'_> {
         Some((label, check))
     }
 
-    fn assertions(&mut self, block: &Block) -> Option<Check> {
+    fn assertions(&mut self, block: &ScenarioBlock) -> Option<PropertyCheck> {
         self.needs_guest("assertions", block.span)?;
         let [only, except] = ["only", "except"].map(|key| {
             let messages = block.texts(key);
             for message in &messages {
-                self.known_assertion(&message.value, message.span);
+                self.check_assertion_exists(&message.value, message.span);
             }
             messages.into_iter().map(|message| message.value).collect()
         });
-        Some(Check::Assertions { only, except })
+        Some(PropertyCheck::Assertions { only, except })
     }
 
     /// The name of the value or history that guests report for a property.
-    fn reported(&mut self, kind: &str, block: &Block) -> Option<String> {
+    fn reported_name(&mut self, kind: &str, block: &ScenarioBlock) -> Option<String> {
         self.needs_guest(kind, block.span)?;
         Some(block.text("name").unwrap_or_default().to_owned())
     }
 
-    fn progress(&mut self, block: &Block, time: &Time) -> Option<Check> {
-        let value = self.reported("progress", block)?;
+    fn progress(&mut self, block: &ScenarioBlock, time: &RunTiming) -> Option<PropertyCheck> {
+        let value = self.reported_name("progress", block)?;
         let on = self.nodes_of(block, "on")?;
-        let (within_ns, after) = self.when(block, time)?;
-        Some(Check::Progress {
+        let (within_ns, after) = self.deadline(block, time)?;
+        Some(PropertyCheck::Progress {
             value,
             on,
             within_ns,
@@ -239,8 +251,8 @@ impl Lower<'_> {
         })
     }
 
-    fn unique(&mut self, block: &Block) -> Option<Check> {
-        let value = self.reported("unique", block)?;
+    fn unique(&mut self, block: &ScenarioBlock) -> Option<PropertyCheck> {
+        let value = self.reported_name("unique", block)?;
         let on = self.nodes_of(block, "on")?;
         if self.members(&on).len() == 1 {
             self.push(
@@ -253,13 +265,13 @@ impl Lower<'_> {
             );
         }
         let per = block.text("per").map(ToOwned::to_owned);
-        Some(Check::Unique { value, on, per })
+        Some(PropertyCheck::Unique { value, on, per })
     }
 
-    fn converge(&mut self, block: &Block, time: &Time) -> Option<Check> {
-        let value = self.reported("converge", block)?;
+    fn converge(&mut self, block: &ScenarioBlock, time: &RunTiming) -> Option<PropertyCheck> {
+        let value = self.reported_name("converge", block)?;
         let on = self.nodes_of(block, "on")?;
-        let (within_ns, after) = self.when(block, time)?;
+        let (within_ns, after) = self.deadline(block, time)?;
         if self.members(&on).len() < 2 && !self.nodes.is_empty() {
             self.push(
                 Diag::error(
@@ -271,7 +283,7 @@ impl Lower<'_> {
             );
             return None;
         }
-        Some(Check::Converge {
+        Some(PropertyCheck::Converge {
             value,
             on,
             within_ns,
@@ -280,20 +292,20 @@ impl Lower<'_> {
     }
 
     /// What a property is about: lines on consoles, or an assertion.
-    fn subject(&mut self, kind: &str, block: &Block) -> Option<Subject> {
+    fn subject(&mut self, kind: &str, block: &ScenarioBlock) -> Option<PropertySubject> {
         Some(match block.has("console") {
-            true => Subject::Console {
+            true => PropertySubject::Console {
                 pattern: self.pattern(block, "console")?,
                 on: self.nodes_of(block, "on")?,
             },
-            false => Subject::Assertion {
+            false => PropertySubject::Assertion {
                 message: self.assertion(kind, block)?,
             },
         })
     }
 
     /// The message of the assertion that a property names.
-    fn assertion(&mut self, kind: &str, block: &Block) -> Option<String> {
+    fn assertion(&mut self, kind: &str, block: &ScenarioBlock) -> Option<String> {
         let Some(name) = block.spanned_text("name") else {
             self.push(
                 Diag::error(
@@ -318,20 +330,24 @@ impl Lower<'_> {
             );
         }
         self.needs_guest(kind, block.span)?;
-        self.known_assertion(name.value, name.span);
+        self.check_assertion_exists(name.value, name.span);
         Some(name.value.to_owned())
     }
 
     /// How long, and from when on.
-    fn when(&mut self, block: &Block, time: &Time) -> Option<(u64, Since)> {
+    fn deadline(
+        &mut self,
+        block: &ScenarioBlock,
+        time: &RunTiming,
+    ) -> Option<(u64, DeadlineStart)> {
         let within_ns = block.amount("within")?;
         let quiet_ns = time.duration_ns - time.quiet_from_ns;
         // Without a quiet period the default is the start.
         let after = match quiet_ns == 0 && !block.has("after") {
-            true => Since::Start,
+            true => DeadlineStart::Start,
             false => choice(block, "after")?,
         };
-        if after == Since::Quiet && quiet_ns == 0 {
+        if after == DeadlineStart::Quiet && quiet_ns == 0 {
             self.push(
                 Diag::error(
                     codes::NO_QUIET,
@@ -342,12 +358,12 @@ impl Lower<'_> {
             );
             return None;
         }
-        let left = if after == Since::Start {
+        let left = if after == DeadlineStart::Start {
             time.duration_ns
         } else {
             quiet_ns
         };
-        if within_ns > left && after != Since::LastFault {
+        if within_ns > left && after != DeadlineStart::LastFault {
             let span = if block.has("within") {
                 block.span_of("within")
             } else {
@@ -369,7 +385,7 @@ impl Lower<'_> {
         Some((within_ns, after))
     }
 
-    fn exit(&mut self, block: &Block) -> Option<(String, Check)> {
+    fn exit(&mut self, block: &ScenarioBlock) -> Option<(String, PropertyCheck)> {
         let on = self.nodes_of(block, "on")?;
         let process = match block.spanned_text("process") {
             Some(name) => Some(self.process(name.value, name.span, &on)?),
@@ -388,7 +404,7 @@ impl Lower<'_> {
         };
         Some((
             label,
-            Check::Exit {
+            PropertyCheck::Exit {
                 on,
                 process,
                 codes,
@@ -419,14 +435,14 @@ impl Lower<'_> {
     }
 
     /// Warns of an assertion that no guest has, as far as that is known.
-    fn known_assertion(&mut self, message: &str, span: Span) {
+    fn check_assertion_exists(&mut self, message: &str, span: Span) {
         let mut known: Vec<String> = Vec::new();
-        for (name, folder) in &self.guest_folders {
+        for (name, dir) in &self.crate_dirs {
             let used = self
                 .nodes
                 .iter()
                 .any(|n| n.guests.iter().any(|g| g == name));
-            match self.files.assertions(folder) {
+            match self.files.assertions(dir) {
                 Some(messages) => known.extend(messages),
                 None if used => return,
                 None => {}
@@ -437,7 +453,7 @@ impl Lower<'_> {
             .nodes
             .iter()
             .flat_map(|n| &n.guests)
-            .all(|g| self.guest_folders.contains_key(g));
+            .all(|g| self.crate_dirs.contains_key(g));
         if !all_are_crates || known.iter().any(|k| k == message) {
             return;
         }

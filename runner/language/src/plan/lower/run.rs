@@ -3,23 +3,24 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::Lower;
-use super::words::{choice, variant};
+use super::Lowerer;
+use super::enums::{choice, variant};
 use crate::plan::compat;
 use crate::plan::model::{
-    Coverage, Decision, Explore, ExploreMode, Fork, Goal, Interleave, Node, Ready, ReadySignal,
-    Redraw, Run, Shard, ShardBy, Way,
+    CoverageSource, DecisionSpec, ExploreMode, ExploreSpec, ForkSpec, GoalDirection,
+    InterleaveSpec, NodeSpec, ReadySignal, ReadySpec, RedrawSpec, RunSpec, SearchGoal, ShardBy,
+    ShardSpec,
 };
-use crate::scenario::block::{Block, Datum};
+use crate::scenario::block::{FieldValue, ScenarioBlock};
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::Span;
 use crate::scenario::vocab;
 
-impl Lower<'_> {
+impl Lowerer<'_> {
     /// When a node counts as started.
-    pub(super) fn ready(&mut self, body: &Block) -> Ready {
-        let empty = Block::empty(&vocab::READY, body.span);
+    pub(super) fn ready(&mut self, body: &ScenarioBlock) -> ReadySpec {
+        let empty = ScenarioBlock::empty(&vocab::READY, body.span);
         let block = body.block("ready").cloned();
         let block = block.as_deref().unwrap_or(&empty);
         let signals: Vec<&str> = ["console", "event", "after"]
@@ -38,7 +39,7 @@ impl Lower<'_> {
             );
         }
         if let Some(signal) = signals.first() {
-            self.one_sign(body, signal, block.span_of(signal));
+            self.reject_guest_probes(body, signal, block.span_of(signal));
         }
         let within_ns = block.amount("within").unwrap_or(0);
         let signal = if let Some(pattern) = self.pattern(block, "console") {
@@ -60,7 +61,7 @@ impl Lower<'_> {
         } else {
             ReadySignal::SetupComplete
         };
-        Ready {
+        ReadySpec {
             within_ns,
             signal,
             seed: block.unsigned("seed"),
@@ -68,7 +69,7 @@ impl Lower<'_> {
     }
 
     /// Complains about guests that say how they are ready, if all nodes are by another sign.
-    fn one_sign(&mut self, body: &Block, signal: &str, span: Span) {
+    fn reject_guest_probes(&mut self, body: &ScenarioBlock, signal: &str, span: Span) {
         let own = body.blocks("guest").find(|guest| guest.has("ready"));
         if let Some(own) = own.map(|guest| guest.span_of("ready")) {
             let title = format!("the guest has a `ready`, and the scenario's has `{signal}`");
@@ -82,8 +83,8 @@ impl Lower<'_> {
     }
 
     /// How long, and with which seeds.
-    pub(super) fn run(&mut self, body: &Block, nodes: &[Node]) -> Run {
-        let empty = Block::empty(&vocab::RUN, body.span);
+    pub(super) fn run(&mut self, body: &ScenarioBlock, nodes: &[NodeSpec]) -> RunSpec {
+        let empty = ScenarioBlock::empty(&vocab::RUN, body.span);
         let block = body.block("run").cloned();
         let block = block.as_deref().unwrap_or(&empty);
         if block.has("seed") && block.has("seeds") {
@@ -104,23 +105,23 @@ impl Lower<'_> {
             }
         }
         let (seed_first, seed_last) = self.seeds(block);
-        let mut forks: Vec<Fork> = block
+        let mut forks: Vec<ForkSpec> = block
             .blocks("fork")
             .map(|fork| self.fork(fork, nodes))
             .collect();
         forks.sort_by_key(|fork| fork.at_ns);
-        let decision = |decision: &Arc<Block>| Decision {
+        let decision = |decision: &Arc<ScenarioBlock>| DecisionSpec {
             stream: decision.text("stream").unwrap_or_default().to_owned(),
             number: decision.unsigned("number").unwrap_or(0),
             value: decision.unsigned("value").unwrap_or(0),
         };
-        let redraw = |redraw: &Arc<Block>| Redraw {
+        let redraw = |redraw: &Arc<ScenarioBlock>| RedrawSpec {
             stream: redraw.text("stream").unwrap_or_default().to_owned(),
             number: redraw.unsigned("number").unwrap_or(0),
             count: redraw.unsigned("count").unwrap_or(1),
             seed: redraw.unsigned("seed").unwrap_or(0),
         };
-        Run {
+        RunSpec {
             forks,
             redraws: block.blocks("redraw").map(redraw).collect(),
             decisions: block.blocks("decide").map(decision).collect(),
@@ -135,8 +136,9 @@ impl Lower<'_> {
     }
 
     /// The first and the last seed.
-    fn seeds(&mut self, run: &Block) -> (u64, u64) {
-        let Some(&Datum::Range(first, last)) = run.field("seeds").map(|f| &f.value.value) else {
+    fn seeds(&mut self, run: &ScenarioBlock) -> (u64, u64) {
+        let Some(&FieldValue::Range(first, last)) = run.field("seeds").map(|f| &f.value.value)
+        else {
             let seed = run.unsigned("seed").unwrap_or(1);
             return (seed, seed);
         };
@@ -153,12 +155,12 @@ impl Lower<'_> {
         (first, last)
     }
 
-    fn fork(&mut self, fork: &Block, nodes: &[Node]) -> Fork {
-        let has_steps = |node: &Node| {
+    fn fork(&mut self, fork: &ScenarioBlock, nodes: &[NodeSpec]) -> ForkSpec {
+        let has_steps = |node: &NodeSpec| {
             node.vcpus > 1
                 && matches!(
                     node.interleave,
-                    Interleave::Races { .. } | Interleave::Pct { .. }
+                    InterleaveSpec::Races { .. } | InterleaveSpec::Pct { .. }
                 )
         };
         if fork.has("steps") && !nodes.iter().any(has_steps) {
@@ -175,7 +177,7 @@ impl Lower<'_> {
                     .help("add `schedule=1`, from which priorities and their changes are drawn"),
             );
         }
-        Fork {
+        ForkSpec {
             at_ns: fork.amount("time").unwrap_or(0),
             faults: fork.unsigned("faults"),
             inputs: fork.unsigned("inputs"),
@@ -187,9 +189,9 @@ impl Lower<'_> {
     }
 
     /// The search for other timelines.
-    pub(super) fn explore(&mut self, body: &Block) -> Option<Explore> {
+    pub(super) fn explore(&mut self, body: &ScenarioBlock) -> Option<ExploreSpec> {
         let block = body.block("explore")?;
-        let mut explore = searched(block);
+        let mut explore = explore_settings(block);
         if block.has("coverage-on") {
             explore.coverage_on = self.nodes_of(block, "coverage-on");
         }
@@ -213,12 +215,12 @@ impl Lower<'_> {
 
 /// The search of a scenario that says nothing about it.
 #[must_use]
-pub fn explore_by_default() -> Explore {
-    searched(&Block::empty(&vocab::EXPLORE, Span::new(0, 0, 0)))
+pub fn default_explore() -> ExploreSpec {
+    explore_settings(&ScenarioBlock::empty(&vocab::EXPLORE, Span::new(0, 0, 0)))
 }
 
-fn searched(block: &Block) -> Explore {
-    Explore {
+fn explore_settings(block: &ScenarioBlock) -> ExploreSpec {
+    ExploreSpec {
         mode: choice(block, "mode").unwrap_or(ExploreMode::Hybrid),
         rounds: block.unsigned("rounds").unwrap_or(0),
         branches: block.unsigned("branches").unwrap_or(0),
@@ -227,13 +229,16 @@ fn searched(block: &Block) -> Explore {
         coverage_on: None,
         logs: BTreeMap::new(),
         plateau: block.unsigned("plateau"),
-        goals: [("highest", Way::Highest), ("lowest", Way::Lowest)]
-            .into_iter()
-            .flat_map(|(key, way)| {
-                let values = block.texts(key).into_iter().map(|text| text.value);
-                values.map(move |value| Goal { value, way })
-            })
-            .collect(),
+        goals: [
+            ("highest", GoalDirection::Highest),
+            ("lowest", GoalDirection::Lowest),
+        ]
+        .into_iter()
+        .flat_map(|(key, way)| {
+            let values = block.texts(key).into_iter().map(|text| text.value);
+            values.map(move |value| SearchGoal { value, way })
+        })
+        .collect(),
         seed: block.unsigned("seed").unwrap_or(1),
         checkpoint_every_ns: block.amount("checkpoint-every").unwrap_or(0),
         stop_after: block.unsigned("stop-after").unwrap_or(0),
@@ -243,16 +248,16 @@ fn searched(block: &Block) -> Explore {
 }
 
 /// How the work is parted.
-pub(super) fn shard(body: &Block) -> Shard {
+pub(super) fn shard(body: &ScenarioBlock) -> ShardSpec {
     let block = body.block("shard");
-    Shard {
+    ShardSpec {
         count: block.and_then(|b| b.unsigned("count")).unwrap_or(1),
         by: block.and_then(|b| choice(b, "by")).unwrap_or(ShardBy::Seed),
     }
 }
 
-fn coverage(block: &Block) -> Coverage {
+fn coverage(block: &ScenarioBlock) -> CoverageSource {
     let words = block.texts("coverage");
-    let kinds: Vec<Coverage> = words.iter().map(|word| variant(&word.value)).collect();
+    let kinds: Vec<CoverageSource> = words.iter().map(|word| variant(&word.value)).collect();
     compat::union(&kinds)
 }

@@ -1,7 +1,7 @@
 //! Tidies KDL: indentation, blanks and empty lines, and nothing else. Comments, quotes and the
 //! notation of numbers stay as they were written.
 
-use super::scan::{Kind, Token, tokens};
+use super::lexer::{KdlToken, KdlTokenKind, tokens};
 
 const INDENT: &str = "    ";
 
@@ -9,7 +9,7 @@ const INDENT: &str = "    ";
 #[must_use]
 pub fn format(text: &str) -> String {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let mut formatter = Formatter {
+    let mut formatter = KdlFormatter {
         text,
         out: String::with_capacity(text.len()),
         depth: 0,
@@ -32,7 +32,7 @@ pub fn format(text: &str) -> String {
     formatter.out
 }
 
-struct Formatter<'a> {
+struct KdlFormatter<'a> {
     text: &'a str,
     out: String,
     depth: usize,
@@ -48,17 +48,17 @@ struct Formatter<'a> {
     continued: usize,
 }
 
-impl Formatter<'_> {
-    fn token(&mut self, token: Token, following: &[Token]) {
+impl KdlFormatter<'_> {
+    fn token(&mut self, token: KdlToken, following: &[KdlToken]) {
         let raw = &self.text[token.start..token.end];
         match token.kind {
-            Kind::Space => {
+            KdlTokenKind::Space => {
                 self.spaced = true;
                 self.gap = raw.chars().count();
                 return;
             }
-            Kind::Newline => self.newline(),
-            Kind::Continuation => {
+            KdlTokenKind::Newline => self.newline(),
+            KdlTokenKind::Continuation => {
                 self.write(if raw.contains("//") || raw.contains("/*") {
                     raw.trim_end()
                 } else {
@@ -67,19 +67,19 @@ impl Formatter<'_> {
                 self.newline();
                 self.continued = 1;
             }
-            Kind::Semicolon => self.semicolon(following),
-            Kind::Equals => {
+            KdlTokenKind::Semicolon => self.semicolon(following),
+            KdlTokenKind::Equals => {
                 self.spaced = false;
                 self.write("=");
                 self.glue();
             }
-            Kind::Open => {
+            KdlTokenKind::Open => {
                 self.spaced = true;
                 self.write("{");
                 self.depth += 1;
                 self.spaced = true;
             }
-            Kind::Close => {
+            KdlTokenKind::Close => {
                 self.depth = self.depth.saturating_sub(1);
                 self.blank_lines = 0;
                 self.spaced = true;
@@ -89,7 +89,7 @@ impl Formatter<'_> {
                 }
                 self.write("}");
             }
-            Kind::LineComment => {
+            KdlTokenKind::LineComment => {
                 // Comments behind nodes are often aligned by hand; that stays.
                 if !self.line_empty {
                     let blanks = self.gap.max(1);
@@ -98,17 +98,17 @@ impl Formatter<'_> {
                 }
                 self.write(raw.trim_end());
             }
-            Kind::Slashdash | Kind::ParenOpen => {
+            KdlTokenKind::Slashdash | KdlTokenKind::ParenOpen => {
                 self.write(raw);
                 self.glue();
             }
-            Kind::ParenClose => {
+            KdlTokenKind::ParenClose => {
                 self.glue();
                 self.write(raw);
             }
             _ => {
                 // Blanks around `=` are taken away.
-                if self.out.ends_with('=') && token.kind != Kind::BlockComment {
+                if self.out.ends_with('=') && token.kind != KdlTokenKind::BlockComment {
                     self.spaced = false;
                 }
                 self.write(raw);
@@ -135,14 +135,17 @@ impl Formatter<'_> {
     }
 
     /// A semicolon at the end of a line, or before a brace, says nothing.
-    fn semicolon(&mut self, following: &[Token]) {
+    fn semicolon(&mut self, following: &[KdlToken]) {
         let next = following
             .iter()
-            .find(|t| !matches!(t.kind, Kind::Space | Kind::BlockComment));
+            .find(|t| !matches!(t.kind, KdlTokenKind::Space | KdlTokenKind::BlockComment));
         let ends_line = next.is_none_or(|t| {
             matches!(
                 t.kind,
-                Kind::Newline | Kind::LineComment | Kind::Close | Kind::Semicolon
+                KdlTokenKind::Newline
+                    | KdlTokenKind::LineComment
+                    | KdlTokenKind::Close
+                    | KdlTokenKind::Semicolon
             )
         });
         if !ends_line && !self.line_empty {

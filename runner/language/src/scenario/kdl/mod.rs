@@ -2,15 +2,15 @@
 //!
 //! What a text means and whether it is KDL, the `kdl` package decides, for files of every size. Around it
 //! is what it lacks: its time, stack and memory are bounded ([`structure`], [`read`]), several mistakes
-//! are told in one pass, in words for people ([`explain`]), and what stands behind a mistake is read as
-//! well ([`draft`]).
+//! are told in one pass, in words for people ([`diagnose`]), and what stands behind a mistake is read as
+//! well ([`patched`]).
 
-mod draft;
-mod explain;
+mod diagnose;
 mod format;
+mod lexer;
+mod parser;
+mod patched;
 mod quotes;
-mod read;
-mod scan;
 mod strings;
 mod structure;
 
@@ -19,35 +19,35 @@ pub(super) use quotes::check_quotes;
 
 use std::collections::BTreeSet;
 
-use read::Refusal;
+use parser::KdlParseError;
 
 use super::codes;
 use super::diag::{Diag, Diags};
 use super::source::Span;
-use super::tree::Entry;
-use draft::Draft;
+use super::tree::TreeEntry;
+use patched::PatchedText;
 
 /// How many mistakes of one file are told, of each sort.
-const MAX_MISTAKES: usize = 10_000;
+const MAX_SYNTAX_ERRORS: usize = 10_000;
 
 /// How many of the package's own complaints about a text are told.
-const MAX_REFUSALS: usize = 100;
+const MAX_PARSER_ERRORS: usize = 100;
 
 /// Reads KDL 2.0. Whatever could be understood is returned, and every mistake is told.
-pub fn parse(text: &str, file: u32, diags: &mut Diags) -> Vec<Entry> {
+pub fn parse(text: &str, file: u32, diags: &mut Diags) -> Vec<TreeEntry> {
     let mut own = Diags::default();
-    let mut draft = structure::mend(text, file, &mut own);
-    let mut read = read::read(&draft, file, &mut own);
-    if let Err(refusals) = read {
-        let mended = draft.text();
-        let told = explain::explain(&mended, file, &mut draft, &mut own);
-        if told == 0 {
-            tell(text, file, &refusals, &mut draft, &mut own);
+    let mut patched = structure::recover(text, file, &mut own);
+    let mut read = parser::read(&patched, file, &mut own);
+    if let Err(errors) = read {
+        let patched_text = patched.text();
+        let reported = diagnose::diagnose(&patched_text, file, &mut patched, &mut own);
+        if reported == 0 {
+            report_parser_errors(text, file, &errors, &mut patched, &mut own);
         }
-        read = read::read(&draft, file, &mut own);
-        if let (Err(refusals), true) = (&read, told > 0) {
-            tell(text, file, refusals, &mut draft, &mut own);
-            read = read::read(&draft, file, &mut own);
+        read = parser::read(&patched, file, &mut own);
+        if let (Err(errors), true) = (&read, reported > 0) {
+            report_parser_errors(text, file, errors, &mut patched, &mut own);
+            read = parser::read(&patched, file, &mut own);
         }
     }
     diags.append(own);
@@ -60,28 +60,34 @@ pub fn same(one: &str, other: &str) -> bool {
     let read = |text| parse(text, 0, &mut Diags::default());
     read(one)
         .iter()
-        .map(Entry::without_places)
-        .eq(read(other).iter().map(Entry::without_places))
+        .map(TreeEntry::without_spans)
+        .eq(read(other).iter().map(TreeEntry::without_spans))
 }
 
 /// Tells what the package says against a text, one thing a line, and leaves those lines out.
-fn tell(text: &str, file: u32, refusals: &[Refusal], draft: &mut Draft, diags: &mut Diags) {
+fn report_parser_errors(
+    text: &str,
+    file: u32,
+    errors: &[KdlParseError],
+    patched: &mut PatchedText,
+    diags: &mut Diags,
+) {
     let mut lines = BTreeSet::new();
-    for refusal in refusals {
-        let start = refusal.place.start.min(text.len());
+    for error in errors {
+        let start = error.range.start.min(text.len());
         let line = text[..text.floor_char_boundary(start)]
             .rfind('\n')
             .map_or(0, |n| n + 1);
-        if lines.len() >= MAX_REFUSALS || !lines.insert(line) {
+        if lines.len() >= MAX_PARSER_ERRORS || !lines.insert(line) {
             continue;
         }
-        let span = Span::new(file, start, refusal.place.end.min(text.len()));
+        let span = Span::new(file, start, error.range.end.min(text.len()));
         diags.push(
-            Diag::error(codes::KDL_SYNTAX, refusal.message.clone())
+            Diag::error(codes::KDL_SYNTAX, error.message.clone())
                 .label(span, "here")
-                .help_opt(refusal.help.clone()),
+                .help_opt(error.help.clone()),
         );
         let end = text[line..].find('\n').map_or(text.len(), |n| line + n);
-        draft.blank_but_braces(line..end);
+        patched.blank_but_braces(line..end);
     }
 }

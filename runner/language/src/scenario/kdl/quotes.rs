@@ -7,25 +7,25 @@
 use crate::scenario::codes;
 use crate::scenario::diag::{Diag, Diags};
 use crate::scenario::source::Span;
-use crate::scenario::tree::{Entry, Raw, Value};
+use crate::scenario::tree::{RawValue, TreeEntry, TreeValue};
 use crate::scenario::wording::{clipped, is_other_quote};
 
 /// Warns of such values in `entries`, which were parsed from `text`, and corrects those that checks use.
-pub(in crate::scenario) fn check_quotes(text: &str, entries: &mut [Entry], diags: &mut Diags) {
-    let mut pass = Pass { text, diags };
+pub(in crate::scenario) fn check_quotes(text: &str, entries: &mut [TreeEntry], diags: &mut Diags) {
+    let mut pass = QuoteChecker { text, diags };
     for entry in entries {
         pass.node(entry, false);
     }
 }
 
-struct Pass<'a> {
+struct QuoteChecker<'a> {
     text: &'a str,
     diags: &'a mut Diags,
 }
 
-impl<'a> Pass<'a> {
-    fn node(&mut self, node: &mut Entry, in_properties: bool) {
-        let Raw::Node(args, entries) = &mut node.value.raw else {
+impl<'a> QuoteChecker<'a> {
+    fn node(&mut self, node: &mut TreeEntry, in_properties: bool) {
+        let RawValue::Node(args, entries) = &mut node.value.raw else {
             return;
         };
         if node.key.starts_with("x-") {
@@ -36,13 +36,13 @@ impl<'a> Pass<'a> {
         let arguments = args.iter_mut().map(|arg| (is_checked(&node.key), arg));
         let properties = (entries.iter_mut())
             .filter(|entry| {
-                !matches!(entry.value.raw, Raw::Node(..)) && !entry.key.starts_with("x-")
+                !matches!(entry.value.raw, RawValue::Node(..)) && !entry.key.starts_with("x-")
             })
             .map(|entry| (is_checked(&entry.key), &mut entry.value));
-        let mut values: Vec<(bool, &mut Value)> = arguments.chain(properties).collect();
+        let mut values: Vec<(bool, &mut TreeValue)> = arguments.chain(properties).collect();
         values.sort_by_key(|(_, value)| value.span);
         let joined = self.values(&mut values);
-        let is_own = |value: &Value| joined.binary_search(&value.span).is_err();
+        let is_own = |value: &TreeValue| joined.binary_search(&value.span).is_err();
         args.retain(is_own);
         entries.retain(|entry| is_own(&entry.value));
         let in_properties = in_properties || node.key == "properties";
@@ -53,7 +53,7 @@ impl<'a> Pass<'a> {
 
     /// Checks the values of one node, each with whether it may be corrected. Returns the places of those
     /// that became part of an earlier one, as `error'` does in `'disk error'`.
-    fn values(&mut self, values: &mut [(bool, &mut Value)]) -> Vec<Span> {
+    fn values(&mut self, values: &mut [(bool, &mut TreeValue)]) -> Vec<Span> {
         let mut joined = Vec::new();
         let mut first = 0;
         while let Some((may_correct, value)) = values.get(first) {
@@ -68,8 +68,8 @@ impl<'a> Pass<'a> {
             self.warn(span, corrected.is_some());
             if let Some(last) = corrected {
                 joined.extend(values[first + 1..=last].iter().map(|(_, value)| value.span));
-                let raw = Raw::Str(unquoted(self.written(span)).to_owned());
-                *values[first].1 = Value { raw, span };
+                let raw = RawValue::Str(unquoted(self.written(span)).to_owned());
+                *values[first].1 = TreeValue { raw, span };
             }
             first = last.unwrap_or(first) + 1;
         }
@@ -77,7 +77,7 @@ impl<'a> Pass<'a> {
     }
 
     /// The value that closes the quote which the value at `first` opens.
-    fn closing(&self, values: &[(bool, &mut Value)], first: usize) -> Option<usize> {
+    fn closing(&self, values: &[(bool, &mut TreeValue)], first: usize) -> Option<usize> {
         let rest = self.bare(values[first].1)?.strip_prefix(is_other_quote)?;
         if rest.ends_with(is_other_quote) {
             return Some(first);
@@ -109,14 +109,14 @@ impl<'a> Pass<'a> {
     }
 
     fn written(&self, span: Span) -> &'a str {
-        let place = span.start as usize..span.end as usize;
-        self.text.get(place).unwrap_or_default()
+        let range = span.start as usize..span.end as usize;
+        self.text.get(range).unwrap_or_default()
     }
 
     /// The text of a value that is written without KDL's own quotes.
-    fn bare(&self, value: &Value) -> Option<&'a str> {
+    fn bare(&self, value: &TreeValue) -> Option<&'a str> {
         let written = self.written(value.span);
-        matches!(&value.raw, Raw::Str(text) if text == written).then_some(written)
+        matches!(&value.raw, RawValue::Str(text) if text == written).then_some(written)
     }
 }
 

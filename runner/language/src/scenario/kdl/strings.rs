@@ -1,17 +1,22 @@
 //! What may be wrong inside of a string, and what a word was probably meant to be.
 
-use super::scan::{is_newline, is_space};
+use super::lexer::{is_newline, is_space};
 
 /// A mistake inside of a string: where in the token, how long, what it is, and what to do.
-pub(super) struct Slip {
+pub(super) struct StringError {
     pub at: usize,
     pub len: usize,
     pub message: String,
     pub help: &'static str,
 }
 
-fn slip(at: usize, len: usize, message: impl Into<String>, help: &'static str) -> Option<Slip> {
-    Some(Slip {
+fn string_error(
+    at: usize,
+    len: usize,
+    message: impl Into<String>,
+    help: &'static str,
+) -> Option<StringError> {
+    Some(StringError {
         at,
         len,
         message: message.into(),
@@ -20,15 +25,15 @@ fn slip(at: usize, len: usize, message: impl Into<String>, help: &'static str) -
 }
 
 /// Whether a quoted token is written with three quotes.
-pub(super) fn of_several_lines(token: &str) -> bool {
+pub(super) fn is_multiline(token: &str) -> bool {
     let inner = token.trim_matches('#');
     inner.len() >= 6 && inner.starts_with("\"\"\"") && inner.ends_with("\"\"\"")
 }
 
 /// What is wrong inside of a quoted token.
-pub(super) fn inside(token: &str) -> Option<Slip> {
+pub(super) fn check_string(token: &str) -> Option<StringError> {
     let hashes = token.len() - token.trim_start_matches('#').len();
-    let quotes = if of_several_lines(token) { 3 } else { 1 };
+    let quotes = if is_multiline(token) { 3 } else { 1 };
     let base = hashes + quotes;
     let body = token.get(base..token.len().checked_sub(base)?)?;
     let escape = || (hashes == 0).then(|| escapes(body, base)).flatten();
@@ -39,7 +44,7 @@ pub(super) fn inside(token: &str) -> Option<Slip> {
 }
 
 /// The first escape in `body`, which starts `base` bytes into its token, that is none.
-fn escapes(body: &str, base: usize) -> Option<Slip> {
+fn escapes(body: &str, base: usize) -> Option<StringError> {
     let mut from = 0;
     while let Some(back) = body[from..].find('\\') {
         let at = from + back;
@@ -50,7 +55,7 @@ fn escapes(body: &str, base: usize) -> Option<Slip> {
             'n' | 'r' | 't' | 'b' | 'f' | 's' | '"' | '\\' => {}
             'u' if is_character(&tail[1..]) => {}
             'u' => {
-                return slip(
+                return string_error(
                     base + at,
                     2,
                     "`\\u` needs the number of a character in braces",
@@ -59,7 +64,7 @@ fn escapes(body: &str, base: usize) -> Option<Slip> {
             }
             c if is_space(c) || is_newline(c) => {}
             c => {
-                return slip(
+                return string_error(
                     base + at,
                     1 + c.len_utf8(),
                     format!("`\\{c}` is not an escape that KDL knows"),
@@ -82,10 +87,10 @@ fn is_character(text: &str) -> bool {
 }
 
 /// A string of several lines: the indentation of the last line is taken off every line.
-fn indentation(body: &str, hashes: usize, base: usize) -> Option<Slip> {
+fn indentation(body: &str, hashes: usize, base: usize) -> Option<StringError> {
     let body = body.replace("\r\n", "\n").replace(is_newline, "\n");
     let Some(lines) = body.strip_prefix('\n') else {
-        return slip(
+        return string_error(
             0,
             base,
             "text on the same line as the opening `\"\"\"`",
@@ -100,7 +105,7 @@ fn indentation(body: &str, hashes: usize, base: usize) -> Option<Slip> {
     };
     let (content, indent) = lines.rsplit_once('\n').unwrap_or(("", &lines));
     if !indent.chars().all(is_space) {
-        return slip(
+        return string_error(
             0,
             base,
             "text on the same line as the closing `\"\"\"`",
@@ -109,7 +114,7 @@ fn indentation(body: &str, hashes: usize, base: usize) -> Option<Slip> {
     }
     let bad = |line: &str| !line.chars().all(is_space) && !line.starts_with(indent);
     if lines.contains('\n') && content.split('\n').any(bad) {
-        return slip(
+        return string_error(
             0,
             base,
             "a line of this string is indented less than its closing `\"\"\"`",
@@ -142,7 +147,7 @@ fn join_escaped_breaks(text: &str) -> String {
 
 /// What an unquoted word is.
 #[derive(Debug, PartialEq)]
-pub(super) enum Word {
+pub(super) enum WordClass {
     /// A keyword, or a number.
     Value,
     /// A string without quotes.
@@ -159,24 +164,24 @@ pub(super) enum Word {
 pub(super) const KEYWORDS: [&str; 6] = ["#true", "#false", "#null", "#inf", "#-inf", "#nan"];
 
 /// Decides what an unquoted word was meant to be.
-pub(super) fn word(text: &str) -> Word {
+pub(super) fn classify_word(text: &str) -> WordClass {
     if text.starts_with('#') {
         return match KEYWORDS.contains(&text) {
-            true => Word::Value,
-            false => Word::UnknownKeyword,
+            true => WordClass::Value,
+            false => WordClass::UnknownKeyword,
         };
     }
     if KEYWORDS.iter().any(|keyword| keyword[1..] == *text) {
-        return Word::Bare;
+        return WordClass::Bare;
     }
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     let plain = unsigned.strip_prefix('.').unwrap_or(unsigned);
     if !plain.starts_with(|c: char| c.is_ascii_digit()) {
-        return Word::Identifier;
+        return WordClass::Identifier;
     }
     match is_number(unsigned) {
-        true => Word::Value,
-        false => Word::AlmostNumber,
+        true => WordClass::Value,
+        false => WordClass::AlmostNumber,
     }
 }
 
@@ -217,7 +222,7 @@ mod tests {
             "\"\"\"\n\"\"\"",
             "#\"\"\"\n a\\q\n \"\"\"#",
         ] {
-            assert!(inside(good).is_none(), "{good}");
+            assert!(check_string(good).is_none(), "{good}");
         }
         for bad in [
             r#""\q""#,
@@ -227,12 +232,12 @@ mod tests {
             "\"\"\"\na\"\"\"",
             "\"\"\"\n\\q\n\"\"\"",
         ] {
-            assert!(inside(bad).is_some(), "{bad}");
+            assert!(check_string(bad).is_some(), "{bad}");
         }
     }
 
     #[test]
-    fn words_are_values_identifiers_or_slips() {
+    fn bare_words_are_classified() {
         for value in [
             "1_000",
             "-0x1F",
@@ -241,15 +246,15 @@ mod tests {
             "#-inf",
             "0b1_0",
         ] {
-            assert_eq!(word(value), Word::Value, "{value}");
+            assert_eq!(classify_word(value), WordClass::Value, "{value}");
         }
         for slip in ["5s", "0x", "1._5", "1e", ".5", "0b2", "-5x"] {
-            assert_eq!(word(slip), Word::AlmostNumber, "{slip}");
+            assert_eq!(classify_word(slip), WordClass::AlmostNumber, "{slip}");
         }
         for name in ["n1", "-", "+", ".", "-.a", "é"] {
-            assert_eq!(word(name), Word::Identifier, "{name}");
+            assert_eq!(classify_word(name), WordClass::Identifier, "{name}");
         }
-        assert_eq!(word("-inf"), Word::Bare);
-        assert_eq!(word("#yes"), Word::UnknownKeyword);
+        assert_eq!(classify_word("-inf"), WordClass::Bare);
+        assert_eq!(classify_word("#yes"), WordClass::UnknownKeyword);
     }
 }

@@ -8,26 +8,26 @@
 
 use std::ops::Range;
 
-use super::MAX_MISTAKES;
-use super::draft::Draft;
-use super::scan::{Kind, Token, is_disallowed, is_newline, tokens};
-use super::strings::of_several_lines;
-use crate::scenario::codes::{self, Code};
+use super::MAX_SYNTAX_ERRORS;
+use super::lexer::{KdlToken, KdlTokenKind, is_disallowed, is_newline, tokens};
+use super::patched::PatchedText;
+use super::strings::is_multiline;
+use crate::scenario::codes::{self, DiagCode};
 use crate::scenario::diag::{Diag, Diags};
 use crate::scenario::source::{MAX_DEPTH, Span};
 
 /// Tells what is wrong with a text's structure, and returns the text without.
-pub(super) fn mend(text: &str, file: u32, diags: &mut Diags) -> Draft {
-    let mut pass = Pass {
+pub(super) fn recover(text: &str, file: u32, diags: &mut Diags) -> PatchedText {
+    let mut pass = StructureChecker {
         text,
         file,
         tokens: tokens(text),
-        draft: Draft::new(text),
+        draft: PatchedText::new(text),
         open: Vec::new(),
         line: 0,
         indent: 0,
         misclosed: None,
-        told: 0,
+        error_count: 0,
         diags,
     };
     pass.begin_line(0);
@@ -42,25 +42,25 @@ pub(super) fn mend(text: &str, file: u32, diags: &mut Diags) -> Draft {
     pass.draft
 }
 
-struct Pass<'a> {
+struct StructureChecker<'a> {
     text: &'a str,
     file: u32,
-    tokens: Vec<Token>,
-    draft: Draft,
+    tokens: Vec<KdlToken>,
+    draft: PatchedText,
     /// The blocks that are open, each with the indentation of its line.
-    open: Vec<(Token, usize)>,
+    open: Vec<(KdlToken, usize)>,
     /// Where the line begins that is looked at, and how far it is indented.
     line: usize,
     indent: usize,
     /// The first block that was closed by a `}` that by its indentation belongs to an outer one: the
     /// place of both.
-    misclosed: Option<(Token, Token)>,
-    told: usize,
+    misclosed: Option<(KdlToken, KdlToken)>,
+    error_count: usize,
     diags: &'a mut Diags,
 }
 
-impl<'a> Pass<'a> {
-    fn str(&self, token: Token) -> &'a str {
+impl<'a> StructureChecker<'a> {
+    fn str(&self, token: KdlToken) -> &'a str {
         &self.text[token.start..token.end]
     }
 
@@ -75,21 +75,21 @@ impl<'a> Pass<'a> {
     }
 
     /// Looks at a token and returns the number of the next one.
-    fn token(&mut self, at: usize, token: Token) -> usize {
+    fn token(&mut self, at: usize, token: KdlToken) -> usize {
         let next = at + 1;
         match token.kind {
-            Kind::Illegal | Kind::Unterminated => {
+            KdlTokenKind::Illegal | KdlTokenKind::Unterminated => {
                 self.misplaced(token);
                 return self.skip_line(at);
             }
-            Kind::Open => {
+            KdlTokenKind::Open => {
                 if self.open.len() >= MAX_DEPTH {
                     self.too_deep(token);
                     return self.tokens.len();
                 }
                 self.open.push((token, self.indent));
             }
-            Kind::Close => match self.open.pop() {
+            KdlTokenKind::Close => match self.open.pop() {
                 Some((open, indent)) => self.note_indentation(open, indent, token),
                 None => {
                     self.error(
@@ -101,9 +101,9 @@ impl<'a> Pass<'a> {
                     self.draft.break_line(token.start..token.end);
                 }
             },
-            Kind::Slashdash => self.slashdash(at, token),
-            Kind::Quoted => self.quoted(token),
-            Kind::LineComment | Kind::BlockComment | Kind::Continuation => {
+            KdlTokenKind::Slashdash => self.slashdash(at, token),
+            KdlTokenKind::Quoted => self.quoted(token),
+            KdlTokenKind::LineComment | KdlTokenKind::BlockComment | KdlTokenKind::Continuation => {
                 self.disallowed(token, "a control character inside a comment", "remove it")
             }
             _ => {}
@@ -111,50 +111,50 @@ impl<'a> Pass<'a> {
         next
     }
 
-    fn error(&mut self, place: Range<usize>, message: impl Into<String>, label: &str, help: &str) {
-        self.error_as(codes::KDL_SYNTAX, place, message, label, help);
+    fn error(&mut self, range: Range<usize>, message: impl Into<String>, label: &str, help: &str) {
+        self.error_as(codes::KDL_SYNTAX, range, message, label, help);
     }
 
     fn error_as(
         &mut self,
-        code: &'static Code,
-        place: Range<usize>,
+        code: &'static DiagCode,
+        range: Range<usize>,
         message: impl Into<String>,
         label: &str,
         help: &str,
     ) {
-        let span = self.span(place);
-        self.told += 1;
-        if self.told <= MAX_MISTAKES {
+        let span = self.span(range);
+        self.error_count += 1;
+        if self.error_count <= MAX_SYNTAX_ERRORS {
             let diag = Diag::error(code, message).label(span, label);
             self.diags.push(diag.help(help));
         }
     }
 
-    fn misplaced(&mut self, token: Token) {
-        let (text, place) = (self.str(token), token.start..token.end);
+    fn misplaced(&mut self, token: KdlToken) {
+        let (text, range) = (self.str(token), token.start..token.end);
         match token.kind {
-            Kind::Unterminated if text.starts_with("/*") => self.error(
-                place,
+            KdlTokenKind::Unterminated if text.starts_with("/*") => self.error(
+                range,
                 "this comment has no end",
                 "opened here",
                 "close it with `*/`; comments of this kind nest",
             ),
-            Kind::Unterminated => self.error(
-                place,
+            KdlTokenKind::Unterminated => self.error(
+                range,
                 "this string has no end",
                 "opened here",
                 "close it with `\"` on the same line; a string of several lines is \
                  written in `\"\"\"`",
             ),
             _ if text.starts_with('#') => self.error(
-                place,
+                range,
                 "`#` does not begin a comment in KDL",
                 "not a comment",
                 "write `//` instead of `#`",
             ),
             _ if text.starts_with(['[', ']']) => self.error(
-                place,
+                range,
                 format!("`{text}` has no meaning in KDL"),
                 "unexpected",
                 "write a list as several arguments: `side \"n1\" \"n2\"`; tables in \
@@ -171,7 +171,7 @@ impl<'a> Pass<'a> {
                 };
                 let shown = text.escape_debug().to_string();
                 self.error(
-                    place,
+                    range,
                     format!("`{shown}` is unexpected here"),
                     "unexpected",
                     help,
@@ -185,22 +185,24 @@ impl<'a> Pass<'a> {
     fn skip_line(&mut self, from: usize) -> usize {
         let to = line_end(&self.tokens, from);
         let end = self.tokens.get(to).map_or(self.text.len(), |t| t.start);
-        let blanks = |t: &&Token| matches!(t.kind, Kind::Space | Kind::BlockComment);
+        let blanks =
+            |t: &&KdlToken| matches!(t.kind, KdlTokenKind::Space | KdlTokenKind::BlockComment);
         let before = self.tokens[..from].iter().rev().find(|t| !blanks(t));
-        let place = self.tokens[from].start..end;
+        let range = self.tokens[from].start..end;
         match before {
             // Nothing may stand behind a node's children.
-            Some(Token {
-                kind: Kind::Close, ..
-            }) => self.draft.blank(place),
+            Some(KdlToken {
+                kind: KdlTokenKind::Close,
+                ..
+            }) => self.draft.blank(range),
             // A comment stands for no value.
-            _ if self.text[place.clone()].starts_with('#') => self.draft.blank(place),
-            _ => self.draft.hole(place),
+            _ if self.text[range.clone()].starts_with('#') => self.draft.blank(range),
+            _ => self.draft.insert_placeholder(range),
         }
         to
     }
 
-    fn quoted(&mut self, token: Token) {
+    fn quoted(&mut self, token: KdlToken) {
         let text = self.str(token);
         self.disallowed(
             token,
@@ -209,7 +211,7 @@ impl<'a> Pass<'a> {
         );
         let body = text.trim_start_matches('#').strip_prefix("\"\"\"");
         if text.starts_with('#')
-            && of_several_lines(text)
+            && is_multiline(text)
             && body.is_some_and(|body| !body.starts_with(is_newline))
         {
             let quotes = text.find("\"\"\"").unwrap_or(0) + 3;
@@ -224,21 +226,21 @@ impl<'a> Pass<'a> {
 
     /// `/-` needs something to comment out, which can't be another `/-`. One that touches what stands
     /// before it is KDL, but not to the package.
-    fn slashdash(&mut self, at: usize, token: Token) {
-        let space = |t: &&Token| {
+    fn slashdash(&mut self, at: usize, token: KdlToken) {
+        let space = |t: &&KdlToken| {
             matches!(
                 t.kind,
-                Kind::Space
-                    | Kind::Newline
-                    | Kind::LineComment
-                    | Kind::BlockComment
-                    | Kind::Continuation
+                KdlTokenKind::Space
+                    | KdlTokenKind::Newline
+                    | KdlTokenKind::LineComment
+                    | KdlTokenKind::BlockComment
+                    | KdlTokenKind::Continuation
             )
         };
         let next = self.tokens[at + 1..].iter().find(|t| !space(t));
         let nothing = matches!(
             next.map(|t| t.kind),
-            None | Some(Kind::Slashdash | Kind::Close | Kind::Semicolon)
+            None | Some(KdlTokenKind::Slashdash | KdlTokenKind::Close | KdlTokenKind::Semicolon)
         );
         if nothing {
             self.error(
@@ -249,24 +251,24 @@ impl<'a> Pass<'a> {
             );
             self.draft.blank(token.start..token.end);
         } else if at > 0 && !space(&&self.tokens[at - 1]) {
-            self.draft.gap(token.start);
+            self.draft.insert_space(token.start);
         }
     }
 
     /// Tells the first character of a token that KDL allows nowhere.
-    fn disallowed(&mut self, token: Token, message: &str, help: &str) {
+    fn disallowed(&mut self, token: KdlToken, message: &str, help: &str) {
         let text = self.str(token);
         let mut bad = text.char_indices().filter(|(_, c)| is_disallowed(*c));
         let Some((at, c)) = bad.next() else { return };
-        let place = token.start + at..token.start + at + c.len_utf8();
-        self.error(place, message, "here", help);
+        let range = token.start + at..token.start + at + c.len_utf8();
+        self.error(range, message, "here", help);
         for (at, c) in text.char_indices().filter(|(_, c)| is_disallowed(*c)) {
             let at = token.start + at;
             self.draft.blank(at..at + c.len_utf8());
         }
     }
 
-    fn too_deep(&mut self, open: Token) {
+    fn too_deep(&mut self, open: KdlToken) {
         self.error_as(
             codes::TOO_DEEP,
             open.start..open.end,
@@ -274,13 +276,13 @@ impl<'a> Pass<'a> {
             "too deep",
             "the deepest block of the language is five deep; is a `}` missing?",
         );
-        self.draft.cut(open.start);
+        self.draft.truncate(open.start);
         self.draft.close(self.open.len());
         self.open.clear();
     }
 
     /// Remembers the first block whose end looks like that of another.
-    fn note_indentation(&mut self, open: Token, indent: usize, close: Token) {
+    fn note_indentation(&mut self, open: KdlToken, indent: usize, close: KdlToken) {
         let before = &self.text[self.line..close.start];
         if self.misclosed.is_none()
             && before.len() < indent
@@ -295,20 +297,20 @@ impl<'a> Pass<'a> {
         let Some((open, _)) = self.open.last().copied() else {
             return;
         };
-        let place = |token: Token| Span::new(self.file, token.start, token.end);
+        let range = |token: KdlToken| Span::new(self.file, token.start, token.end);
         let diag = match self.misclosed {
             Some((inner, close)) => Diag::error(
                 codes::KDL_UNCLOSED,
                 "a `{` is never closed, probably this one",
             )
-            .label(place(inner), "opened here")
+            .label(range(inner), "opened here")
             .label(
-                place(close),
+                range(close),
                 "this closes it, but is indented as the end of an outer block",
             )
             .help("add a `}` before that"),
             None => Diag::error(codes::KDL_UNCLOSED, "this `{` is never closed")
-                .label(place(open), "opened here")
+                .label(range(open), "opened here")
                 .help("add a `}`; the indentation below may show where"),
         };
         self.diags.push(diag);
@@ -318,14 +320,18 @@ impl<'a> Pass<'a> {
 
 /// The number of the token that ends the line of the token `from`: a line break, a `;`, or the `}` of the
 /// block that it stands in.
-pub(super) fn line_end(tokens: &[Token], from: usize) -> usize {
+pub(super) fn line_end(tokens: &[KdlToken], from: usize) -> usize {
     let mut depth = 0usize;
-    let ends = |token: &Token| {
+    let ends = |token: &KdlToken| {
         match token.kind {
-            Kind::Newline | Kind::Semicolon | Kind::LineComment if depth == 0 => return true,
-            Kind::Open => depth += 1,
-            Kind::Close if depth == 0 => return true,
-            Kind::Close => depth -= 1,
+            KdlTokenKind::Newline | KdlTokenKind::Semicolon | KdlTokenKind::LineComment
+                if depth == 0 =>
+            {
+                return true;
+            }
+            KdlTokenKind::Open => depth += 1,
+            KdlTokenKind::Close if depth == 0 => return true,
+            KdlTokenKind::Close => depth -= 1,
             _ => {}
         }
         false

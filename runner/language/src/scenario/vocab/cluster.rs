@@ -1,9 +1,9 @@
 //! Kernels, guests and nodes.
 
-use super::{Key, Kind, Ref, Section, key};
+use super::{KeyDef, NameKind, SectionDef, ValueType, key};
 
 /// A kernel.
-pub static KERNEL: Section = Section {
+pub static KERNEL: SectionDef = SectionDef {
     name: "kernel",
     doc: "The kernel to boot: `debian` (Debian's current cloud kernel, unmodified, or \
         another of Debian's), `tiny` (a small one that boots \
@@ -14,27 +14,27 @@ pub static KERNEL: Section = Section {
     groups: &[&[
         key(
             "name",
-            Kind::Text,
+            ValueType::Text,
             "`debian`, `tiny`, `tiny-kcov` or `tiny-kvm`. \
              `debian:version=6.12*,suite=trixie` is `debian` with these keys in one \
              word, as the command line has it, e.g. for an axis of a matrix.",
         ),
         key(
             "package",
-            Kind::Text,
+            ValueType::Text,
             "For `debian`: the package that is the kernel or depends on it, e.g. \
              `linux-image-rt-amd64`, instead of `linux-image-cloud-amd64`.",
         ),
         key(
             "version",
-            Kind::Text,
+            ValueType::Text,
             "For `debian`: the package's version, in which `*` stands for anything, \
              e.g. `6.12*`. The newest of those is taken, also of the kernels that \
              the package depended on earlier.",
         ),
         key(
             "suite",
-            Kind::Text,
+            ValueType::Text,
             "For `debian`: the Debian suite, e.g. \
              `trixie`, `sid` or `bookworm-backports`, instead of the scenario's. It \
              is resolved when it is first used; `chaosrun artifact list` tells when \
@@ -42,18 +42,18 @@ pub static KERNEL: Section = Section {
         ),
         key(
             "path",
-            Kind::Path,
+            ValueType::Path,
             "A kernel of your own: a vmlinux (ELF) or a bzImage. For the engine `kvm` it has to let \
              programs use I/O ports (CONFIG_X86_IOPL_IOPERM).",
         ),
         key(
             "initrd",
-            Kind::Path,
+            ValueType::Path,
             "An initial RAM disk for that kernel; guests are added to it.",
         ),
         key(
             "modules",
-            Kind::Texts,
+            ValueType::Texts,
             "For `debian`: modules that are loaded at the start with what they depend on, such as \
              `nf_tables`, besides those that nodes need anyway. The package `linux-image-amd64` has \
              more of them than the cloud kernel.",
@@ -62,7 +62,7 @@ pub static KERNEL: Section = Section {
 };
 
 /// A file to add to a guest.
-pub static FILE: Section = Section {
+pub static FILE: SectionDef = SectionDef {
     name: "file",
     doc: "A file to add to the guest's file system.",
     args: &["path"],
@@ -70,27 +70,31 @@ pub static FILE: Section = Section {
     groups: &[&[
         key(
             "path",
-            Kind::Text,
+            ValueType::Text,
             "Where the guest sees it: an absolute path.",
         )
         .required(),
         key(
             "from",
-            Kind::Path,
+            ValueType::Path,
             "The host's file whose content it has, or a directory, which is there with all that is in it. \
              Scripts get [Unix line ends](SERVICES.md#scripts).",
         ),
-        key("content", Kind::Text, "The content itself, for short ones."),
+        key(
+            "content",
+            ValueType::Text,
+            "The content itself, for short ones.",
+        ),
         key(
             "build",
-            Kind::Text,
+            ValueType::Text,
             "A command of the host that makes the file or directory at `$OUT`. It runs in a copy of \
              `from`, without folders of reports, and once for each content of that; what it makes \
              executable stays so: [examples](SERVICES.md#programs-that-are-built).",
         ),
         key(
             "mode",
-            Kind::Text,
+            ValueType::Text,
             "Permissions, in octal: `755`, `0o755` or `\"0755\"`. By default 0755 for a file that is \
              executable on the host, otherwise 0644.",
         ),
@@ -98,7 +102,7 @@ pub static FILE: Section = Section {
 };
 
 /// When a guest is ready.
-pub static GUEST_READY: Section = Section {
+pub static GUEST_READY: SectionDef = SectionDef {
     name: "guest.ready",
     doc: "How the node's init finds out that the guest is ready to be tested, for programs \
         that don't call `setup_complete`.",
@@ -107,18 +111,18 @@ pub static GUEST_READY: Section = Section {
     groups: &[&[
         key(
             "port",
-            Kind::Int(1, 65_535),
+            ValueType::Int(1, 65_535),
             "Something listens at this TCP port.",
         ),
         key(
             "command",
-            Kind::Texts,
+            ValueType::Texts,
             "This command ends with code 0. It is tried ten times a second, as the \
              guest's user; if there is a `port`, from when something listens there.",
         ),
         key(
             "notify",
-            Kind::Bool,
+            ValueType::Bool,
             "The program tells so as to systemd, with `READY=1` to the socket that `NOTIFY_SOCKET` \
              names. Nothing else may be asked for then.",
         )
@@ -127,7 +131,7 @@ pub static GUEST_READY: Section = Section {
 };
 
 /// A program.
-pub static GUEST: Section = Section {
+pub static GUEST: SectionDef = SectionDef {
     name: "guest",
     doc: "A program that nodes run, and what comes with it. It is one of: a cargo crate, \
         which chaosrun builds; a static binary; a whole initrd; a directory tree that \
@@ -136,46 +140,46 @@ pub static GUEST: Section = Section {
     args: &["name"],
     variadic: false,
     groups: &[&[
-        key("name", Kind::Name(Ref::Definition), "The guest's name."),
+        key("name", ValueType::Name(NameKind::Definition), "The guest's name."),
         key(
             "crate",
-            Kind::Path,
+            ValueType::Path,
             "A folder with a Cargo.toml; built statically for the guest.",
         ),
         key(
             "bin",
-            Kind::Text,
+            ValueType::Text,
             "Which binary of the crate; by default the only one, its `default-run`, \
              or the one named like the package.",
         ),
-        key("features", Kind::Texts, "Cargo features to turn on.").many(),
+        key("features", ValueType::Texts, "Cargo features to turn on.").many(),
         key(
             "covered",
-            Kind::Bool,
+            ValueType::Bool,
             "If some guests have this, the [coverage](EXPLORING.md#coverage) `cpu` is that of them alone, \
              with all that they start.",
         )
         .default("false"),
         key(
             "sancov",
-            Kind::Bool,
+            ValueType::Bool,
             "Whether the crate is built with SanitizerCoverage, for a [search](EXPLORING.md#coverage).",
         )
         .default("false"),
-        key("binary", Kind::Path, "A static executable."),
+        key("binary", ValueType::Path, "A static executable."),
         key(
             "initrd",
-            Kind::Path,
+            ValueType::Path,
             "A whole initial RAM disk, whose /init is started as it is.",
         ),
         key(
             "directory",
-            Kind::Path,
+            ValueType::Path,
             "A directory tree that becomes the root file system.",
         ),
         key(
             "packages",
-            Kind::Texts,
+            ValueType::Texts,
             "Debian packages, with a version or without (`redis-server=5:7.0.15-1`). \
              With all that they depend on they become the root file system, and \
              busybox is in it for a shell and the usual commands. They are not \
@@ -183,21 +187,21 @@ pub static GUEST: Section = Section {
         ),
         key(
             "without",
-            Kind::Texts,
+            ValueType::Texts,
             "Packages that are left out, with what only they depend on, although \
              others depend on them; and absolute paths of files and directories that \
              nobody needs.",
         ),
         key(
             "image",
-            Kind::Path,
+            ValueType::Path,
             "The image of a container for x86-64, as `docker save app -o app.tar` writes it, \
              compressed or not. Its entry point, arguments, environment, user and working \
              directory are what `command`, `args`, `env`, `user` and `cwd` replace.",
         ),
         key(
             "root",
-            Kind::Choice(&["auto", "memory", "disk"]),
+            ValueType::Choice(&["auto", "memory", "disk"]),
             "Where nodes have the tree, the packages or the image. On a `disk`, which all nodes \
              share, it takes none of their memory; what they write there is in their memory and \
              gone when they restart. `auto` takes the disk for images and for more than 64 MiB, \
@@ -206,58 +210,58 @@ pub static GUEST: Section = Section {
         .default("auto"),
         key(
             "command",
-            Kind::Texts,
+            ValueType::Texts,
             "The program in the tree that is started, with its arguments; without a \
              slash it is looked for in `/usr/bin` and the like.",
         ),
         key(
             "args",
-            Kind::Texts,
+            ValueType::Texts,
             "Arguments of the program. [Names and addresses](#names-and-addresses) are \
              filled in here, in `command`, `env` and contents of files.",
         ),
-        key("env", Kind::Map, "Environment variables.").many(),
-        key("file", Kind::Block(&FILE), "A file to add.").many(),
+        key("env", ValueType::Map, "Environment variables.").many(),
+        key("file", ValueType::Block(&FILE), "A file to add.").many(),
         key(
             "user",
-            Kind::Text,
+            ValueType::Text,
             "Who runs the program: a name, which the node gets if it does not have it, \
              or numbers of a user and a group, as in `1000:1000`.",
         )
         .default("root"),
         key(
             "cwd",
-            Kind::Text,
+            ValueType::Text,
             "The directory that the program starts in. If it is not there, it is made, \
              and belongs to the user.",
         )
         .default("/"),
         key(
             "ready",
-            Kind::Block(&GUEST_READY),
+            ValueType::Block(&GUEST_READY),
             "How to find out that the guest is ready, if it does not call `setup_complete`.",
         ),
         key(
             "needs",
-            Kind::Names(Ref::Process),
+            ValueType::Names(NameKind::Process),
             "Guests on the same node that have to be ready before it starts; each of them has a `ready`.",
         ),
         key(
             "tests",
-            Kind::Text,
+            ValueType::Text,
             "A directory in the tree with test commands, such as `/opt/antithesis/test/v1`. They \
              run beside the program once all nodes are ready, drawn and mixed by the seed, and \
              have to end with code 0: [which names mean what](SERVICES.md#test-commands).",
         ),
         key(
             "collect",
-            Kind::Texts,
+            ValueType::Texts,
             "Files and directories of its nodes, or patterns such as `/var/log/*.log`, whose content \
              when the run is over is in the folder `files` beside the reports.",
         ),
         key(
             "restart",
-            Kind::Choice(&["never", "on-failure", "always"]),
+            ValueType::Choice(&["never", "on-failure", "always"]),
             "What the node's init does when the program exits.",
         )
         .default("never"),
@@ -265,18 +269,27 @@ pub static GUEST: Section = Section {
 };
 
 /// A guest on a node.
-pub static GUEST_USE: Section = Section {
+pub static GUEST_USE: SectionDef = SectionDef {
     name: "node.guest",
     doc: "A guest that the node runs, with what is special to this node. A node may run \
         several; each is a process that faults can aim at by the guest's name.",
     args: &["name"],
     variadic: false,
     groups: &[&[
-        key("name", Kind::Name(Ref::Guest), "The guest's name.").required(),
-        key("args", Kind::Texts, "Arguments, behind those of the guest."),
+        key(
+            "name",
+            ValueType::Name(NameKind::Guest),
+            "The guest's name.",
+        )
+        .required(),
+        key(
+            "args",
+            ValueType::Texts,
+            "Arguments, behind those of the guest.",
+        ),
         key(
             "env",
-            Kind::Map,
+            ValueType::Map,
             "Environment variables, which replace those of the guest.",
         )
         .many(),
@@ -284,7 +297,7 @@ pub static GUEST_USE: Section = Section {
 };
 
 /// A disk.
-pub static DISK: Section = Section {
+pub static DISK: SectionDef = SectionDef {
     name: "disk",
     doc: "A disk of the node. Writes are durable after a flush only, as on a real disk \
         with a volatile cache; a power loss forgets or tears the rest.",
@@ -293,53 +306,53 @@ pub static DISK: Section = Section {
     groups: &[&[
         key(
             "name",
-            Kind::Name(Ref::Definition),
+            ValueType::Name(NameKind::Definition),
             "The disk's name; the guest finds it as /dev/disk/by-id/virtio-NAME.",
         ),
         key(
             "size",
-            Kind::Size,
+            ValueType::Size,
             "How large it is; by default as large as its image or base.",
         ),
         key(
             "image",
-            Kind::Path,
+            ValueType::Path,
             "An image that is the disk's content at the start, of any size; it stays \
              in its file, which must not change while a run lasts.",
         ),
         key(
             "base",
-            Kind::Path,
+            ValueType::Path,
             "An image that several disks share; each keeps only what it writes.",
         ),
         key(
             "read-only",
-            Kind::Bool,
+            ValueType::Bool,
             "Whether the guest can't write to it.",
         )
         .default("false"),
         key(
             "cache",
-            Kind::Choice(&["writeback", "writethrough"]),
+            ValueType::Choice(&["writeback", "writethrough"]),
             "Whether writes wait in a volatile cache for a flush.",
         )
         .default("writeback"),
         key(
             "latency",
-            Kind::Duration,
+            ValueType::Duration,
             "How long each read, write and flush takes. The slower a disk is, the more is under way \
              when the power fails.",
         )
         .default("100us"),
         key(
             "filesystem",
-            Kind::Choice(&["ext4", "xfs", "btrfs"]),
+            ValueType::Choice(&["ext4", "xfs", "btrfs"]),
             "An empty file system on a disk without an image. ext4 is made on the host. The others \
              are made by the node at its first start, take one of Debian's kernels, and are never full.",
         ),
         key(
             "mount",
-            Kind::Text,
+            ValueType::Text,
             "Where init mounts the disk's file system before it starts programs. At `/`, an ext4 keeps \
              what the node writes to its root file system, which is gone after a restart otherwise.",
         ),
@@ -347,28 +360,32 @@ pub static DISK: Section = Section {
 };
 
 /// A node's place on a network.
-pub static NIC: Section = Section {
+pub static NIC: SectionDef = SectionDef {
     name: "node.network",
     doc: "A network that the node is on.",
     args: &["name"],
     variadic: false,
     groups: &[&[
-        key("name", Kind::Name(Ref::Network), "The network's name."),
+        key(
+            "name",
+            ValueType::Name(NameKind::Network),
+            "The network's name.",
+        ),
         key(
             "address",
-            Kind::Text,
+            ValueType::Text,
             "The node's IPv4 address; by default the next free one of the network's subnet.",
         ),
         key(
             "mac",
-            Kind::Text,
+            ValueType::Text,
             "The Ethernet address, e.g. \"52:54:00:00:00:01\"; by default made from the IPv4 address.",
         ),
     ]],
 };
 
 /// A node's clock.
-pub static CLOCK: Section = Section {
+pub static CLOCK: SectionDef = SectionDef {
     name: "clock",
     doc: "How the node's clocks differ from true (virtual) time from the start.",
     args: &[],
@@ -376,16 +393,21 @@ pub static CLOCK: Section = Section {
     groups: &[&[
         key(
             "skew",
-            Kind::SignedDuration,
+            ValueType::SignedDuration,
             "How far ahead (or, with a minus, behind) the clock is at power-on.",
         )
         .default("0"),
-        key("drift", Kind::Drift, "How much faster (or slower) it runs.").default("0ppm"),
+        key(
+            "drift",
+            ValueType::Drift,
+            "How much faster (or slower) it runs.",
+        )
+        .default("0ppm"),
     ]],
 };
 
 /// How vcpus take turns.
-pub static INTERLEAVE: Section = Section {
+pub static INTERLEAVE: SectionDef = SectionDef {
     name: "interleave",
     doc: "How the node's vcpus take turns: `round-robin` with a fixed number of \
         instructions each, `random` with a number drawn for each turn, or `races` with turns that bring \
@@ -397,30 +419,30 @@ pub static INTERLEAVE: Section = Section {
     groups: &[&[
         key(
             "mode",
-            Kind::Choice(&["round-robin", "random", "races", "pct"]),
+            ValueType::Choice(&["round-robin", "random", "races", "pct"]),
             "Fixed or drawn turns.",
         )
         .default("round-robin"),
         key(
             "quantum",
-            Kind::Int(1, 1_000_000_000),
+            ValueType::Int(1, 1_000_000_000),
             "Instructions per turn, for `round-robin`.",
         )
         .default("10000"),
         key(
             "min",
-            Kind::Int(1, 1_000_000_000),
+            ValueType::Int(1, 1_000_000_000),
             "The shortest turn, in instructions, for `random`.",
         )
         .default("1"),
         key(
             "max",
-            Kind::Int(1, 1_000_000_000),
+            ValueType::Int(1, 1_000_000_000),
             "The longest turn or epoch, in instructions; by default 20000 for `random`, else 1000000.",
         ),
         key(
             "depth",
-            Kind::Int(1, 16),
+            ValueType::Int(1, 16),
             "For `pct`: how many orderings of threads a bug may need.",
         )
         .default("3"),
@@ -428,7 +450,7 @@ pub static INTERLEAVE: Section = Section {
 };
 
 /// What is done with a console.
-pub static CONSOLE: Section = Section {
+pub static CONSOLE: SectionDef = SectionDef {
     name: "console",
     doc: "What is kept of the node's serial console.",
     args: &[],
@@ -436,14 +458,14 @@ pub static CONSOLE: Section = Section {
     groups: &[&[
         key(
             "capture",
-            Kind::Bool,
+            ValueType::Bool,
             "Whether it is written to `consoles/NODE.log`.",
         )
         .default("true"),
-        key("limit", Kind::Size, "How much of it is kept at most.").default("16MiB"),
+        key("limit", ValueType::Size, "How much of it is kept at most.").default("16MiB"),
         key(
             "loglevel",
-            Kind::Int(0, 8),
+            ValueType::Int(0, 8),
             "How much the kernel says: 0 (nothing) to 8 (everything).",
         )
         .default("4"),
@@ -451,106 +473,116 @@ pub static CONSOLE: Section = Section {
 };
 
 /// What a node or a template can say.
-const MACHINE: &[Key] = &[
+const MACHINE: &[KeyDef] = &[
     key(
         "template",
-        Kind::Names(Ref::Template),
+        ValueType::Names(NameKind::Template),
         "Templates whose settings are taken over, in this order; later ones win, and \
          the node's own win over all.",
     ),
     key(
         "guest",
-        Kind::Block(&GUEST_USE),
+        ValueType::Block(&GUEST_USE),
         "A guest that the node runs.",
     )
     .many(),
     key(
         "kernel",
-        Kind::Block(&KERNEL),
+        ValueType::Block(&KERNEL),
         "The kernel of this node, if it is not the scenario's.",
     ),
     key(
         "cmdline",
-        Kind::Text,
+        ValueType::Text,
         "Words to add to the kernel's command line, where they win. `debian` has \
          `mitigations=off init_on_alloc=0 psi=0` there.",
     )
     .many(),
     key(
         "env",
-        Kind::Map,
+        ValueType::Map,
         "Environment variables for all guests of the node.",
     )
     .many(),
-    key("file", Kind::Block(&FILE), "A file to add to the node.").many(),
-    key("memory", Kind::Size, "RAM, a whole number of 4 KiB pages.").default("256MiB"),
+    key(
+        "file",
+        ValueType::Block(&FILE),
+        "A file to add to the node.",
+    )
+    .many(),
+    key(
+        "memory",
+        ValueType::Size,
+        "RAM, a whole number of 4 KiB pages.",
+    )
+    .default("256MiB"),
     key(
         "vcpus",
-        Kind::Int(1, 8),
+        ValueType::Int(1, 8),
         "How many processors the node has.",
     )
     .default("1"),
     key(
         "cpu",
-        Kind::Choice(&["v2", "v3"]),
+        ValueType::Choice(&["v2", "v3"]),
         "The level of x86-64 that the processors have. `v3` has AVX2, FMA, BMI2 and the \
          like, which some programs demand, and which the exact engine has on any host. It is the default, \
          unless the scenario says `engine \"kvm\"`.",
     ),
     key(
         "interleave",
-        Kind::Block(&INTERLEAVE),
+        ValueType::Block(&INTERLEAVE),
         "How the vcpus take turns.",
     ),
     key(
         "speed",
-        Kind::Int(1, 100_000),
+        ValueType::Int(1, 100_000),
         "Instructions that a vcpu executes per microsecond of virtual time.",
     )
     .default("1000"),
-    key("disk", Kind::Named(&DISK), "A disk.").many(),
+    key("disk", ValueType::Named(&DISK), "A disk.").many(),
     key(
         "network",
-        Kind::Named(&NIC),
+        ValueType::Named(&NIC),
         "A network that the node is on.",
     )
     .many(),
     key(
         "clock",
-        Kind::Block(&CLOCK),
+        ValueType::Block(&CLOCK),
         "How the node's clock differs from true time.",
     ),
     key(
         "tag",
-        Kind::Names(Ref::Tag),
+        ValueType::Names(NameKind::Tag),
         "Labels that faults and properties can aim at: `tag=\"db\"`.",
     )
     .many(),
     key(
         "role",
-        Kind::Names(Ref::Role),
+        ValueType::Names(NameKind::Role),
         "What the node is in the system, e.g. `client`; faults spare no role by themselves.",
     )
     .many(),
     key(
         "console",
-        Kind::Block(&CONSOLE),
+        ValueType::Block(&CONSOLE),
         "What is kept of the console.",
     ),
     key(
         "engine",
-        Kind::Choice(&["auto", "exact", "kvm"]),
+        ValueType::Choice(&["auto", "exact", "kvm"]),
         "The engine of this node, if it is not the scenario's.",
     ),
     key(
         "pin",
-        Kind::Ints(0, 4095),
+        ValueType::Ints(0, 4095),
         "Cores of the host that the node's thread is bound to; no effect on the result.",
     ),
 ];
 
 /// Settings for several nodes.
-pub static TEMPLATE: Section = Section {
+pub static TEMPLATE: SectionDef = SectionDef {
     name: "template",
     doc: "Settings that several nodes share. It has the keys of a node, except `replicas`.",
     args: &["name"],
@@ -558,7 +590,7 @@ pub static TEMPLATE: Section = Section {
     groups: &[
         &[key(
             "name",
-            Kind::Name(Ref::Definition),
+            ValueType::Name(NameKind::Definition),
             "The template's name.",
         )],
         MACHINE,
@@ -566,7 +598,7 @@ pub static TEMPLATE: Section = Section {
 };
 
 /// A machine, or several.
-pub static NODE: Section = Section {
+pub static NODE: SectionDef = SectionDef {
     name: "node",
     doc: "A machine of the cluster. With several names, or with `replicas`, there are several alike.",
     args: &["name"],
@@ -575,12 +607,12 @@ pub static NODE: Section = Section {
         &[
             key(
                 "name",
-                Kind::Names(Ref::Definition),
+                ValueType::Names(NameKind::Definition),
                 "The name, or names. Letters, digits and `-`; it is also the host name.",
             ),
             key(
                 "replicas",
-                Kind::Int(1, 4096),
+                ValueType::Int(1, 4096),
                 "How many there are: `node \"n\" replicas=3` makes n1, n2 and n3. Where nodes are \
                  selected, `n` is all of them.",
             ),

@@ -29,7 +29,7 @@ pub const NEWEST_MODEL: u32 = 2;
 
 /// What kind of thing a name refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ref {
+pub enum NameKind {
     /// The name given to the thing itself.
     Definition,
     /// A node, a tag, a role or a set such as `all`.
@@ -56,7 +56,7 @@ pub enum Ref {
 
 /// What a key's value may be.
 #[derive(Debug, Clone, Copy)]
-pub enum Kind {
+pub enum ValueType {
     /// True or false; in KDL the key alone means true.
     Bool,
     /// A whole number in a range, both ends included.
@@ -72,9 +72,9 @@ pub enum Kind {
     /// A file or folder, relative to the scenario's.
     Path,
     /// One name.
-    Name(Ref),
+    Name(NameKind),
     /// Names; in one string they are parted by commas.
-    Names(Ref),
+    Names(NameKind),
     /// One of these words.
     Choice(&'static [&'static str]),
     /// Some of these words.
@@ -104,20 +104,20 @@ pub enum Kind {
     /// Values of any kind, which another key gives the kind.
     Any,
     /// A block of keys.
-    Block(&'static Section),
+    Block(&'static SectionDef),
     /// Blocks that each have a name.
-    Named(&'static Section),
+    Named(&'static SectionDef),
     /// A date, or an RFC 3339 time.
     Date,
 }
 
 /// One key of a block.
 #[derive(Debug, Clone, Copy)]
-pub struct Key {
+pub struct KeyDef {
     /// The key.
     pub name: &'static str,
     /// What its value may be.
-    pub kind: Kind,
+    pub kind: ValueType,
     /// Whether it may be written several times.
     pub many: bool,
     /// Whether it must be written.
@@ -128,7 +128,7 @@ pub struct Key {
     pub doc: &'static str,
 }
 
-impl Key {
+impl KeyDef {
     /// Allows the key several times.
     #[must_use]
     pub const fn many(mut self) -> Self {
@@ -152,8 +152,8 @@ impl Key {
 }
 
 /// A key that is optional, is written at most once, and has no default.
-pub(crate) const fn key(name: &'static str, kind: Kind, doc: &'static str) -> Key {
-    Key {
+pub(crate) const fn key(name: &'static str, kind: ValueType, doc: &'static str) -> KeyDef {
+    KeyDef {
         name,
         kind,
         many: false,
@@ -165,7 +165,7 @@ pub(crate) const fn key(name: &'static str, kind: Kind, doc: &'static str) -> Ke
 
 /// A block of keys.
 #[derive(Debug)]
-pub struct Section {
+pub struct SectionDef {
     /// Its name: mostly the key that it is written under.
     pub name: &'static str,
     /// What it is for, in a sentence or two.
@@ -175,23 +175,23 @@ pub struct Section {
     /// Whether the last of `args` takes all arguments that are left.
     pub variadic: bool,
     /// The keys, in groups that several blocks share.
-    pub groups: &'static [&'static [Key]],
+    pub groups: &'static [&'static [KeyDef]],
 }
 
-impl Section {
+impl SectionDef {
     /// All keys.
-    pub fn keys(&self) -> impl Iterator<Item = &'static Key> + '_ {
+    pub fn keys(&self) -> impl Iterator<Item = &'static KeyDef> + '_ {
         self.groups.iter().flat_map(|group| group.iter())
     }
 
     /// The key of that name. Where a name has two meanings (`jitter` of a trigger, `jitter` the
     /// fault), `block` chooses between the plain value and the block.
     #[must_use]
-    pub fn key(&self, name: &str, block: bool) -> Option<&'static Key> {
+    pub fn key(&self, name: &str, block: bool) -> Option<&'static KeyDef> {
         let mut found = self.keys().filter(|k| k.name == name);
         let first = found.next()?;
         match found.next() {
-            Some(second) if matches!(first.kind, Kind::Block(_)) != block => Some(second),
+            Some(second) if matches!(first.kind, ValueType::Block(_)) != block => Some(second),
             _ => Some(first),
         }
     }

@@ -1,50 +1,50 @@
 //! What must hold.
 
-use super::{Key, Kind, Ref, Section, key};
+use super::{KeyDef, NameKind, SectionDef, ValueType, key};
 
-const NAMED: &[Key] = &[key(
+const NAMED: &[KeyDef] = &[key(
     "name",
-    Kind::Text,
+    ValueType::Text,
     "The message of the SDK assertion; with `console`, what the property is called.",
 )];
 
-const WHERE: &[Key] = &[
+const WHERE: &[KeyDef] = &[
     key(
         "console",
-        Kind::Pattern,
+        ValueType::Pattern,
         "Looked for in the nodes' consoles: a piece of text, or `/a regular \
          expression/`. What there is of a line is looked at, too, as with `after \
          console=`.",
     ),
     key(
         "on",
-        Kind::Names(Ref::Selector),
+        ValueType::Names(NameKind::Selector),
         "The nodes that are looked at.",
     )
     .default("all"),
 ];
 
-const WHEN: &[Key] = &[
-    key("within", Kind::Duration, "How long it may take.").default("10s"),
+const WHEN: &[KeyDef] = &[
+    key("within", ValueType::Duration, "How long it may take.").default("10s"),
     key(
         "after",
-        Kind::Choice(&["start", "quiet", "last-fault"]),
+        ValueType::Choice(&["start", "quiet", "last-fault"]),
         "From when on: the start, the beginning of the quiet period, or the end of the \
          last fault before it.",
     )
     .default("quiet"),
 ];
 
-const VALUE: &[Key] = &[
+const VALUE: &[KeyDef] = &[
     key(
         "name",
-        Kind::Text,
+        ValueType::Text,
         "The name under which the guests publish the value.",
     )
     .required(),
     key(
         "on",
-        Kind::Names(Ref::Selector),
+        ValueType::Names(NameKind::Selector),
         "The nodes that are compared.",
     )
     .default("all"),
@@ -52,7 +52,7 @@ const VALUE: &[Key] = &[
 
 macro_rules! section {
     ($id:ident, $name:literal, $args:expr, $variadic:literal, $doc:literal, [$($group:expr),+ $(,)?]) => {
-        static $id: Section = Section {
+        static $id: SectionDef = SectionDef {
             name: $name,
             doc: $doc,
             args: $args,
@@ -69,8 +69,12 @@ section!(
     false,
     "Every SDK assertion of the guests counts, or some of them.",
     [&[
-        key("only", Kind::Texts, "Only assertions with these messages."),
-        key("except", Kind::Texts, "All but these."),
+        key(
+            "only",
+            ValueType::Texts,
+            "Only assertions with these messages."
+        ),
+        key("except", ValueType::Texts, "All but these."),
     ]]
 );
 section!(
@@ -125,21 +129,21 @@ section!(
     true,
     "How the guests' programs must end.",
     [&[
-        key("on", Kind::Names(Ref::Selector), "The nodes.").default("all"),
+        key("on", ValueType::Names(NameKind::Selector), "The nodes.").default("all"),
         key(
             "process",
-            Kind::Name(Ref::Process),
+            ValueType::Name(NameKind::Process),
             "The guest on those nodes; by default all."
         ),
         key(
             "code",
-            Kind::Ints(0, 255),
+            ValueType::Ints(0, 255),
             "The exit codes that are allowed."
         )
         .default("0"),
         key(
             "required",
-            Kind::Bool,
+            ValueType::Bool,
             "Whether the program must have ended when the run does."
         )
         .default("false"),
@@ -152,8 +156,13 @@ section!(
     false,
     "No kernel panics and no program dies by a signal that no fault sent. On by default.",
     [&[
-        key("enabled", Kind::Bool, "Turns the check off with `#false`.").default("true"),
-        key("on", Kind::Names(Ref::Selector), "The nodes.").default("all"),
+        key(
+            "enabled",
+            ValueType::Bool,
+            "Turns the check off with `#false`."
+        )
+        .default("true"),
+        key("on", ValueType::Names(NameKind::Selector), "The nodes.").default("all"),
     ]]
 );
 section!(
@@ -163,9 +172,19 @@ section!(
     false,
     "No node spins with interrupts off, or halts for ever, while nothing has been done to it. On by default.",
     [&[
-        key("enabled", Kind::Bool, "Turns the check off with `#false`.").default("true"),
-        key("within", Kind::Duration, "How long a node may be stuck.").default("10s"),
-        key("on", Kind::Names(Ref::Selector), "The nodes.").default("all"),
+        key(
+            "enabled",
+            ValueType::Bool,
+            "Turns the check off with `#false`."
+        )
+        .default("true"),
+        key(
+            "within",
+            ValueType::Duration,
+            "How long a node may be stuck."
+        )
+        .default("10s"),
+        key("on", ValueType::Names(NameKind::Selector), "The nodes.").default("all"),
     ]]
 );
 section!(
@@ -194,7 +213,7 @@ section!(
         VALUE,
         &[key(
             "per",
-            Kind::Text,
+            ValueType::Text,
             "The published value that tells the cases apart, e.g. `term`."
         ),]
     ]
@@ -210,13 +229,13 @@ section!(
         &[
             key(
                 "strict",
-                Kind::Bool,
+                ValueType::Bool,
                 "Whether it may not stay the same, either."
             )
             .default("false"),
             key(
                 "across-restarts",
-                Kind::Bool,
+                ValueType::Bool,
                 "Whether it may not go down by a restart, either."
             )
             .default("true"),
@@ -238,13 +257,13 @@ section!(
     [&[
         key(
             "name",
-            Kind::Text,
+            ValueType::Text,
             "The name under which clients record their operations."
         )
         .required(),
         key(
             "model",
-            Kind::Choice(&["register", "cas-register", "set", "queue", "kv"]),
+            ValueType::Choice(&["register", "cas-register", "set", "queue", "kv"]),
             "What the object is."
         )
         .required(),
@@ -262,13 +281,13 @@ section!(
     [&[
         key(
             "name",
-            Kind::Text,
+            ValueType::Text,
             "The name under which clients record their transactions."
         )
         .required(),
         key(
             "level",
-            Kind::Choice(&[
+            ValueType::Choice(&[
                 "read-committed",
                 "snapshot-isolation",
                 "serializable",
@@ -281,7 +300,7 @@ section!(
 );
 
 /// What must hold.
-pub static PROPERTIES: Section = Section {
+pub static PROPERTIES: SectionDef = SectionDef {
     name: "properties",
     doc: "What must hold. Each becomes a test case of the report; `no-panic` and \
         `no-hang` are judged always, unless they are turned off. An SDK assertion that is \
@@ -291,74 +310,79 @@ pub static PROPERTIES: Section = Section {
     groups: &[&[
         key(
             "assertions",
-            Kind::Block(&ASSERTIONS),
+            ValueType::Block(&ASSERTIONS),
             "SDK assertions of the guests count.",
         ),
         key(
             "always",
-            Kind::Block(&ALWAYS),
+            ValueType::Block(&ALWAYS),
             "Holds whenever it is looked at.",
         )
         .many(),
-        key("never", Kind::Block(&NEVER), "Never happens.").many(),
+        key("never", ValueType::Block(&NEVER), "Never happens.").many(),
         key(
             "sometimes",
-            Kind::Block(&SOMETIMES),
+            ValueType::Block(&SOMETIMES),
             "Happens at least once.",
         )
         .many(),
         key(
             "eventually",
-            Kind::Block(&EVENTUALLY),
+            ValueType::Block(&EVENTUALLY),
             "Comes to hold in time.",
         )
         .many(),
         key(
             "reachable",
-            Kind::Block(&REACHABLE),
+            ValueType::Block(&REACHABLE),
             "Is reached at least once.",
         )
         .many(),
-        key("exit", Kind::Block(&EXIT), "Programs end as they should.").many(),
+        key(
+            "exit",
+            ValueType::Block(&EXIT),
+            "Programs end as they should.",
+        )
+        .many(),
         key(
             "no-panic",
-            Kind::Block(&NO_PANIC),
+            ValueType::Block(&NO_PANIC),
             "Nothing panics or crashes.",
         ),
-        key("no-hang", Kind::Block(&NO_HANG), "Nothing hangs."),
+        key("no-hang", ValueType::Block(&NO_HANG), "Nothing hangs."),
         key(
             "progress",
-            Kind::Block(&PROGRESS),
+            ValueType::Block(&PROGRESS),
             "A value grows again after the faults.",
         )
         .many(),
         key(
             "converge",
-            Kind::Block(&CONVERGE),
+            ValueType::Block(&CONVERGE),
             "All nodes come to agree.",
         )
         .many(),
         key(
             "unique",
-            Kind::Block(&UNIQUE),
+            ValueType::Block(&UNIQUE),
             "At most one node at a time.",
         )
         .many(),
         key(
             "monotonic",
-            Kind::Block(&MONOTONIC),
+            ValueType::Block(&MONOTONIC),
             "A value never goes down.",
         )
         .many(),
         key(
             "linearizable",
-            Kind::Block(&LINEARIZABLE),
+            ValueType::Block(&LINEARIZABLE),
             "A history is linearizable.",
         )
         .many(),
         key(
             "append-list",
-            Kind::Block(&APPEND_LIST),
+            ValueType::Block(&APPEND_LIST),
             "A history of transactions is consistent.",
         )
         .many(),

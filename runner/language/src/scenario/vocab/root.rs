@@ -4,105 +4,105 @@ use super::cluster::{GUEST, KERNEL, NODE, TEMPLATE};
 use super::fault::FAULTS;
 use super::network::NETWORK;
 use super::property::PROPERTIES;
-use super::{Key, Kind, Ref, Section, key};
+use super::{KeyDef, NameKind, SectionDef, ValueType, key};
 
 /// The keys that a scenario has, and a variant may change.
-const BODY: &[Key] = &[
+const BODY: &[KeyDef] = &[
     key(
         "description",
-        Kind::Text,
+        ValueType::Text,
         "What the scenario is about, in a sentence; shown in reports.",
     ),
     key(
         "tag",
-        Kind::Names(Ref::Tag),
+        ValueType::Names(NameKind::Tag),
         "Labels of the scenario, for `chaosrun list -E 'tag(=slow)'`.",
     )
     .many(),
     key(
         "kernel",
-        Kind::Block(&KERNEL),
+        ValueType::Block(&KERNEL),
         "The kernel that every node boots, unless it names its own.",
     )
     .default("debian"),
     key(
         "suite",
-        Kind::Text,
+        ValueType::Text,
         "The Debian suite that packages and kernels come from, such as `trixie`; `bookworm` on every host \
          if none is named. With a day, as in `bookworm@2026-12-23`, it is the suite as it was then, so that \
          a run next year is the same. [More](PACKAGES.md).",
     ),
     key(
         "model",
-        Kind::Int(1, super::NEWEST_MODEL as i64),
+        ValueType::Int(1, super::NEWEST_MODEL as i64),
         "Pins the machine model, so that an upgrade of chaosrun does not change what a seed does. The \
          default is the newest. [More](COMPATIBILITY.md#machine-models).",
     ),
     key(
         "engine",
-        Kind::Choice(&["auto", "exact", "kvm"]),
+        ValueType::Choice(&["auto", "exact", "kvm"]),
         "What executes the nodes' instructions: the exact engine, this host's KVM, or what fits.",
     )
     .default("auto"),
     key(
         "date",
-        Kind::Date,
+        ValueType::Date,
         "What the nodes' clocks show at power-on: a date (midnight UTC) or an RFC 3339 time such as \
          `2026-12-26T12:00:00Z`, from 1970 to 2199. The host's date is never used, so set this if \
          certificates or tokens are not yet valid on the default date.",
     )
     .default("2024-01-01"),
-    key("guest", Kind::Named(&GUEST), "A program that nodes run.").many(),
+    key("guest", ValueType::Named(&GUEST), "A program that nodes run.").many(),
     key(
         "network",
-        Kind::Named(&NETWORK),
+        ValueType::Named(&NETWORK),
         "A network that nodes are on.",
     )
     .many(),
     key(
         "template",
-        Kind::Named(&TEMPLATE),
+        ValueType::Named(&TEMPLATE),
         "Settings that several nodes share.",
     )
     .many(),
     key(
         "node",
-        Kind::Named(&NODE),
+        ValueType::Named(&NODE),
         "A machine of the cluster, or several alike.",
     )
     .many(),
     key(
         "leave-out",
-        Kind::Texts,
+        ValueType::Texts,
         "Names of nodes that are not there after all, although an included file or `replicas` has them.",
     )
     .many(),
     key(
         "ready",
-        Kind::Block(&READY),
+        ValueType::Block(&READY),
         "When a node counts as started. The times of the scenario begin when all are.",
     ),
-    key("faults", Kind::Block(&FAULTS), "What goes wrong, and when."),
-    key("properties", Kind::Block(&PROPERTIES), "What must hold."),
+    key("faults", ValueType::Block(&FAULTS), "What goes wrong, and when."),
+    key("properties", ValueType::Block(&PROPERTIES), "What must hold."),
     key(
         "run",
-        Kind::Block(&RUN),
+        ValueType::Block(&RUN),
         "How long a run is, and with which seeds.",
     ),
     key(
         "explore",
-        Kind::Block(&EXPLORE),
+        ValueType::Block(&EXPLORE),
         "How to search for other timelines, beyond one run per seed.",
     ),
     key(
         "shard",
-        Kind::Block(&SHARD),
+        ValueType::Block(&SHARD),
         "How to divide the work among several CI jobs.",
     ),
 ];
 
 /// A whole scenario.
-pub static ROOT: Section = Section {
+pub static ROOT: SectionDef = SectionDef {
     name: "scenario",
     doc: "One test: a cluster, what goes wrong in it, and what must hold. In KDL it is \
         the node `scenario`; in TOML it is the file.",
@@ -112,25 +112,25 @@ pub static ROOT: Section = Section {
         &[
             key(
                 "name",
-                Kind::Name(Ref::Definition),
+                ValueType::Name(NameKind::Definition),
                 "The scenario's name; reports and output folders are named after it.",
             )
             .required(),
             key(
                 "schema",
-                Kind::Int(1, i64::MAX),
+                ValueType::Int(1, i64::MAX),
                 "The version of this language that the file is written in; there is one so far.",
             )
             .required(),
             key(
                 "include",
-                Kind::Block(&INCLUDE),
+                ValueType::Block(&INCLUDE),
                 "Another file whose settings are taken over; what this file says itself wins.",
             )
             .many(),
             key(
                 "matrix",
-                Kind::Block(&MATRIX),
+                ValueType::Block(&MATRIX),
                 "Several scenarios from one file.",
             ),
         ],
@@ -139,7 +139,7 @@ pub static ROOT: Section = Section {
 };
 
 /// Another file.
-pub static INCLUDE: Section = Section {
+pub static INCLUDE: SectionDef = SectionDef {
     name: "include",
     doc: "Takes over the settings of another file, in either language. Nodes, networks, \
         guests and disks are joined by their names, faults and properties are added, \
@@ -148,16 +148,16 @@ pub static INCLUDE: Section = Section {
     args: &["path"],
     variadic: false,
     groups: &[&[
-        key("path", Kind::Path, "The file, relative to this one.").required(),
+        key("path", ValueType::Path, "The file, relative to this one.").required(),
         key(
             "variant",
-            Kind::Text,
+            ValueType::Text,
             "Which variant of that file's matrix is taken over, as `chaosrun list` shows it; without \
              this, the matrix is.",
         ),
         key(
             "without",
-            Kind::Choices(&[
+            ValueType::Choices(&[
                 "explore",
                 "faults",
                 "matrix",
@@ -173,7 +173,7 @@ pub static INCLUDE: Section = Section {
 };
 
 /// When a node counts as started.
-pub static READY: Section = Section {
+pub static READY: SectionDef = SectionDef {
     name: "ready",
     doc: "When a node counts as started: when its guest calls `setup_complete`, unless \
         something else is given here. The clock of the scenario is at zero when all \
@@ -183,31 +183,31 @@ pub static READY: Section = Section {
     groups: &[&[
         key(
             "within",
-            Kind::Duration,
+            ValueType::Duration,
             "How long starting may take, in virtual time, before the run ends as an \
              error. It ends at once when a node can't become ready any more.",
         )
         .default("60s"),
         key(
             "console",
-            Kind::Pattern,
+            ValueType::Pattern,
             "Ready when the console shows this, for guests without the SDK: a piece \
              of text, or `/a regular expression/`, in a line or in a prompt whose \
              line does not end, as with `after console=`.",
         ),
         key(
             "event",
-            Kind::Text,
+            ValueType::Text,
             "Ready when the guest sends the SDK event of this name.",
         ),
         key(
             "after",
-            Kind::Duration,
+            ValueType::Duration,
             "Ready this long after power-on, for guests that tell nothing.",
         ),
         key(
             "seed",
-            Kind::Int(0, i64::MAX),
+            ValueType::Int(0, i64::MAX),
             "The seed by which all nodes get ready. The run's own decides from then on, so that runs \
              with many seeds of servers that start slowly have that done once. Guest kernels reseed \
              their random generator at that point; a generator that a program seeded earlier keeps its \
@@ -217,7 +217,7 @@ pub static READY: Section = Section {
 };
 
 /// A run.
-pub static RUN: Section = Section {
+pub static RUN: SectionDef = SectionDef {
     name: "run",
     doc: "How long a run is, and with which seeds.",
     args: &[],
@@ -225,56 +225,56 @@ pub static RUN: Section = Section {
     groups: &[&[
         key(
             "duration",
-            Kind::Duration,
+            ValueType::Duration,
             "How long the run is, in virtual time, from the moment when all nodes are ready.",
         )
         .default("30s"),
         key(
             "seed",
-            Kind::Int(0, i64::MAX),
+            ValueType::Int(0, i64::MAX),
             "The seed that every random choice is drawn from.",
         )
         .default("1"),
         key(
             "seeds",
-            Kind::SeedRange,
+            ValueType::SeedRange,
             "Several runs, one per seed, both ends included: \"1..20\".",
         ),
         key(
             "hash-every",
-            Kind::Duration,
+            ValueType::Duration,
             "How often the state of the whole cluster is hashed, to prove that runs are identical.",
         )
         .default("100ms"),
         key(
             "stop-on-failure",
-            Kind::Bool,
+            ValueType::Bool,
             "Whether the run ends at the first property that fails.",
         )
         .default("true"),
         key(
             "wall-limit",
-            Kind::Duration,
+            ValueType::Duration,
             "How long the run may take on the host's clock before it ends as inconclusive.",
         )
         .default("10m"),
         key(
             "fork",
-            Kind::Block(&FORK),
+            ValueType::Block(&FORK),
             "From a moment on, other random choices. `chaosrun explore` writes this to say how \
              it came to what it found.",
         )
         .many(),
         key(
             "decide",
-            Kind::Block(&DECIDE),
+            ValueType::Block(&DECIDE),
             "A single random choice that is made in advance. `chaosrun causes` names those that a \
              failure needs.",
         )
         .many(),
         key(
             "redraw",
-            Kind::Block(&REDRAW),
+            ValueType::Block(&REDRAW),
             "A few random choices that another seed makes. `chaosrun explore` writes this, too.",
         )
         .many(),
@@ -282,7 +282,7 @@ pub static RUN: Section = Section {
 };
 
 /// Decisions of another seed.
-pub static REDRAW: Section = Section {
+pub static REDRAW: SectionDef = SectionDef {
     name: "redraw",
     doc: "Random choices in a row that another seed makes. All others stay as they are.",
     args: &["stream"],
@@ -290,23 +290,28 @@ pub static REDRAW: Section = Section {
     groups: &[&[
         key(
             "stream",
-            Kind::Text,
+            ValueType::Text,
             "Their [stream](DETERMINISM.md#streams), e.g. `n1/sdk/moves`.",
         )
         .required(),
         key(
             "number",
-            Kind::Int(0, i64::MAX),
+            ValueType::Int(0, i64::MAX),
             "Which choice of that stream is the first, from 0.",
         )
         .required(),
-        key("count", Kind::Int(1, i64::MAX), "How many they are.").default("1"),
-        key("seed", Kind::Int(0, i64::MAX), "The seed that makes them.").required(),
+        key("count", ValueType::Int(1, i64::MAX), "How many they are.").default("1"),
+        key(
+            "seed",
+            ValueType::Int(0, i64::MAX),
+            "The seed that makes them.",
+        )
+        .required(),
     ]],
 };
 
 /// State that is read from consoles.
-pub static LOG: Section = Section {
+pub static LOG: SectionDef = SectionDef {
     name: "log",
     doc: "State that a program shows in its log, for programs that know nothing of the SDK. To the search \
         the last match on each node is a published value: what the first group matched, or else the \
@@ -314,10 +319,10 @@ pub static LOG: Section = Section {
     args: &["name"],
     variadic: false,
     groups: &[&[
-        key("name", Kind::Text, "The name of the value.").required(),
+        key("name", ValueType::Text, "The name of the value.").required(),
         key(
             "console",
-            Kind::Pattern,
+            ValueType::Pattern,
             "What a line shows, e.g. `/became (leader|follower)/`.",
         )
         .required(),
@@ -325,7 +330,7 @@ pub static LOG: Section = Section {
 };
 
 /// One decision.
-pub static DECIDE: Section = Section {
+pub static DECIDE: SectionDef = SectionDef {
     name: "decide",
     doc: "One random choice, whatever the seed: a frame that is lost, a turn of a vCPU, a number of a \
         program. All others stay as they are. [Which there are](DETERMINISM.md#streams).",
@@ -334,19 +339,19 @@ pub static DECIDE: Section = Section {
     groups: &[&[
         key(
             "stream",
-            Kind::Text,
+            ValueType::Text,
             "The stream that it is drawn from, e.g. `net/lan/n1->n2/drop`.",
         )
         .required(),
         key(
             "number",
-            Kind::Int(0, i64::MAX),
+            ValueType::Int(0, i64::MAX),
             "Which choice of that stream it is, from 0.",
         )
         .required(),
         key(
             "value",
-            Kind::Int(0, i64::MAX),
+            ValueType::Int(0, i64::MAX),
             "What comes of it. A value that is not possible counts as the nearest one that is.",
         )
         .required(),
@@ -354,7 +359,7 @@ pub static DECIDE: Section = Section {
 };
 
 /// Other decisions from a moment on.
-pub static FORK: Section = Section {
+pub static FORK: SectionDef = SectionDef {
     name: "fork",
     doc: "From a moment on, random choices are drawn from other seeds. Those about which nothing is \
         said go on as before.",
@@ -363,41 +368,41 @@ pub static FORK: Section = Section {
     groups: &[&[
         key(
             "time",
-            Kind::Duration,
+            ValueType::Duration,
             "The moment, counted from when all nodes are ready.",
         )
         .required(),
         key(
             "faults",
-            Kind::Int(0, i64::MAX),
+            ValueType::Int(0, i64::MAX),
             "The seed of faults, and of what networks and disks do.",
         ),
         key(
             "inputs",
-            Kind::Int(0, i64::MAX),
+            ValueType::Int(0, i64::MAX),
             "The seed of the guests' random numbers.",
         ),
         key(
             "schedule",
-            Kind::Int(0, i64::MAX),
+            ValueType::Int(0, i64::MAX),
             "The seed of the turns of vCPUs.",
         ),
         key(
             "steps",
-            Kind::Int(0, 4096),
+            ValueType::Int(0, 4096),
             "With `schedule`, on nodes with `interleave \"races\"` or `\"pct\"`: for the next 4,096 \
             atomic instructions and futex calls vCPUs run by priorities, which change at a few of the first \
             so many (PCT). With 0 they take turns at each.",
         ),
         key(
             "storms",
-            Kind::Bool,
+            ValueType::Bool,
             "Whether faults that are drawn come in storms: close behind each other, and mostly on one \
             node. Kinds, targets, windows and the budget hold; `random` draws more than its rate says.",
         ),
         key(
             "ambushes",
-            Kind::Bool,
+            ValueType::Bool,
             "Whether crashes whose moments are drawn wait for a node that has unflushed writes, or has just \
             told something rare. The same holds as in storms.",
         ),
@@ -405,7 +410,7 @@ pub static FORK: Section = Section {
 };
 
 /// The search for other timelines.
-pub static EXPLORE: Section = Section {
+pub static EXPLORE: SectionDef = SectionDef {
     name: "explore",
     doc: "Searches for other timelines: forks the cluster at checkpoints and changes \
         faults, inputs or the interleaving of instructions.",
@@ -414,7 +419,7 @@ pub static EXPLORE: Section = Section {
     groups: &[&[
         key(
             "mode",
-            Kind::Choice(&["hybrid", "faults", "inputs", "schedule", "random"]),
+            ValueType::Choice(&["hybrid", "faults", "inputs", "schedule", "random"]),
             "What is changed: fault schedules, the guests' random choices, the \
              interleaving of vcpus, all three in turn (`hybrid`), or the seed alone \
              (`random`).",
@@ -422,25 +427,25 @@ pub static EXPLORE: Section = Section {
         .default("hybrid"),
         key(
             "rounds",
-            Kind::Int(1, 1_000_000_000),
+            ValueType::Int(1, 1_000_000_000),
             "How many rounds of forking and judging.",
         )
         .default("100"),
         key(
             "branches",
-            Kind::Int(1, 65_536),
+            ValueType::Int(1, 65_536),
             "How many branches each round forks.",
         )
         .default("8"),
         key(
             "depth",
-            Kind::Int(1, 65_536),
+            ValueType::Int(1, 65_536),
             "How many forks deep a branch may be.",
         )
         .default("64"),
         key(
             "coverage",
-            Kind::Choices(&["cpu", "kernel", "sancov", "kcov", "none"]),
+            ValueType::Choices(&["cpu", "kernel", "sancov", "kcov", "none"]),
             "What counts as new ground, besides what guests show of their state: `cpu` for branches of \
              programs that go another way than ever before, which the processor itself sees in all \
              programs, whatever they are written in; `kernel` for those of kernels as well; `sancov` and \
@@ -450,50 +455,50 @@ pub static EXPLORE: Section = Section {
         .default("cpu"),
         key(
             "coverage-on",
-            Kind::Names(Ref::Selector),
+            ValueType::Names(NameKind::Selector),
             "The nodes whose coverage counts; without it, all.",
         ),
-        key("log", Kind::Block(&LOG), "State that is read from consoles.").many(),
+        key("log", ValueType::Block(&LOG), "State that is read from consoles.").many(),
         key(
             "plateau",
-            Kind::Int(1, 1_000_000_000),
+            ValueType::Int(1, 1_000_000_000),
             "Stops after so many rounds in a row that brought nothing new.",
         ),
         key(
             "highest",
-            Kind::Texts,
+            ValueType::Texts,
             "Names of published numbers that the search drives up, such as a lag or the length of a queue: \
              it also goes on from the moments at which any node had the most.",
         )
         .many(),
         key(
             "lowest",
-            Kind::Texts,
+            ValueType::Texts,
             "Names of published numbers that the search drives down, such as free space.",
         )
         .many(),
-        key("seed", Kind::Int(0, i64::MAX), "The seed of the search.").default("1"),
+        key("seed", ValueType::Int(0, i64::MAX), "The seed of the search.").default("1"),
         key(
             "checkpoint-every",
-            Kind::Duration,
+            ValueType::Duration,
             "How far apart the moments are that can be forked.",
         )
         .default("500ms"),
         key(
             "stop-after",
-            Kind::Int(0, 1_000_000),
+            ValueType::Int(0, 1_000_000),
             "Stops after so many distinct findings; 0 goes on to the last round.",
         )
         .default("1"),
         key(
             "minimize",
-            Kind::Bool,
+            ValueType::Bool,
             "Whether each finding is reduced to the fewest faults that still show it.",
         )
         .default("true"),
         key(
             "wall-limit",
-            Kind::Duration,
+            ValueType::Duration,
             "How long the search may take on the host's clock.",
         )
         .default("1h"),
@@ -501,17 +506,17 @@ pub static EXPLORE: Section = Section {
 };
 
 /// Dividing the work.
-pub static SHARD: Section = Section {
+pub static SHARD: SectionDef = SectionDef {
     name: "shard",
     doc: "Divides this scenario into `count` parts for `--partition`, which otherwise gives each scenario to \
         one job. Job m of n runs the parts m, m+n, and so on; without `--partition` all parts run.",
     args: &["count"],
     variadic: false,
     groups: &[&[
-        key("count", Kind::Int(1, 4096), "How many parts there are.").default("1"),
+        key("count", ValueType::Int(1, 4096), "How many parts there are.").default("1"),
         key(
             "by",
-            Kind::Choice(&["seed", "variant"]),
+            ValueType::Choice(&["seed", "variant"]),
             "What is divided: the seeds (part = seed modulo `count`), or the variants of the matrix.",
         )
         .default("seed"),
@@ -519,7 +524,7 @@ pub static SHARD: Section = Section {
 };
 
 /// Several scenarios from one file.
-pub static MATRIX: Section = Section {
+pub static MATRIX: SectionDef = SectionDef {
     name: "matrix",
     doc: "Several scenarios from one file: one per combination of the axes, and one per variant.",
     args: &[],
@@ -527,19 +532,19 @@ pub static MATRIX: Section = Section {
     groups: &[&[
         key(
             "axis",
-            Kind::Block(&AXIS),
+            ValueType::Block(&AXIS),
             "A setting and the values that it takes in turn.",
         )
         .many(),
         key(
             "exclude",
-            Kind::Map,
+            ValueType::Map,
             "A combination that is left out: the axes' names with the values.",
         )
         .many(),
         key(
             "variant",
-            Kind::Named(&VARIANT),
+            ValueType::Named(&VARIANT),
             "A scenario of its own, with settings that replace those of the file.",
         )
         .many(),
@@ -547,7 +552,7 @@ pub static MATRIX: Section = Section {
 };
 
 /// A setting that takes several values in turn.
-pub static AXIS: Section = Section {
+pub static AXIS: SectionDef = SectionDef {
     name: "axis",
     doc: "A setting and the values that it takes in turn. The path names the keys from \
         the scenario inwards, e.g. `kernel.name`, `network.lan.loss`, `node.n1.memory`.",
@@ -556,21 +561,21 @@ pub static AXIS: Section = Section {
     groups: &[&[
         key(
             "path",
-            Kind::Text,
+            ValueType::Text,
             "The setting, as keys and names parted by dots.",
         )
         .required(),
-        key("values", Kind::Any, "The values.").required(),
+        key("values", ValueType::Any, "The values.").required(),
         key(
             "name",
-            Kind::Text,
+            ValueType::Text,
             "What the axis is called in names of variants; by default the last part of the path.",
         ),
     ]],
 };
 
 /// A scenario of its own.
-pub static VARIANT: Section = Section {
+pub static VARIANT: SectionDef = SectionDef {
     name: "variant",
     doc: "A scenario of its own, made of the file's settings and those in this block, \
         which win. Joined as by `include`.",
@@ -579,7 +584,7 @@ pub static VARIANT: Section = Section {
     groups: &[
         &[key(
             "name",
-            Kind::Name(Ref::Definition),
+            ValueType::Name(NameKind::Definition),
             "The variant's name.",
         )],
         BODY,

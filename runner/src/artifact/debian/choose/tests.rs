@@ -2,13 +2,13 @@
 
 use super::*;
 
-fn index(stanzas: Vec<Stanza>) -> Index {
-    let mut index = Index::default();
+fn index(stanzas: Vec<Stanza>) -> PackageIndex {
+    let mut index = PackageIndex::default();
     stanzas.into_iter().for_each(|stanza| index.insert(stanza));
     index
 }
 
-fn all(index: &Index) -> Vec<Stanza> {
+fn all(index: &PackageIndex) -> Vec<Stanza> {
     let versions = index.names().flat_map(|name| index.versions(name));
     versions.cloned().collect()
 }
@@ -23,7 +23,7 @@ fn stanza(package: &str, version: &str, depends: &str) -> Stanza {
 }
 
 /// Debian 12 with security updates and older kernels.
-fn bookworm() -> Index {
+fn bookworm() -> PackageIndex {
     let image = |abi: &str, version: &str| {
         stanza(
             &format!("linux-image-{abi}-cloud-amd64"),
@@ -68,7 +68,7 @@ fn bookworm() -> Index {
 }
 
 /// What forky and sid have since 7.2.
-fn sid() -> Index {
+fn sid() -> PackageIndex {
     let kind = "7.2.13+deb14-cloud-amd64";
     let version = "7.2.13-1";
     let part =
@@ -96,7 +96,7 @@ fn sid() -> Index {
 }
 
 /// Ubuntu, whose dependencies have no versions.
-fn ubuntu() -> Index {
+fn ubuntu() -> PackageIndex {
     index(vec![
         stanza(
             "linux-image-virtual",
@@ -122,8 +122,8 @@ fn ubuntu() -> Index {
 }
 
 /// The names of the packages, and the kernel's version.
-fn chosen(archive: &Index, name: &str) -> Result<(Vec<String>, String), ArtifactError> {
-    let choice = KernelChoice::parse(name).unwrap().unwrap();
+fn chosen(archive: &PackageIndex, name: &str) -> Result<(Vec<String>, String), ArtifactError> {
+    let choice = DebianKernel::parse(name).unwrap().unwrap();
     let chosen = choose(archive, &choice)?.ok_or(ArtifactError::NoCacheHome)?;
     let names = chosen.packages.into_iter().map(|s| s.package).collect();
     Ok((names, chosen.version))
@@ -170,7 +170,7 @@ fn another_kind_of_kernel_is_not_taken_for_it() {
 }
 
 #[test]
-fn a_version_that_there_is_not_is_refused_with_those_that_there_are() {
+fn an_unknown_version_is_refused_with_the_available_ones() {
     let refused = chosen(&bookworm(), "debian:version=6.13*").unwrap_err();
     let ArtifactError::NoVersion { known, wanted, .. } = refused else {
         panic!("{refused:?}");
@@ -180,13 +180,13 @@ fn a_version_that_there_is_not_is_refused_with_those_that_there_are() {
 }
 
 #[test]
-fn a_package_that_there_is_not_is_none() {
-    let choice = KernelChoice::parse("debian:package=linux-image-none")
+fn an_unknown_package_is_none() {
+    let choice = DebianKernel::parse("debian:package=linux-image-none")
         .unwrap()
         .unwrap();
     assert_eq!(choose(&bookworm(), &choice).unwrap(), None);
     assert_eq!(
-        choose(&Index::default(), &KernelChoice::default()).unwrap(),
+        choose(&PackageIndex::default(), &DebianKernel::default()).unwrap(),
         None
     );
 }

@@ -5,7 +5,7 @@
 use chaosrun_vmm::CpuState;
 use chaosrun_vmm::machine::Machine;
 
-use super::ORDER;
+use super::GDB_REGISTER_ORDER;
 
 /// How many values the stack can have.
 const STACK_MAX: usize = 256;
@@ -14,22 +14,22 @@ const STEPS_MAX: u32 = 10_000;
 
 /// An expression.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Condition(Vec<u8>);
+pub(super) struct AgentExpression(Vec<u8>);
 
 /// Where its values come from.
-trait Values {
+trait ExpressionContext {
     /// A register by gdb's number.
     fn register(&self, number: u16) -> Option<u64>;
     /// Bytes of memory. False if they are not all there.
     fn read(&self, address: u64, into: &mut [u8]) -> bool;
 }
 
-impl Values for (&Machine, &CpuState) {
+impl ExpressionContext for (&Machine, &CpuState) {
     fn register(&self, number: u16) -> Option<u64> {
         let (_, cpu) = self;
         let [es, cs, ss, ds, fs, gs] = cpu.segments.map(|segment| u64::from(segment.selector));
         match number {
-            0..16 => Some(cpu.gpr[ORDER[usize::from(number)]]),
+            0..16 => Some(cpu.gpr[GDB_REGISTER_ORDER[usize::from(number)]]),
             16 => Some(cpu.rip),
             17 => Some(cpu.rflags),
             18..24 => Some([cs, ss, ds, es, fs, gs][usize::from(number) - 18]),
@@ -43,14 +43,14 @@ impl Values for (&Machine, &CpuState) {
     }
 }
 
-impl Condition {
+impl AgentExpression {
     /// The conditions in a `Z0` packet, behind what says where the breakpoint is: `;X` with the length of an
     /// expression in bytes, a comma, and the expression, both as hexadecimal digits, again and again.
-    pub fn all(packet: &[u8]) -> Vec<Self> {
+    pub fn parse_all(packet: &[u8]) -> Vec<Self> {
         let packet = String::from_utf8_lossy(packet);
         let parts = packet.split(';').skip(1);
         let parts = parts.flat_map(|part| part.split('X').skip(1));
-        let code = parts.filter_map(|part| bytes(part.split_once(',')?.1));
+        let code = parts.filter_map(|part| decode_hex(part.split_once(',')?.1));
         code.map(Self).collect()
     }
 
@@ -61,8 +61,8 @@ impl Condition {
     }
 
     /// Its value; none if it has none, or uses what there is not.
-    fn value(&self, values: &impl Values) -> Option<u64> {
-        let mut run = Run {
+    fn value(&self, values: &impl ExpressionContext) -> Option<u64> {
+        let mut run = Evaluator {
             code: &self.0,
             at: 0,
             stack: Vec::new(),
@@ -77,19 +77,19 @@ impl Condition {
 }
 
 /// What hexadecimal digits stand for.
-fn bytes(digits: &str) -> Option<Vec<u8>> {
+fn decode_hex(digits: &str) -> Option<Vec<u8>> {
     let pairs = digits.as_bytes().chunks(2);
     let byte = |pair: &[u8]| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok();
     pairs.map(byte).collect()
 }
 
-struct Run<'a> {
+struct Evaluator<'a> {
     code: &'a [u8],
     at: usize,
     stack: Vec<u64>,
 }
 
-impl Run<'_> {
+impl Evaluator<'_> {
     /// A number of so many bytes behind the operation, the highest first.
     fn operand(&mut self, bytes: usize) -> Option<u64> {
         let part = self.code.get(self.at..self.at.checked_add(bytes)?)?;
@@ -102,42 +102,46 @@ impl Run<'_> {
     }
 
     /// Replaces the two values on top.
-    fn join(&mut self, join: impl FnOnce(u64, u64) -> Option<u64>) -> Option<()> {
+    fn binary_op(&mut self, join: impl FnOnce(u64, u64) -> Option<u64>) -> Option<()> {
         let (second, first) = (self.stack.pop()?, self.stack.pop()?);
         self.push(join(first, second)?)
     }
 
     /// Does an operation. True if it was the last one; none if there is none, or one that conditions don't
     /// have.
-    fn step(&mut self, values: &impl Values) -> Option<bool> {
+    fn step(&mut self, values: &impl ExpressionContext) -> Option<bool> {
         let signed = |value: u64| value.cast_signed();
         let shift = |by: u64| u32::try_from(by).unwrap_or(u32::MAX);
         let operation = self.operand(1)?;
         match operation {
-            0x02 => self.join(|a, b| Some(a.wrapping_add(b)))?,
-            0x03 => self.join(|a, b| Some(a.wrapping_sub(b)))?,
-            0x04 => self.join(|a, b| Some(a.wrapping_mul(b)))?,
-            0x05 => self.join(|a, b| Some(signed(a).checked_div(signed(b))?.cast_unsigned()))?,
-            0x06 => self.join(u64::checked_div)?,
-            0x07 => self.join(|a, b| Some(signed(a).checked_rem(signed(b))?.cast_unsigned()))?,
-            0x08 => self.join(u64::checked_rem)?,
-            0x09 => self.join(|a, b| Some(a.checked_shl(shift(b)).unwrap_or(0)))?,
-            0x0a => self.join(|a, b| Some((signed(a) >> shift(b).min(63)).cast_unsigned()))?,
-            0x0b => self.join(|a, b| Some(a.checked_shr(shift(b)).unwrap_or(0)))?,
+            0x02 => self.binary_op(|a, b| Some(a.wrapping_add(b)))?,
+            0x03 => self.binary_op(|a, b| Some(a.wrapping_sub(b)))?,
+            0x04 => self.binary_op(|a, b| Some(a.wrapping_mul(b)))?,
+            0x05 => {
+                self.binary_op(|a, b| Some(signed(a).checked_div(signed(b))?.cast_unsigned()))?
+            }
+            0x06 => self.binary_op(u64::checked_div)?,
+            0x07 => {
+                self.binary_op(|a, b| Some(signed(a).checked_rem(signed(b))?.cast_unsigned()))?
+            }
+            0x08 => self.binary_op(u64::checked_rem)?,
+            0x09 => self.binary_op(|a, b| Some(a.checked_shl(shift(b)).unwrap_or(0)))?,
+            0x0a => self.binary_op(|a, b| Some((signed(a) >> shift(b).min(63)).cast_unsigned()))?,
+            0x0b => self.binary_op(|a, b| Some(a.checked_shr(shift(b)).unwrap_or(0)))?,
             0x0e => {
                 let value = self.stack.pop()?;
                 self.push(u64::from(value == 0))?;
             }
-            0x0f => self.join(|a, b| Some(a & b))?,
-            0x10 => self.join(|a, b| Some(a | b))?,
-            0x11 => self.join(|a, b| Some(a ^ b))?,
+            0x0f => self.binary_op(|a, b| Some(a & b))?,
+            0x10 => self.binary_op(|a, b| Some(a | b))?,
+            0x11 => self.binary_op(|a, b| Some(a ^ b))?,
             0x12 => {
                 let value = self.stack.pop()?;
                 self.push(!value)?;
             }
-            0x13 => self.join(|a, b| Some(u64::from(a == b)))?,
-            0x14 => self.join(|a, b| Some(u64::from(signed(a) < signed(b))))?,
-            0x15 => self.join(|a, b| Some(u64::from(a < b)))?,
+            0x13 => self.binary_op(|a, b| Some(u64::from(a == b)))?,
+            0x14 => self.binary_op(|a, b| Some(u64::from(signed(a) < signed(b))))?,
+            0x15 => self.binary_op(|a, b| Some(u64::from(a < b)))?,
             // Of a value only the lowest bits count.
             0x16 | 0x2a => {
                 let bits = self.operand(1)?;
@@ -195,9 +199,9 @@ mod tests {
     use super::*;
 
     /// Each register is ten times its number, and each byte of memory its address, up to 0x100.
-    struct Few;
+    struct FakeContext;
 
-    impl Values for Few {
+    impl ExpressionContext for FakeContext {
         fn register(&self, number: u16) -> Option<u64> {
             (number < 24).then_some(u64::from(number) * 10)
         }
@@ -210,13 +214,13 @@ mod tests {
     }
 
     fn value(code: &[u8]) -> Option<u64> {
-        Condition(code.to_vec()).value(&Few)
+        AgentExpression(code.to_vec()).value(&FakeContext)
     }
 
     #[test]
     fn conditions_are_found_in_a_packet() {
         let all = |packet: &str| -> Vec<Vec<u8>> {
-            let all = Condition::all(packet.as_bytes());
+            let all = AgentExpression::parse_all(packet.as_bytes());
             all.into_iter().map(|condition| condition.0).collect()
         };
         assert!(all("Z0,401000,1").is_empty());
@@ -268,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_not_be_decided_ends_and_has_no_value() {
+    fn invalid_expressions_terminate_without_a_value() {
         for code in [
             &[][..],
             &[0x27],

@@ -14,38 +14,39 @@ use gdbstub::target::ext::host_io::{
     HostIoPreadOps, HostIoResult, HostIoSetfs, HostIoSetfsOps, HostIoStat,
 };
 
-use super::Node;
-use crate::debug::session::threads::{Process, Running};
+use super::GdbTarget;
+use crate::debug::session::threads::{GuestProcess, ProcessTable};
 
 /// The most files that are open at a time.
 const OPEN_MAX: usize = 256;
 
 /// A program that gdb knows nothing of yet.
-pub(super) struct Program {
+pub(super) struct DebuggedProgram {
     path: Vec<u8>,
     /// What the kernel has told it, in the form of Linux's auxiliary vector.
-    vector: Vec<u8>,
+    auxv: Vec<u8>,
     /// What a processor would be that went on with one of its threads.
-    pub home: Option<CpuState>,
+    pub cpu: Option<CpuState>,
 }
 
-impl Program {
+impl DebuggedProgram {
     /// The program that the first processor is at, or else the first one of a node.
-    pub fn of(running: &Running) -> Option<Self> {
+    pub fn of(running: &ProcessTable) -> Option<Self> {
         let mut threads = running
             .threads
             .iter()
             .filter(|thread| thread.runs_on.is_some());
         let on_processor = threads.next().map(|thread| thread.process);
         let mut processes = running.processes.iter();
-        let wanted = |process: &&Process| on_processor.is_none_or(|own| own == process.process);
+        let wanted =
+            |process: &&GuestProcess| on_processor.is_none_or(|own| own == process.process);
         let process = processes.find(wanted)?;
         // It ends with a pair of zeros.
         let words = process.places.as_flattened().iter().chain(&[0, 0]);
         Some(Self {
             path: process.program.clone().into_bytes(),
-            vector: words.flat_map(|word| word.to_le_bytes()).collect(),
-            home: {
+            auxv: words.flat_map(|word| word.to_le_bytes()).collect(),
+            cpu: {
                 let mut own = running
                     .threads
                     .iter()
@@ -57,7 +58,7 @@ impl Program {
 }
 
 /// Copies what there is from an offset on, and returns how much it was.
-fn part(of: &[u8], offset: u64, into: &mut [u8]) -> usize {
+fn copy_from(of: &[u8], offset: u64, into: &mut [u8]) -> usize {
     let rest = usize::try_from(offset)
         .ok()
         .and_then(|offset| of.get(offset..));
@@ -67,7 +68,7 @@ fn part(of: &[u8], offset: u64, into: &mut [u8]) -> usize {
     length
 }
 
-impl ExecFile for Node<'_, '_> {
+impl ExecFile for GdbTarget<'_, '_> {
     fn get_exec_file(
         &self,
         _: Option<Pid>,
@@ -77,15 +78,19 @@ impl ExecFile for Node<'_, '_> {
     ) -> TargetResult<usize, Self> {
         let path = self.program.as_ref().map(|program| &*program.path);
         let length = length.min(into.len());
-        Ok(part(path.unwrap_or_default(), offset, &mut into[..length]))
+        Ok(copy_from(
+            path.unwrap_or_default(),
+            offset,
+            &mut into[..length],
+        ))
     }
 }
 
-impl Auxv for Node<'_, '_> {
+impl Auxv for GdbTarget<'_, '_> {
     fn get_auxv(&self, offset: u64, length: usize, into: &mut [u8]) -> TargetResult<usize, Self> {
-        let vector = self.program.as_ref().map(|program| &*program.vector);
+        let vector = self.program.as_ref().map(|program| &*program.auxv);
         let length = length.min(into.len());
-        Ok(part(
+        Ok(copy_from(
             vector.unwrap_or_default(),
             offset,
             &mut into[..length],
@@ -93,7 +98,7 @@ impl Auxv for Node<'_, '_> {
     }
 }
 
-impl HostIo for Node<'_, '_> {
+impl HostIo for GdbTarget<'_, '_> {
     fn support_open(&mut self) -> Option<HostIoOpenOps<'_, Self>> {
         Some(self)
     }
@@ -115,14 +120,14 @@ impl HostIo for Node<'_, '_> {
     }
 }
 
-impl Node<'_, '_> {
+impl GdbTarget<'_, '_> {
     fn opened(&self, number: u32) -> HostIoResult<Rc<Vec<u8>>, Self> {
         let file = self.open.get(number as usize).cloned().flatten();
         file.ok_or(HostIoError::Errno(HostIoErrno::EBADF))
     }
 }
 
-impl HostIoOpen for Node<'_, '_> {
+impl HostIoOpen for GdbTarget<'_, '_> {
     fn open(
         &mut self,
         path: &[u8],
@@ -146,7 +151,7 @@ impl HostIoOpen for Node<'_, '_> {
     }
 }
 
-impl HostIoClose for Node<'_, '_> {
+impl HostIoClose for GdbTarget<'_, '_> {
     fn close(&mut self, number: u32) -> HostIoResult<(), Self> {
         self.opened(number)?;
         self.open[number as usize] = None;
@@ -154,7 +159,7 @@ impl HostIoClose for Node<'_, '_> {
     }
 }
 
-impl HostIoPread for Node<'_, '_> {
+impl HostIoPread for GdbTarget<'_, '_> {
     fn pread(
         &mut self,
         number: u32,
@@ -163,11 +168,11 @@ impl HostIoPread for Node<'_, '_> {
         into: &mut [u8],
     ) -> HostIoResult<usize, Self> {
         let count = count.min(into.len());
-        Ok(part(&self.opened(number)?, offset, &mut into[..count]))
+        Ok(copy_from(&self.opened(number)?, offset, &mut into[..count]))
     }
 }
 
-impl HostIoFstat for Node<'_, '_> {
+impl HostIoFstat for GdbTarget<'_, '_> {
     fn fstat(&mut self, number: u32) -> HostIoResult<HostIoStat, Self> {
         let length = self.opened(number)?.len() as u64;
         Ok(HostIoStat {
@@ -188,7 +193,7 @@ impl HostIoFstat for Node<'_, '_> {
     }
 }
 
-impl HostIoSetfs for Node<'_, '_> {
+impl HostIoSetfs for GdbTarget<'_, '_> {
     fn setfs(&mut self, _: FsKind) -> HostIoResult<(), Self> {
         Ok(())
     }

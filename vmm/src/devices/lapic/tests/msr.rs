@@ -45,10 +45,10 @@ fn globally_disabled_apic_forgets_everything_and_passes_the_pins_through() {
     request(&mut lapic, 0x40);
     assert!(write_msr(&mut lapic, APIC_BASE, DEFAULT_BASE | BASE_BSP));
     assert_eq!(lapic.pending(), None);
-    assert_eq!(lapic.accept(&to_all(MODE_NMI, 0)), Accepted::Ignored);
-    assert_eq!(lapic.set_lint(0, true), Accepted::ExtInt);
+    assert_eq!(lapic.accept(&to_all(MODE_NMI, 0)), IpiOutcome::Ignored);
+    assert_eq!(lapic.set_lint(0, true), IpiOutcome::ExtInt);
     assert!(lapic.extint_pending());
-    assert_eq!(lapic.set_lint(1, true), Accepted::Nmi);
+    assert_eq!(lapic.set_lint(1, true), IpiOutcome::Nmi);
 }
 
 #[test]
@@ -99,16 +99,16 @@ fn x2apic_icr_is_one_register_with_a_wide_destination() {
     assert!(lapic.write_msr(0x830, 0x0001_0002_0000_0840, START, &mut effects));
     assert!(lapic.write_msr(0x830, 0xffff_ffff_0000_0041, START, &mut effects));
     assert!(lapic.write_msr(0x83f, 0x42, START, &mut effects));
-    let field = Destination::Field {
+    let field = IpiDestination::Field {
         logical: true,
         id: 0x0001_0002,
     };
     assert_eq!(
         effects,
         [
-            Effect::Ipi(fixed(0x40, field)),
-            Effect::Ipi(fixed(0x41, Destination::All)),
-            Effect::Ipi(fixed(0x42, Destination::Oneself(0))),
+            DeviceEffect::Ipi(fixed(0x40, field)),
+            DeviceEffect::Ipi(fixed(0x41, IpiDestination::All)),
+            DeviceEffect::Ipi(fixed(0x42, IpiDestination::Oneself(0))),
         ]
     );
     assert_eq!(lapic.read_msr(0x830, START), Some(0xffff_ffff_0000_0041));

@@ -32,15 +32,15 @@ fn periods_do_not_drift_when_a_tick_is_no_whole_nanosecond() {
     write(&mut lapic, DIVIDE, 0b1011);
     write(&mut lapic, LVT, 0x2_00ec);
     write(&mut lapic, INITIAL_COUNT, 1);
-    let mut moments = Vec::new();
+    let mut times = Vec::new();
     for _ in 0..6 {
-        let moment = lapic.deadline().unwrap();
-        moments.push(moment.0);
-        lapic.expire(moment);
+        let time = lapic.deadline().unwrap();
+        times.push(time.0);
+        lapic.expire(time);
         assert_eq!(take(&mut lapic), 0xec);
-        write_at(&mut lapic, EOI, 0, moment);
+        write_at(&mut lapic, EOI, 0, time);
     }
-    assert_eq!(moments, [42, 84, 125, 167, 209, 250]);
+    assert_eq!(times, [42, 84, 125, 167, 209, 250]);
     lapic.expire(VirtTime(1_000_000_000));
     assert_eq!(lapic.deadline(), Some(VirtTime(1_000_000_042)));
 }

@@ -1,4 +1,4 @@
-//! A block device (virtio 1.2, 5.2) in front of a [`Disk`].
+//! A block device (virtio 1.2, 5.2) in front of a [`VirtualDisk`].
 //!
 //! A request completes when its time on the disk is over, so that several are under way at once and
 //! can overtake each other. Until then its data stay in RAM.
@@ -7,18 +7,18 @@ mod request;
 
 use std::collections::BTreeMap;
 
-use chaosrun_x86::Memory;
+use chaosrun_x86::CpuMemory;
 use serde::{Deserialize, Serialize};
 
-use super::mmio::Transport;
-use super::queue::{Broken, SIZE_MAX};
-use super::{Environment, ID_BLOCK};
-use crate::devices::Deadline;
-use crate::disk::{Disk, OPERATION_MAX, SECTOR};
+use super::mmio::MmioTransport;
+use super::queue::{SIZE_MAX, VirtqueueError};
+use super::{ID_BLOCK, VirtioContext};
+use crate::devices::DeviceDeadline;
+use crate::disk::{OPERATION_MAX, SECTOR, VirtualDisk};
 use crate::invariant::invariant;
 use crate::model::MachineModel;
 use crate::time::VirtTime;
-use request::{Request, ZERO_SECTORS_MAX};
+use request::{BlockRequest, ZERO_SECTORS_MAX};
 
 const FEATURE_SIZE_MAX: u64 = 1 << 1;
 const FEATURE_SEGMENTS_MAX: u64 = 1 << 2;
@@ -40,7 +40,7 @@ const WRITEBACK: usize = 32;
 const CONFIG_SIZE: usize = 60;
 
 /// The registers of a device in front of `disk`, after reset.
-pub(super) fn transport(disk: &Disk, model: MachineModel) -> Transport {
+pub(super) fn transport(disk: &VirtualDisk, model: MachineModel) -> MmioTransport {
     let mut features = FEATURE_SEGMENTS_MAX | FEATURE_BLOCK_SIZE;
     if model.limits_block_segments() {
         features |= FEATURE_SIZE_MAX;
@@ -53,7 +53,7 @@ pub(super) fn transport(disk: &Disk, model: MachineModel) -> Transport {
     if disk.writeback() {
         features |= FEATURE_FLUSH | FEATURE_CONFIG_WCE;
     }
-    Transport::new(ID_BLOCK, features, 1)
+    MmioTransport::new(ID_BLOCK, features, 1)
 }
 
 /// The state behind the registers.
@@ -65,13 +65,13 @@ pub struct BlockState {
     /// The driver's choice of the cache's mode: whether writes may wait for a flush.
     writeback: bool,
     /// Requests under way, by the moment of completion and their number.
-    pending: BTreeMap<(VirtTime, u64), Request>,
+    pending: BTreeMap<(VirtTime, u64), BlockRequest>,
     next: u64,
 }
 
 impl BlockState {
     /// A device in front of `disk`, which is number `index` of the machine.
-    pub fn new(index: usize, disk: &Disk) -> Self {
+    pub fn new(index: usize, disk: &VirtualDisk) -> Self {
         Self {
             disk: index,
             capacity: disk.size() / SECTOR,
@@ -83,7 +83,7 @@ impl BlockState {
     }
 
     /// When the next request completes.
-    pub fn deadline(&self) -> Deadline {
+    pub fn deadline(&self) -> DeviceDeadline {
         self.pending.first_key_value().map(|((due, _), _)| *due)
     }
 
@@ -103,7 +103,7 @@ impl BlockState {
     }
 
     /// The bytes of the configuration space (5.2.4).
-    pub(super) fn config(&self, transport: &Transport) -> [u8; CONFIG_SIZE] {
+    pub(super) fn config(&self, transport: &MmioTransport) -> [u8; CONFIG_SIZE] {
         let mut config = [0; CONFIG_SIZE];
         let mut put = |at: usize, bytes: &[u8]| config[at..at + bytes.len()].copy_from_slice(bytes);
         put(0, &self.capacity.to_le_bytes());
@@ -124,7 +124,7 @@ impl BlockState {
     }
 
     /// Writes a byte of the configuration space, of which only the cache's mode can be written.
-    pub(super) fn configure(&mut self, transport: &Transport, at: usize, value: u8) {
+    pub(super) fn configure(&mut self, transport: &MmioTransport, at: usize, value: u8) {
         if at == WRITEBACK && transport.has(FEATURE_CONFIG_WCE) {
             self.writeback = value & 1 != 0;
         }
@@ -136,9 +136,9 @@ impl BlockState {
     /// If the queue makes no sense.
     pub(super) fn submit(
         &mut self,
-        transport: &mut Transport,
-        env: &mut Environment<'_>,
-    ) -> Result<(), Broken> {
+        transport: &mut MmioTransport,
+        env: &mut VirtioContext<'_>,
+    ) -> Result<(), VirtqueueError> {
         while let Some(chain) = transport.pop(env.memory, 0)? {
             // A request can't be under way twice, and there are no more of them than entries.
             let busy = self
@@ -146,10 +146,10 @@ impl BlockState {
                 .values()
                 .any(|request| request.head == chain.head);
             if busy {
-                return Err(Broken);
+                return Err(VirtqueueError);
             }
-            let request = Request::parse(env.memory, &chain)?;
-            let disk = env.disks.get_mut(self.disk).ok_or(Broken)?;
+            let request = BlockRequest::parse(env.memory, &chain)?;
+            let disk = env.disks.get_mut(self.disk).ok_or(VirtqueueError)?;
             let due = env.now.after(request.service_time(env.memory, disk));
             self.pending.insert((due, self.next), request);
             self.next += 1;
@@ -167,16 +167,16 @@ impl BlockState {
     /// If the queue makes no sense.
     pub(super) fn complete(
         &mut self,
-        transport: &mut Transport,
-        env: &mut Environment<'_>,
-    ) -> Result<(), Broken> {
+        transport: &mut MmioTransport,
+        env: &mut VirtioContext<'_>,
+    ) -> Result<(), VirtqueueError> {
         // Without a way to flush, a driver relies on every write to be durable (5.2.6.2).
         let through = !self.writeback || !transport.has(FEATURE_FLUSH);
         while let Some(entry) = self.pending.first_entry()
             && entry.key().0 <= env.now
         {
             let request = entry.remove();
-            let disk = env.disks.get_mut(self.disk).ok_or(Broken)?;
+            let disk = env.disks.get_mut(self.disk).ok_or(VirtqueueError)?;
             let written = request.complete(env.memory, disk, through)?;
             transport.push(env.memory, 0, request.head, written)?;
         }
@@ -184,7 +184,7 @@ impl BlockState {
     }
 
     /// The machine ends: tells the disk of the writes that were under way.
-    pub(super) fn interrupt(&mut self, memory: &Memory, disks: &mut [Disk]) {
+    pub(super) fn interrupt(&mut self, memory: &CpuMemory, disks: &mut [VirtualDisk]) {
         let Some(disk) = disks.get_mut(self.disk) else {
             return;
         };

@@ -1,10 +1,12 @@
 //! Requests to a block device (virtio 1.2, 5.2.6).
 
-use chaosrun_x86::Memory;
+use chaosrun_x86::CpuMemory;
 use serde::{Deserialize, Serialize};
 
-use crate::devices::virtio::queue::{Broken, Chain, Segment, gather, part, scatter, total};
-use crate::disk::{Disk, IoError, OPERATION_MAX, Operation, SECTOR, SERIAL_MAX};
+use crate::devices::virtio::queue::{
+    BufferSegment, DescriptorChain, VirtqueueError, gather, scatter, subrange, total_len,
+};
+use crate::disk::{DiskIoError, DiskOperation, OPERATION_MAX, SECTOR, SERIAL_MAX, VirtualDisk};
 
 const HEADER: u64 = 16;
 /// The most sectors of one discard or write of zeros.
@@ -20,7 +22,7 @@ const STATUS_UNSUPPORTED: u8 = 2;
 
 /// What is asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-enum Kind {
+enum BlockRequestKind {
     Read,
     Write,
     Flush,
@@ -35,43 +37,43 @@ enum Kind {
 
 /// A request that is under way. Its data stay in the guest's RAM until it completes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Request {
+pub(super) struct BlockRequest {
     /// By which the request is given back.
     pub head: u16,
-    kind: Kind,
+    kind: BlockRequestKind,
     /// Where on the disk, in bytes.
     offset: u64,
-    data: Vec<Segment>,
+    data: Vec<BufferSegment>,
     /// The address of the status byte.
     status: u64,
 }
 
 /// What a request of a write means if it never completes.
-pub(super) struct Interrupted {
+pub(super) struct InterruptedWrite {
     pub offset: u64,
     pub bytes: Vec<u8>,
 }
 
-impl Request {
+impl BlockRequest {
     /// The request that a chain describes.
     ///
     /// # Errors
     /// If it is too short to be one.
-    pub fn parse(memory: &Memory, chain: &Chain) -> Result<Self, Broken> {
+    pub fn parse(memory: &CpuMemory, chain: &DescriptorChain) -> Result<Self, VirtqueueError> {
         let header = gather(memory, &chain.readable, HEADER)?;
         let [t0, t1, t2, t3, _, _, _, _, sector @ ..] =
-            <[u8; HEADER as usize]>::try_from(header).map_err(|_| Broken)?;
-        let last = chain.writable.last().ok_or(Broken)?;
-        let outgoing = part(&chain.readable, HEADER, u64::MAX);
-        let incoming = part(&chain.writable, 0, total(&chain.writable) - 1);
+            <[u8; HEADER as usize]>::try_from(header).map_err(|_| VirtqueueError)?;
+        let last = chain.writable.last().ok_or(VirtqueueError)?;
+        let outgoing = subrange(&chain.readable, HEADER, u64::MAX);
+        let incoming = subrange(&chain.writable, 0, total_len(&chain.writable) - 1);
         let (kind, data) = match u32::from_le_bytes([t0, t1, t2, t3]) {
-            0 => (Kind::Read, incoming),
-            1 => (Kind::Write, outgoing),
-            4 => (Kind::Flush, Vec::new()),
-            8 => (Kind::Serial, incoming),
-            11 => (Kind::Zero { flags: 0 }, outgoing),
-            13 => (Kind::Zero { flags: UNMAP }, outgoing),
-            _ => (Kind::Unsupported, Vec::new()),
+            0 => (BlockRequestKind::Read, incoming),
+            1 => (BlockRequestKind::Write, outgoing),
+            4 => (BlockRequestKind::Flush, Vec::new()),
+            8 => (BlockRequestKind::Serial, incoming),
+            11 => (BlockRequestKind::Zero { flags: 0 }, outgoing),
+            13 => (BlockRequestKind::Zero { flags: UNMAP }, outgoing),
+            _ => (BlockRequestKind::Unsupported, Vec::new()),
         };
         let sector = u64::from_le_bytes(sector);
         Ok(Self {
@@ -85,17 +87,17 @@ impl Request {
     }
 
     /// How long the request takes on `disk`, in nanoseconds.
-    pub fn service_time(&self, memory: &Memory, disk: &mut Disk) -> u64 {
-        let len = total(&self.data).min(OPERATION_MAX);
+    pub fn service_time(&self, memory: &CpuMemory, disk: &mut VirtualDisk) -> u64 {
+        let len = total_len(&self.data).min(OPERATION_MAX);
         match self.kind {
-            Kind::Read => disk.service_time(Operation::Read, self.offset, len),
-            Kind::Write => disk.service_time(Operation::Write, self.offset, len),
-            Kind::Flush => disk.service_time(Operation::Flush, 0, 0),
-            Kind::Zero { .. } => {
+            BlockRequestKind::Read => disk.service_time(DiskOperation::Read, self.offset, len),
+            BlockRequestKind::Write => disk.service_time(DiskOperation::Write, self.offset, len),
+            BlockRequestKind::Flush => disk.service_time(DiskOperation::Flush, 0, 0),
+            BlockRequestKind::Zero { .. } => {
                 let offset = self.range(memory).map_or(0, |range| range.offset);
-                disk.service_time(Operation::Write, offset, 0)
+                disk.service_time(DiskOperation::Write, offset, 0)
             }
-            Kind::Serial | Kind::Unsupported => 0,
+            BlockRequestKind::Serial | BlockRequestKind::Unsupported => 0,
         }
     }
 
@@ -106,48 +108,53 @@ impl Request {
     /// If a buffer is not RAM.
     pub fn complete(
         &self,
-        memory: &mut Memory,
-        disk: &mut Disk,
+        memory: &mut CpuMemory,
+        disk: &mut VirtualDisk,
         through: bool,
-    ) -> Result<u32, Broken> {
+    ) -> Result<u32, VirtqueueError> {
         let mut written = 0;
         let status = match self.kind {
-            Kind::Read => self.read(memory, disk, &mut written)?,
-            Kind::Write => self.write(memory, disk, through)?,
-            Kind::Flush => status_of(disk.flush()),
-            Kind::Serial => {
+            BlockRequestKind::Read => self.read(memory, disk, &mut written)?,
+            BlockRequestKind::Write => self.write(memory, disk, through)?,
+            BlockRequestKind::Flush => status_of(disk.flush()),
+            BlockRequestKind::Serial => {
                 let mut serial = [0; SERIAL_MAX];
                 serial[..disk.serial().len()].copy_from_slice(disk.serial().as_bytes());
                 written = scatter(memory, &self.data, &serial)?;
                 STATUS_OK
             }
-            Kind::Zero { flags } => match self.range(memory) {
+            BlockRequestKind::Zero { flags } => match self.range(memory) {
                 Some(range) if range.flags & !flags != 0 => STATUS_UNSUPPORTED,
-                Some(range) if range.is_possible() => {
+                Some(range) if range.is_within_limit() => {
                     status_of(disk.zero(range.offset, range.len, through))
                 }
                 _ => STATUS_IO_ERROR,
             },
-            Kind::Unsupported => STATUS_UNSUPPORTED,
+            BlockRequestKind::Unsupported => STATUS_UNSUPPORTED,
         };
         if !memory.write(self.status, &[status]) {
-            return Err(Broken);
+            return Err(VirtqueueError);
         }
         Ok(written + 1)
     }
 
     /// What is lost or torn if the machine ends before the request completes.
-    pub fn interrupted(&self, memory: &Memory) -> Option<Interrupted> {
-        let write = self.kind == Kind::Write && total(&self.data) <= OPERATION_MAX;
+    pub fn interrupted(&self, memory: &CpuMemory) -> Option<InterruptedWrite> {
+        let write = self.kind == BlockRequestKind::Write && total_len(&self.data) <= OPERATION_MAX;
         let bytes = gather(memory, &self.data, OPERATION_MAX).ok()?;
-        write.then_some(Interrupted {
+        write.then_some(InterruptedWrite {
             offset: self.offset,
             bytes,
         })
     }
 
-    fn read(&self, memory: &mut Memory, disk: &mut Disk, written: &mut u32) -> Result<u8, Broken> {
-        let len = total(&self.data);
+    fn read(
+        &self,
+        memory: &mut CpuMemory,
+        disk: &mut VirtualDisk,
+        written: &mut u32,
+    ) -> Result<u8, VirtqueueError> {
+        let len = total_len(&self.data);
         if len > OPERATION_MAX {
             return Ok(STATUS_IO_ERROR);
         }
@@ -159,8 +166,13 @@ impl Request {
         Ok(status_of(result))
     }
 
-    fn write(&self, memory: &Memory, disk: &mut Disk, through: bool) -> Result<u8, Broken> {
-        if total(&self.data) > OPERATION_MAX {
+    fn write(
+        &self,
+        memory: &CpuMemory,
+        disk: &mut VirtualDisk,
+        through: bool,
+    ) -> Result<u8, VirtqueueError> {
+        if total_len(&self.data) > OPERATION_MAX {
             return Ok(STATUS_IO_ERROR);
         }
         let bytes = gather(memory, &self.data, OPERATION_MAX)?;
@@ -168,14 +180,14 @@ impl Request {
     }
 
     /// The one range that a discard or a write of zeros may have.
-    fn range(&self, memory: &Memory) -> Option<Range> {
-        if total(&self.data) != RANGE {
+    fn range(&self, memory: &CpuMemory) -> Option<ZeroRange> {
+        if total_len(&self.data) != RANGE {
             return None;
         }
         let bytes = gather(memory, &self.data, RANGE).ok()?;
         let (sector, rest) = bytes.split_first_chunk::<8>()?;
         let (sectors, flags) = rest.split_first_chunk::<4>()?;
-        Some(Range {
+        Some(ZeroRange {
             offset: u64::from_le_bytes(*sector).saturating_mul(SECTOR) & !(SECTOR - 1),
             len: u64::from(u32::from_le_bytes(*sectors)) * SECTOR,
             flags: u32::from_le_bytes(*flags.first_chunk()?),
@@ -183,21 +195,21 @@ impl Request {
     }
 }
 
-struct Range {
+struct ZeroRange {
     offset: u64,
     len: u64,
     flags: u32,
 }
 
-impl Range {
-    fn is_possible(&self) -> bool {
+impl ZeroRange {
+    fn is_within_limit(&self) -> bool {
         self.len <= u64::from(ZERO_SECTORS_MAX) * SECTOR
     }
 }
 
-fn status_of(result: Result<(), IoError>) -> u8 {
+fn status_of(result: Result<(), DiskIoError>) -> u8 {
     match result {
         Ok(()) => STATUS_OK,
-        Err(IoError) => STATUS_IO_ERROR,
+        Err(DiskIoError) => STATUS_IO_ERROR,
     }
 }

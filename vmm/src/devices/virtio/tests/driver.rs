@@ -1,10 +1,10 @@
 //! The guest's side of the queues.
 
-use chaosrun_x86::Memory;
+use chaosrun_x86::CpuMemory;
 
-use crate::devices::Effect;
-use crate::devices::virtio::{Environment, Parts, VirtioState};
-use crate::disk::Disk;
+use crate::devices::DeviceEffect;
+use crate::devices::virtio::{VirtioContext, VirtioDeviceSet, VirtioState};
+use crate::disk::VirtualDisk;
 use crate::ram::GuestRam;
 use crate::tape::{Stream, Tape};
 use crate::time::VirtTime;
@@ -22,15 +22,15 @@ const VERSION_1: u32 = 1;
 pub const ENTRIES: u16 = 16;
 
 /// Someone who can access a device's registers and the RAM.
-pub trait Guest {
+pub trait TestGuest {
     fn read(&mut self, slot: usize, offset: u64) -> u32;
     fn write(&mut self, slot: usize, offset: u64, value: u32);
-    fn memory(&mut self) -> &mut Memory;
+    fn memory(&mut self) -> &mut CpuMemory;
 }
 
 /// A buffer of a request.
 #[derive(Debug, Clone)]
-pub enum Buffer {
+pub enum TestBuffer {
     /// The device reads these bytes.
     Out(Vec<u8>),
     /// The device writes so many bytes.
@@ -40,7 +40,7 @@ pub enum Buffer {
 }
 
 /// A virtqueue in RAM: the descriptors, then the rings, then room for buffers.
-pub struct Ring {
+pub struct TestQueue {
     pub slot: usize,
     pub queue: u32,
     pub base: u64,
@@ -50,13 +50,13 @@ pub struct Ring {
     seen: u16,
 }
 
-impl Ring {
+impl TestQueue {
     pub const AVAILABLE: u64 = 0x400;
     pub const USED: u64 = 0x800;
     const BUFFERS: u64 = 0x1000;
 
     /// Adds a request without a notification. Returns its head and the addresses of its buffers.
-    pub fn add(&mut self, guest: &mut impl Guest, buffers: &[Buffer]) -> (u16, Vec<u64>) {
+    pub fn add(&mut self, guest: &mut impl TestGuest, buffers: &[TestBuffer]) -> (u16, Vec<u64>) {
         let head = self.next_descriptor;
         let mut places = Vec::new();
         for (index, buffer) in (1..).zip(buffers) {
@@ -73,15 +73,15 @@ impl Ring {
     }
 
     /// Puts a buffer into RAM.
-    pub fn place(&mut self, guest: &mut impl Guest, buffer: &Buffer) -> (u64, u32, bool) {
+    pub fn place(&mut self, guest: &mut impl TestGuest, buffer: &TestBuffer) -> (u64, u32, bool) {
         let gpa = self.base + Self::BUFFERS + self.free;
         let (gpa, len, write) = match buffer {
-            Buffer::Out(bytes) => {
+            TestBuffer::Out(bytes) => {
                 assert!(guest.memory().write(gpa, bytes));
                 (gpa, bytes.len() as u32, false)
             }
-            Buffer::In(len) => (gpa, *len, true),
-            Buffer::InAt(gpa, len) => return (*gpa, *len, true),
+            TestBuffer::In(len) => (gpa, *len, true),
+            TestBuffer::InAt(gpa, len) => return (*gpa, *len, true),
         };
         self.free += u64::from(len).next_multiple_of(16);
         (gpa, len, write)
@@ -90,7 +90,7 @@ impl Ring {
     /// Writes a descriptor.
     pub fn describe(
         &self,
-        guest: &mut impl Guest,
+        guest: &mut impl TestGuest,
         index: u16,
         gpa: u64,
         len: u32,
@@ -102,7 +102,7 @@ impl Ring {
     }
 
     /// Puts a head into the available ring.
-    pub fn offer(&mut self, guest: &mut impl Guest, head: u16) {
+    pub fn offer(&mut self, guest: &mut impl TestGuest, head: u16) {
         let ring = self.base + Self::AVAILABLE;
         let slot = u64::from(self.submitted % ENTRIES);
         self.submitted = self.submitted.wrapping_add(1);
@@ -112,12 +112,12 @@ impl Ring {
     }
 
     /// Tells the device to look.
-    pub fn notify(&self, guest: &mut impl Guest) {
+    pub fn notify(&self, guest: &mut impl TestGuest) {
         guest.write(self.slot, NOTIFY, self.queue);
     }
 
     /// Takes the next entry of the used ring: head and number of bytes written.
-    pub fn used(&mut self, guest: &mut impl Guest) -> Option<(u16, u32)> {
+    pub fn used(&mut self, guest: &mut impl TestGuest) -> Option<(u16, u32)> {
         let ring = self.base + Self::USED;
         let (mut end, mut element) = ([0; 2], [0; 8]);
         assert!(guest.memory().read(ring + 2, &mut end));
@@ -133,7 +133,7 @@ impl Ring {
 }
 
 pub fn write_descriptor(
-    guest: &mut impl Guest,
+    guest: &mut impl TestGuest,
     at: u64,
     gpa: u64,
     len: u32,
@@ -147,14 +147,14 @@ pub fn write_descriptor(
     assert!(guest.memory().write(at, &bytes));
 }
 
-pub fn bytes_at(guest: &mut impl Guest, gpa: u64, len: usize) -> Vec<u8> {
+pub fn bytes_at(guest: &mut impl TestGuest, gpa: u64, len: usize) -> Vec<u8> {
     let mut bytes = vec![0; len];
     assert!(guest.memory().read(gpa, &mut bytes));
     bytes
 }
 
 /// Agrees with a device on `low` of the lower features and VERSION_1, and returns whether it did.
-pub fn negotiate(guest: &mut impl Guest, slot: usize, low: u32, high: u32) -> bool {
+pub fn negotiate(guest: &mut impl TestGuest, slot: usize, low: u32, high: u32) -> bool {
     for status in [0, 1, 3] {
         guest.write(slot, STATUS, status);
     }
@@ -167,19 +167,19 @@ pub fn negotiate(guest: &mut impl Guest, slot: usize, low: u32, high: u32) -> bo
 }
 
 /// The lower features that a device offers.
-pub fn offered(guest: &mut impl Guest, slot: usize) -> u32 {
+pub fn offered(guest: &mut impl TestGuest, slot: usize) -> u32 {
     guest.write(slot, 0x014, 0);
     guest.read(slot, 0x010)
 }
 
 /// Makes `queues` queues of a device at `base` and lets it work.
 pub fn set_up(
-    guest: &mut impl Guest,
+    guest: &mut impl TestGuest,
     slot: usize,
     features: u32,
     queues: u32,
     base: u64,
-) -> Vec<Ring> {
+) -> Vec<TestQueue> {
     assert!(negotiate(guest, slot, features, VERSION_1));
     let rings = (0..queues)
         .map(|queue| make_queue(guest, slot, queue, base + u64::from(queue) * 0x2_0000))
@@ -188,13 +188,13 @@ pub fn set_up(
     rings
 }
 
-pub fn make_queue(guest: &mut impl Guest, slot: usize, queue: u32, base: u64) -> Ring {
+pub fn make_queue(guest: &mut impl TestGuest, slot: usize, queue: u32, base: u64) -> TestQueue {
     guest.write(slot, 0x030, queue);
     guest.write(slot, 0x038, ENTRIES.into());
     for (register, address) in [
         (0x080, base),
-        (0x090, base + Ring::AVAILABLE),
-        (0x0a0, base + Ring::USED),
+        (0x090, base + TestQueue::AVAILABLE),
+        (0x0a0, base + TestQueue::USED),
     ] {
         guest.write(slot, register, address as u32);
         guest.write(slot, register + 4, (address >> 32) as u32);
@@ -202,7 +202,7 @@ pub fn make_queue(guest: &mut impl Guest, slot: usize, queue: u32, base: u64) ->
     assert!(guest.memory().write(base, &[0; 0x1000]));
     guest.write(slot, 0x044, 1);
     assert_eq!(guest.read(slot, 0x044), 1);
-    Ring {
+    TestQueue {
         slot,
         queue,
         base,
@@ -214,19 +214,19 @@ pub fn make_queue(guest: &mut impl Guest, slot: usize, queue: u32, base: u64) ->
 }
 
 /// Devices without a machine around them.
-pub struct Rig {
+pub struct VirtioFixture {
     pub ram: GuestRam,
     pub state: VirtioState,
-    pub disks: Vec<Disk>,
+    pub disks: Vec<VirtualDisk>,
     pub entropy: Stream,
     pub now: VirtTime,
-    pub effects: Vec<Effect>,
+    pub effects: Vec<DeviceEffect>,
 }
 
-impl Rig {
-    pub fn new(console: bool, entropy: bool, disks: Vec<Disk>, nics: usize) -> Self {
+impl VirtioFixture {
+    pub fn new(console: bool, entropy: bool, disks: Vec<VirtualDisk>, nics: usize) -> Self {
         let nics: Vec<[u8; 6]> = (0..nics).map(|nic| [2, 0, 0, 0, 0, nic as u8]).collect();
-        let state = VirtioState::new(&Parts {
+        let state = VirtioState::new(&VirtioDeviceSet {
             console,
             entropy,
             disks: &disks,
@@ -244,9 +244,9 @@ impl Rig {
 
     pub fn with<T>(
         &mut self,
-        step: impl FnOnce(&mut VirtioState, &mut Environment<'_>, &mut Vec<Effect>) -> T,
+        step: impl FnOnce(&mut VirtioState, &mut VirtioContext<'_>, &mut Vec<DeviceEffect>) -> T,
     ) -> T {
-        let mut env = Environment {
+        let mut env = VirtioContext {
             now: self.now,
             memory: &mut self.ram,
             disks: &mut self.disks,
@@ -269,7 +269,7 @@ impl Rig {
         }
     }
 
-    pub fn effects(&mut self) -> Vec<Effect> {
+    pub fn effects(&mut self) -> Vec<DeviceEffect> {
         std::mem::take(&mut self.effects)
     }
 
@@ -281,7 +281,7 @@ impl Rig {
     }
 }
 
-impl Guest for Rig {
+impl TestGuest for VirtioFixture {
     fn read(&mut self, slot: usize, offset: u64) -> u32 {
         self.state.read(slot, offset, 4) as u32
     }
@@ -294,7 +294,7 @@ impl Guest for Rig {
         }
     }
 
-    fn memory(&mut self) -> &mut Memory {
+    fn memory(&mut self) -> &mut CpuMemory {
         &mut self.ram
     }
 }

@@ -1,10 +1,10 @@
 //! Model-specific registers that hold linear addresses: WRMSR of one that is not canonical raises #GP(0) on
 //! every processor (Intel SDM vol. 2, WRMSR), but some nested hosts let it pass.
 
-use super::lab::{DATA, Did, Lab, guest};
+use super::vm::{DATA, ProbeOutcome, ProbeVm, guest};
 use super::{good, limited};
-use crate::engine::kvm::exit::Left;
-use crate::engine::probe::Answer;
+use crate::engine::kvm::exit::KvmExit;
+use crate::engine::probe::ProbeResult;
 
 guest!(
     write_address,
@@ -27,19 +27,19 @@ const REGISTERS: [(&str, u32); 7] = [
 ];
 
 /// Whether addresses that are not canonical are refused.
-pub(super) fn canonical() -> Answer {
+pub(super) fn canonical() -> ProbeResult {
     let mut passing = Vec::new();
     for (name, number) in REGISTERS {
-        let did = Lab::new(write_address()).map(|mut lab| {
-            lab.ram.write(DATA, &number.to_le_bytes());
-            lab.run()
+        let outcome = ProbeVm::new(write_address()).map(|mut probe_vm| {
+            probe_vm.ram.write(DATA, &number.to_le_bytes());
+            probe_vm.run()
         });
-        match did {
+        match outcome {
             Err(error) => return error.into(),
             // What KVM refuses leaves the guest first, for the engine to refuse it.
-            Ok(Did::Trapped(13) | Did::Left(Left::MsrWrite { .. })) => {}
-            Ok(Did::Done) => passing.push(name.to_owned()),
-            Ok(did) => passing.push(format!("{name} ({did})")),
+            Ok(ProbeOutcome::Trapped(13) | ProbeOutcome::Left(KvmExit::MsrWrite { .. })) => {}
+            Ok(ProbeOutcome::Done) => passing.push(name.to_owned()),
+            Ok(outcome) => passing.push(format!("{name} ({outcome})")),
         }
     }
     if passing.is_empty() {

@@ -2,12 +2,12 @@
 
 use kvm_bindings::{KVM_CAP_TSC_CONTROL, KVM_CAP_VCPU_ATTRIBUTES};
 
-use super::lab::{Did, Lab, USER_CODE, guest, to_user};
+use super::vm::{ProbeOutcome, ProbeVm, USER_CODE, guest, to_user};
 use super::{answer, good, limited};
-use crate::engine::kvm::exit::Left;
-use crate::engine::kvm::host::HostError;
+use crate::engine::kvm::exit::KvmExit;
+use crate::engine::kvm::host::KvmHostError;
 use crate::engine::kvm::ioctl;
-use crate::engine::probe::{Answer, Blocks, Grade};
+use crate::engine::probe::{BlockedFeature, ProbeGrade, ProbeResult};
 
 guest!(
     kernel_clock,
@@ -46,23 +46,23 @@ fn host_clock() -> u64 {
 
 /// What the guest reads in kernel or in user mode, with the host's clock before and after. The offset of
 /// the vCPU's clock is set to minus the host's.
-fn read_with_offset(user: bool) -> Result<Option<(u64, u64, u64)>, HostError> {
-    let mut lab = Lab::new(if user { to_user() } else { kernel_clock() })?;
-    lab.ram.write(USER_CODE, user_clock());
+fn read_with_offset(user: bool) -> Result<Option<(u64, u64, u64)>, KvmHostError> {
+    let mut probe_vm = ProbeVm::new(if user { to_user() } else { kernel_clock() })?;
+    probe_vm.ram.write(USER_CODE, user_clock());
     let before = host_clock();
     let offset = before.wrapping_neg();
     // Older kernels can't, and nothing is offset there.
-    let _ = ioctl::set_clock_offset(&lab.fd, offset);
-    let did = lab.run();
+    let _ = ioctl::set_clock_offset(&probe_vm.fd, offset);
+    let outcome = probe_vm.run();
     let after = host_clock();
-    let came = did == Did::Done || user && did == Did::Trapped(6);
-    Ok(came.then(|| (before, lab.data(), after)))
+    let came = outcome == ProbeOutcome::Done || user && outcome == ProbeOutcome::Trapped(6);
+    Ok(came.then(|| (before, probe_vm.data(), after)))
 }
 
 /// Whether RDTSC can be kept from the guest.
-pub(super) fn rdtsc() -> Answer {
+pub(super) fn rdtsc() -> ProbeResult {
     let in_mode = |user| {
-        Ok::<_, HostError>(match read_with_offset(user)? {
+        Ok::<_, KvmHostError>(match read_with_offset(user)? {
             None => "fails",
             Some((before, read, after)) if (before..=after).contains(&read) => {
                 "reads the host's counter, offset ignored"
@@ -78,59 +78,59 @@ pub(super) fn rdtsc() -> Answer {
         (Err(error), _) | (_, Err(error)) => return error.into(),
     };
     answer(
-        Grade::Bad,
+        ProbeGrade::Bad,
         format!("kernel mode: {kernel}; user mode: {user}"),
         "no stock KVM hands RDTSC over: a guest that executes it sees the host's time",
-        &[Blocks::Determinism],
+        &[BlockedFeature::Determinism],
     )
 }
 
 /// Whether user mode can be made to fault at RDTSC.
-pub(super) fn disabled() -> Answer {
+pub(super) fn disabled() -> ProbeResult {
     let run = || {
-        let mut lab = Lab::new(to_user_without_clock())?;
-        lab.ram.write(USER_CODE, user_clock());
-        Ok::<_, HostError>(lab.run())
+        let mut probe_vm = ProbeVm::new(to_user_without_clock())?;
+        probe_vm.ram.write(USER_CODE, user_clock());
+        Ok::<_, KvmHostError>(probe_vm.run())
     };
     match run() {
         Err(error) => error.into(),
-        Ok(Did::Trapped(13)) => good(
+        Ok(ProbeOutcome::Trapped(13)) => good(
             "RDTSC faults in user mode when CR4.TSD is set",
             "a guest kernel can keep its programs from the host's time",
         ),
-        Ok(did) => limited(
-            format!("RDTSC in user mode with CR4.TSD set: {did}"),
+        Ok(outcome) => limited(
+            format!("RDTSC in user mode with CR4.TSD set: {outcome}"),
             "a guest kernel can't keep its programs from the host's time",
         ),
     }
 }
 
 /// Whether the clock's model-specific register is ours.
-pub(super) fn registers() -> Answer {
-    let run = || Ok::<_, HostError>(Lab::new(clock_register())?.run());
+pub(super) fn registers() -> ProbeResult {
+    let run = || Ok::<_, KvmHostError>(ProbeVm::new(clock_register())?.run());
     match run() {
         Err(error) => error.into(),
-        Ok(Did::Left(Left::MsrRead { index: 0x10 })) => good(
+        Ok(ProbeOutcome::Left(KvmExit::MsrRead { index: 0x10 })) => good(
             "RDMSR of the time stamp counter leaves the guest",
             "model-specific registers are ours; RDMSR of the clock gives virtual time",
         ),
-        Ok(did) => answer(
-            Grade::Bad,
-            format!("RDMSR of the time stamp counter: {did}"),
+        Ok(outcome) => answer(
+            ProbeGrade::Bad,
+            format!("RDMSR of the time stamp counter: {outcome}"),
             "model-specific registers are the host's",
-            &[Blocks::Everything],
+            &[BlockedFeature::Everything],
         ),
     }
 }
 
 /// Whether the clock's rate can be set.
-pub(super) fn scaling() -> Answer {
+pub(super) fn scaling() -> ProbeResult {
     let run = || {
-        let lab = Lab::new(kernel_clock())?;
-        let cap = |cap: u32| lab.vm.check_extension_raw(cap.into()) > 0;
-        let khz = lab.fd.get_tsc_khz().unwrap_or(0);
+        let probe_vm = ProbeVm::new(kernel_clock())?;
+        let cap = |cap: u32| probe_vm.vm.check_extension_raw(cap.into()) > 0;
+        let khz = probe_vm.fd.get_tsc_khz().unwrap_or(0);
         let (scales, offsets) = (cap(KVM_CAP_TSC_CONTROL), cap(KVM_CAP_VCPU_ATTRIBUTES));
-        Ok::<_, HostError>((khz, scales, offsets))
+        Ok::<_, KvmHostError>((khz, scales, offsets))
     };
     match run() {
         Err(error) => error.into(),

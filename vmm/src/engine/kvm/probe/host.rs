@@ -7,11 +7,11 @@ use kvm_bindings::KVM_CAP_PMU_CAPABILITY;
 
 use super::{answer, good, limited};
 use crate::engine::kvm::cpuid;
-use crate::engine::kvm::host::{self, HostError};
-use crate::engine::probe::{Answer, Blocks, Grade};
+use crate::engine::kvm::host::{self, KvmHostError};
+use crate::engine::probe::{BlockedFeature, ProbeGrade, ProbeResult};
 
 /// Whether there is a KVM that will do.
-pub(super) fn device() -> Answer {
+pub(super) fn device() -> ProbeResult {
     let checked = host::open(Path::new(host::DEVICE)).and_then(|kvm| {
         cpuid::check_host(&kvm)?;
         host::create_vm(&kvm)?;
@@ -28,10 +28,10 @@ pub(super) fn device() -> Answer {
             "machines can be made",
         ),
         Err(error) => answer(
-            Grade::Bad,
+            ProbeGrade::Bad,
             error.to_string(),
             "the kvm engine can't be used; the exact engine needs nothing from the host",
-            &[Blocks::Everything],
+            &[BlockedFeature::Everything],
         ),
     }
 }
@@ -61,10 +61,10 @@ fn open_counter() -> std::io::Result<()> {
 }
 
 /// Whether retired branches of a guest can be counted, which exact preemption needs.
-pub(super) fn counters() -> Answer {
+pub(super) fn counters() -> ProbeResult {
     let cap = host::open(Path::new(host::DEVICE))
         .map(|kvm| kvm.check_extension_raw(KVM_CAP_PMU_CAPABILITY.into()) > 0)
-        .map_err(|error: HostError| error.to_string());
+        .map_err(|error: KvmHostError| error.to_string());
     let guests = match cap {
         Ok(true) => "KVM has a PMU for guests",
         Ok(false) => "KVM has no PMU for guests",
@@ -78,16 +78,16 @@ pub(super) fn counters() -> Answer {
                 format!("retired branches of a guest can be counted; {guests}"),
                 "exact preemption would be possible on this host; the engine does not use it yet",
             );
-            Answer {
-                blocks: vec![Blocks::Preemption],
+            ProbeResult {
+                blocks: vec![BlockedFeature::Preemption],
                 ..countable
             }
         }
         Err(error) => answer(
-            Grade::Bad,
+            ProbeGrade::Bad,
             format!("retired branches of a guest can't be counted: {error}; {guests}"),
             means_without,
-            &[Blocks::Preemption],
+            &[BlockedFeature::Preemption],
         ),
     }
 }

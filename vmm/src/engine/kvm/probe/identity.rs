@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use super::lab::{Did, Lab, USER_CODE, guest, to_user};
+use super::vm::{ProbeOutcome, ProbeVm, USER_CODE, guest, to_user};
 use super::{answer, good, limited};
 use crate::engine::kvm::cpuid;
-use crate::engine::kvm::host::{self, HostError};
-use crate::engine::probe::{Answer, Blocks, Grade};
+use crate::engine::kvm::host::{self, KvmHostError};
+use crate::engine::probe::{BlockedFeature, ProbeGrade, ProbeResult};
 
 /// What leaf 0, EBX, is set to.
 const MARK: u32 = 0x6f61_6863;
@@ -28,8 +28,8 @@ guest!(
 );
 
 /// The leaves that are not what was set, as the guest reads them.
-fn strange_leaves(user: bool) -> Result<Option<Vec<&'static str>>, HostError> {
-    let mut lab = Lab::with_cpuid(if user { to_user() } else { ask() }, |entry| {
+fn unmasked_leaves(user: bool) -> Result<Option<Vec<&'static str>>, KvmHostError> {
+    let mut probe_vm = ProbeVm::with_cpuid(if user { to_user() } else { ask() }, |entry| {
         match entry.function {
             0 => entry.ebx = MARK,
             // RDRAND, AVX; RDSEED, AVX2.
@@ -38,24 +38,24 @@ fn strange_leaves(user: bool) -> Result<Option<Vec<&'static str>>, HostError> {
             _ => {}
         }
     })?;
-    lab.ram.write(USER_CODE, ask());
-    if lab.run() != Did::Trapped(6) {
+    probe_vm.ram.write(USER_CODE, ask());
+    if probe_vm.run() != ProbeOutcome::Trapped(6) {
         return Ok(None);
     }
     let mut strange = Vec::new();
-    if lab.register(|regs| regs.r8) != u64::from(MARK) {
+    if probe_vm.register(|regs| regs.r8) != u64::from(MARK) {
         strange.push("0");
     }
-    if lab.register(|regs| regs.r9) & (1 << 30 | 1 << 28) != 0 {
+    if probe_vm.register(|regs| regs.r9) & (1 << 30 | 1 << 28) != 0 {
         strange.push("1");
     }
-    if lab.register(|regs| regs.r10) & (1 << 18 | 1 << 5) != 0 {
+    if probe_vm.register(|regs| regs.r10) & (1 << 18 | 1 << 5) != 0 {
         strange.push("7");
     }
     Ok(Some(strange))
 }
 
-fn whose_leaves(mode: &str, leaves: Option<&[&str]>) -> String {
+fn describe_leaves(mode: &str, leaves: Option<&[&str]>) -> String {
     match leaves {
         None => format!("{mode}: CPUID fails"),
         Some([]) => format!("{mode}: ours"),
@@ -64,32 +64,33 @@ fn whose_leaves(mode: &str, leaves: Option<&[&str]>) -> String {
 }
 
 /// Whether CPUID is ours.
-pub(super) fn identity() -> Answer {
-    let (kernel, user) = match (strange_leaves(false), strange_leaves(true)) {
+pub(super) fn identity() -> ProbeResult {
+    let (kernel, user) = match (unmasked_leaves(false), unmasked_leaves(true)) {
         (Ok(kernel), Ok(user)) => (kernel, user),
         (Err(error), _) | (_, Err(error)) => return error.into(),
     };
     let measured = format!(
         "{}; {}",
-        whose_leaves("kernel mode", kernel.as_deref()),
-        whose_leaves("user mode", user.as_deref())
+        describe_leaves("kernel mode", kernel.as_deref()),
+        describe_leaves("user mode", user.as_deref())
     );
     let none = Some(Vec::new());
     if kernel == none && user == none {
         return good(measured, "guests see the same processor on every host");
     }
     answer(
-        Grade::Bad,
+        ProbeGrade::Bad,
         measured,
         "a guest that asks sees the host's processor and may use its RDRAND: runs are not the same \
          on another host",
-        &[Blocks::Determinism],
+        &[BlockedFeature::Determinism],
     )
 }
 
 /// Whether the host vouches for what the guest's processor has.
-pub(super) fn features() -> Answer {
-    let missing = host::open(Path::new(host::DEVICE)).and_then(|kvm| cpuid::not_vouched_for(&kvm));
+pub(super) fn features() -> ProbeResult {
+    let missing =
+        host::open(Path::new(host::DEVICE)).and_then(|kvm| cpuid::unadvertised_features(&kvm));
     match missing {
         Err(error) => error.into(),
         Ok(missing) if missing.is_empty() => good(

@@ -2,11 +2,11 @@
 
 use kvm_bindings::{KVM_GUESTDBG_ENABLE, KVM_GUESTDBG_SINGLESTEP, kvm_guest_debug};
 
-use super::lab::{Did, Lab, USER_CODE, guest};
+use super::vm::{ProbeOutcome, ProbeVm, USER_CODE, guest};
 use super::{answer, good, limited};
-use crate::engine::kvm::exit::{Failure, Left};
-use crate::engine::kvm::host::HostError;
-use crate::engine::probe::{Answer, Blocks, Grade};
+use crate::engine::kvm::exit::{KvmExit, KvmFailure};
+use crate::engine::kvm::host::KvmHostError;
+use crate::engine::probe::{BlockedFeature, ProbeGrade, ProbeResult};
 
 guest!(popcnt, "popcnt eax, ebx", "out 0x10, al");
 guest!(sse, "movaps xmm1, xmm0", "addpd xmm1, xmm0", "out 0x10, al");
@@ -124,38 +124,38 @@ guest!(
 guest!(user_syscall, "syscall");
 
 /// A thing to try, by its name: the guest, and what it should do.
-type Try = (&'static str, fn() -> &'static [u8], Did);
+type InstructionCase = (&'static str, fn() -> &'static [u8], ProbeOutcome);
 
 /// What kernels use. `wrfsbase` is not enabled and has to fault, not to be unknown.
-const KERNEL: [Try; 16] = [
-    ("POPCNT", popcnt, Did::Done),
-    ("SSE", sse, Did::Done),
-    ("x87", x87, Did::Done),
-    ("FWAIT", fwait, Did::Done),
-    ("FXSAVE", fxsave, Did::Done),
-    ("XSAVE and XRSTOR", xsave, Did::Done),
-    ("XGETBV", xgetbv, Did::Done),
-    ("INT3", int3, Did::Trapped(3)),
-    ("INT n", int_n, Did::Trapped(0x20)),
-    ("CMPXCHG16B", cmpxchg16b, Did::Done),
-    ("locked instructions", cmpxchg, Did::Done),
-    ("string instructions", strings, Did::Done),
-    ("descriptor tables", tables, Did::Done),
-    ("control registers", control, Did::Done),
-    ("fences", fences, Did::Done),
-    ("WRFSBASE", segment_bases, Did::Trapped(6)),
+const KERNEL: [InstructionCase; 16] = [
+    ("POPCNT", popcnt, ProbeOutcome::Done),
+    ("SSE", sse, ProbeOutcome::Done),
+    ("x87", x87, ProbeOutcome::Done),
+    ("FWAIT", fwait, ProbeOutcome::Done),
+    ("FXSAVE", fxsave, ProbeOutcome::Done),
+    ("XSAVE and XRSTOR", xsave, ProbeOutcome::Done),
+    ("XGETBV", xgetbv, ProbeOutcome::Done),
+    ("INT3", int3, ProbeOutcome::Trapped(3)),
+    ("INT n", int_n, ProbeOutcome::Trapped(0x20)),
+    ("CMPXCHG16B", cmpxchg16b, ProbeOutcome::Done),
+    ("locked instructions", cmpxchg, ProbeOutcome::Done),
+    ("string instructions", strings, ProbeOutcome::Done),
+    ("descriptor tables", tables, ProbeOutcome::Done),
+    ("control registers", control, ProbeOutcome::Done),
+    ("fences", fences, ProbeOutcome::Done),
+    ("WRFSBASE", segment_bases, ProbeOutcome::Trapped(6)),
 ];
 
 /// What the host's emulator lacks in kernel mode.
-pub(super) fn kernel() -> Answer {
+pub(super) fn kernel() -> ProbeResult {
     let mut missing = Vec::new();
     let mut wrong = Vec::new();
     for (name, code, expected) in KERNEL {
-        match Lab::new(code()).map(|mut lab| lab.run()) {
+        match ProbeVm::new(code()).map(|mut probe_vm| probe_vm.run()) {
             Err(error) => return error.into(),
-            Ok(did) if did == expected => {}
-            Ok(Did::Left(Left::Failed(Failure::Emulation(_)))) => missing.push(name),
-            Ok(did) => wrong.push(format!("{name} ({did})")),
+            Ok(outcome) if outcome == expected => {}
+            Ok(ProbeOutcome::Left(KvmExit::Failed(KvmFailure::Emulation(_)))) => missing.push(name),
+            Ok(outcome) => wrong.push(format!("{name} ({outcome})")),
         }
     }
     if missing.is_empty() && wrong.is_empty() {
@@ -169,73 +169,74 @@ pub(super) fn kernel() -> Answer {
         measured.push(format!("wrong: {}", wrong.join(", ")));
     }
     answer(
-        Grade::Bad,
+        ProbeGrade::Bad,
         measured.join("; "),
         "a kernel that uses them ends in an internal error of KVM",
-        &[Blocks::Linux],
+        &[BlockedFeature::Linux],
     )
 }
 
-fn hypercall(name: &str, code: &[u8]) -> Answer {
-    match Lab::new(code).map(|mut lab| lab.run()) {
+fn hypercall(name: &str, code: &[u8]) -> ProbeResult {
+    match ProbeVm::new(code).map(|mut probe_vm| probe_vm.run()) {
         Err(error) => error.into(),
-        Ok(Did::Stuck) => limited(
+        Ok(ProbeOutcome::Stuck) => limited(
             format!("{name} never comes back"),
             "a guest that executes it is stopped like one that never exits; chaosrun's own channel does \
              not use it",
         ),
-        Ok(did) => good(
-            format!("{name}: {did}"),
+        Ok(outcome) => good(
+            format!("{name}: {outcome}"),
             "it comes back; chaosrun's own channel does not use it",
         ),
     }
 }
 
 /// VMCALL.
-pub(super) fn intel_hypercall() -> Answer {
+pub(super) fn intel_hypercall() -> ProbeResult {
     hypercall("VMCALL", vmcall())
 }
 
 /// VMMCALL.
-pub(super) fn amd_hypercall() -> Answer {
+pub(super) fn amd_hypercall() -> ProbeResult {
     hypercall("VMMCALL", vmmcall())
 }
 
 /// SYSCALL from user mode.
-pub(super) fn system_call() -> Answer {
+pub(super) fn system_call() -> ProbeResult {
     let run = || {
-        let mut lab = Lab::new(syscalls())?;
-        lab.ram.write(USER_CODE, user_syscall());
-        Ok::<_, HostError>(lab.run())
+        let mut probe_vm = ProbeVm::new(syscalls())?;
+        probe_vm.ram.write(USER_CODE, user_syscall());
+        Ok::<_, KvmHostError>(probe_vm.run())
     };
     match run() {
         Err(error) => error.into(),
-        Ok(Did::Done) => good("it arrives in kernel mode", "system calls work"),
-        Ok(did) => answer(
-            Grade::Bad,
-            format!("it does not arrive in kernel mode: {did}"),
+        Ok(ProbeOutcome::Done) => good("it arrives in kernel mode", "system calls work"),
+        Ok(outcome) => answer(
+            ProbeGrade::Bad,
+            format!("it does not arrive in kernel mode: {outcome}"),
             "no operating system runs",
-            &[Blocks::Linux],
+            &[BlockedFeature::Linux],
         ),
     }
 }
 
 /// Single steps.
-pub(super) fn single_step() -> Answer {
+pub(super) fn single_step() -> ProbeResult {
     let run = || {
-        let mut lab = Lab::new(two_steps())?;
+        let mut probe_vm = ProbeVm::new(two_steps())?;
         let debug = kvm_guest_debug {
             control: KVM_GUESTDBG_ENABLE | KVM_GUESTDBG_SINGLESTEP,
             ..Default::default()
         };
-        lab.fd
+        probe_vm
+            .fd
             .set_guest_debug(&debug)
-            .map_err(HostError::call("single-step"))?;
-        let start = lab.register(|regs| regs.rip);
-        lab.run();
-        let first = lab.register(|regs| regs.rip);
-        lab.run();
-        Ok::<_, HostError>((first - start, lab.register(|regs| regs.rip) - start))
+            .map_err(KvmHostError::call("single-step"))?;
+        let start = probe_vm.register(|regs| regs.rip);
+        probe_vm.run();
+        let first = probe_vm.register(|regs| regs.rip);
+        probe_vm.run();
+        Ok::<_, KvmHostError>((first - start, probe_vm.register(|regs| regs.rip) - start))
     };
     match run() {
         Err(error) => error.into(),

@@ -1,11 +1,11 @@
 //! Halting, interrupts, and the moment at which they become acceptable.
 
-use super::lab::{Did, Lab, guest};
+use super::vm::{ProbeOutcome, ProbeVm, guest};
 use super::{answer, good, limited};
-use crate::engine::kvm::exit::Left;
-use crate::engine::kvm::host::HostError;
+use crate::engine::kvm::exit::KvmExit;
+use crate::engine::kvm::host::KvmHostError;
 use crate::engine::kvm::ioctl;
-use crate::engine::probe::{Answer, Blocks, Grade};
+use crate::engine::probe::{BlockedFeature, ProbeGrade, ProbeResult};
 
 guest!(halts, "sti", "hlt", "out 0x10, al");
 guest!(
@@ -26,20 +26,20 @@ guest!(waits_for_nmi, "out 0x10, al", "nop", "nop", "out 0x10, al");
 const OPEN_AT: u64 = 5 + 1 + 1;
 
 /// The offsets into the guest at which KVM says that interrupts are acceptable.
-fn windows() -> Result<Vec<u64>, HostError> {
-    let mut lab = Lab::new(opens_and_closes())?;
-    lab.fd.get_kvm_run().request_interrupt_window = 1;
+fn windows() -> Result<Vec<u64>, KvmHostError> {
+    let mut probe_vm = ProbeVm::new(opens_and_closes())?;
+    probe_vm.fd.get_kvm_run().request_interrupt_window = 1;
     let mut places = Vec::new();
-    while lab.run() == Did::Left(Left::Window) && places.len() < 10 {
-        places.push(lab.register(|regs| regs.rip) & 0xfff);
+    while probe_vm.run() == ProbeOutcome::Left(KvmExit::Window) && places.len() < 10 {
+        places.push(probe_vm.register(|regs| regs.rip) & 0xfff);
         // On to the next round: behind the instruction at which the window is open.
-        lab.fd.get_kvm_run().request_interrupt_window = 0;
-        if let Ok(mut regs) = lab.fd.get_regs() {
+        probe_vm.fd.get_kvm_run().request_interrupt_window = 0;
+        if let Ok(mut regs) = probe_vm.fd.get_regs() {
             regs.rip += 2;
             regs.rflags &= !(1 << 9);
-            let _ = lab.fd.set_regs(&regs);
+            let _ = probe_vm.fd.set_regs(&regs);
         }
-        lab.fd.get_kvm_run().request_interrupt_window = 1;
+        probe_vm.fd.get_kvm_run().request_interrupt_window = 1;
     }
     Ok(places)
 }
@@ -50,7 +50,7 @@ pub(super) fn windows_are_exact() -> bool {
 }
 
 /// The same as a measurement.
-pub(super) fn window() -> Answer {
+pub(super) fn window() -> ProbeResult {
     match windows() {
         Err(error) => error.into(),
         Ok(places) if places.len() == 10 && places.iter().all(|at| *at == OPEN_AT) => good(
@@ -69,50 +69,50 @@ pub(super) fn window() -> Answer {
 }
 
 /// HLT.
-pub(super) fn halt() -> Answer {
-    let run = || Ok::<_, HostError>(Lab::new(halts())?.run());
+pub(super) fn halt() -> ProbeResult {
+    let run = || Ok::<_, KvmHostError>(ProbeVm::new(halts())?.run());
     match run() {
         Err(error) => error.into(),
-        Ok(Did::Left(Left::Halt)) => good(
+        Ok(ProbeOutcome::Left(KvmExit::Halt)) => good(
             "an exit",
             "virtual time jumps to the next event while guests sleep",
         ),
-        Ok(did) => answer(
-            Grade::Bad,
-            did.to_string(),
+        Ok(outcome) => answer(
+            ProbeGrade::Bad,
+            outcome.to_string(),
             "guests that sleep would sleep in the host's time",
-            &[Blocks::Everything],
+            &[BlockedFeature::Everything],
         ),
     }
 }
 
 /// Interrupts and NMIs.
-pub(super) fn delivery() -> Answer {
+pub(super) fn delivery() -> ProbeResult {
     let interrupt = || {
-        let mut lab = Lab::new(halts())?;
-        lab.run();
-        if ioctl::interrupt(&lab.fd, 0x30).is_err() {
-            return Ok(Did::Stuck);
+        let mut probe_vm = ProbeVm::new(halts())?;
+        probe_vm.run();
+        if ioctl::interrupt(&probe_vm.fd, 0x30).is_err() {
+            return Ok(ProbeOutcome::Stuck);
         }
-        Ok::<_, HostError>(lab.run())
+        Ok::<_, KvmHostError>(probe_vm.run())
     };
     let nmi = || {
-        let mut lab = Lab::new(waits_for_nmi())?;
-        lab.run();
-        let _ = lab.fd.nmi();
-        Ok::<_, HostError>(lab.run())
+        let mut probe_vm = ProbeVm::new(waits_for_nmi())?;
+        probe_vm.run();
+        let _ = probe_vm.fd.nmi();
+        Ok::<_, KvmHostError>(probe_vm.run())
     };
     match (interrupt(), nmi()) {
         (Err(error), _) | (_, Err(error)) => error.into(),
-        (Ok(Did::Trapped(0x30)), Ok(Did::Trapped(2))) => good(
+        (Ok(ProbeOutcome::Trapped(0x30)), Ok(ProbeOutcome::Trapped(2))) => good(
             "an interrupt and an NMI arrive at their handlers",
             "the machine's own interrupt controllers work",
         ),
         (Ok(interrupt), Ok(nmi)) => answer(
-            Grade::Bad,
+            ProbeGrade::Bad,
             format!("interrupt: {interrupt}; NMI: {nmi}"),
             "interrupts do not arrive",
-            &[Blocks::Everything],
+            &[BlockedFeature::Everything],
         ),
     }
 }

@@ -1,9 +1,9 @@
 //! The log of written pages.
 
-use super::lab::{Did, Lab, guest};
+use super::vm::{ProbeOutcome, ProbeVm, guest};
 use super::{answer, good};
-use crate::engine::kvm::host::HostError;
-use crate::engine::probe::{Answer, Blocks, Grade};
+use crate::engine::kvm::host::KvmHostError;
+use crate::engine::probe::{BlockedFeature, ProbeGrade, ProbeResult};
 
 guest!(
     writes,
@@ -14,19 +14,21 @@ guest!(
 );
 
 /// The pages at and above 1 MiB that a guest is said to have written.
-fn pages() -> Result<Vec<u64>, HostError> {
-    let mut lab = Lab::new(writes())?;
-    lab.ram.take_written();
-    if lab.run() != Did::Done {
+fn pages() -> Result<Vec<u64>, KvmHostError> {
+    let mut probe_vm = ProbeVm::new(writes())?;
+    probe_vm.ram.take_written();
+    if probe_vm.run() != ProbeOutcome::Done {
         return Ok(Vec::new());
     }
-    lab.slots.collect_dirty(&lab.vm, &mut lab.ram)?;
-    let pages = lab.ram.take_written().into_iter().map(u64::from);
+    probe_vm
+        .slots
+        .collect_dirty(&probe_vm.vm, &mut probe_vm.ram)?;
+    let pages = probe_vm.ram.take_written().into_iter().map(u64::from);
     Ok(pages.filter(|page| *page >= 0x100).collect())
 }
 
 /// Whether exactly what was written is logged.
-pub(super) fn dirty() -> Answer {
+pub(super) fn dirty() -> ProbeResult {
     match pages() {
         Err(error) => error.into(),
         Ok(pages) if pages == [0x100, 0x103, 0x104] => good(
@@ -34,10 +36,10 @@ pub(super) fn dirty() -> Answer {
             "state hashes and snapshots cost what changed",
         ),
         Ok(pages) => answer(
-            Grade::Bad,
+            ProbeGrade::Bad,
             format!("pages 100, 103 and 104 were written, the log has {pages:x?}"),
             "state hashes and snapshots would be wrong",
-            &[Blocks::Everything],
+            &[BlockedFeature::Everything],
         ),
     }
 }

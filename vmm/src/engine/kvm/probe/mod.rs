@@ -6,21 +6,26 @@ mod host;
 mod identity;
 mod instructions;
 mod interrupts;
-mod lab;
 mod memory;
 mod speed;
 mod vectors;
+mod vm;
 
 use std::sync::OnceLock;
 
-use crate::engine::probe::{Answer, Blocks, Grade, Probe};
+use crate::engine::probe::{BlockedFeature, HostProbe, ProbeGrade, ProbeResult};
 
 /// What a guest on this engine gets from the host's processor without anybody in between, on every host.
 pub(super) const NATIVE: [&str; 1] =
     ["RDTSC reads the host's time stamp counter: no stock KVM lets a program trap it"];
 
-fn answer(grade: Grade, measured: String, means: &str, blocks: &[Blocks]) -> Answer {
-    Answer {
+fn answer(
+    grade: ProbeGrade,
+    measured: String,
+    means: &str,
+    blocks: &[BlockedFeature],
+) -> ProbeResult {
+    ProbeResult {
         grade,
         measured,
         means: means.to_owned(),
@@ -28,48 +33,57 @@ fn answer(grade: Grade, measured: String, means: &str, blocks: &[Blocks]) -> Ans
     }
 }
 
-fn good(measured: impl Into<String>, means: &str) -> Answer {
-    answer(Grade::Good, measured.into(), means, &[])
+fn good(measured: impl Into<String>, means: &str) -> ProbeResult {
+    answer(ProbeGrade::Good, measured.into(), means, &[])
 }
 
-fn limited(measured: impl Into<String>, means: &str) -> Answer {
-    answer(Grade::Limited, measured.into(), means, &[])
+fn limited(measured: impl Into<String>, means: &str) -> ProbeResult {
+    answer(ProbeGrade::Limited, measured.into(), means, &[])
 }
 
 const fn probe(
     name: &'static str,
     subject: &'static str,
-    if_lost: (&'static str, &'static [Blocks]),
-    run: fn() -> Answer,
-) -> Probe {
-    Probe {
+    if_lost: (&'static str, &'static [BlockedFeature]),
+    run: fn() -> ProbeResult,
+) -> HostProbe {
+    HostProbe {
         name,
         subject,
-        if_lost,
+        on_hang: if_lost,
         run,
     }
 }
 
-const UNUSABLE: (&str, &[Blocks]) = ("the kvm engine can't be used", &[Blocks::Everything]);
-const NO_LINUX: (&str, &[Blocks]) = ("kernels hang", &[Blocks::Linux]);
-const NOT_OURS: (&str, &[Blocks]) = ("this could not be determined", &[Blocks::Determinism]);
-const NO_MATTER: (&str, &[Blocks]) = ("guests that do this hang", &[]);
-const NO_STOP: (&str, &[Blocks]) = ("no guest can be stopped exactly", &[Blocks::Preemption]);
+const UNUSABLE: (&str, &[BlockedFeature]) = (
+    "the kvm engine can't be used",
+    &[BlockedFeature::Everything],
+);
+const NO_LINUX: (&str, &[BlockedFeature]) = ("kernels hang", &[BlockedFeature::Linux]);
+const UNDETERMINED: (&str, &[BlockedFeature]) = (
+    "this could not be determined",
+    &[BlockedFeature::Determinism],
+);
+const NOT_BLOCKING: (&str, &[BlockedFeature]) = ("guests that do this hang", &[]);
+const NO_PREEMPTION: (&str, &[BlockedFeature]) = (
+    "no guest can be stopped exactly",
+    &[BlockedFeature::Preemption],
+);
 
 /// All probes, the most basic one first.
-pub(in crate::engine) const ALL: &[Probe] = &[
+pub(in crate::engine) const ALL: &[HostProbe] = &[
     probe("device", "KVM", UNUSABLE, host::device),
-    probe("rdtsc", "RDTSC", NOT_OURS, clock::rdtsc),
+    probe("rdtsc", "RDTSC", UNDETERMINED, clock::rdtsc),
     probe(
         "tsc-disable",
         "RDTSC in user mode with CR4.TSD",
-        NO_MATTER,
+        NOT_BLOCKING,
         clock::disabled,
     ),
     probe(
         "tsc-scaling",
         "time stamp counter's rate",
-        NO_MATTER,
+        NOT_BLOCKING,
         clock::scaling,
     ),
     probe(
@@ -81,17 +95,17 @@ pub(in crate::engine) const ALL: &[Probe] = &[
     probe(
         "addresses",
         "registers that hold addresses",
-        NO_MATTER,
+        NOT_BLOCKING,
         addresses::canonical,
     ),
-    probe("cpuid", "CPUID", NOT_OURS, identity::identity),
+    probe("cpuid", "CPUID", UNDETERMINED, identity::identity),
     probe(
         "features",
         "features of the processor",
-        NO_MATTER,
+        NOT_BLOCKING,
         identity::features,
     ),
-    probe("avx2", "AVX2 on request", NO_MATTER, vectors::avx2),
+    probe("avx2", "AVX2 on request", NOT_BLOCKING, vectors::avx2),
     probe("halt", "HLT", UNUSABLE, interrupts::halt),
     probe(
         "interrupts",
@@ -99,7 +113,12 @@ pub(in crate::engine) const ALL: &[Probe] = &[
         UNUSABLE,
         interrupts::delivery,
     ),
-    probe("window", "interrupt window", NO_MATTER, interrupts::window),
+    probe(
+        "window",
+        "interrupt window",
+        NOT_BLOCKING,
+        interrupts::window,
+    ),
     probe(
         "instructions",
         "instructions in kernel mode",
@@ -112,16 +131,26 @@ pub(in crate::engine) const ALL: &[Probe] = &[
         NO_LINUX,
         instructions::system_call,
     ),
-    probe("vmcall", "VMCALL", NO_MATTER, instructions::intel_hypercall),
-    probe("vmmcall", "VMMCALL", NO_MATTER, instructions::amd_hypercall),
+    probe(
+        "vmcall",
+        "VMCALL",
+        NOT_BLOCKING,
+        instructions::intel_hypercall,
+    ),
+    probe(
+        "vmmcall",
+        "VMMCALL",
+        NOT_BLOCKING,
+        instructions::amd_hypercall,
+    ),
     probe(
         "single-step",
         "single steps",
-        NO_MATTER,
+        NOT_BLOCKING,
         instructions::single_step,
     ),
     probe("dirty-log", "log of written pages", UNUSABLE, memory::dirty),
-    probe("exits", "time of an exit", NO_MATTER, speed::exits),
+    probe("exits", "time of an exit", NOT_BLOCKING, speed::exits),
     probe(
         "kernel-speed",
         "speed of kernel mode",
@@ -129,7 +158,7 @@ pub(in crate::engine) const ALL: &[Probe] = &[
         speed::kernel,
     ),
     probe("user-speed", "speed of user mode", NO_LINUX, speed::user),
-    probe("pmu", "performance counters", NO_STOP, host::counters),
+    probe("pmu", "performance counters", NO_PREEMPTION, host::counters),
 ];
 
 pub(super) use vectors::check as check_avx2;

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use super::lab::{Did, Lab, USER_CODE, guest, to_user};
+use super::vm::{ProbeOutcome, ProbeVm, USER_CODE, guest, to_user};
 use super::{answer, good, limited};
-use crate::engine::kvm::host::HostError;
-use crate::engine::probe::{Answer, Blocks, Grade};
+use crate::engine::kvm::host::KvmHostError;
+use crate::engine::probe::{BlockedFeature, ProbeGrade, ProbeResult};
 
 guest!(ports, "2: out 0x80, al", "jmp 2b");
 guest!(memory, "mov ebx, 0x3f000000", "2: mov [rbx], eax", "jmp 2b");
@@ -49,19 +49,19 @@ fn timed(run: impl FnOnce()) -> Duration {
     start.elapsed()
 }
 
-fn latency(code: &[u8]) -> Result<Duration, HostError> {
-    let mut lab = Lab::new(code)?;
-    lab.run();
+fn latency(code: &[u8]) -> Result<Duration, KvmHostError> {
+    let mut probe_vm = ProbeVm::new(code)?;
+    probe_vm.run();
     let time = timed(|| {
         for _ in 0..EXITS {
-            lab.run_unwatched();
+            probe_vm.run_unwatched();
         }
     });
     Ok(time / EXITS)
 }
 
 /// Exits of each kind.
-pub(super) fn exits() -> Answer {
+pub(super) fn exits() -> ProbeResult {
     let kinds = [
         ("port", ports()),
         ("memory", memory()),
@@ -95,19 +95,19 @@ fn rate(passes: u64, time: Duration) -> u64 {
     (passes as f64 / time.as_secs_f64().max(1e-9)) as u64
 }
 
-fn kernel_rate() -> Result<Option<u64>, HostError> {
-    let mut lab = Lab::new(kernel_loop())?;
-    let mut did = Did::Stuck;
-    let time = timed(|| did = lab.run());
-    Ok((did == Did::Done).then(|| rate(KERNEL_PASSES, time)))
+fn kernel_rate() -> Result<Option<u64>, KvmHostError> {
+    let mut probe_vm = ProbeVm::new(kernel_loop())?;
+    let mut outcome = ProbeOutcome::Stuck;
+    let time = timed(|| outcome = probe_vm.run());
+    Ok((outcome == ProbeOutcome::Done).then(|| rate(KERNEL_PASSES, time)))
 }
 
-fn user_rate() -> Result<Option<u64>, HostError> {
-    let mut lab = Lab::new(to_user())?;
-    lab.ram.write(USER_CODE, user_loop());
-    let mut did = Did::Stuck;
-    let time = timed(|| did = lab.run());
-    Ok((did == Did::Trapped(6)).then(|| rate(USER_PASSES, time)))
+fn user_rate() -> Result<Option<u64>, KvmHostError> {
+    let mut probe_vm = ProbeVm::new(to_user())?;
+    probe_vm.ram.write(USER_CODE, user_loop());
+    let mut outcome = ProbeOutcome::Stuck;
+    let time = timed(|| outcome = probe_vm.run());
+    Ok((outcome == ProbeOutcome::Trapped(6)).then(|| rate(USER_PASSES, time)))
 }
 
 fn pace(rate: u64) -> String {
@@ -118,36 +118,36 @@ fn pace(rate: u64) -> String {
 }
 
 /// Kernel mode.
-pub(super) fn kernel() -> Answer {
+pub(super) fn kernel() -> ProbeResult {
     match kernel_rate() {
         Err(error) => error.into(),
         Ok(Some(rate)) if rate >= EMULATED => good(pace(rate), "kernel code runs on the processor"),
         Ok(Some(rate)) => answer(
-            Grade::Bad,
+            ProbeGrade::Bad,
             pace(rate),
             "kernel code is emulated: a kernel takes minutes to boot, if it boots at all",
-            &[Blocks::Linux],
+            &[BlockedFeature::Linux],
         ),
         Ok(None) => answer(
-            Grade::Bad,
+            ProbeGrade::Bad,
             "a loop in kernel mode does not end".to_owned(),
             "kernel code does not run",
-            &[Blocks::Everything],
+            &[BlockedFeature::Everything],
         ),
     }
 }
 
 /// User mode.
-pub(super) fn user() -> Answer {
+pub(super) fn user() -> ProbeResult {
     match user_rate() {
         Err(error) => error.into(),
         Ok(Some(rate)) if rate >= EMULATED => good(pace(rate), "programs run on the processor"),
         Ok(Some(rate)) => limited(pace(rate), "programs are emulated as well"),
         Ok(None) => answer(
-            Grade::Bad,
+            ProbeGrade::Bad,
             "a loop in user mode does not end".to_owned(),
             "programs do not run",
-            &[Blocks::Linux],
+            &[BlockedFeature::Linux],
         ),
     }
 }

@@ -2,10 +2,10 @@
 
 use std::sync::OnceLock;
 
-use super::lab::{Did, Lab, USER_CODE, guest};
+use super::vm::{ProbeOutcome, ProbeVm, USER_CODE, guest};
 use super::{good, limited};
-use crate::engine::kvm::host::HostError;
-use crate::engine::probe::Answer;
+use crate::engine::kvm::host::KvmHostError;
+use crate::engine::probe::ProbeResult;
 
 guest!(
     enable_ymm,
@@ -36,43 +36,43 @@ guest!(
 );
 
 /// What came of trying, once in a process.
-static TRIED: OnceLock<Result<(), HostError>> = OnceLock::new();
+static TRIED: OnceLock<Result<(), KvmHostError>> = OnceLock::new();
 
 /// Checks by trying that a kernel can enable AVX, that user mode can use AVX2, and that KVM tells the
 /// upper halves of the registers. What KVM says of itself is no help: some execute what they do not
 /// vouch for.
-pub(in crate::engine::kvm) fn check() -> Result<(), HostError> {
+pub(in crate::engine::kvm) fn check() -> Result<(), KvmHostError> {
     TRIED.get_or_init(attempt).clone()
 }
 
-fn attempt() -> Result<(), HostError> {
-    let mut lab = Lab::with_cpuid(enable_ymm(), |entry| match entry.function {
+fn attempt() -> Result<(), KvmHostError> {
+    let mut probe_vm = ProbeVm::with_cpuid(enable_ymm(), |entry| match entry.function {
         // XSAVE, AVX; AVX2.
         1 => entry.ecx |= 1 << 26 | 1 << 28,
         7 if entry.index == 0 => entry.ebx |= 1 << 5,
         _ => {}
     })?;
-    lab.ram.write(USER_CODE, add_ymm());
-    let did = lab.run();
-    let sum = lab.register(|regs| regs.r8);
-    let kept = lab.upper_half(0);
+    probe_vm.ram.write(USER_CODE, add_ymm());
+    let outcome = probe_vm.run();
+    let sum = probe_vm.register(|regs| regs.r8);
+    let kept = probe_vm.upper_half(0);
     let expected = [16 | 16 << 32; 2];
-    if did == Did::Trapped(6) && sum == 16 && kept == Some(expected) {
+    if outcome == ProbeOutcome::Trapped(6) && sum == 16 && kept == Some(expected) {
         return Ok(());
     }
-    Err(HostError::Processor {
-        what: format!("AVX2 (it was tried: {did}, sum {sum}, register {kept:x?})"),
+    Err(KvmHostError::Processor {
+        what: format!("AVX2 (it was tried: {outcome}, sum {sum}, register {kept:x?})"),
     })
 }
 
 /// Whether guests can have AVX2.
-pub(super) fn avx2() -> Answer {
+pub(super) fn avx2() -> ProbeResult {
     match check() {
         Ok(()) => good(
             "a kernel enables it, user mode uses it, and its registers can be saved",
             "`boot --avx2` gives it to guests",
         ),
-        Err(HostError::Processor { what }) => limited(
+        Err(KvmHostError::Processor { what }) => limited(
             format!("lacks {what}"),
             "`boot --avx2` is refused; guests get SSE4.2",
         ),

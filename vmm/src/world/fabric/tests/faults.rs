@@ -7,11 +7,11 @@ use LinkFaultKind as Kind;
 /// When and where frames arrive that are sent from every node to every other at each of some
 /// moments: (sent, travelled, from, to).
 fn all_pairs(
-    net: &mut Net,
-    moments: impl IntoIterator<Item = u64>,
+    net: &mut TestNetwork,
+    times: impl IntoIterator<Item = u64>,
 ) -> Vec<(u64, u64, usize, usize)> {
     let mut arrived = Vec::new();
-    for moment in moments {
+    for moment in times {
         for from in 0..3 {
             for to in (0..3).filter(|to| *to != from) {
                 net.send(moment, from, to, (moment / MILLI) as u32 * 16 + from as u32);
@@ -32,13 +32,13 @@ fn all_pairs(
     list
 }
 
-fn net() -> Net {
-    Net::new(3, quick(), 21)
+fn net() -> TestNetwork {
+    TestNetwork::new(3, quick(), 21)
 }
 
 /// Arms `kind` on 0->1 from 10 ms to 20 ms while all talk for 30 ms, and tells how long the frames
 /// of 0->1 travelled that were sent while it was armed. Nothing else may be touched.
-fn while_armed(mut net: Net, kind: Kind) -> (Vec<u64>, LinkCounters) {
+fn while_armed(mut net: TestNetwork, kind: Kind) -> (Vec<u64>, LinkCounters) {
     let mut arrived = all_pairs(&mut net, (1..10).map(|n| n * MILLI));
     net.arm(1, &[0], &[1], kind, 10 * MILLI);
     // Frames are sent at each millisecond, and the fault ends just before the twentieth.
@@ -112,7 +112,7 @@ fn bandwidth_narrows_and_does_not_widen() {
     assert_eq!(times, [MILLI + 800 * MICRO; 10]);
     let mut config = quick();
     config.shape.bandwidth_bps = 1_000_000;
-    let mut net = Net::new(3, config, 1);
+    let mut net = TestNetwork::new(3, config, 1);
     net.arm(1, &[0], &[1], Kind::Bandwidth { bps: u64::MAX }, 0);
     net.send(SECOND, 0, 1, 1);
     assert_eq!(net.marks(u64::MAX), [(SECOND + MILLI + 800 * MICRO, 1, 1)]);

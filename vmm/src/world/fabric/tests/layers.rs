@@ -13,7 +13,7 @@ fn requests() -> [Vec<u8>; 2] {
 }
 
 /// How long a frame from node 0 travels to node 1, if it arrives as it was sent, and once.
-fn travels(net: &mut Net, frame: &[u8]) -> Option<u64> {
+fn travels(net: &mut TestNetwork, frame: &[u8]) -> Option<u64> {
     net.fabric.send(VirtTime(SECOND), 0, 0, frame.to_vec());
     let mut arrived = net.arrivals(u64::MAX);
     arrived.retain(|(_, to, bytes)| *to == 1 && bytes == frame);
@@ -51,10 +51,10 @@ fn faults() -> Vec<Kind> {
 }
 
 #[test]
-fn no_fault_touches_what_finds_neighbours() {
+fn faults_do_not_affect_neighbor_discovery() {
     for kind in faults() {
         for request in requests() {
-            let mut net = Net::new(3, quick(), 1);
+            let mut net = TestNetwork::new(3, quick(), 1);
             net.arm(1, &[0], &[1], kind, 0);
             // A packet before it fills the link, however narrow that is.
             net.send(SECOND, 0, 1, 7);
@@ -66,11 +66,11 @@ fn no_fault_touches_what_finds_neighbours() {
 #[test]
 fn on_a_network_of_cables_faults_hit_all_frames() {
     let config = || NetworkConfig {
-        layer: Layer::Ethernet,
+        layer: LinkFaultLayer::Ethernet,
         ..quick()
     };
     for request in requests() {
-        let mut net = Net::new(3, config(), 1);
+        let mut net = TestNetwork::new(3, config(), 1);
         assert_eq!(travels(&mut net, &request), Some(QUICK));
         net.arm(1, &[0], &[1], Kind::Down, 0);
         assert_eq!(travels(&mut net, &request), None);
@@ -95,22 +95,22 @@ fn a_link_that_is_down_lets_neighbours_find_each_other_unless_it_is_a_cable() {
         ..quick()
     };
     for request in requests() {
-        let mut net = Net::new(2, config(Layer::Ip), 1);
+        let mut net = TestNetwork::new(2, config(LinkFaultLayer::Ip), 1);
         net.send(SECOND, 0, 1, 7);
         assert_eq!(net.marks(u64::MAX), [], "packets are cut");
         assert_eq!(travels(&mut net, &request), Some(300 * MICRO));
         // What may pass bounds how far nodes may run apart.
         assert_eq!(net.fabric.lookahead(0, |_| true), Some(300 * MICRO));
-        let mut net = Net::new(2, config(Layer::Ethernet), 1);
+        let mut net = TestNetwork::new(2, config(LinkFaultLayer::Ethernet), 1);
         assert_eq!(travels(&mut net, &request), None);
         assert_eq!(net.fabric.lookahead(0, |_| true), None);
     }
 }
 
 #[test]
-fn what_finds_neighbours_shifts_no_decision_about_packets() {
+fn neighbor_discovery_consumes_no_decisions() {
     let arrived = |asks: bool| {
-        let mut net = Net::new(2, quick(), 9);
+        let mut net = TestNetwork::new(2, quick(), 9);
         net.arm(
             1,
             &[0],
@@ -142,13 +142,13 @@ fn what_finds_neighbours_shifts_no_decision_about_packets() {
 
 #[test]
 fn a_flood_of_requests_takes_bounded_memory() {
-    let mut net = Net::new(2, quick(), 1);
+    let mut net = TestNetwork::new(2, quick(), 1);
     let mut request = requests()[0].clone();
     request.resize(1500, 0);
-    let most = TRAVELLING_MAX_BYTES / 1500;
+    let most = IN_FLIGHT_MAX_BYTES / 1500;
     for _ in 0..most + 10 {
         net.fabric.send(VirtTime(SECOND), 0, 0, request.clone());
     }
-    assert_eq!(net.fabric.underway().len() as u64, most);
+    assert_eq!(net.fabric.frames_in_flight().len() as u64, most);
     assert_eq!(net.link(0, 1).dropped_queue, 10);
 }

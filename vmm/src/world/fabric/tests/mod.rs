@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::config::{Layer, LinkRule, NetworkConfig, Reach};
+use super::config::{LinkFaultLayer, LinkRule, NetworkConfig, Reachability};
 use super::*;
-use crate::world::pcap::tests::{Shared, read};
+use crate::world::pcap::tests::{SharedPcapBuffer, read};
 
 mod faults;
 mod layers;
@@ -14,30 +14,30 @@ pub const MICRO: u64 = 1_000;
 pub const MILLI: u64 = 1_000_000;
 pub const SECOND: u64 = 1_000_000_000;
 
-pub fn mac(node: usize) -> Mac {
+pub fn mac(node: usize) -> MacAddress {
     [0x52, 0x54, 0, 0, 0, node as u8]
 }
 
-pub const BROADCAST: Mac = [0xff; 6];
+pub const BROADCAST: MacAddress = [0xff; 6];
 
 /// A frame whose last bytes are `mark`.
-pub fn frame(to: Mac, from: Mac, mark: u32) -> Vec<u8> {
+pub fn frame(to: MacAddress, from: MacAddress, mark: u32) -> Vec<u8> {
     let mut bytes = [&to[..], &from[..], &[0x88, 0xb5]].concat();
     bytes.resize(96, 0);
     bytes.extend(mark.to_be_bytes());
     bytes
 }
 
-pub struct Net {
+pub struct TestNetwork {
     pub fabric: Fabric,
     nodes: usize,
 }
 
-impl Net {
+impl TestNetwork {
     /// Nodes on one network.
     pub fn new(nodes: usize, config: NetworkConfig, seed: u64) -> Self {
-        let members: Vec<Member> = (0..nodes)
-            .map(|node| Member {
+        let members: Vec<FabricMember> = (0..nodes)
+            .map(|node| FabricMember {
                 name: format!("n{node}"),
                 nics: vec![0],
             })
@@ -45,18 +45,18 @@ impl Net {
         let tape = Arc::new(Tape::new(seed));
         let fabric = Fabric::new(vec![config], &members, &tape);
         let mut net = Self { fabric, nodes };
-        net.introduce();
+        net.learn_addresses();
         net
     }
 
     /// Lets the switch learn where everybody is, before the first moment that a test looks at.
-    fn introduce(&mut self) {
+    fn learn_addresses(&mut self) {
         for node in 0..self.nodes {
             let short = [&BROADCAST[..], &mac(node)[..], &[0, 0]].concat();
             self.fabric.send(VirtTime(0), node, 0, short);
         }
         self.arrivals(u64::MAX);
-        self.fabric.flight = Flight::new(self.nodes);
+        self.fabric.in_flight = InFlightQueue::new(self.nodes);
     }
 
     /// A frame with `mark` from one node to another at a moment.
@@ -80,7 +80,7 @@ impl Net {
         let mut all = Vec::new();
         for node in 0..self.nodes {
             for arrival in self.fabric.take_arrivals(node, VirtTime(before)) {
-                self.fabric.settle(&arrival.frame, true);
+                self.fabric.record_delivery(&arrival.frame, true);
                 all.push((arrival.time.0, node, arrival.frame.bytes.0.to_vec()));
             }
         }
@@ -124,14 +124,14 @@ pub const QUICK: u64 = MILLI + 1;
 
 #[test]
 fn known_addresses_get_their_frames_and_nobody_else_does() {
-    let mut net = Net::new(4, quick(), 1);
+    let mut net = TestNetwork::new(4, quick(), 1);
     net.send(5, 0, 2, 7);
     assert_eq!(net.marks(SECOND), [(5 + QUICK, 2, 7)]);
 }
 
 #[test]
 fn broadcast_goes_to_all_but_the_sender() {
-    let mut net = Net::new(4, quick(), 1);
+    let mut net = TestNetwork::new(4, quick(), 1);
     let bytes = frame(BROADCAST, mac(1), 9);
     net.fabric.send(VirtTime(0), 1, 0, bytes);
     let receivers: Vec<usize> = net.marks(SECOND).iter().map(|frame| frame.1).collect();
@@ -142,10 +142,10 @@ fn broadcast_goes_to_all_but_the_sender() {
 fn topology_says_who_is_reached_directly() {
     let pairs = [(0, 1), (1, 0), (1, 2), (2, 1)].into_iter().collect();
     let config = NetworkConfig {
-        reach: Reach::Pairs(pairs),
+        reach: Reachability::Pairs(pairs),
         ..quick()
     };
-    let mut net = Net::new(3, config, 1);
+    let mut net = TestNetwork::new(3, config, 1);
     net.send(0, 0, 2, 1);
     net.send(0, 0, 1, 2);
     net.fabric
@@ -158,10 +158,10 @@ fn topology_says_who_is_reached_directly() {
 
 #[test]
 fn networks_are_separate_and_cards_have_their_places() {
-    let members: Vec<Member> = [vec![0], vec![1, 0], vec![1]]
+    let members: Vec<FabricMember> = [vec![0], vec![1, 0], vec![1]]
         .into_iter()
         .enumerate()
-        .map(|(node, nics)| Member {
+        .map(|(node, nics)| FabricMember {
             name: format!("n{node}"),
             nics,
         })
@@ -175,12 +175,12 @@ fn networks_are_separate_and_cards_have_their_places() {
     assert!(fabric.take_arrivals(2, VirtTime(SECOND)).is_empty());
     // A card that the node does not have.
     fabric.send(VirtTime(0), 0, 3, frame(BROADCAST, mac(0), 1));
-    assert_eq!(fabric.underway().len(), 0);
+    assert_eq!(fabric.frames_in_flight().len(), 0);
 }
 
 #[test]
 fn frames_that_are_too_short_or_too_long_are_dropped_and_counted() {
-    let mut net = Net::new(2, quick(), 1);
+    let mut net = TestNetwork::new(2, quick(), 1);
     let sized = |length: usize| {
         let mut bytes = frame(mac(1), mac(0), 1);
         bytes.resize(length, 0);
@@ -196,31 +196,31 @@ fn frames_that_are_too_short_or_too_long_are_dropped_and_counted() {
 }
 
 #[test]
-fn what_travels_is_bounded_whatever_the_latency() {
+fn in_flight_bytes_are_bounded_at_any_latency() {
     let mut config = quick();
     config.shape.latency_ns = 3600 * SECOND;
     config.shape.queue_bytes = u64::MAX;
     config.mtu_bytes = 65_000;
-    let mut net = Net::new(2, config, 1);
+    let mut net = TestNetwork::new(2, config, 1);
     let mut big = frame(mac(1), mac(0), 1);
     big.resize(64_000, 0);
     for time in 0..2000 {
         net.fabric.send(VirtTime(time), 0, 0, big.clone());
     }
-    let travelling = net.fabric.underway().len() as u64;
-    assert_eq!(travelling, TRAVELLING_MAX_BYTES / 64_000);
+    let travelling = net.fabric.frames_in_flight().len() as u64;
+    assert_eq!(travelling, IN_FLIGHT_MAX_BYTES / 64_000);
     assert_eq!(net.link(0, 1).dropped_queue, 2000 - travelling);
     net.arrivals(u64::MAX);
     net.fabric.send(VirtTime(5000), 0, 0, big);
-    assert_eq!(net.fabric.underway().len(), 1);
+    assert_eq!(net.fabric.frames_in_flight().len(), 1);
 }
 
 #[test]
 fn a_receiver_that_is_not_there_is_a_cause_of_its_own() {
-    let mut net = Net::new(2, quick(), 1);
+    let mut net = TestNetwork::new(2, quick(), 1);
     net.send(0, 0, 1, 1);
     let arrival = net.fabric.take_arrivals(1, VirtTime(SECOND)).remove(0);
-    net.fabric.settle(&arrival.frame, false);
+    net.fabric.record_delivery(&arrival.frame, false);
     let before = net.link(0, 1);
     assert_eq!(before.dropped_receiver, 1);
     // The one before was the introduction.
@@ -244,8 +244,8 @@ fn lookahead_is_the_least_latency_to_those_that_are_up() {
         rule(0, 2, 0, false),
         rule(1, 0, 50 * MICRO, true),
     ];
-    config.layer = Layer::Ethernet;
-    let net = Net::new(3, config, 1);
+    config.layer = LinkFaultLayer::Ethernet;
+    let net = TestNetwork::new(3, config, 1);
     let lookahead = |node, up: &[usize]| net.fabric.lookahead(node, |other| up.contains(&other));
     assert_eq!(lookahead(0, &[0, 1, 2]), Some(LATENCY_MIN_NS));
     assert_eq!(lookahead(0, &[0, 1]), Some(50 * MICRO));
@@ -255,7 +255,7 @@ fn lookahead_is_the_least_latency_to_those_that_are_up() {
 }
 
 /// A day on a network where everything goes wrong: a hash of all that arrived, and the state.
-fn stormy(net: &mut Net, from: u32, to: u32) -> Vec<(u64, usize, Vec<u8>)> {
+fn run_traffic(net: &mut TestNetwork, from: u32, to: u32) -> Vec<(u64, usize, Vec<u8>)> {
     let mut all = Vec::new();
     for step in from..to {
         let time = u64::from(step) * 300 * MICRO;
@@ -295,7 +295,7 @@ fn stormy(net: &mut Net, from: u32, to: u32) -> Vec<(u64, usize, Vec<u8>)> {
     all
 }
 
-fn storm() -> NetworkConfig {
+fn lossy_network() -> NetworkConfig {
     let often = Chance::new(1, 5);
     NetworkConfig {
         shape: LinkShape {
@@ -312,10 +312,10 @@ fn storm() -> NetworkConfig {
 }
 
 #[test]
-fn seeds_that_differ_give_weather_that_differs_and_equal_ones_the_same() {
+fn impairments_depend_only_on_the_seed() {
     let run = |seed| {
-        let mut net = Net::new(3, storm(), seed);
-        let arrived = stormy(&mut net, 0, 600);
+        let mut net = TestNetwork::new(3, lossy_network(), seed);
+        let arrived = run_traffic(&mut net, 0, 600);
         (arrived, net.fabric.state())
     };
     assert_eq!(run(1), run(1));
@@ -323,26 +323,26 @@ fn seeds_that_differ_give_weather_that_differs_and_equal_ones_the_same() {
 }
 
 #[test]
-fn saved_state_goes_on_as_the_original_also_from_its_serial_form() {
-    let mut original = Net::new(3, storm(), 5);
-    stormy(&mut original, 0, 300);
+fn deserialized_state_continues_like_the_original() {
+    let mut original = TestNetwork::new(3, lossy_network(), 5);
+    run_traffic(&mut original, 0, 300);
     let bytes = postcard::to_allocvec(&original.fabric.state()).unwrap();
-    let expected = stormy(&mut original, 300, 600);
+    let expected = run_traffic(&mut original, 300, 600);
     assert!(expected.len() > 100);
 
-    let mut copy = Net::new(3, storm(), 5);
+    let mut copy = TestNetwork::new(3, lossy_network(), 5);
     let state: FabricState = postcard::from_bytes(&bytes).unwrap();
     copy.fabric.set_state(&state, &Arc::new(Tape::new(5)));
     assert_eq!(copy.fabric.state(), state);
-    assert_eq!(stormy(&mut copy, 300, 600), expected);
+    assert_eq!(run_traffic(&mut copy, 300, 600), expected);
     assert_eq!(copy.fabric.state(), original.fabric.state());
 }
 
 #[test]
 fn frames_that_were_counted_are_delivered_dropped_or_travelling() {
-    let mut net = Net::new(3, storm(), 3);
-    stormy(&mut net, 0, 1000);
-    let travelling = net.fabric.underway().len() as u64;
+    let mut net = TestNetwork::new(3, lossy_network(), 3);
+    run_traffic(&mut net, 0, 1000);
+    let travelling = net.fabric.frames_in_flight().len() as u64;
     let links = net.fabric.counters().remove(0).links;
     let sum = |count: fn(&LinkCounters) -> u64| -> u64 {
         links.iter().map(|pair| count(&pair.counters)).sum()
@@ -357,10 +357,10 @@ fn frames_that_were_counted_are_delivered_dropped_or_travelling() {
 
 #[test]
 fn a_capture_has_every_frame_once_and_says_what_became_of_it() {
-    let out = Shared::default();
+    let out = SharedPcapBuffer::default();
     let mut config = quick();
     config.capture = Some(Box::new(out.clone()));
-    let mut net = Net::new(3, config, 1);
+    let mut net = TestNetwork::new(3, config, 1);
     net.arm(1, &[0], &[1], LinkFaultKind::Down, 0);
     net.arm(
         2,

@@ -3,15 +3,15 @@
 use super::*;
 
 /// A network that is quick but for what `change` makes of it.
-fn shaped(change: impl FnOnce(&mut LinkShape)) -> Net {
+fn shaped(change: impl FnOnce(&mut LinkShape)) -> TestNetwork {
     let mut config = quick();
     change(&mut config.shape);
-    Net::new(2, config, 11)
+    TestNetwork::new(2, config, 11)
 }
 
 /// Sends `count` frames from node 0 to node 1, `apart` nanoseconds apart, and returns when and with
 /// which mark each arrives.
-fn stream(net: &mut Net, count: u32, apart: u64) -> Vec<(u64, u32)> {
+fn stream(net: &mut TestNetwork, count: u32, apart: u64) -> Vec<(u64, u32)> {
     for mark in 0..count {
         net.send(SECOND + u64::from(mark) * apart, 0, 1, mark);
     }
@@ -19,7 +19,7 @@ fn stream(net: &mut Net, count: u32, apart: u64) -> Vec<(u64, u32)> {
 }
 
 /// How long each frame that arrived has travelled, with its mark.
-fn travelled(net: &mut Net, count: u32, apart: u64) -> Vec<u64> {
+fn travelled(net: &mut TestNetwork, count: u32, apart: u64) -> Vec<u64> {
     let arrived = stream(net, count, apart).into_iter();
     arrived
         .map(|(time, mark)| time - SECOND - u64::from(mark) * apart)
@@ -146,7 +146,7 @@ fn a_link_without_a_queue_carries_one_frame_at_a_time() {
 fn directions_and_pairs_have_bandwidth_of_their_own() {
     let mut config = quick();
     config.shape.bandwidth_bps = 10_000_000;
-    let mut net = Net::new(3, config, 1);
+    let mut net = TestNetwork::new(3, config, 1);
     net.send(SECOND, 0, 1, 1);
     net.send(SECOND, 1, 0, 2);
     net.send(SECOND, 0, 2, 3);
@@ -237,7 +237,7 @@ fn rules_change_single_directions_and_later_ones_win() {
         rule(&[0], &[2], 9 * MILLI, false),
         rule(&[2], &[0], 0, true),
     ];
-    let mut net = Net::new(3, config, 1);
+    let mut net = TestNetwork::new(3, config, 1);
     for (from, to) in [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2)] {
         net.send(SECOND, from, to, from as u32);
     }
@@ -256,7 +256,7 @@ fn a_decision_of_the_tape_can_be_overridden_for_one_frame() {
     config.shape.loss = Chance::new(1, 1_000_000_000);
     let mut tape = Tape::new(1);
     tape.set("net/lan/n0->n1/loss", 2, 0);
-    let members = ["n0", "n1"].map(|name| Member {
+    let members = ["n0", "n1"].map(|name| FabricMember {
         name: name.to_owned(),
         nics: vec![0],
     });
@@ -272,7 +272,7 @@ fn a_decision_of_the_tape_can_be_overridden_for_one_frame() {
 #[test]
 fn the_tape_drops_a_frame_and_changes_nothing_about_the_others() {
     let arrivals = |tape: Tape| {
-        let members = ["n0", "n1"].map(|name| Member {
+        let members = ["n0", "n1"].map(|name| FabricMember {
             name: name.to_owned(),
             nics: vec![0],
         });

@@ -2,12 +2,12 @@
 //! status word, RFLAGS, AX and memory. Last-instruction pointers are not compared, because vendors
 //! differ in them; the transcendental instructions have tests of their own.
 
-use super::host::{AX, Input, Native, Output};
-use super::operands::Random;
+use super::host::{AX, HostX87, X87Input, X87Output};
+use super::operands::X87Rng;
 use super::{decode, encodings};
-use crate::fpu::{Effect, EnvFormat, FpuOp, Operand, execute, restore, save};
-use crate::make::{self, Departure, Make, Met};
+use crate::fpu::{EnvFormat, FpuEffect, FpuMemOperand, FpuOp, execute, restore, save};
 use crate::state::{F80, X87};
+use crate::vendor::{self, Quirk, QuirkCounts, Vendor};
 use iced_x86::Code;
 
 pub(super) const WIDE: EnvFormat = EnvFormat {
@@ -32,33 +32,33 @@ pub(super) fn image(fpu: &X87) -> [u8; 108] {
 }
 
 /// What the interpreter makes of the same input.
-pub(super) fn interpret(op: &FpuOp, input: &Input) -> Output {
+pub(super) fn interpret(op: &FpuOp, input: &X87Input) -> X87Output {
     let mut fpu = X87::default();
     restore(&mut fpu, WIDE, &input.state);
-    let mut mem = Operand {
+    let mut mem = FpuMemOperand {
         bytes: input.memory,
         address: 0,
     };
     let effect = execute(&mut fpu, op, &mut mem, input.rflags, 0);
-    let mut output = Output {
+    let mut output = X87Output {
         state: image(&fpu),
         memory: input.memory,
         rflags: input.rflags,
         ax: AX,
     };
     match effect {
-        Effect::None => {}
-        Effect::StoreMem(len) => {
+        FpuEffect::None => {}
+        FpuEffect::StoreMem(len) => {
             let len = usize::from(len);
             output.memory[..len].copy_from_slice(&mem.bytes[..len]);
         }
-        Effect::SetAx(value) => output.ax = value,
-        Effect::SetFlags { mask, value } => output.rflags = output.rflags & !mask | value,
+        FpuEffect::SetAx(value) => output.ax = value,
+        FpuEffect::SetFlags { mask, value } => output.rflags = output.rflags & !mask | value,
     }
     output
 }
 
-pub(super) fn comparable(mut output: Output) -> ([u8; 108], [u8; 16], u64, u16) {
+pub(super) fn comparable(mut output: X87Output) -> ([u8; 108], [u8; 16], u64, u16) {
     output.state[POINTERS].fill(0);
     (
         output.state,
@@ -81,9 +81,9 @@ pub(super) fn show(state: &[u8; 108]) -> String {
 }
 
 /// Puts into `ours` what a processor of the host's make has, where that departs from Intel's.
-fn depart(code: Code, input: &Input, ours: &mut Output) -> Option<Departure> {
+fn apply_quirk(code: Code, input: &X87Input, ours: &mut X87Output) -> Option<Quirk> {
     use Code::{Fcomi_st0_sti, Fcomip_st0_sti, Fscale, Fucomi_st0_sti, Fucomip_st0_sti};
-    if make::host() == Make::Intel {
+    if vendor::host() == Vendor::Intel {
         return None;
     }
     let word = |at: usize, state: &[u8; 108]| u16::from_le_bytes([state[at], state[at + 1]]);
@@ -92,7 +92,7 @@ fn depart(code: Code, input: &Input, ours: &mut Output) -> Option<Departure> {
         Fcomi_st0_sti | Fcomip_st0_sti | Fucomi_st0_sti | Fucomip_st0_sti => {
             let unmasked = word(4, &ours.state) & !control & 1 != 0;
             ours.rflags |= if unmasked { 0x45 } else { 0 };
-            unmasked.then_some(Departure::ComparedToFlags)
+            unmasked.then_some(Quirk::ComparedToFlags)
         }
         Fscale => scale_by_zero(input, ours),
         _ => None,
@@ -100,7 +100,7 @@ fn depart(code: Code, input: &Input, ours: &mut Output) -> Option<Departure> {
 }
 
 /// FSCALE of a denormal by less than two in magnitude, with underflow unmasked.
-fn scale_by_zero(input: &Input, ours: &mut Output) -> Option<Departure> {
+fn scale_by_zero(input: &X87Input, ours: &mut X87Output) -> Option<Quirk> {
     const BIAS: u16 = 0x3fff;
     const UNDERFLOW: u16 = 0x10;
     let mut fpu = X87::default();
@@ -125,41 +125,41 @@ fn scale_by_zero(input: &Input, ours: &mut Output) -> Option<Departure> {
     );
     after.load_status(after.status | UNDERFLOW);
     ours.state = image(&after);
-    Some(Departure::ScaledByZero)
+    Some(Quirk::ScaledByZero)
 }
 
 /// What was not recorded of Intel's processors yet, in FCOMI and its kind: C1, which the SDM has them
 /// clear and reports have them keep, and the flags with an unmasked invalid operation.
-fn forget_unrecorded(code: Code, output: &mut Output) {
+fn mask_unverified(code: Code, output: &mut X87Output) {
     use Code::{Fcomi_st0_sti, Fcomip_st0_sti, Fucomi_st0_sti, Fucomip_st0_sti};
     let compares = matches!(
         code,
         Fcomi_st0_sti | Fcomip_st0_sti | Fucomi_st0_sti | Fucomip_st0_sti
     );
-    if compares && make::host() == Make::Intel {
+    if compares && vendor::host() == Vendor::Intel {
         output.state[5] &= !2;
         let pending = output.state[4] & !output.state[0];
         output.rflags &= if pending & 1 != 0 { !0x45 } else { !0 };
     }
 }
 
-fn compare(bytes: [u8; 2], rounds: u64, failures: &mut Vec<String>, met: &mut Met) {
+fn compare(bytes: [u8; 2], rounds: u64, failures: &mut Vec<String>, quirks: &mut QuirkCounts) {
     let (code, op) = decode(&bytes);
     let op = op.expect("filtered");
-    let native = Native::new(&bytes);
-    let mut random = Random(u64::from(bytes[0]) << 8 | u64::from(bytes[1]));
+    let native = HostX87::new(&bytes);
+    let mut random = X87Rng(u64::from(bytes[0]) << 8 | u64::from(bytes[1]));
     let mut shown = 0;
     for round in 0..rounds {
-        let input = Input {
+        let input = X87Input {
             state: image(&random.state()),
             memory: random.memory(op.mem_size),
             rflags: 0x202 | random.next() & ARITHMETIC_FLAGS,
         };
         let (mut expected, mut actual) = (native.run(&input), interpret(&op, &input));
-        forget_unrecorded(code, &mut expected);
-        forget_unrecorded(code, &mut actual);
-        if let Some(departure) = depart(code, &input, &mut actual) {
-            met.note(departure);
+        mask_unverified(code, &mut expected);
+        mask_unverified(code, &mut actual);
+        if let Some(quirk) = apply_quirk(code, &input, &mut actual) {
+            quirks.record(quirk);
         }
         if comparable(expected) != comparable(actual) {
             shown += 1;
@@ -195,18 +195,18 @@ fn every_exact_instruction_agrees_with_the_host() {
         .ok()
         .and_then(|v| v.parse().ok())
         .unwrap_or(2_000);
-    make::announce();
+    vendor::announce();
     let mut failures = Vec::new();
-    let mut met = Met::default();
+    let mut quirks = QuirkCounts::default();
     let mut count = 0;
     for bytes in encodings().filter(|bytes| !is_transcendental(decode(bytes).0)) {
-        compare(bytes, rounds, &mut failures, &mut met);
+        compare(bytes, rounds, &mut failures, &mut quirks);
         count += 1;
     }
     assert!(count > 400, "only {count} encodings");
     println!(
         "where this host's processor is expected to depart from Intel's:\n{}",
-        met.text()
+        quirks.text()
     );
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

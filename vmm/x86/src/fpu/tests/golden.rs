@@ -2,7 +2,7 @@
 //! comparison with a host can only ask for two units in the last place, these ask for the last bit.
 //! The trigonometric ones are those of arguments reduced by the 66-bit pi.
 
-use super::{Effect, run};
+use super::{FpuEffect, run};
 use crate::state::{F80, X87};
 
 /// Sign and exponent, significand.
@@ -109,7 +109,7 @@ fn results_are_correctly_rounded() {
         operands
             .into_iter()
             .for_each(|operand| fpu.push(number(operand)));
-        assert_eq!(run(&mut fpu, &[0xd9, opcode]), Effect::None);
+        assert_eq!(run(&mut fpu, &[0xd9, opcode]), FpuEffect::None);
         let result = if opcode == TAN { fpu.st(1) } else { fpu.st(0) };
         let text =
             format!("d9 {opcode:02x} of {operands:04x?}: {result:04x?} instead of {expected:04x?}");

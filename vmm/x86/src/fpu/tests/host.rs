@@ -5,7 +5,7 @@ use std::arch::asm;
 
 /// What an instruction runs from.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Input {
+pub(super) struct X87Input {
     /// The state in the layout of FRSTOR with 32-bit fields. Nothing unmasked may be pending.
     pub state: [u8; 108],
     pub memory: [u8; 16],
@@ -14,7 +14,7 @@ pub(super) struct Input {
 
 /// What it leaves.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Output {
+pub(super) struct X87Output {
     /// The state in the layout of FNSAVE.
     pub state: [u8; 108],
     pub memory: [u8; 16],
@@ -26,13 +26,13 @@ pub(super) struct Output {
 pub(super) const AX: u16 = 0x1234;
 
 /// A page of code that loads a state, executes one instruction and stores the state.
-pub(super) struct Native {
+pub(super) struct HostX87 {
     page: *mut u8,
 }
 
 const PAGE: usize = 4096;
 
-impl Native {
+impl HostX87 {
     /// Prepares the execution of an instruction whose memory operand, if any, is `[rsi]`.
     pub(super) fn new(instruction: &[u8]) -> Self {
         let page: usize;
@@ -56,7 +56,7 @@ impl Native {
         Self { page }
     }
 
-    pub(super) fn run(&self, input: &Input) -> Output {
+    pub(super) fn run(&self, input: &X87Input) -> X87Output {
         let mut state = [0u8; 108];
         let mut memory = input.memory;
         let mut registers = [0u64; 2];
@@ -69,7 +69,7 @@ impl Native {
                 in("rsi") memory.as_mut_ptr(), in("rdx") state.as_mut_ptr(), in("rcx") registers.as_mut_ptr(),
                 in("r8") input.rflags, clobber_abi("C"));
         }
-        Output {
+        X87Output {
             state,
             memory,
             rflags: registers[0],
@@ -80,11 +80,11 @@ impl Native {
 
 /// A memory operand that is large enough for every image.
 #[repr(C, align(64))]
-pub(super) struct Image(pub [u8; 576]);
+pub(super) struct ImageBuffer(pub [u8; 576]);
 
-impl Native {
+impl HostX87 {
     /// Executes an instruction with an image as its memory operand; gives the state after it.
-    pub(super) fn run_on(&self, state: &[u8; 108], image: &mut Image) -> [u8; 108] {
+    pub(super) fn run_on(&self, state: &[u8; 108], image: &mut ImageBuffer) -> [u8; 108] {
         let mut after = [0u8; 108];
         let mut registers = [0u64; 2];
         // SAFETY: as in `run`, with 576 accessible bytes at rsi; instructions with images may also
@@ -99,7 +99,7 @@ impl Native {
     }
 }
 
-impl Drop for Native {
+impl Drop for HostX87 {
     fn drop(&mut self) {
         // SAFETY: munmap (system call 11) of the mapping that `new` made and that nothing else uses.
         unsafe {

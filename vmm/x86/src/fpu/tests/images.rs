@@ -1,15 +1,15 @@
 //! The images by themselves: layouts, round trips, and what is refused.
 
-use super::operands::Random;
-use crate::fpu::image::{ImageError, MXCSR_MASK};
+use super::operands::X87Rng;
+use crate::fpu::image::{FxrstorError, MXCSR_MASK};
 use crate::fpu::{
-    EnvFormat, FXSAVE_SIZE, ImageFormat, Legacy, XSAVE_SIZE, XsaveKind, emms, fxrstor, fxsave,
+    EnvFormat, FXSAVE_SIZE, FpStateMut, FxsaveFormat, XSAVE_SIZE, XsaveKind, emms, fxrstor, fxsave,
     load_environment, mmx_enter, mmx_read, mmx_write, restore, save, store_environment, xrstor,
     xsave,
 };
 use crate::state::X87;
 
-const LONG: ImageFormat = ImageFormat {
+const LONG: FxsaveFormat = FxsaveFormat {
     wide_pointers: true,
     long_mode: true,
 };
@@ -18,16 +18,16 @@ const LONG: ImageFormat = ImageFormat {
 const ENABLED: u64 = 3;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Unit {
+pub(super) struct FpState {
     pub x87: X87,
     pub xmm: [[u64; 2]; 16],
     pub ymm_high: [[u64; 2]; 16],
     pub mxcsr: u32,
 }
 
-impl Unit {
-    pub(super) fn legacy(&mut self) -> Legacy<'_> {
-        Legacy {
+impl FpState {
+    pub(super) fn legacy(&mut self) -> FpStateMut<'_> {
+        FpStateMut {
             x87: &mut self.x87,
             xmm: &mut self.xmm,
             ymm_high: &mut self.ymm_high,
@@ -37,8 +37,8 @@ impl Unit {
 }
 
 /// A unit in its initial state.
-pub(super) fn initial() -> Unit {
-    Unit {
+pub(super) fn initial() -> FpState {
+    FpState {
         x87: X87::default(),
         xmm: [[0; 2]; 16],
         ymm_high: [[0; 2]; 16],
@@ -46,7 +46,7 @@ pub(super) fn initial() -> Unit {
     }
 }
 
-fn busy(random: &mut Random) -> Unit {
+fn busy(random: &mut X87Rng) -> FpState {
     let mut state = initial();
     state.x87 = random.state();
     state.x87.opcode = 0x5aa;
@@ -57,7 +57,7 @@ fn busy(random: &mut Random) -> Unit {
     state
 }
 
-fn saved(state: &Unit, kind: XsaveKind, requested: u64) -> [u8; XSAVE_SIZE] {
+fn saved(state: &FpState, kind: XsaveKind, requested: u64) -> [u8; XSAVE_SIZE] {
     let mut area = [0; XSAVE_SIZE];
     xsave(
         &state.clone().legacy(),
@@ -71,7 +71,7 @@ fn saved(state: &Unit, kind: XsaveKind, requested: u64) -> [u8; XSAVE_SIZE] {
 
 #[test]
 fn fxsave_round_trips_everything_in_long_mode() {
-    let mut random = Random(11);
+    let mut random = X87Rng(11);
     for _ in 0..200 {
         let before = busy(&mut random);
         let mut area = [0xee; FXSAVE_SIZE];
@@ -91,8 +91,8 @@ fn fxsave_round_trips_everything_in_long_mode() {
 
 #[test]
 fn fxsave_outside_long_mode_leaves_the_upper_registers_and_pointer_halves_out() {
-    let before = busy(&mut Random(12));
-    let format = ImageFormat {
+    let before = busy(&mut X87Rng(12));
+    let format = FxsaveFormat {
         wide_pointers: false,
         long_mode: false,
     };
@@ -109,7 +109,7 @@ fn fxsave_outside_long_mode_leaves_the_upper_registers_and_pointer_halves_out() 
 
 #[test]
 fn fxrstor_refuses_reserved_mxcsr_bits_and_changes_nothing() {
-    let before = busy(&mut Random(13));
+    let before = busy(&mut X87Rng(13));
     let mut area = [0; FXSAVE_SIZE];
     fxsave(&before.clone().legacy(), LONG, true, &mut area);
     area[26] = 1;
@@ -117,14 +117,14 @@ fn fxrstor_refuses_reserved_mxcsr_bits_and_changes_nothing() {
     let mxcsr = before.mxcsr | 0x1_0000;
     assert_eq!(
         fxrstor(&mut after.legacy(), LONG, true, &area),
-        Err(ImageError::Mxcsr(mxcsr))
+        Err(FxrstorError::Mxcsr(mxcsr))
     );
     assert_eq!(after, initial());
 }
 
 #[test]
 fn environments_round_trip_in_every_layout() {
-    let mut random = Random(14);
+    let mut random = X87Rng(14);
     for (wide, real) in [(false, false), (false, true), (true, false), (true, true)] {
         let format = EnvFormat { wide, real };
         let bits = match (wide, real) {
@@ -183,7 +183,7 @@ fn storing_the_environment_masks_and_saving_initialises() {
 
 #[test]
 fn xsave_and_xrstor_round_trip_in_every_format() {
-    let mut random = Random(15);
+    let mut random = X87Rng(15);
     for kind in [
         XsaveKind::Standard,
         XsaveKind::Optimized,
@@ -203,7 +203,7 @@ fn xsave_and_xrstor_round_trip_in_every_format() {
 
 #[test]
 fn xsave_touches_only_what_was_requested() {
-    let before = busy(&mut Random(16));
+    let before = busy(&mut X87Rng(16));
     let mut area = [0xee; XSAVE_SIZE];
     area[512..].fill(0);
     area[512] = 2;
@@ -285,7 +285,7 @@ fn compacted_saves_count_a_changed_mxcsr_as_sse_state() {
 #[test]
 fn xrstor_initialises_components_that_the_header_lacks() {
     let area = saved(&initial(), XsaveKind::Compacted, 3);
-    let mut state = busy(&mut Random(17));
+    let mut state = busy(&mut X87Rng(17));
     xrstor(&mut state.legacy(), LONG, ENABLED, 3, &area).expect("valid");
     assert_eq!(
         (state.x87, state.xmm, state.mxcsr),
@@ -294,7 +294,7 @@ fn xrstor_initialises_components_that_the_header_lacks() {
     // The standard format loads MXCSR even so.
     let mut area = [0; XSAVE_SIZE];
     area[24..28].copy_from_slice(&0x1fbf_u32.to_le_bytes());
-    let mut state = busy(&mut Random(18));
+    let mut state = busy(&mut X87Rng(18));
     xrstor(&mut state.legacy(), LONG, ENABLED, 2, &area).expect("valid");
     assert_eq!((state.xmm, state.mxcsr), ([[0; 2]; 16], 0x1fbf));
     assert_ne!(state.x87, X87::default(), "x87 was not requested");
@@ -302,7 +302,7 @@ fn xrstor_initialises_components_that_the_header_lacks() {
 
 #[test]
 fn xrstor_refuses_invalid_headers() {
-    let state = busy(&mut Random(19));
+    let state = busy(&mut X87Rng(19));
     let (standard, compacted) = (
         saved(&state, XsaveKind::Standard, 3),
         saved(&state, XsaveKind::Compacted, 1),
@@ -317,17 +317,17 @@ fn xrstor_refuses_invalid_headers() {
     };
     assert_eq!(
         refused(&standard, 512, 7),
-        Err(ImageError::Header),
+        Err(FxrstorError::Header),
         "a component that XCR0 lacks"
     );
     assert_eq!(
         refused(&standard, 520, 1),
-        Err(ImageError::Header),
+        Err(FxrstorError::Header),
         "XCOMP_BV in the standard format"
     );
     assert_eq!(
         refused(&standard, 528, 1),
-        Err(ImageError::Header),
+        Err(FxrstorError::Header),
         "reserved bytes 16 to 23"
     );
     assert_eq!(
@@ -337,28 +337,28 @@ fn xrstor_refuses_invalid_headers() {
     );
     assert_eq!(
         refused(&compacted, 512, 2),
-        Err(ImageError::Header),
+        Err(FxrstorError::Header),
         "present but not in XCOMP_BV"
     );
     assert_eq!(
         refused(&compacted, 520, 5),
-        Err(ImageError::Header),
+        Err(FxrstorError::Header),
         "XCOMP_BV names what XCR0 lacks"
     );
     assert_eq!(
         refused(&compacted, 570, 1),
-        Err(ImageError::Header),
+        Err(FxrstorError::Header),
         "reserved bytes 16 to 63"
     );
     assert!(matches!(
         refused(&standard, 27, 1),
-        Err(ImageError::Mxcsr(_))
+        Err(FxrstorError::Mxcsr(_))
     ));
 }
 
 #[test]
 fn mmx_shares_the_registers() {
-    let mut fpu = Random(20).state();
+    let mut fpu = X87Rng(20).state();
     let regs = fpu.regs;
     mmx_enter(&mut fpu);
     assert_eq!((fpu.status & 0x3800, fpu.regs), (0, regs));

@@ -1,11 +1,11 @@
 //! Images against the host's, for the parts that all processors store alike.
 
 use super::differential::{WIDE, image, show};
-use super::host::{Image, Native};
-use super::images::{Unit, initial};
-use super::operands::Random;
+use super::host::{HostX87, ImageBuffer};
+use super::images::{FpState, initial};
+use super::operands::X87Rng;
 use crate::fpu::{
-    EnvFormat, ImageFormat, fxrstor, fxsave, load_environment, restore, save, store_environment,
+    EnvFormat, FxsaveFormat, fxrstor, fxsave, load_environment, restore, save, store_environment,
 };
 use crate::state::X87;
 
@@ -21,7 +21,7 @@ const FORMATS: [(EnvFormat, &[u8]); 2] = [
 ];
 
 /// A random state whose pointers are what FRSTOR will make of them.
-fn state(random: &mut Random) -> X87 {
+fn state(random: &mut X87Rng) -> X87 {
     let mut fpu = random.state();
     fpu.ip = random.next() & 0xffff;
     fpu.dp = random.next() & 0xffff;
@@ -37,12 +37,12 @@ fn without_pointers(bytes: &[u8], wide: bool) -> Vec<u8> {
 
 #[test]
 fn environments_are_stored_like_the_host_does() {
-    let mut random = Random(1);
+    let mut random = X87Rng(1);
     for (format, prefix) in FORMATS {
-        let native = Native::new(&[prefix, &[0xd9, 0x36]].concat());
+        let native = HostX87::new(&[prefix, &[0xd9, 0x36]].concat());
         for _ in 0..2_000 {
             let fpu = state(&mut random);
-            let (mut ours, mut theirs) = ([0; 28], Image([0; 576]));
+            let (mut ours, mut theirs) = ([0; 28], ImageBuffer([0; 576]));
             let mut after = fpu;
             store_environment(&mut after, format, &mut ours);
             let host_after = native.run_on(&image(&fpu), &mut theirs);
@@ -61,12 +61,12 @@ fn environments_are_stored_like_the_host_does() {
 
 #[test]
 fn whole_states_are_saved_like_the_host_does() {
-    let mut random = Random(2);
+    let mut random = X87Rng(2);
     for (format, prefix) in FORMATS {
-        let native = Native::new(&[prefix, &[0xdd, 0x36]].concat());
+        let native = HostX87::new(&[prefix, &[0xdd, 0x36]].concat());
         for _ in 0..2_000 {
             let fpu = state(&mut random);
-            let (mut ours, mut theirs) = ([0; 108], Image([0; 576]));
+            let (mut ours, mut theirs) = ([0; 108], ImageBuffer([0; 576]));
             let mut after = fpu;
             save(&mut after, format, &mut ours);
             let host_after = native.run_on(&image(&fpu), &mut theirs);
@@ -85,16 +85,16 @@ fn whole_states_are_saved_like_the_host_does() {
 
 #[test]
 fn environments_and_states_are_loaded_like_the_host_does() {
-    let mut random = Random(3);
+    let mut random = X87Rng(3);
     for (format, prefix) in FORMATS {
         let (environment, whole) = (
-            Native::new(&[prefix, &[0xd9, 0x26]].concat()),
-            Native::new(&[prefix, &[0xdd, 0x26]].concat()),
+            HostX87::new(&[prefix, &[0xd9, 0x26]].concat()),
+            HostX87::new(&[prefix, &[0xdd, 0x26]].concat()),
         );
         for round in 0..2_000 {
             let mut fpu = state(&mut random);
             let before = image(&fpu);
-            let mut source = Image([0; 576]);
+            let mut source = ImageBuffer([0; 576]);
             source
                 .0
                 .iter_mut()
@@ -120,22 +120,22 @@ fn environments_and_states_are_loaded_like_the_host_does() {
 
 #[test]
 fn fxsave_and_fxrstor_agree_with_the_host() {
-    let format = ImageFormat {
+    let format = FxsaveFormat {
         wide_pointers: true,
         long_mode: true,
     };
     let (store, load) = (
-        Native::new(&[0x48, 0x0f, 0xae, 0x06]),
-        Native::new(&[0x48, 0x0f, 0xae, 0x0e]),
+        HostX87::new(&[0x48, 0x0f, 0xae, 0x06]),
+        HostX87::new(&[0x48, 0x0f, 0xae, 0x0e]),
     );
-    let mut random = Random(4);
+    let mut random = X87Rng(4);
     for _ in 0..2_000 {
-        let mut unit = Unit {
+        let mut unit = FpState {
             x87: state(&mut random),
             ..initial()
         };
         let before = image(&unit.x87);
-        let (mut ours, mut theirs) = ([0; 512], Image([0; 576]));
+        let (mut ours, mut theirs) = ([0; 512], ImageBuffer([0; 576]));
         fxsave(&unit.legacy(), format, true, &mut ours);
         store.run_on(&before, &mut theirs);
         assert_eq!(ours[..6], theirs.0[..6]);

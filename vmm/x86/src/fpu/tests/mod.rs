@@ -14,7 +14,7 @@ mod rules;
 #[cfg(all(target_arch = "x86_64", target_os = "linux"))]
 mod transcendental;
 
-use super::{Effect, FpuOp, Operand, execute, lower};
+use super::{FpuEffect, FpuMemOperand, FpuOp, execute, lower};
 use crate::state::X87;
 use iced_x86::{Code, Decoder, DecoderOptions};
 
@@ -25,14 +25,14 @@ fn decode(bytes: &[u8]) -> (Code, Option<FpuOp>) {
 }
 
 /// Executes one instruction without a memory operand.
-fn run(fpu: &mut X87, bytes: &[u8]) -> Effect {
+fn run(fpu: &mut X87, bytes: &[u8]) -> FpuEffect {
     run_with(fpu, bytes, [0; 16]).0
 }
 
 /// Executes one instruction with a memory operand; gives the operand after it.
-fn run_with(fpu: &mut X87, bytes: &[u8], operand: [u8; 16]) -> (Effect, [u8; 16]) {
+fn run_with(fpu: &mut X87, bytes: &[u8], operand: [u8; 16]) -> (FpuEffect, [u8; 16]) {
     let op = decode(bytes).1.expect("an x87 instruction");
-    let mut mem = Operand {
+    let mut mem = FpuMemOperand {
         bytes: operand,
         address: 0x1000,
     };

@@ -3,9 +3,9 @@
 use crate::state::{F80, X87};
 
 /// A small generator (splitmix64), so that failures repeat.
-pub(super) struct Random(pub u64);
+pub(super) struct X87Rng(pub u64);
 
-impl Random {
+impl X87Rng {
     pub(super) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -46,7 +46,7 @@ impl Random {
     /// Any register content.
     pub(super) fn extended(&mut self) -> F80 {
         let exponent = match self.below(24) {
-            0 => return self.oddity(),
+            0 => return self.special_value(),
             1 => {
                 return F80 {
                     mantissa: 0,
@@ -78,7 +78,7 @@ impl Random {
     }
 
     /// NaNs, infinities and unsupported patterns.
-    fn oddity(&mut self) -> F80 {
+    fn special_value(&mut self) -> F80 {
         let exponent = if self.chance(5) {
             self.below(0x7fff) as u16
         } else {

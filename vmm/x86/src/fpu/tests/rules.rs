@@ -1,7 +1,7 @@
 //! Rules that the comparison with a host does not reach, or not on every host.
 
-use super::{Effect, decode, run, run_with};
-use crate::fpu::{Operand, execute, pending_exception};
+use super::{FpuEffect, decode, run, run_with};
+use crate::fpu::{FpuMemOperand, execute, pending_exception};
 use crate::state::{F80, X87};
 
 const ONE: F80 = F80 {
@@ -44,7 +44,7 @@ fn an_unmasked_exception_suppresses_a_store() {
         ..X87::default()
     };
     let (effect, bytes) = run_with(&mut fpu, &[0xdd, 0x1e], [7; 16]);
-    assert_eq!(effect, Effect::None);
+    assert_eq!(effect, FpuEffect::None);
     assert!(pending_exception(&fpu), "ST(0) is empty");
     assert_eq!(fpu.top(), 0, "nothing is popped");
     assert_eq!(bytes[8..], [7; 8]);
@@ -55,7 +55,7 @@ fn pointers_follow_non_control_instructions() {
     let mut fpu = X87::default();
     let bytes = [0x64, 0xdd, 0x06];
     let op = decode(&bytes).1.expect("fld m64");
-    let mut mem = Operand {
+    let mut mem = FpuMemOperand {
         bytes: [0; 16],
         address: 0x1234_5678_9abc,
     };
@@ -130,28 +130,28 @@ fn fcomi_tells_the_relation_and_clears_the_other_flags() {
     let all = 0x8d5;
     assert_eq!(
         run(&mut fpu, &[0xdb, 0xf1]),
-        Effect::SetFlags {
+        FpuEffect::SetFlags {
             mask: all,
             value: 0
         }
     );
     assert_eq!(
         run(&mut fpu, &[0xdb, 0xf0]),
-        Effect::SetFlags {
+        FpuEffect::SetFlags {
             mask: all,
             value: 0x40
         }
     );
     assert_eq!(
         run(&mut fpu, &[0xdb, 0xf7]),
-        Effect::SetFlags {
+        FpuEffect::SetFlags {
             mask: all,
             value: 0x45
         },
         "ST(7) is empty"
     );
     fpu.control &= !1;
-    let only_others = Effect::SetFlags {
+    let only_others = FpuEffect::SetFlags {
         mask: 0x890,
         value: 0,
     };
@@ -168,11 +168,11 @@ fn the_status_word_goes_to_ax_and_to_memory() {
         status: 0x4123,
         ..X87::default()
     };
-    assert_eq!(run(&mut fpu, &[0xdf, 0xe0]), Effect::SetAx(0x4123));
+    assert_eq!(run(&mut fpu, &[0xdf, 0xe0]), FpuEffect::SetAx(0x4123));
     let (effect, bytes) = run_with(&mut fpu, &[0xdd, 0x3e], [0; 16]);
     assert_eq!(
         (effect, &bytes[..2]),
-        (Effect::StoreMem(2), &[0x23, 0x41][..])
+        (FpuEffect::StoreMem(2), &[0x23, 0x41][..])
     );
 }
 

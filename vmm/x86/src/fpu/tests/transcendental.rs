@@ -3,10 +3,10 @@
 //! underflow and rounding information follow from the last bits, in which processors differ.
 
 use super::differential::{WIDE, comparable, image, interpret, is_transcendental, show};
-use super::host::{Input, Native, Output};
-use super::operands::Random;
+use super::host::{HostX87, X87Input, X87Output};
+use super::operands::X87Rng;
 use super::{decode, encodings};
-use crate::fpu::number::{Class, class, negative, unpack};
+use crate::fpu::number::{FloatClass, class, negative, unpack};
 use crate::fpu::restore;
 use crate::state::{F80, X87};
 use iced_x86::Code;
@@ -25,9 +25,9 @@ pub(super) fn distance(a: F80, b: F80) -> Option<u64> {
 }
 
 /// Operands for which the SDM defines a result (except in range tests of their own).
-fn operand(random: &mut Random, code: Code) -> F80 {
+fn operand(random: &mut X87Rng, code: Code) -> F80 {
     let any = random.extended();
-    let finite = matches!(class(any), Class::Normal);
+    let finite = matches!(class(any), FloatClass::Normal);
     let exponent = match code {
         Code::F2xm1 if finite && unpack(any).exp >= 0x3fff => 0x3ffe - random.below(20) as u16,
         Code::Fyl2xp1 if finite && unpack(any).exp >= 0x3ffd => 0x3ffc - random.below(20) as u16,
@@ -40,7 +40,7 @@ fn operand(random: &mut Random, code: Code) -> F80 {
 }
 
 /// Everything but the last-place details.
-fn essence(output: &Output) -> ([u8; 108], [F80; 8]) {
+fn exact_parts(output: &X87Output) -> ([u8; 108], [F80; 8]) {
     let mut fpu = X87::default();
     restore(&mut fpu, WIDE, &output.state);
     let values = std::array::from_fn(|i| fpu.st(i as u8));
@@ -59,8 +59,8 @@ fn essence(output: &Output) -> ([u8; 108], [F80; 8]) {
 fn compare(bytes: [u8; 2], rounds: u64, limit: u64, failures: &mut Vec<String>) -> u64 {
     let (code, op) = decode(&bytes);
     let op = op.expect("filtered");
-    let native = Native::new(&bytes);
-    let mut random = Random(u64::from(bytes[1]) << 32);
+    let native = HostX87::new(&bytes);
+    let mut random = X87Rng(u64::from(bytes[1]) << 32);
     let (mut worst, mut shown) = (0, 0);
     for _ in 0..rounds {
         let mut fpu = random.state();
@@ -69,13 +69,14 @@ fn compare(bytes: [u8; 2], rounds: u64, limit: u64, failures: &mut Vec<String>) 
         if !fpu.is_empty(0) {
             fpu.set_st(0, top);
         }
-        let input = Input {
+        let input = X87Input {
             state: image(&fpu),
             memory: [0; 16],
             rflags: 0x202,
         };
         let (expected, actual) = (native.run(&input), interpret(&op, &input));
-        let ((state, values), (our_state, our_values)) = (essence(&expected), essence(&actual));
+        let ((state, values), (our_state, our_values)) =
+            (exact_parts(&expected), exact_parts(&actual));
         let apart = values
             .into_iter()
             .zip(our_values)
@@ -85,7 +86,7 @@ fn compare(bytes: [u8; 2], rounds: u64, limit: u64, failures: &mut Vec<String>) 
         if state != our_state || apart > limit {
             shown += 1;
             if shown <= 6 {
-                let text = |x: &Output| {
+                let text = |x: &X87Output| {
                     show(&x.state)
                         .lines()
                         .take(3)
@@ -94,7 +95,7 @@ fn compare(bytes: [u8; 2], rounds: u64, limit: u64, failures: &mut Vec<String>) 
                 };
                 failures.push(format!(
                     "{code:?}: {apart} ulp\nfrom {}\nhost {}\nours {}",
-                    text(&Output {
+                    text(&X87Output {
                         state: input.state,
                         ..expected
                     }),
@@ -118,7 +119,7 @@ fn every_transcendental_instruction_is_within_two_units_of_the_host() {
         .ok()
         .and_then(|v| v.parse().ok())
         .unwrap_or(2_000);
-    crate::make::announce();
+    crate::vendor::announce();
     let mut failures = Vec::new();
     let mut count = 0;
     for bytes in encodings().filter(|bytes| is_transcendental(decode(bytes).0)) {

@@ -4,59 +4,59 @@ use std::sync::Arc;
 
 use dynasmrt::{DynasmApi, DynasmLabelApi};
 
-use super::bail::{Bail, Then};
-use super::habits::Trouble;
-use super::joints::{Exit, Joint, Source, Trace};
-use super::shares::shares;
-use crate::jit::Target;
-use crate::jit::access::{Access, Touch};
+use super::bailout::{AfterBailout, TraceBailout};
+use super::guards::{GuardExit, OpSource, Trace, TraceGuard};
+use super::lookups::plan_lookups;
+use super::profile::GuardFailure;
+use crate::jit::JumpTarget;
+use crate::jit::access::{MemAccess, MemOperand};
 use crate::jit::branch::jump_if;
-use crate::jit::emit::{Emitter, JMP, JNE, Out, RCX, Tail, aside, asm};
-use crate::jit::flagging::store_flags;
-use crate::jit::homes::STACK;
-use crate::jit::link::Handed;
-use crate::jit::owed::{self, Fate};
-use crate::jit::select::Act;
-use crate::jit::site::to_page_end;
-use crate::jit::store::Inner;
-use crate::jit::tails::Made;
+use crate::jit::cold::AssembledCode;
+use crate::jit::eflags::store_flags;
+use crate::jit::emit::{BlockExit, ColdPath, Emitter, JMP, JNE, RCX, aside, asm};
+use crate::jit::link::Fallback;
+use crate::jit::liveness::{self, FlagLiveness};
+use crate::jit::patch::to_page_end;
+use crate::jit::pinned::STACK;
+use crate::jit::select::JitOp;
+use crate::jit::store::StoreInner;
 use crate::memory::PAGE_SIZE;
 use crate::op::Op;
-use crate::tlb::Shortcuts;
+use crate::tlb::FastTlb;
 
 /// Compiles a trace for these places of its hot and its cold code. `None` if the code is too long.
 pub(super) fn compile(
     trace: &Trace,
-    store: &Inner,
-    places: (*mut u8, *mut u8),
-) -> Option<(Made, Target, Vec<Arc<Bail>>)> {
-    let shares = shares(trace);
+    store: &StoreInner,
+    buffers: (*mut u8, *mut u8),
+) -> Option<(AssembledCode, JumpTarget, Vec<Arc<TraceBailout>>)> {
+    let lookups = plan_lookups(trace);
     let is_safe = |index: usize| {
         let asks_more = matches!(
-            trace.acts[index],
-            Some(Act::Sse(_) | Act::Hosted(_) | Act::Joint(Joint::Return { .. }))
+            trace.jit_ops[index],
+            Some(JitOp::Sse(_) | JitOp::Native(_) | JitOp::Guard(TraceGuard::Return { .. }))
         );
-        !asks_more && shares[index].is_some_and(|share| !share.is_first)
+        !asks_more && lookups[index].is_some_and(|share| !share.is_first)
     };
-    let fates = owed::fates(&trace.acts, &trace.ops, &is_safe);
-    let mut emitter = Emitter::new(&trace.ops, trace.sources[0].leg.origin, places)?;
-    emitter.shares = &shares;
-    emitter.trace(trace, &fates);
-    let mut outs = Outs {
+    let liveness = liveness::analyze(&trace.jit_ops, &trace.ops, &is_safe);
+    let mut emitter = Emitter::new(&trace.ops, trace.sources[0].block.origin, buffers)?;
+    emitter.lookups = &lookups;
+    emitter.trace(trace, &liveness);
+    let mut exits = TraceExits {
         trace,
-        fates: &fates,
+        liveness: &liveness,
         store,
-        bails: Vec::new(),
+        bailouts: Vec::new(),
     };
-    let target = outs.payment(0, &emitter);
-    let made = emitter.made(&mut |emitter, out| outs.emit(emitter, out))?;
-    Some((made, target, outs.bails))
+    let target = exits.charge_target(0, &emitter);
+    let assembled = emitter.assemble(&mut |emitter, out| exits.emit(emitter, out))?;
+    Some((assembled, target, exits.bailouts))
 }
 
 /// The distance from its block's start at which a branch goes on unless it is `taken`, or unless it is not.
-fn other_way(branch: &Op, taken: bool) -> i64 {
+fn off_trace_target(branch: &Op, taken: bool) -> i64 {
     if taken {
-        branch.behind()
+        branch.end_offset()
     } else {
         branch.imm as i64
     }
@@ -64,116 +64,122 @@ fn other_way(branch: &Op, taken: bool) -> i64 {
 
 /// A way out of a loop: the position behind the jump to it, the index of its fork, whether the host has the
 /// flags, and the distance that it leads to.
-type Ramp = (usize, usize, bool, i64);
+type SideExit = (usize, usize, bool, i64);
 
 impl Emitter<'_> {
-    fn trace(&mut self, trace: &Trace, fates: &[Fate]) {
-        let (mut index, mut ramps) = (0, Vec::new());
-        while let Some(&act) = trace.acts.get(index) {
+    fn trace(&mut self, trace: &Trace, liveness: &[FlagLiveness]) {
+        let (mut index, mut side_exits) = (0, Vec::new());
+        while let Some(&jit_op) = trace.jit_ops.get(index) {
             let source = trace.sources[index];
-            self.origin = source.leg.origin;
-            self.spares_flags = source.is_tested && fates[index] != Fate::Stored;
-            index += match act {
-                Some(Act::Joint(joint)) => {
-                    self.joint(index, joint, &mut ramps);
+            self.origin = source.block.origin;
+            self.skip_flag_store = source.feeds_branch && liveness[index] != FlagLiveness::Live;
+            index += match jit_op {
+                Some(JitOp::Guard(guard)) => {
+                    self.trace_guard(index, guard, &mut side_exits);
                     1
                 }
-                _ if source.is_tested => self.emit(index, &trace.acts, Fate::Stored),
-                _ => self.emit(index, &trace.acts, fates[index]),
+                _ if source.feeds_branch => self.emit(index, &trace.jit_ops, FlagLiveness::Live),
+                _ => self.emit(index, &trace.jit_ops, liveness[index]),
             };
-            if !act.is_some_and(minds_rax) {
+            if !jit_op.is_some_and(tracks_rax) {
                 self.in_rax = None;
             }
         }
-        for (behind, index, by_host, distance) in ramps {
+        for (jump_end, index, by_host, distance) in side_exits {
             let source = trace.sources[index];
-            self.patches.push((behind, self.here()));
+            self.patches.push((jump_end, self.here()));
             if by_host {
                 store_flags(&mut self.asm);
             }
-            asm!(self, add r9, BYTE source.prepaid as i8);
-            self.origin = source.leg.origin;
-            self.go(JMP, distance);
+            asm!(self, add r9, BYTE source.precharged as i8);
+            self.origin = source.block.origin;
+            self.chain(JMP, distance);
         }
     }
 
-    fn joint(&mut self, index: usize, joint: Joint, ramps: &mut Vec<Ramp>) {
+    fn trace_guard(&mut self, index: usize, guard: TraceGuard, side_exits: &mut Vec<SideExit>) {
         let op = self.ops[index];
-        self.flags_at_hand &= Act::Joint(joint).keeps_host_flags();
-        match joint {
-            Joint::Pay(len) => self.pay(index, len),
-            Joint::Fork {
+        self.flags_in_host &= JitOp::Guard(guard).preserves_host_flags();
+        match guard {
+            TraceGuard::Charge(len) => self.charge(index, len),
+            TraceGuard::Branch {
                 code,
                 taken,
-                by_host,
+                host_flags: by_host,
                 exit,
             } => {
-                assert!(self.flags_at_hand || !by_host, "flags are somewhere");
+                assert!(self.flags_in_host || !by_host, "flags are somewhere");
                 let code = self.condition(code);
-                self.cover(index, code);
-                let (leaves, distance) = (code ^ u8::from(taken), other_way(&op, taken));
+                self.count_edge(index, code);
+                let (leaves, distance) = (code ^ u8::from(taken), off_trace_target(&op, taken));
                 match exit {
-                    Exit::Bail => self.jump(&jump_if(leaves), Tail::Out(Out::Astray(index))),
-                    Exit::Jump => self.go_if(leaves, distance),
-                    Exit::Ramp => ramps.push((
-                        self.jump_somewhere(&jump_if(leaves)),
+                    GuardExit::Bail => self.jump(
+                        &jump_if(leaves),
+                        ColdPath::Exit(BlockExit::GuardFailed(index)),
+                    ),
+                    GuardExit::Jump => self.chain_if(leaves, distance),
+                    GuardExit::SideExit => side_exits.push((
+                        self.jump_unresolved(&jump_if(leaves)),
                         index,
                         by_host,
                         distance,
                     )),
                 }
             }
-            Joint::Call => self.push_return(index),
-            Joint::Return { to } => {
-                let top = self.operand(index, Touch::stack(&op, Access::Read, 1));
+            TraceGuard::Call => self.push_return(index),
+            TraceGuard::Return { to } => {
+                let top = self.operand(index, MemOperand::stack(&op, MemAccess::Read, 1));
                 self.rip(RCX, to);
                 // CMP.
                 self.instruction(8, &[0x3b], RCX, top);
-                self.jump(JNE, Tail::Out(Out::Handler(index)));
+                self.jump(JNE, ColdPath::Exit(BlockExit::Handler(index)));
                 asm!(self, add Rq(STACK), BYTE 8);
             }
-            Joint::Guard { to, place } => {
+            TraceGuard::Page {
+                to,
+                store_addr: place,
+            } => {
                 self.rip(RCX, to + i64::from(to_page_end(place)));
                 let back = self.here();
-                asm!(self, cmp rcx, QWORD [r10 + Shortcuts::CODE + 8 * (place / PAGE_SIZE as u32) as i32]);
-                self.jump(JNE, Tail::Unguarded { index, back });
+                asm!(self, cmp rcx, QWORD [r10 + FastTlb::CODE + 8 * (place / PAGE_SIZE as u32) as i32]);
+                self.jump(JNE, ColdPath::PageGuardMiss { index, back });
             }
         }
     }
 }
 
 /// Whether its code tells the emitter when it changes RAX.
-fn minds_rax(act: Act) -> bool {
+fn tracks_rax(jit_op: JitOp) -> bool {
     matches!(
-        act,
-        Act::Nop
-            | Act::Move(..)
-            | Act::Extend { .. }
-            | Act::Binary(..)
-            | Act::Zero
-            | Act::Sse(_)
-            | Act::PushRegister
-            | Act::Pop
-            | Act::Joint(_)
+        jit_op,
+        JitOp::Nop
+            | JitOp::Move(..)
+            | JitOp::Extend { .. }
+            | JitOp::Binary(..)
+            | JitOp::Zero
+            | JitOp::Sse(_)
+            | JitOp::PushRegister
+            | JitOp::Pop
+            | JitOp::Guard(_)
     )
 }
 
 /// Makes the cold code by which a trace is left.
-struct Outs<'a> {
+struct TraceExits<'a> {
     trace: &'a Trace<'a>,
-    fates: &'a [Fate],
-    store: &'a Inner,
-    bails: Vec<Arc<Bail>>,
+    liveness: &'a [FlagLiveness],
+    store: &'a StoreInner,
+    bailouts: Vec<Arc<TraceBailout>>,
 }
 
-impl Outs<'_> {
+impl TraceExits<'_> {
     /// What the joint with an index pays for.
-    fn payment(&self, index: usize, emitter: &Emitter<'_>) -> Target {
-        let Some(Act::Joint(Joint::Pay(len))) = self.trace.acts[index] else {
+    fn charge_target(&self, index: usize, emitter: &Emitter<'_>) -> JumpTarget {
+        let Some(JitOp::Guard(TraceGuard::Charge(len))) = self.trace.jit_ops[index] else {
             unreachable!("it is a payment");
         };
-        Target {
-            place: self.trace.sources[index].leg.origin.place,
+        JumpTarget {
+            store_addr: self.trace.sources[index].block.origin.store_addr,
             len: len.into(),
             entry: if index == 0 {
                 emitter.entry()
@@ -183,81 +189,100 @@ impl Outs<'_> {
         }
     }
 
-    fn emit(&mut self, emitter: &mut Emitter<'_>, out: Out) {
-        let bail = match out {
-            Out::Hot => unreachable!("a trace does not count"),
-            Out::Over(index) => {
-                return emitter.leave_with(emitter.stubs.over, self.payment(index, emitter));
+    fn emit(&mut self, emitter: &mut Emitter<'_>, out: BlockExit) {
+        let bailout = match out {
+            BlockExit::Hot => unreachable!("a trace does not count"),
+            BlockExit::OutOfBudget(index) => {
+                return emitter.exit_with(
+                    emitter.stubs.out_of_budget,
+                    self.charge_target(index, emitter),
+                );
             }
-            Out::Handler(index) => self.to_handler(index),
-            Out::Astray(index) => self.astray(emitter, index),
-            Out::Straddles(index) => {
-                let (bail, source) = (self.to_handler(index), self.trace.sources[index]);
+            BlockExit::Handler(index) => self.to_handler(index),
+            BlockExit::GuardFailed(index) => self.guard_failure(emitter, index),
+            BlockExit::CrossesPage(index) => {
+                let (bailout, source) = (self.to_handler(index), self.trace.sources[index]);
                 // It is over soon, and until then the block's own code does it.
-                if is_plain(&bail) && emitter.shares[index].is_some_and(|share| share.moves) {
-                    let code = self.store.block(source.leg.number).pieces[source.index].code;
+                if needs_only_refund(&bailout)
+                    && emitter.lookups[index].is_some_and(|share| share.moves)
+                {
+                    let code = self.store.block(source.block.number).ops[source.index].code;
                     assert_ne!(code, 0, "rows are the same in blocks and traces");
-                    return aside!(emitter, add r9, BYTE bail.prepaid as i8; jmp extern code);
+                    return aside!(emitter, add r9, BYTE bailout.precharged as i8; jmp extern code);
                 }
-                Bail {
-                    blame: Some((Trouble::Straddles, source.leg.number)),
-                    ..bail
+                TraceBailout {
+                    failure: Some((GuardFailure::CrossesPage, source.block.number)),
+                    ..bailout
                 }
             }
         };
-        if let (Then::Handler(handed, handler), true) = (bail.then, is_plain(&bail)) {
-            aside!(emitter, add r9, BYTE bail.prepaid as i8);
-            return emitter.hand_over(handed, handler);
+        if let (AfterBailout::Handler(fallback, handler), true) =
+            (bailout.next, needs_only_refund(&bailout))
+        {
+            aside!(emitter, add r9, BYTE bailout.precharged as i8);
+            return emitter.emit_fallback(fallback, handler);
         }
-        let bail = Arc::as_ptr(self.bails.push_mut(Arc::new(bail)));
-        aside!(emitter, mov r11, QWORD bail as i64; jmp extern emitter.stubs.bail);
+        let bailout = Arc::as_ptr(self.bailouts.push_mut(Arc::new(bailout)));
+        aside!(emitter, mov r11, QWORD bailout as i64; jmp extern emitter.stubs.bail);
     }
 
-    fn to_handler(&self, at: usize) -> Bail {
+    fn to_handler(&self, at: usize) -> TraceBailout {
         let trace = self.trace;
-        let Source {
-            leg,
+        let OpSource {
+            block: leg,
             index,
-            prepaid,
+            precharged,
             ..
         } = trace.sources[at];
-        let handed = Handed {
+        let fallback = Fallback {
             number: leg.number,
             position: leg.origin.position(0) as u16,
             index: index as u8,
-            owes: false,
+            has_deferred_flags: false,
         };
-        Bail {
-            head: trace.sources[0].leg.start() as u16,
-            prepaid,
+        TraceBailout {
+            head: trace.sources[0].block.start() as u16,
+            precharged,
             page: leg.origin.page,
-            owed: owed::before(at, self.fates, &trace.acts, &trace.ops).into(),
-            then: Then::Handler(handed, trace.ops[at].func),
-            blame: leg.caller.map(|caller| (Trouble::Calls, caller)),
+            deferred_flags: liveness::deferred_before(
+                at,
+                self.liveness,
+                &trace.jit_ops,
+                &trace.ops,
+            )
+            .into(),
+            next: AfterBailout::Handler(fallback, trace.ops[at].func),
+            failure: leg.caller.map(|caller| (GuardFailure::Call, caller)),
         }
     }
 
-    fn astray(&self, emitter: &mut Emitter<'_>, index: usize) -> Bail {
-        let (bail, leg) = (self.to_handler(index), self.trace.sources[index].leg);
-        match self.trace.acts[index] {
-            Some(Act::Joint(Joint::Fork { taken, by_host, .. })) => {
+    fn guard_failure(&self, emitter: &mut Emitter<'_>, index: usize) -> TraceBailout {
+        let (bailout, leg) = (self.to_handler(index), self.trace.sources[index].block);
+        match self.trace.jit_ops[index] {
+            Some(JitOp::Guard(TraceGuard::Branch {
+                taken,
+                host_flags: by_host,
+                ..
+            })) => {
                 if by_host {
                     store_flags(&mut emitter.cold);
                 }
-                let then = Then::Block(leg.start() + other_way(&self.trace.ops[index], taken));
-                Bail {
-                    owed: Box::default(),
-                    then,
-                    blame: Some((Trouble::Turns, leg.number)),
-                    ..bail
+                let then = AfterBailout::Block(
+                    leg.start() + off_trace_target(&self.trace.ops[index], taken),
+                );
+                TraceBailout {
+                    deferred_flags: Box::default(),
+                    next: then,
+                    failure: Some((GuardFailure::Branch, leg.number)),
+                    ..bailout
                 }
             }
-            Some(Act::Joint(Joint::Guard { to, .. })) => {
-                let blame = Some((Trouble::Calls, leg.caller.unwrap_or(leg.number)));
-                Bail {
-                    then: Then::Block(leg.start() + to),
-                    blame,
-                    ..bail
+            Some(JitOp::Guard(TraceGuard::Page { to, .. })) => {
+                let blame = Some((GuardFailure::Call, leg.caller.unwrap_or(leg.number)));
+                TraceBailout {
+                    next: AfterBailout::Block(leg.start() + to),
+                    failure: blame,
+                    ..bailout
                 }
             }
             _ => unreachable!("nothing else leads elsewhere"),
@@ -266,6 +291,6 @@ impl Outs<'_> {
 }
 
 /// Whether there is nothing to it but to pay back.
-fn is_plain(bail: &Bail) -> bool {
-    bail.page == 0 && bail.owed.is_empty() && bail.blame.is_none()
+fn needs_only_refund(bailout: &TraceBailout) -> bool {
+    bailout.page == 0 && bailout.deferred_flags.is_empty() && bailout.failure.is_none()
 }

@@ -1,15 +1,15 @@
 //! Which NaN is the result of a dot product of several, as Intel's processors choose it.
 
-use super::native::{Machine, emulate, instruction};
+use super::native::{SimdState, emulate, instruction};
 use iced_x86::Code;
 
 /// The result of a dot product under an MXCSR that masks everything.
 fn dot(code: Code, imm: u8, dst: [u64; 2], src: [u64; 2]) -> [u64; 2] {
     let instr = instruction(code, imm, false).expect("it has a register form");
-    let mut machine = Machine {
+    let mut machine = SimdState {
         xmm: [[0; 2], dst, src],
         mxcsr: 0x1f80,
-        ..Machine::default()
+        ..SimdState::default()
     };
     assert_eq!(emulate(&instr, &mut machine), Ok(()));
     machine.xmm[1]

@@ -1,7 +1,7 @@
 //! Unmasked exceptions. The expected flags were observed on a real processor through its #XM.
 
-use super::super::{Frame, SimdFault};
-use super::native::{Machine, emulate, instruction};
+use super::super::{SimdFault, SimdFrame};
+use super::native::{SimdState, emulate, instruction};
 use iced_x86::Code;
 
 const IE: u32 = 1;
@@ -28,17 +28,17 @@ fn run(
         ]
     };
     let instr = instruction(code, imm, false).unwrap();
-    let before = Machine {
+    let before = SimdState {
         xmm: [[0; 2], quads(dst), quads(src)],
         mxcsr: 0x1f80 & !(unmasked << 7) | control,
         flags: 0x10,
-        ..Machine::default()
+        ..SimdState::default()
     };
     let mut after = before;
     let outcome = emulate(&instr, &mut after);
     if outcome.is_err() {
         assert_eq!(
-            Machine {
+            SimdState {
                 mxcsr: before.mxcsr,
                 ..after
             },
@@ -245,10 +245,10 @@ fn an_unordered_comparison_with_unmasked_invalid_leaves_the_flags() {
 fn loading_a_reserved_bit_of_mxcsr_is_a_general_protection_fault() {
     let instr = instruction(Code::Ldmxcsr_m32, 0, true).unwrap();
     for bit in 16..32 {
-        let mut m = Machine {
+        let mut m = SimdState {
             memory: [0x1f80 | 1 << bit, 0],
             mxcsr: 0x1f81,
-            ..Machine::default()
+            ..SimdState::default()
         };
         assert_eq!(emulate(&instr, &mut m), Err(SimdFault::GeneralProtection));
         assert_eq!(m.mxcsr, 0x1f81);
@@ -265,14 +265,14 @@ fn any_frame_is_accepted_by_every_primitive() {
             let prim = super::super::prim(&instr).unwrap();
             for fill in [0, u64::MAX, 0x8000_0000_8000_0000] {
                 let quads = [fill; 2];
-                let mut f = Frame {
+                let mut f = SimdFrame {
                     dst: quads,
                     src: quads,
                     xmm0: quads,
                     gpr: quads,
                     imm: 0xff,
                     mxcsr: fill as u32 & 0xffff,
-                    ..Frame::default()
+                    ..SimdFrame::default()
                 };
                 // Whatever it returns, it must neither panic nor trap.
                 let _ = prim(&mut f);

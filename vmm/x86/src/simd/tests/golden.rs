@@ -2,8 +2,8 @@
 //! this is what tells that processors of all makes agree in them. A form that fails here on one host
 //! only must not be left to the host.
 
-use super::inputs::Random;
-use super::native::{Machine, emulate, instruction};
+use super::inputs::SimdRng;
+use super::native::{SimdState, emulate, instruction};
 use iced_x86::Code;
 
 /// A line for each form: its name and the digest of what it gives.
@@ -22,24 +22,24 @@ fn digest(hash: u64, bytes: &[u8]) -> u64 {
 const EMPTY: u64 = 0xcbf2_9ce4_8422_2325;
 
 /// A random state; in half of them some exceptions are unmasked.
-fn machine(random: &mut Random) -> Machine {
+fn machine(random: &mut SimdRng) -> SimdState {
     let unmasked = if random.below(2) == 0 {
         0
     } else {
         random.bits() as u32 & 0x1f80
     };
-    Machine {
+    SimdState {
         memory: random.quads(),
         xmm: [random.quads(), random.quads(), random.quads()],
         mm: [random.quad(), random.quad()],
         gpr: [random.quad(), random.quad(), random.quad()],
         mxcsr: random.masked_mxcsr() & !unmasked,
-        ..Machine::default()
+        ..SimdState::default()
     }
 }
 
 fn digest_of(code: Code) -> u64 {
-    let mut random = Random(digest(EMPTY, format!("{code:?}").as_bytes()));
+    let mut random = SimdRng(digest(EMPTY, format!("{code:?}").as_bytes()));
     let mut hash = EMPTY;
     for _ in 0..STATES {
         let immediate = random.bits() as u8;
@@ -65,7 +65,7 @@ fn digest_of(code: Code) -> u64 {
 }
 
 #[test]
-fn every_form_gives_what_was_written_down_on_whatever_host() {
+fn every_form_matches_its_golden_digest() {
     let lines: Vec<String> = crate::simd::forms()
         .map(|code| format!("{code:?} {:016x}", digest_of(code)))
         .collect();

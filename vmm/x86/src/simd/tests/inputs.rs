@@ -1,9 +1,9 @@
 //! Operands that are likely to reach corner cases.
 
 /// A small generator (SplitMix64); a test's inputs are the same every time.
-pub(super) struct Random(pub(super) u64);
+pub(super) struct SimdRng(pub(super) u64);
 
-impl Random {
+impl SimdRng {
     /// The next 64 bits.
     pub(super) fn bits(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);

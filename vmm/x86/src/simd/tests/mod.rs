@@ -2,10 +2,10 @@
 
 mod approximation;
 mod coverage;
+mod differential;
 mod dot;
 mod exceptions;
 mod golden;
 mod inputs;
 mod native;
-mod processor;
 mod strings;

@@ -1,6 +1,6 @@
 //! Executes one instruction on the real processor and on the primitives, from the same state.
 
-use super::super::{Extra, Frame, Output, Place, SimdFault, prim, shape};
+use super::super::{ImplicitSource, SimdFault, SimdFrame, SimdLocation, SimdOutput, prim, shape};
 use iced_x86::code_asm::*;
 use iced_x86::{Code, Instruction, MemoryOperand, OpCodeOperandKind, Register};
 
@@ -10,7 +10,7 @@ const ARITHMETIC: u64 = 0x8d5;
 /// What an instruction under test can read and write.
 #[repr(C, align(16))]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Machine {
+pub(super) struct SimdState {
     /// The memory operand.
     pub memory: [u64; 2],
     /// XMM0, XMM1 (the destination) and XMM2 (the source).
@@ -27,7 +27,7 @@ pub(super) struct Machine {
     pub host_mxcsr: u32,
 }
 
-/// Builds the instruction for a form with the registers of [`Machine`]; `None` if it has no memory
+/// Builds the instruction for a form with the registers of [`SimdState`]; `None` if it has no memory
 /// form, or no register form.
 pub(super) fn instruction(code: Code, imm: u8, memory: bool) -> Option<Instruction> {
     match code {
@@ -95,9 +95,9 @@ pub(super) fn instruction(code: Code, imm: u8, memory: bool) -> Option<Instructi
 }
 
 /// A page of executable memory with the code that runs one instruction.
-pub(super) struct Native(*mut u8);
+pub(super) struct HostSimd(*mut u8);
 
-impl Native {
+impl HostSimd {
     /// Maps a page.
     pub(super) fn new() -> Self {
         let mut result: isize = 9;
@@ -114,16 +114,16 @@ impl Native {
         Self(result as *mut u8)
     }
 
-    /// Assembles the code that loads a [`Machine`], executes `instr` and stores the machine.
+    /// Assembles the code that loads a [`SimdState`], executes `instr` and stores the machine.
     pub(super) fn assemble(&mut self, instr: Instruction) {
         let mut a = CodeAssembler::new(64).unwrap();
         let field = |offset: usize| rdi + offset as i32;
-        let at = |xmm: usize| core::mem::offset_of!(Machine, xmm) + xmm * 16;
-        let at_mm = core::mem::offset_of!(Machine, mm);
-        let at_gpr = core::mem::offset_of!(Machine, gpr);
-        let at_flags = core::mem::offset_of!(Machine, flags);
-        let at_csr = core::mem::offset_of!(Machine, mxcsr);
-        let at_host = core::mem::offset_of!(Machine, host_mxcsr);
+        let at = |xmm: usize| core::mem::offset_of!(SimdState, xmm) + xmm * 16;
+        let at_mm = core::mem::offset_of!(SimdState, mm);
+        let at_gpr = core::mem::offset_of!(SimdState, gpr);
+        let at_flags = core::mem::offset_of!(SimdState, flags);
+        let at_csr = core::mem::offset_of!(SimdState, mxcsr);
+        let at_host = core::mem::offset_of!(SimdState, host_mxcsr);
         a.stmxcsr(dword_ptr(field(at_host))).unwrap();
         a.ldmxcsr(dword_ptr(field(at_csr))).unwrap();
         for (register, i) in [(xmm0, 0), (xmm1, 1), (xmm2, 2)] {
@@ -160,11 +160,11 @@ impl Native {
     }
 
     /// Executes the assembled code. All exceptions must be masked in `machine.mxcsr`.
-    pub(super) fn run(&self, machine: &mut Machine) {
+    pub(super) fn run(&self, machine: &mut SimdState) {
         // SAFETY: the page holds a function of this type, which writes nothing but the machine and
         // keeps the registers that the calling convention preserves.
         unsafe {
-            let code: extern "sysv64" fn(*mut Machine) = core::mem::transmute(self.0);
+            let code: extern "sysv64" fn(*mut SimdState) = core::mem::transmute(self.0);
             // The code changes x87 and SSE state in ways that the compiler expects of any call.
             code(machine);
         }
@@ -174,7 +174,7 @@ impl Native {
 }
 
 /// Executes `instr` by its shape and primitive, as the CPU's executor does.
-pub(super) fn emulate(instr: &Instruction, machine: &mut Machine) -> Result<(), SimdFault> {
+pub(super) fn emulate(instr: &Instruction, machine: &mut SimdState) -> Result<(), SimdFault> {
     let shape = shape(instr).expect("every form has a shape");
     let prim = prim(instr).expect("every form has a primitive");
     let limit = |bytes: u8, value: [u64; 2]| match bytes {
@@ -183,32 +183,32 @@ pub(super) fn emulate(instr: &Instruction, machine: &mut Machine) -> Result<(), 
         n => [value[0] & ((1 << (u32::from(n) * 8)) - 1), 0],
     };
     let gpr_index = |n: u8| [0, 2, 1][usize::from(n)];
-    let load = |place: Place| match place {
-        Place::None => [0, 0],
-        Place::Xmm(n) => machine.xmm[usize::from(n)],
-        Place::Mm(n) => [machine.mm[usize::from(n) - 1], 0],
-        Place::Gpr32(n) => [machine.gpr[gpr_index(n)] & 0xffff_ffff, 0],
-        Place::Gpr64(n) => [machine.gpr[gpr_index(n)], 0],
-        Place::Memory => limit(shape.memory.unwrap().bytes, machine.memory),
+    let load = |place: SimdLocation| match place {
+        SimdLocation::None => [0, 0],
+        SimdLocation::Xmm(n) => machine.xmm[usize::from(n)],
+        SimdLocation::Mm(n) => [machine.mm[usize::from(n) - 1], 0],
+        SimdLocation::Gpr32(n) => [machine.gpr[gpr_index(n)] & 0xffff_ffff, 0],
+        SimdLocation::Gpr64(n) => [machine.gpr[gpr_index(n)], 0],
+        SimdLocation::Memory => limit(shape.memory.unwrap().bytes, machine.memory),
     };
-    let dst = if matches!(shape.dst, Place::Xmm(_) | Place::Mm(_)) {
+    let dst = if matches!(shape.dst, SimdLocation::Xmm(_) | SimdLocation::Mm(_)) {
         load(shape.dst)
     } else {
         [0, 0]
     };
-    let mut f = Frame {
+    let mut f = SimdFrame {
         dst,
         src: load(shape.src),
         mxcsr: machine.mxcsr,
-        ..Frame::default()
+        ..SimdFrame::default()
     };
     if instr.op_count() > 0 && instr.op_kind(instr.op_count() - 1) == iced_x86::OpKind::Immediate8 {
         f.imm = instr.immediate8();
     }
     match shape.extra {
-        Extra::None => {}
-        Extra::Xmm0 => f.xmm0 = machine.xmm[0],
-        Extra::Lengths => f.gpr = [machine.gpr[0], machine.gpr[1]],
+        ImplicitSource::None => {}
+        ImplicitSource::Xmm0 => f.xmm0 = machine.xmm[0],
+        ImplicitSource::Lengths => f.gpr = [machine.gpr[0], machine.gpr[1]],
     }
     let outcome = prim(&mut f);
     if shape.mxcsr {
@@ -219,23 +219,23 @@ pub(super) fn emulate(instr: &Instruction, machine: &mut Machine) -> Result<(), 
         machine.flags = u64::from(flags);
     }
     match shape.output {
-        Output::Nothing => {}
-        Output::Xmm0 => machine.xmm[0] = f.xmm0,
-        Output::Rcx => machine.gpr[2] = f.rcx,
-        Output::Masked => store(&mut machine.memory, f.dst, |i| f.rcx >> i & 1 != 0),
-        Output::Dst => match shape.dst {
-            Place::Xmm(n) => machine.xmm[usize::from(n)] = f.dst,
-            Place::Mm(n) => machine.mm[usize::from(n) - 1] = f.dst[0],
-            Place::Gpr32(n) => {
+        SimdOutput::Nothing => {}
+        SimdOutput::Xmm0 => machine.xmm[0] = f.xmm0,
+        SimdOutput::Rcx => machine.gpr[2] = f.rcx,
+        SimdOutput::Masked => store(&mut machine.memory, f.dst, |i| f.rcx >> i & 1 != 0),
+        SimdOutput::Dst => match shape.dst {
+            SimdLocation::Xmm(n) => machine.xmm[usize::from(n)] = f.dst,
+            SimdLocation::Mm(n) => machine.mm[usize::from(n) - 1] = f.dst[0],
+            SimdLocation::Gpr32(n) => {
                 assert_eq!(f.dst[0] >> 32, 0, "{instr}: not zero-extended");
                 machine.gpr[gpr_index(n)] = f.dst[0];
             }
-            Place::Gpr64(n) => machine.gpr[gpr_index(n)] = f.dst[0],
-            Place::Memory => {
+            SimdLocation::Gpr64(n) => machine.gpr[gpr_index(n)] = f.dst[0],
+            SimdLocation::Memory => {
                 let bytes = usize::from(shape.memory.unwrap().bytes);
                 store(&mut machine.memory, f.dst, |i| i < bytes);
             }
-            Place::None => panic!("{instr}: a result without a place"),
+            SimdLocation::None => panic!("{instr}: a result without a place"),
         },
     }
     Ok(())

@@ -1,12 +1,12 @@
 //! String comparisons against the real processor on strings that resemble each other, for all
 //! immediates.
 
-use super::inputs::Random;
-use super::native::{Machine, Native, emulate, instruction};
+use super::inputs::SimdRng;
+use super::native::{HostSimd, SimdState, emulate, instruction};
 use iced_x86::Code;
 
 /// A string over a tiny alphabet, so that matches, partial matches and terminators are frequent.
-fn text(random: &mut Random) -> [u64; 2] {
+fn text(random: &mut SimdRng) -> [u64; 2] {
     let alphabet: &[u64] = random.pick(&[
         &[0x61, 0x62],
         &[0x61, 0x62, 0],
@@ -29,8 +29,8 @@ fn text(random: &mut Random) -> [u64; 2] {
 
 #[test]
 fn all_immediates_of_string_comparisons_agree_with_the_processor_on_similar_strings() {
-    let mut native = Native::new();
-    let mut random = Random(42);
+    let mut native = HostSimd::new();
+    let mut random = SimdRng(42);
     for code in crate::simd::forms().filter(|code| {
         format!("{code:?}").starts_with("Pcmp") && format!("{code:?}").contains("str")
     }) {
@@ -39,11 +39,11 @@ fn all_immediates_of_string_comparisons_agree_with_the_processor_on_similar_stri
             native.assemble(instr);
             for _ in 0..150 {
                 let lengths = [random.below(37) as i64 - 18, random.below(37) as i64 - 18];
-                let before = Machine {
+                let before = SimdState {
                     xmm: [[7, 9], text(&mut random), text(&mut random)],
                     gpr: [lengths[0] as u64, lengths[1] as u64, 77],
                     mxcsr: 0x1f80,
-                    ..Machine::default()
+                    ..SimdState::default()
                 };
                 let (mut real, mut ours) = (before, before);
                 native.run(&mut real);
@@ -63,10 +63,10 @@ fn pcmpistri_finds_a_substring_at_its_index() {
     };
     let split = |v: u128| [v as u64, (v >> 64) as u64];
     let instr = instruction(Code::Pcmpistri_xmm_xmmm128_imm8, 0x0c, false).unwrap();
-    let mut m = Machine {
+    let mut m = SimdState {
         xmm: [[0; 2], split(quads("lo w")), split(quads("hello world"))],
         mxcsr: 0x1f80,
-        ..Machine::default()
+        ..SimdState::default()
     };
     emulate(&instr, &mut m).unwrap();
     // The match is at 3; CF: there is one; ZF and SF: both strings end within their registers.

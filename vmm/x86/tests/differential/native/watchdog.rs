@@ -6,30 +6,30 @@ use iced_x86::Code;
 
 /// A case that the processor did not end.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Hang {
+pub struct CaseHang {
     /// The form of its instruction.
     pub form: Code,
     /// How long it was waited for.
     pub patience: Duration,
 }
 
-impl std::fmt::Display for Hang {
+impl std::fmt::Display for CaseHang {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { form, patience } = self;
-        write!(
-            f,
-            "the processor did not end `{form:?}` within {patience:?}"
-        )
+        let Self {
+            form,
+            patience: timeout,
+        } = self;
+        write!(f, "the processor did not end `{form:?}` within {timeout:?}")
     }
 }
 
 /// A timer of the thread that made it. The handler of SIGALRM decides what its signal does.
-pub struct Watchdog(libc::timer_t);
+pub struct CaseWatchdog(libc::timer_t);
 
 /// How soon the signal comes again, should it have come a moment too early.
-const AGAIN: Duration = Duration::from_secs(1);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 
-impl Watchdog {
+impl CaseWatchdog {
     pub fn new() -> Self {
         let mut timer = std::ptr::null_mut();
         // SAFETY: the event is plain data, and the system call writes nothing but the timer's name.
@@ -45,8 +45,8 @@ impl Watchdog {
     }
 
     /// Has the signal come after `patience`, and again and again from then on.
-    pub fn start(&mut self, patience: Duration) {
-        self.set(patience, AGAIN);
+    pub fn start(&mut self, timeout: Duration) {
+        self.set(timeout, REPEAT_INTERVAL);
     }
 
     /// Has it not come any more.
@@ -69,7 +69,7 @@ impl Watchdog {
     }
 }
 
-impl Drop for Watchdog {
+impl Drop for CaseWatchdog {
     fn drop(&mut self) {
         // SAFETY: nobody uses the timer any more.
         unsafe { libc::timer_delete(self.0) };

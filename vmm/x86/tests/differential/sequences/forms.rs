@@ -6,7 +6,7 @@ use iced_x86::{
 
 /// Forms by what they are for. Each inner list holds the forms of one mnemonic, so that a mnemonic
 /// with many forms is not more likely than others.
-pub struct Forms {
+pub struct FormCatalog {
     /// Classes of general instructions.
     pub general: Vec<Vec<Vec<Code>>>,
     /// Vector instructions.
@@ -107,7 +107,7 @@ const CLASSES: &[&[M]] = &[
 ];
 
 /// General instructions of x86-64-v3.
-const NEW: &[M] = &[
+const V3_GENERAL: &[M] = &[
     M::Adcx,
     M::Adox,
     M::Andn,
@@ -128,7 +128,7 @@ const NEW: &[M] = &[
     M::Tzcnt,
 ];
 
-impl Forms {
+impl FormCatalog {
     /// The forms that a mode has, with or without those of x86-64-v3.
     pub fn new(bits: u32, v3: bool) -> Self {
         let of = |mnemonics: &[M]| -> Vec<Vec<Code>> {
@@ -144,7 +144,7 @@ impl Forms {
         };
         let mut general: Vec<_> = CLASSES.iter().map(|class| of(class)).collect();
         if v3 {
-            general.extend([of(NEW), of(NEW)]);
+            general.extend([of(V3_GENERAL), of(V3_GENERAL)]);
         }
         let fits = |code: &Code| is_vector(*code, v3) && is_usable(*code, bits);
         Self {
@@ -220,7 +220,7 @@ fn is_usable(code: Code, bits: u32) -> bool {
     );
     exists(code, bits)
         && !undefined
-        && !crate::forms::is_beyond_the_host(code)
+        && !crate::forms::host_lacks(code)
         && code.op_code().op_kinds().iter().all(|kind| {
             matches!(
                 kind,

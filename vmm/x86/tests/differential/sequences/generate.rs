@@ -3,8 +3,8 @@
 
 use iced_x86::{Code, Instruction, Mnemonic as M, OpCodeOperandKind as Kind, OpKind, Register};
 
-use super::forms::Forms;
-use super::program::{END, Item, Program};
+use super::forms::FormCatalog;
+use super::program::{END, LabeledInsn, SequenceProgram};
 use crate::builder::{self, RSP};
 use crate::layout::{CODE, CODE_SIZE, PAGE, READ_ONLY, WINDOW, WINDOW_SIZE};
 use crate::state::Regs;
@@ -18,7 +18,7 @@ const STACK: u64 = WINDOW + 0x1900;
 
 /// Where the generator is.
 #[derive(Debug, Clone, Copy)]
-struct Place {
+struct GeneratorContext {
     /// Whether the stack may be used: not within a procedure, which has its return address there.
     stack: bool,
     /// Whether loops and procedures may start here.
@@ -28,16 +28,16 @@ struct Place {
 }
 
 /// Instructions that belong together, and the branch among them that skips the following groups.
-struct Group {
-    items: Vec<Item>,
+struct InsnGroup {
+    items: Vec<LabeledInsn>,
     /// The position of the branch, and how many groups it skips.
     skip: Option<(usize, usize)>,
 }
 
 /// A program while it is being made.
-pub struct Generator<'a> {
+pub struct SequenceGenerator<'a> {
     random: &'a mut Gen,
-    forms: &'a Forms,
+    forms: &'a FormCatalog,
     bits: u32,
     regs: Regs,
     /// Registers that keep an address in the window.
@@ -50,7 +50,7 @@ pub struct Generator<'a> {
 }
 
 /// Makes a program.
-pub fn generate(random: &mut Gen, forms: &Forms, bits: u32) -> Program {
+pub fn generate(random: &mut Gen, forms: &FormCatalog, bits: u32) -> SequenceProgram {
     let mut regs = builder::random_regs(random, bits, None);
     let (pointers, index, counter) = choose_roles(random, bits);
     // Neither single steps nor alignment checks, which the tests of instructions have.
@@ -71,7 +71,7 @@ pub fn generate(random: &mut Gen, forms: &Forms, bits: u32) -> Program {
         } else {
             0
         };
-    let mut generator = Generator {
+    let mut generator = SequenceGenerator {
         random,
         forms,
         bits,
@@ -82,7 +82,7 @@ pub fn generate(random: &mut Gen, forms: &Forms, bits: u32) -> Program {
         next_id: 0,
     };
     let count = 2 + generator.random.below(15) as usize;
-    let top = Place {
+    let top = GeneratorContext {
         stack: true,
         nests: true,
         end: END,
@@ -94,7 +94,7 @@ pub fn generate(random: &mut Gen, forms: &Forms, bits: u32) -> Program {
         0 => CODE + PAGE - random.below(size.min(100)),
         _ => CODE + random.below(CODE_SIZE - size),
     };
-    Program { bits, regs, items }
+    SequenceProgram { bits, regs, items }
 }
 
 fn choose_roles(random: &mut Gen, bits: u32) -> (Vec<usize>, usize, usize) {
@@ -111,9 +111,9 @@ fn choose_roles(random: &mut Gen, bits: u32) -> (Vec<usize>, usize, usize) {
     (pointers, index, counter)
 }
 
-impl Generator<'_> {
-    fn run_of(&mut self, count: usize, place: Place) -> Vec<Item> {
-        let mut groups: Vec<Group> = (0..count).map(|_| self.group(place)).collect();
+impl SequenceGenerator<'_> {
+    fn run_of(&mut self, count: usize, place: GeneratorContext) -> Vec<LabeledInsn> {
+        let mut groups: Vec<InsnGroup> = (0..count).map(|_| self.group(place)).collect();
         let labels: Vec<u32> = groups.iter().map(|group| group.items[0].id).collect();
         for (position, group) in groups.iter_mut().enumerate() {
             if let Some((branch, skip)) = group.skip {
@@ -124,7 +124,7 @@ impl Generator<'_> {
         groups.into_iter().flat_map(|group| group.items).collect()
     }
 
-    fn group(&mut self, place: Place) -> Group {
+    fn group(&mut self, place: GeneratorContext) -> InsnGroup {
         match self.random.below(100) {
             0..20 => self.branch(true),
             20..28 => self.branch(false),
@@ -137,7 +137,7 @@ impl Generator<'_> {
                 let code = self.random.pick(&jump);
                 let items = vec![self.branch_item(code, END)];
                 let skip = self.random.below(4) as usize;
-                Group {
+                InsnGroup {
                     items,
                     skip: Some((0, skip)),
                 }
@@ -158,9 +158,9 @@ impl Generator<'_> {
     }
 
     /// An instruction that one of the mnemonics' forms makes.
-    fn single(&mut self, forms: &[Vec<Code>]) -> Group {
+    fn single(&mut self, forms: &[Vec<Code>]) -> InsnGroup {
         let instruction = self.one_of(forms);
-        Group {
+        InsnGroup {
             items: vec![self.item(instruction)],
             skip: None,
         }
@@ -177,10 +177,14 @@ impl Generator<'_> {
     }
 
     /// An instruction that defines all arithmetic flags.
-    pub fn definer(random: &mut Gen, forms: &Forms, program: &Program) -> Instruction {
+    pub fn definer(
+        random: &mut Gen,
+        forms: &FormCatalog,
+        program: &SequenceProgram,
+    ) -> Instruction {
         // Without memory operands it does not matter which registers hold addresses, as long as
         // none of them is written.
-        let mut generator = Generator {
+        let mut generator = SequenceGenerator {
             random,
             forms,
             bits: program.bits,
@@ -200,9 +204,9 @@ impl Generator<'_> {
         }
     }
 
-    fn item(&mut self, instruction: Instruction) -> Item {
+    fn item(&mut self, instruction: Instruction) -> LabeledInsn {
         self.next_id += 1;
-        Item {
+        LabeledInsn {
             id: self.next_id,
             instruction,
             target: None,
@@ -210,7 +214,7 @@ impl Generator<'_> {
         }
     }
 
-    fn branch_item(&mut self, code: Code, target: u32) -> Item {
+    fn branch_item(&mut self, code: Code, target: u32) -> LabeledInsn {
         let mut instruction = Instruction::default();
         instruction.set_code(code);
         let kind = if self.bits == 64 {
@@ -219,14 +223,14 @@ impl Generator<'_> {
             OpKind::NearBranch32
         };
         instruction.set_op_kind(0, kind);
-        Item {
+        LabeledInsn {
             target: Some(target),
             ..self.item(instruction)
         }
     }
 
     /// A conditional branch forward, mostly behind a comparison.
-    fn branch(&mut self, compares: bool) -> Group {
+    fn branch(&mut self, compares: bool) -> InsnGroup {
         let forms = self.forms;
         let mut items = Vec::new();
         if compares {
@@ -240,13 +244,13 @@ impl Generator<'_> {
         let code = self.random.pick(&forms.conditional);
         items.push(self.branch_item(code, END));
         let skip = self.random.below(4) as usize;
-        Group {
+        InsnGroup {
             skip: Some((items.len() - 1, skip)),
             items,
         }
     }
 
-    fn counted_loop(&mut self, place: Place) -> Group {
+    fn counted_loop(&mut self, place: GeneratorContext) -> InsnGroup {
         let times = 1 + self.random.below(5) as i32;
         let counter = Register::EAX + self.counter as u32;
         let wide = Register::RAX + self.counter as u32;
@@ -272,7 +276,7 @@ impl Generator<'_> {
         let count = 1 + self.random.below(5) as usize;
         let body = self.run_of(
             count,
-            Place {
+            GeneratorContext {
                 nests: false,
                 end: step.id,
                 ..place
@@ -285,7 +289,7 @@ impl Generator<'_> {
             (_, false) => Code::Jne_rel32_32,
         };
         let back = self.branch_item(back, body[0].id);
-        let frame = [start, step, back].map(|item| Item {
+        let frame = [start, step, back].map(|item| LabeledInsn {
             frame: Some(first),
             ..item
         });
@@ -293,11 +297,11 @@ impl Generator<'_> {
         let mut items = vec![start];
         items.extend(body);
         items.extend([step, back]);
-        Group { items, skip: None }
+        InsnGroup { items, skip: None }
     }
 
     /// A call of a procedure, which lies right behind it and is jumped over afterwards.
-    fn procedure(&mut self) -> Group {
+    fn procedure(&mut self) -> InsnGroup {
         let (call, jump, ret) = if self.bits == 64 {
             (Code::Call_rel32_64, Code::Jmp_rel8_64, Code::Retnq)
         } else {
@@ -317,7 +321,7 @@ impl Generator<'_> {
         let count = self.random.below(5) as usize;
         let body = self.run_of(
             count,
-            Place {
+            GeneratorContext {
                 stack: false,
                 nests: false,
                 end: ret.id,
@@ -326,7 +330,7 @@ impl Generator<'_> {
         let entry = body.first().map_or(ret.id, |item| item.id);
         let (call, jump) = (self.branch_item(call, entry), self.branch_item(jump, END));
         let first = call.id;
-        let frame = [call, jump, ret].map(|item| Item {
+        let frame = [call, jump, ret].map(|item| LabeledInsn {
             frame: Some(first),
             ..item
         });
@@ -334,13 +338,13 @@ impl Generator<'_> {
         let mut items = vec![call, jump];
         items.extend(body);
         items.push(ret);
-        Group {
+        InsnGroup {
             items,
             skip: Some((1, 0)),
         }
     }
 
-    fn stack_user(&mut self) -> Group {
+    fn stack_user(&mut self) -> InsnGroup {
         let forms = self.forms;
         let wide = self.bits == 64;
         match self.random.below(6) {
@@ -354,7 +358,7 @@ impl Generator<'_> {
                 };
                 let by = self.random.pick(&[-8, 8, -4, 16]);
                 let instruction = Instruction::with2(code, stack, by).expect("two operands");
-                Group {
+                InsnGroup {
                     items: vec![self.item(instruction)],
                     skip: None,
                 }
@@ -363,8 +367,8 @@ impl Generator<'_> {
         }
     }
 
-    fn plain(&mut self, code: Code) -> Group {
-        Group {
+    fn plain(&mut self, code: Code) -> InsnGroup {
+        InsnGroup {
             items: vec![self.item(Instruction::with(code))],
             skip: None,
         }
@@ -372,7 +376,7 @@ impl Generator<'_> {
 
     /// Pushes some flags and pops them, all but those that would make a trap of every instruction
     /// or alignment checks.
-    fn load_flags(&mut self) -> Group {
+    fn load_flags(&mut self) -> InsnGroup {
         let flags = 2 | self.random.bits() as i32 & 0x20_0ed5;
         let (push, pop) = if self.bits == 64 {
             (Code::Pushq_imm32, Code::Popfq)
@@ -381,7 +385,7 @@ impl Generator<'_> {
         };
         let push = Instruction::with1(push, flags).expect("one operand");
         let items = vec![self.item(push), self.item(Instruction::with(pop))];
-        Group { items, skip: None }
+        InsnGroup { items, skip: None }
     }
 
     /// Gives a form operands. `None` if these did not fit together.
@@ -452,14 +456,14 @@ impl Generator<'_> {
         };
         loop {
             let register = first + self.random.below(count) as u32;
-            if !written || !self.is_kept(register.full_register().number()) {
+            if !written || !self.is_reserved(register.full_register().number()) {
                 return Some(register);
             }
         }
     }
 
     /// Whether a register must not be written, because addresses or loops rely on it.
-    fn is_kept(&self, number: usize) -> bool {
+    fn is_reserved(&self, number: usize) -> bool {
         self.pointers.contains(&number) || [RSP, self.index, self.counter].contains(&number)
     }
 

@@ -3,14 +3,14 @@
 use iced_x86::{Code, Encoder, Instruction, OpKind};
 
 use crate::layout::{CODE, CODE_SIZE};
-use crate::state::{Case, Regs};
+use crate::state::{DiffCase, Regs};
 
 /// The label behind the last instruction.
 pub const END: u32 = u32::MAX;
 
 /// An instruction and what names it.
 #[derive(Debug, Clone)]
-pub struct Item {
+pub struct LabeledInsn {
     /// The label of this instruction.
     pub id: u32,
     /// The instruction. A branch's target is filled in when the program is encoded.
@@ -24,19 +24,19 @@ pub struct Item {
 
 /// A program and the registers that it starts with.
 #[derive(Debug, Clone)]
-pub struct Program {
+pub struct SequenceProgram {
     /// 64, or 32 for compatibility mode.
     pub bits: u32,
     /// The registers at the start; RIP is where the program lies.
     pub regs: Regs,
     /// The instructions.
-    pub items: Vec<Item>,
+    pub items: Vec<LabeledInsn>,
 }
 
-impl Program {
+impl SequenceProgram {
     /// The case that runs the program, and the address of each instruction. `None` if a branch does
     /// not reach its target or the program does not fit into the code.
-    pub fn assemble(&self) -> Option<(Case, Vec<u64>)> {
+    pub fn assemble(&self) -> Option<(DiffCase, Vec<u64>)> {
         let mut addresses = Vec::new();
         let mut end = self.regs.rip;
         for item in &self.items {
@@ -57,7 +57,7 @@ impl Program {
         }
         // The INT3 that ends the program has to fit too.
         let fits = bytes.len() as u64 == end - self.regs.rip && end < CODE + CODE_SIZE;
-        let case = Case {
+        let case = DiffCase {
             form: Code::Nopd,
             bits: self.bits,
             bytes,
@@ -106,7 +106,7 @@ impl Program {
     pub fn insert(&mut self, index: usize, instruction: Instruction) {
         let fresh = self.items.iter().map(|item| item.id + 1).max().unwrap_or(0);
         let id = std::mem::replace(&mut self.items[index].id, fresh);
-        let item = Item {
+        let item = LabeledInsn {
             id,
             instruction,
             target: None,

@@ -5,10 +5,10 @@ use chaosrun_x86::CpuState;
 use iced_x86::{Instruction, Mnemonic as M, OpKind, Register, RflagsBits};
 
 use crate::builder::{self, RCX};
-use crate::emulated::Emulated;
-use crate::make::{Make, host};
-use crate::state::{Case, Outcome};
-use crate::{makes, obstacles};
+use crate::emulated::EmulatedCpu;
+use crate::state::{CaseOutcome, DiffCase};
+use crate::vendor::{Vendor, host};
+use crate::{host_limits, quirks};
 
 const CF: u64 = 1;
 const PF: u64 = 1 << 2;
@@ -19,13 +19,13 @@ const OF: u64 = 1 << 11;
 const ALL: u64 = CF | PF | AF | ZF | SF | OF;
 
 /// More instructions than a program executes that ends by itself.
-const PATIENCE: u64 = 500;
+const MAX_STEPS: u64 = 500;
 
 /// What following a program to its end found out.
 #[derive(Debug, Clone)]
-pub struct Trace {
+pub struct ProgramTrace {
     /// How it ended.
-    pub outcome: Outcome,
+    pub outcome: CaseOutcome,
     /// The flags that the last writers left undefined.
     pub undefined: u64,
     /// How many instructions were executed.
@@ -34,7 +34,7 @@ pub struct Trace {
 
 /// Why a program can't be compared.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Reject {
+pub enum RejectReason {
     /// The instruction at this address reads an undefined flag.
     ReadsUndefined(u64),
     /// It leaves its code, or takes too long.
@@ -49,18 +49,22 @@ pub enum Reject {
 }
 
 /// Follows the program of `case`, which has been loaded.
-pub fn follow(emulated: &mut Emulated, case: &Case, background: &[u8]) -> Result<Trace, Reject> {
+pub fn follow(
+    emulated: &mut EmulatedCpu,
+    case: &DiffCase,
+    background: &[u8],
+) -> Result<ProgramTrace, RejectReason> {
     let mut undefined = 0;
     // What is undefined once the current instruction has retired, which it doesn't if it faults.
     let mut next = 0;
     let mut steps = 0;
     let mut reject = None;
-    let result = emulated.execute_seeing(case, background, |state, window| {
+    let result = emulated.execute_with_window(case, background, |state, window| {
         let at = state.rip.wrapping_sub(case.regs.rip) as usize;
         if at > case.bytes.len() {
             // What follows is the handler of an exception.
             if state.rip < 1 << 63 {
-                reject = Some(Reject::Escapes(state.rip));
+                reject = Some(RejectReason::Escapes(state.rip));
                 return None;
             }
             return Some(1);
@@ -71,16 +75,16 @@ pub fn follow(emulated: &mut Emulated, case: &Case, background: &[u8]) -> Result
         }
         let instruction = builder::decode(&case.bytes[at..], state.rip, case.bits);
         if bits(instruction.rflags_read()) & undefined != 0 {
-            reject = Some(Reject::ReadsUndefined(state.rip));
+            reject = Some(RejectReason::ReadsUndefined(state.rip));
             return None;
         }
-        if departs(&instruction, state, window) {
-            reject = Some(Reject::Departs(state.rip));
+        if has_host_quirk(&instruction, state, window) {
+            reject = Some(RejectReason::Departs(state.rip));
             return None;
         }
         steps += 1;
-        if steps > PATIENCE {
-            reject = Some(Reject::Escapes(state.rip));
+        if steps > MAX_STEPS {
+            reject = Some(RejectReason::Escapes(state.rip));
             return None;
         }
         next = undefined_after(&instruction, state.gpr[RCX], undefined);
@@ -88,8 +92,8 @@ pub fn follow(emulated: &mut Emulated, case: &Case, background: &[u8]) -> Result
     });
     match (reject, result) {
         (Some(reject), _) => Err(reject),
-        (None, Err(why)) => Err(Reject::Broken(why)),
-        (None, Ok(outcome)) => Ok(Trace {
+        (None, Err(why)) => Err(RejectReason::Broken(why)),
+        (None, Ok(outcome)) => Ok(ProgramTrace {
             // A single-step trap comes behind the instruction.
             undefined: if outcome.vector == 1 { next } else { undefined },
             outcome,
@@ -99,7 +103,11 @@ pub fn follow(emulated: &mut Emulated, case: &Case, background: &[u8]) -> Result
 }
 
 /// Whether an instruction cannot be part of a program on this host.
-fn departs(instruction: &Instruction, state: &CpuState, window: &dyn Fn(u64) -> [u64; 2]) -> bool {
+fn has_host_quirk(
+    instruction: &Instruction,
+    state: &CpuState,
+    window: &dyn Fn(u64) -> [u64; 2],
+) -> bool {
     let address = (0..instruction.op_count())
         .find(|i| instruction.op_kind(*i) == OpKind::Memory)
         .and_then(|i| {
@@ -114,14 +122,14 @@ fn departs(instruction: &Instruction, state: &CpuState, window: &dyn Fn(u64) -> 
             })
         });
     if let Some(address) = address
-        && (obstacles::splits_lock(instruction, address)
-            || obstacles::takes_misaligned_digest(instruction, address))
+        && (host_limits::splits_lock(instruction, address)
+            || host_limits::takes_misaligned_digest(instruction, address))
     {
         return true;
     }
     if instruction.mnemonic() == M::Vcvtps2ph {
-        // If the store faults, that is `Departure::HalvesNotStored`.
-        return address.is_some() && host() != Make::Intel;
+        // If the store faults, that is `Quirk::HalvesNotStored`.
+        return address.is_some() && host() != Vendor::Intel;
     }
     if !matches!(instruction.mnemonic(), M::Dpps | M::Dppd) {
         return false;
@@ -132,7 +140,7 @@ fn departs(instruction: &Instruction, state: &CpuState, window: &dyn Fn(u64) -> 
         (_, Some(address)) => window(address),
         (_, None) => return false,
     };
-    makes::sum_differs(instruction, dst, src, state.mxcsr)
+    quirks::sum_differs(instruction, dst, src, state.mxcsr)
 }
 
 /// The flags that are undefined behind an instruction if those of `before` were in front of it.

@@ -2,23 +2,24 @@
 //! exception handlers that report to the host and then return.
 
 pub mod bus;
+pub mod compare;
 pub mod layout;
 pub mod program;
-pub mod same;
 mod tables;
 
 use chaosrun_x86::{
-    Activity, CodeCache, Cpu, CpuModel, CpuState, Exit, Memory, Segment, TableRegister,
+    ActivityState, CodeCache, Cpu, CpuExit, CpuMemory, CpuModel, CpuState, SegmentRegister,
+    TableRegister,
 };
 use iced_x86::IcedError;
 use iced_x86::code_asm::CodeAssembler;
 
-pub use bus::{BUS_MSR, STOP_PORT, Script, Seen, TSC_RATE};
+pub use bus::{BUS_MSR, BusEvent, STOP_PORT, ScriptedBus, TSC_RATE};
 use layout::*;
-pub use program::{Emit, Program};
+pub use program::{Emit, GuestProgram};
 
 /// More instructions than any of the short programs takes.
-const PATIENCE: u64 = 1_000_000;
+const MAX_INSTRUCTIONS: u64 = 1_000_000;
 
 /// Whether all code is compiled when it is executed for the first time, instead of when it was executed
 /// often: these tests are built both ways.
@@ -47,7 +48,7 @@ pub mod seg {
 
 /// What a handler found: an interrupt or exception and the frame that it pushed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Event {
+pub struct HandlerEntry {
     pub vector: u8,
     pub error: Option<u32>,
     pub rip: u64,
@@ -61,26 +62,26 @@ pub struct Event {
     pub frame: u64,
 }
 
-impl Event {
+impl HandlerEntry {
     /// Vector, error code and pushed RIP.
-    pub fn what(&self) -> (u8, Option<u32>, u64) {
+    pub fn summary(&self) -> (u8, Option<u32>, u64) {
         (self.vector, self.error, self.rip)
     }
 }
 
 /// One vCPU, its memory and its bus.
-pub struct Machine {
+pub struct TestMachine {
     pub cpu: Cpu,
-    pub memory: Memory,
+    pub memory: CpuMemory,
     /// What its CPUs have made of the code in memory.
     pub code: CodeCache,
-    pub bus: Script,
+    pub bus: ScriptedBus,
     next_table: u64,
     /// What `memory` refers to.
     _ram: Vec<u8>,
 }
 
-impl Machine {
+impl TestMachine {
     /// Memory with tables and handlers, and a CPU in 64-bit mode at privilege level 0 with nothing
     /// to execute yet.
     pub fn new() -> Self {
@@ -104,7 +105,7 @@ impl Machine {
         let start = ram.as_ptr().align_offset(4096);
         // SAFETY: the vector lives in the machine as long as the memory, is never resized, and is
         // not touched in any other way.
-        let memory = unsafe { Memory::new(ram[start..].as_mut_ptr(), RAM, 0) };
+        let memory = unsafe { CpuMemory::new(ram[start..].as_mut_ptr(), RAM, 0) };
         let mut code = CodeCache::new();
         if ALL_COMPILED {
             code.compile_after(1);
@@ -114,7 +115,7 @@ impl Machine {
             cpu,
             memory,
             code,
-            bus: Script::default(),
+            bus: ScriptedBus::default(),
             next_table: TABLES,
             _ram: ram,
         };
@@ -128,7 +129,7 @@ impl Machine {
     /// A machine with a program for privilege level 0 in 64-bit mode.
     pub fn kernel(
         write: impl FnOnce(&mut CodeAssembler) -> Result<(), IcedError>,
-    ) -> (Self, Program) {
+    ) -> (Self, GuestProgram) {
         Self::at(CODE, write)
     }
 
@@ -136,7 +137,7 @@ impl Machine {
     pub fn at(
         base: u64,
         write: impl FnOnce(&mut CodeAssembler) -> Result<(), IcedError>,
-    ) -> (Self, Program) {
+    ) -> (Self, GuestProgram) {
         let mut machine = Self::new();
         let program = machine.load(base, 64, write);
         (machine, program)
@@ -145,7 +146,7 @@ impl Machine {
     /// A machine with a program for privilege level 3 in 64-bit mode.
     pub fn user(
         write: impl FnOnce(&mut CodeAssembler) -> Result<(), IcedError>,
-    ) -> (Self, Program) {
+    ) -> (Self, GuestProgram) {
         let mut machine = Self::new();
         let program = machine.load(USER_CODE, 64, write);
         machine.change(|state| {
@@ -158,7 +159,7 @@ impl Machine {
     /// A machine with a 32-bit program in compatibility mode at privilege level 0.
     pub fn compatible(
         write: impl FnOnce(&mut CodeAssembler) -> Result<(), IcedError>,
-    ) -> (Self, Program) {
+    ) -> (Self, GuestProgram) {
         let mut machine = Self::new();
         let program = machine.load(CODE, 32, write);
         machine
@@ -172,7 +173,7 @@ impl Machine {
         base: u64,
         bits: u32,
         write: impl FnOnce(&mut CodeAssembler) -> Result<(), IcedError>,
-    ) -> Program {
+    ) -> GuestProgram {
         let program = self.place(base, bits, write);
         self.change(|state| state.rip = base);
         program
@@ -184,8 +185,8 @@ impl Machine {
         base: u64,
         bits: u32,
         write: impl FnOnce(&mut CodeAssembler) -> Result<(), IcedError>,
-    ) -> Program {
-        let program = Program::new(base, bits, write);
+    ) -> GuestProgram {
+        let program = GuestProgram::new(base, bits, write);
         self.poke(base, &program.bytes);
         program
     }
@@ -225,7 +226,7 @@ impl Machine {
     }
 
     /// Runs at most `budget` instructions.
-    pub fn run(&mut self, budget: u64) -> Exit {
+    pub fn run(&mut self, budget: u64) -> CpuExit {
         self.cpu
             .run(&mut self.memory, &mut self.code, &mut self.bus, budget)
     }
@@ -233,12 +234,12 @@ impl Machine {
     /// Runs until a handler reports, and returns what it reports. Running on returns from the
     /// handler.
     #[track_caller]
-    pub fn event(&mut self) -> Event {
-        let exit = self.run(PATIENCE);
+    pub fn event(&mut self) -> HandlerEntry {
+        let exit = self.run(MAX_INSTRUCTIONS);
         let state = self.cpu.state();
         assert_eq!(
             exit,
-            Exit::Stop,
+            CpuExit::Stop,
             "no handler was entered; rip is {:#x}",
             state.rip
         );
@@ -248,16 +249,16 @@ impl Machine {
     /// Runs to the HLT that ends a program.
     #[track_caller]
     pub fn halt(&mut self) {
-        match self.run(PATIENCE) {
-            Exit::Halt => {}
-            Exit::Stop => panic!("expected HLT, got {:x?}", self.reported()),
+        match self.run(MAX_INSTRUCTIONS) {
+            CpuExit::Halt => {}
+            CpuExit::Stop => panic!("expected HLT, got {:x?}", self.reported()),
             other => panic!("expected HLT, got {other:?}"),
         }
     }
 
     /// What the handler that has just reported found.
     #[track_caller]
-    pub fn reported(&self) -> Event {
+    pub fn reported(&self) -> HandlerEntry {
         let state = self.cpu.state();
         let handlers = HANDLERS..HANDLERS + 256 * HANDLER_STEP;
         assert!(
@@ -272,7 +273,7 @@ impl Machine {
             frame += 8;
         }
         let word = |n: u64| self.peek64(frame + 8 * n);
-        Event {
+        HandlerEntry {
             vector,
             error: error.map(|code| u32::try_from(code).expect("an error code has 32 bits")),
             rip: word(0),
@@ -298,8 +299,8 @@ impl Machine {
 }
 
 /// A segment register as it is after loading `descriptor`, with a flat limit.
-pub fn flat(selector: u16, descriptor: u64) -> Segment {
-    Segment {
+pub fn flat(selector: u16, descriptor: u64) -> SegmentRegister {
+    SegmentRegister {
         selector,
         access: (descriptor >> 40 & 0xf0ff) as u16,
         limit: u32::MAX,
@@ -323,17 +324,17 @@ fn enter_long_mode(state: &mut CpuState) {
         base: IDT,
         limit: 0xfff,
     };
-    state.tr = Segment {
+    state.tr = SegmentRegister {
         selector: selector::TSS,
         access: 0x8b,
         limit: TSS_LIMIT,
         base: TSS,
     };
-    state.ldtr = Segment::default();
+    state.ldtr = SegmentRegister::default();
     state.gpr = [0; 16];
     state.gpr[reg::RSP] = STACK;
     state.rflags = 2;
-    state.activity = Activity::Running;
+    state.activity = ActivityState::Running;
 }
 
 /// Goes to privilege level 3.

@@ -8,7 +8,7 @@ pub type Emit = fn(&mut CodeAssembler) -> Result<(), IcedError>;
 
 /// An assembled program.
 #[derive(Debug, Clone)]
-pub struct Program {
+pub struct GuestProgram {
     /// The address of its first byte.
     pub base: u64,
     /// Its machine code.
@@ -16,7 +16,7 @@ pub struct Program {
     starts: Vec<u64>,
 }
 
-impl Program {
+impl GuestProgram {
     /// Assembles what `write` emits for `bits` (16, 32 or 64) at `base`.
     pub fn new(
         base: u64,

@@ -1,14 +1,14 @@
 //! Descriptor tables, handlers and page tables of the test machine.
 
 use super::layout::*;
-use super::{Machine, STOP_PORT};
+use super::{STOP_PORT, TestMachine};
 
 /// Whether an exception pushes an error code.
 pub fn has_error_code(vector: u8) -> bool {
     matches!(vector, 8 | 10..=14 | 17)
 }
 
-impl Machine {
+impl TestMachine {
     /// Writes everything that the machine starts with.
     pub(super) fn install(&mut self) {
         self.install_descriptors();
@@ -88,7 +88,7 @@ impl Machine {
     }
 
     /// Writes the descriptor of a selector.
-    pub fn describe(&mut self, selector: u16, descriptor: u64) {
+    pub fn set_descriptor(&mut self, selector: u16, descriptor: u64) {
         self.poke64(GDT + u64::from(selector & !7), descriptor);
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::names::{Instance, Moment};
+use super::instances::{EventIndex, ValueInstance};
 
 /// How many operations with a known outcome may be open at once.
 pub const MAX_OPEN: usize = 256;
@@ -11,12 +11,12 @@ const WORDS: usize = MAX_OPEN / 64;
 
 /// A set of slots.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Slots([u64; WORDS]);
+pub struct SlotSet([u64; WORDS]);
 
-impl Slots {
+impl SlotSet {
     /// Whether a slot is in it.
     #[must_use]
-    pub const fn has(&self, slot: usize) -> bool {
+    pub const fn contains(&self, slot: usize) -> bool {
         self.0[slot / 64] >> (slot % 64) & 1 == 1
     }
 
@@ -77,49 +77,54 @@ impl Slots {
 }
 
 /// How often each class of optional operations was used; those not used at all are left out.
-pub type Used = Vec<(u32, u32)>;
+pub type OptionalUses = Vec<(u32, u32)>;
 
 /// What may be the case at a moment.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Config {
+pub struct RegisterConfig {
     /// The value.
-    pub value: Instance,
+    pub value: ValueInstance,
     /// When the last operation took effect that needed no value and wrote one; 0 if none did.
     /// What was open then and is undone can still be put before it.
-    pub since: Moment,
+    pub since: EventIndex,
     /// Which of the open operations have taken effect.
-    pub done: Slots,
+    pub done: SlotSet,
     /// The optional operations that have.
-    pub used: Used,
+    pub used: OptionalUses,
 }
 
 /// Says which of two configurations with the same value is enough, as far as that depends on the
 /// open operations.
-pub trait Order {
+pub trait DominanceOrder {
     /// Whether operations that have not taken effect can do so before a moment, for nothing.
-    fn are_free(&self, slots: Slots, since: Moment) -> bool;
+    fn are_free(&self, slots: SlotSet, since: EventIndex) -> bool;
     /// Whether operations that have taken effect would be of no use if they had not, given all
     /// that have.
-    fn are_useless(&self, slots: Slots, done: &Slots) -> bool;
+    fn are_useless(&self, slots: SlotSet, done: &SlotSet) -> bool;
 }
 
 /// Configurations by value.
 #[derive(Debug, Clone, Default)]
-pub struct Frontier {
-    by_value: BTreeMap<Instance, Vec<Config>>,
+pub struct ConfigFrontier {
+    by_value: BTreeMap<ValueInstance, Vec<RegisterConfig>>,
     count: usize,
 }
 
-impl Frontier {
+impl ConfigFrontier {
     /// Adds a configuration unless one is there that is at least as good. True if it was added.
-    pub fn insert(&mut self, new: Config, order: &impl Order, work: &mut u64) -> bool {
+    pub fn insert(
+        &mut self,
+        new: RegisterConfig,
+        order: &impl DominanceOrder,
+        work: &mut u64,
+    ) -> bool {
         let same = self.by_value.entry(new.value).or_default();
         *work += same.len() as u64 / 8 + 1;
-        if same.iter().any(|old| is_enough(old, &new, order)) {
+        if same.iter().any(|old| dominates(old, &new, order)) {
             return false;
         }
         let before = same.len();
-        same.retain(|old| !is_enough(&new, old, order));
+        same.retain(|old| !dominates(&new, old, order));
         self.count = self.count + 1 + same.len() - before;
         same.push(new);
         true
@@ -138,18 +143,18 @@ impl Frontier {
     }
 
     /// The values, in order.
-    pub fn values(&self) -> impl Iterator<Item = Instance> {
+    pub fn values(&self) -> impl Iterator<Item = ValueInstance> {
         self.by_value.keys().copied()
     }
 
     /// All configurations, in an order that depends on nothing but the history.
-    pub fn into_configs(self) -> impl Iterator<Item = Config> {
+    pub fn into_configs(self) -> impl Iterator<Item = RegisterConfig> {
         self.by_value.into_values().flatten()
     }
 
     /// Keeps the most promising configurations: of each value as many, those first that used and
     /// did the least.
-    pub fn cut(&mut self, keep: usize) {
+    pub fn truncate(&mut self, keep: usize) {
         let each = (keep / self.by_value.len().max(1)).max(1);
         self.count = 0;
         for configs in self.by_value.values_mut() {
@@ -164,7 +169,7 @@ impl Frontier {
 }
 
 /// Whether whatever can follow the second configuration can follow the first one.
-fn is_enough(first: &Config, second: &Config, order: &impl Order) -> bool {
+fn dominates(first: &RegisterConfig, second: &RegisterConfig, order: &impl DominanceOrder) -> bool {
     first.since >= second.since
         && is_at_most(&first.used, &second.used)
         && order.are_free(second.done.minus(&first.done), first.since)
@@ -172,7 +177,7 @@ fn is_enough(first: &Config, second: &Config, order: &impl Order) -> bool {
 }
 
 /// Whether the first used no more of each class than the second.
-fn is_at_most(first: &Used, second: &Used) -> bool {
+fn is_at_most(first: &OptionalUses, second: &OptionalUses) -> bool {
     first.iter().all(|(class, count)| {
         let at = second.binary_search_by_key(class, |(class, _)| *class);
         at.is_ok_and(|at| *count <= second[at].1)

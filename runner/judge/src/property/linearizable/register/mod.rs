@@ -14,9 +14,9 @@
 //!   with a plain write and ends before another plain write can be put there when one of the group
 //!   returns, if all of it was open at that moment; nobody is disturbed, since the other write follows
 //!   whatever was before. So a configuration has the moment of its last plain write
-//!   ([`frontier::Config::since`]), a group is put there only when an operation of it has to be, and an
+//!   ([`frontier::RegisterConfig::since`]), a group is put there only when an operation of it has to be, and an
 //!   open write that could be put there is no obligation any more.
-//! - **Values have names** ([`names`]): equal values that cannot be the same one differ.
+//! - **Values have names** ([`instances`]): equal values that cannot be the same one differ.
 //! - **A value that is lost but needed** ends a configuration: an operation asks for it, and nobody is
 //!   left to write it.
 //! - **Values that nobody asks for any more are alike.** What writes them, too.
@@ -27,12 +27,12 @@
 //! - **A configuration that another one is enough for goes** ([`frontier::Order`]): one that spent less,
 //!   or had the same done later.
 //!
-//! If there are more than [`Limits::configs`] at a moment, the most promising are kept. An order that is
+//! If there are more than [`LinearizationLimits::configs`] at a moment, the most promising are kept. An order that is
 //! found among those is one; that none is found then says nothing.
 
 pub mod frontier;
+pub mod instances;
 mod moves;
-pub mod names;
 pub mod passes;
 
 #[cfg(test)]
@@ -40,8 +40,8 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use frontier::{Config, Frontier, Slots};
-use names::{JUNK, Moment, NEVER, Names};
+use frontier::{ConfigFrontier, RegisterConfig, SlotSet};
+use instances::{EventIndex, IRRELEVANT, InstanceTable, NEVER};
 
 pub use frontier::MAX_OPEN;
 pub use passes::search;
@@ -51,7 +51,7 @@ pub const ABSENT: u32 = 0;
 
 /// When an operation can take effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Guard {
+pub enum RegisterGuard {
     /// Always.
     Any,
     /// If the value is this one.
@@ -62,25 +62,25 @@ pub enum Guard {
 
 /// What an operation needs and does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Action {
+pub struct RegisterAction {
     /// When it can take effect.
-    pub guard: Guard,
+    pub guard: RegisterGuard,
     /// The value after it, if it changes the value.
     pub put: Option<u32>,
 }
 
 /// An operation on the object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Op {
+pub struct RegisterOp {
     /// What it needs and does. One that is optional needs nothing or a certain value, and changes it.
-    pub action: Action,
+    pub action: RegisterAction,
     /// Whether it may never take effect.
     pub optional: bool,
 }
 
 /// Something in the order of time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Edge {
+pub enum HistoryEvent {
     /// An operation begins.
     Invoke(usize),
     /// An operation returns. One that is optional never does.
@@ -89,7 +89,7 @@ pub enum Edge {
 
 /// How far a search may go. They are counts, so that each host comes to the same end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
+pub struct LinearizationLimits {
     /// Steps of the whole search.
     pub steps: u64,
     /// Configurations at a moment; each takes about 150 bytes.
@@ -103,7 +103,7 @@ pub struct Limits {
 
 /// What the search found.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Found {
+pub enum RegisterResult {
     /// There is an order.
     Order,
     /// There is none.
@@ -124,31 +124,31 @@ pub enum Found {
 
 /// Operations of unknown outcome that do the same.
 #[derive(Debug, Clone)]
-struct Class {
-    action: Action,
+struct OptionalClass {
+    action: RegisterAction,
     /// When they begin, in order.
-    begins: Vec<Moment>,
+    begins: Vec<EventIndex>,
 }
 
-struct Search<'a> {
-    ops: &'a [Op],
-    names: Names,
-    limits: Limits,
-    now: Moment,
-    frontier: Frontier,
+struct RegisterSearch<'a> {
+    ops: &'a [RegisterOp],
+    instances: InstanceTable,
+    limits: LinearizationLimits,
+    now: EventIndex,
+    frontier: ConfigFrontier,
     /// Which operation has which slot.
     slots: Vec<Option<usize>>,
     /// The open operations that leave the value as it is.
-    looks: Slots,
+    reads: SlotSet,
     /// Those that need nothing and write.
-    writes: Slots,
+    writes: SlotSet,
     /// Those that need something and write.
-    swaps: Slots,
+    swaps: SlotSet,
     /// By instance: how many operations that write it have not returned.
-    left: Vec<u32>,
-    classes: Vec<Class>,
+    pending_writers: Vec<u32>,
+    classes: Vec<OptionalClass>,
     /// When operations begin that need another value, in order.
-    shunners: Vec<Moment>,
+    inequality_starts: Vec<EventIndex>,
     steps: u64,
     /// Why a violation is no proof.
     incomplete: Option<String>,
@@ -156,61 +156,61 @@ struct Search<'a> {
 
 /// What a search knows at a moment.
 #[derive(Debug, Clone)]
-struct Saved {
-    frontier: Frontier,
+struct BacktrackPoint {
+    frontier: ConfigFrontier,
     slots: Vec<Option<usize>>,
-    kinds: [Slots; 3],
+    kinds: [SlotSet; 3],
     left: Vec<u32>,
 }
 
-impl<'a> Search<'a> {
-    fn new(ops: &'a [Op], edges: &[Edge], limits: Limits) -> Self {
-        let names = Names::new(ops, edges);
-        let mut classes: BTreeMap<Action, Vec<Moment>> = BTreeMap::new();
-        let mut shunners = Vec::new();
+impl<'a> RegisterSearch<'a> {
+    fn new(ops: &'a [RegisterOp], edges: &[HistoryEvent], limits: LinearizationLimits) -> Self {
+        let names = InstanceTable::new(ops, edges);
+        let mut classes: BTreeMap<RegisterAction, Vec<EventIndex>> = BTreeMap::new();
+        let mut inequality_starts = Vec::new();
         for (at, op) in ops.iter().enumerate() {
             if op.optional {
                 let begins = classes.entry(op.action).or_default();
                 begins.push(names.begin[at]);
-            } else if matches!(op.action.guard, Guard::IsNot(_)) {
-                shunners.push(names.begin[at]);
+            } else if matches!(op.action.guard, RegisterGuard::IsNot(_)) {
+                inequality_starts.push(names.begin[at]);
             }
         }
-        shunners.sort_unstable();
-        let class = |(action, mut begins): (Action, Vec<Moment>)| {
+        inequality_starts.sort_unstable();
+        let class = |(action, mut begins): (RegisterAction, Vec<EventIndex>)| {
             begins.sort_unstable();
-            Class { action, begins }
+            OptionalClass { action, begins }
         };
         let mut search = Self {
             ops,
-            left: names.known.iter().map(|known| known.writers).collect(),
+            pending_writers: names.known.iter().map(|known| known.writers).collect(),
             limits,
             now: 0,
-            frontier: Frontier::default(),
+            frontier: ConfigFrontier::default(),
             slots: Vec::new(),
-            looks: Slots::default(),
-            writes: Slots::default(),
-            swaps: Slots::default(),
+            reads: SlotSet::default(),
+            writes: SlotSet::default(),
+            swaps: SlotSet::default(),
             classes: classes.into_iter().map(class).collect(),
-            shunners,
-            names,
+            inequality_starts,
+            instances: names,
             steps: 0,
             incomplete: limits
                 .thrifty
                 .then(|| "the search was not meant to be complete".to_owned()),
         };
-        let start = Config {
-            value: search.names.initial,
+        let start = RegisterConfig {
+            value: search.instances.initial,
             since: 0,
-            done: Slots::default(),
+            done: SlotSet::default(),
             used: Vec::new(),
         };
-        search.frontier = search.with(std::iter::once(start));
+        search.frontier = search.frontier_of(std::iter::once(start));
         search
     }
 
-    fn with(&mut self, configs: impl Iterator<Item = Config>) -> Frontier {
-        let mut out = Frontier::default();
+    fn frontier_of(&mut self, configs: impl Iterator<Item = RegisterConfig>) -> ConfigFrontier {
+        let mut out = ConfigFrontier::default();
         let mut steps = 0;
         for config in configs {
             out.insert(config, self, &mut steps);
@@ -219,40 +219,40 @@ impl<'a> Search<'a> {
         out
     }
 
-    fn run(&mut self, edges: &[Edge]) -> Found {
+    fn run(&mut self, edges: &[HistoryEvent]) -> RegisterResult {
         for at in 0..edges.len() {
             if let Err(found) = self.step(at, edges) {
                 return found;
             }
         }
-        Found::Order
+        RegisterResult::Order
     }
 
-    fn step(&mut self, at: usize, edges: &[Edge]) -> Result<(), Found> {
-        self.now = at as Moment + 1;
+    fn step(&mut self, at: usize, edges: &[HistoryEvent]) -> Result<(), RegisterResult> {
+        self.now = at as EventIndex + 1;
         match edges[at] {
             // Those are not open: they count as what their class has.
-            Edge::Invoke(op) if self.ops[op].optional => Ok(()),
-            Edge::Invoke(op) => self.begin(op),
-            Edge::Return(op) => self.end(op),
+            HistoryEvent::Invoke(op) if self.ops[op].optional => Ok(()),
+            HistoryEvent::Invoke(op) => self.begin(op),
+            HistoryEvent::Return(op) => self.end(op),
         }
     }
 
-    fn begin(&mut self, op: usize) -> Result<(), Found> {
+    fn begin(&mut self, op: usize) -> Result<(), RegisterResult> {
         let free = self.slots.iter().position(Option::is_none);
         let slot = free.unwrap_or(self.slots.len());
         if slot == MAX_OPEN {
             let why = format!("more than {MAX_OPEN} operations are open at once");
-            return Err(Found::GaveUp { op, why });
+            return Err(RegisterResult::GaveUp { op, why });
         }
         if slot == self.slots.len() {
             self.slots.push(None);
         }
         self.slots[slot] = Some(op);
         match self.ops[op].action {
-            Action { put: None, .. } => {
-                self.looks = self.looks.with(slot);
-                let configs: Vec<Config> =
+            RegisterAction { put: None, .. } => {
+                self.reads = self.reads.with(slot);
+                let configs: Vec<RegisterConfig> =
                     std::mem::take(&mut self.frontier).into_configs().collect();
                 let seen = configs.into_iter().map(|mut config| {
                     if self.holds(op, config.value) {
@@ -260,27 +260,28 @@ impl<'a> Search<'a> {
                     }
                     config
                 });
-                let seen: Vec<Config> = seen.collect();
-                self.frontier = self.with(seen.into_iter());
+                let seen: Vec<RegisterConfig> = seen.collect();
+                self.frontier = self.frontier_of(seen.into_iter());
             }
-            Action {
-                guard: Guard::Any, ..
+            RegisterAction {
+                guard: RegisterGuard::Any,
+                ..
             } => self.writes = self.writes.with(slot),
-            Action { .. } => self.swaps = self.swaps.with(slot),
+            RegisterAction { .. } => self.swaps = self.swaps.with(slot),
         }
         Ok(())
     }
 
-    fn end(&mut self, op: usize) -> Result<(), Found> {
+    fn end(&mut self, op: usize) -> Result<(), RegisterResult> {
         let Some(slot) = self.slots.iter().position(|held| *held == Some(op)) else {
             return Ok(());
         };
         let before = std::mem::take(&mut self.frontier);
         let values = before.values().map(|value| self.value(value)).collect();
-        let mut after = Frontier::default();
+        let mut after = ConfigFrontier::default();
         for config in before.into_configs() {
-            if config.done.has(slot) {
-                self.keep(config, &mut after);
+            if config.done.contains(slot) {
+                self.add_config(config, &mut after);
             } else {
                 self.expand(&config, slot, &mut after);
             }
@@ -290,17 +291,17 @@ impl<'a> Search<'a> {
                     self.limits.steps,
                     after.len()
                 );
-                return Err(Found::GaveUp { op, why });
+                return Err(RegisterResult::GaveUp { op, why });
             }
         }
         if after.is_empty() {
             return Err(match self.incomplete.take() {
-                Some(why) => Found::GaveUp { op, why },
-                None => Found::Violation { op, values },
+                Some(why) => RegisterResult::GaveUp { op, why },
+                None => RegisterResult::Violation { op, values },
             });
         }
         if after.len() > self.limits.configs {
-            after.cut(self.limits.configs);
+            after.truncate(self.limits.configs);
             let why = format!(
                 "there were more than {} possible states at once, and no order was found among the \
                  likeliest",
@@ -313,95 +314,99 @@ impl<'a> Search<'a> {
             config.done = config.done.without(slot);
             config
         });
-        let done: Vec<Config> = done.collect();
-        self.frontier = self.with(done.into_iter());
+        let done: Vec<RegisterConfig> = done.collect();
+        self.frontier = self.frontier_of(done.into_iter());
         Ok(())
     }
 
     fn release(&mut self, op: usize, slot: usize) {
         self.slots[slot] = None;
-        self.looks = self.looks.without(slot);
+        self.reads = self.reads.without(slot);
         self.writes = self.writes.without(slot);
         self.swaps = self.swaps.without(slot);
-        if let Some(instance) = self.names.puts[op] {
-            self.left[instance as usize] -= 1;
+        if let Some(instance) = self.instances.puts[op] {
+            self.pending_writers[instance as usize] -= 1;
         }
     }
 
-    fn save(&self) -> Saved {
-        Saved {
+    fn save(&self) -> BacktrackPoint {
+        BacktrackPoint {
             frontier: self.frontier.clone(),
             slots: self.slots.clone(),
-            kinds: [self.looks, self.writes, self.swaps],
-            left: self.left.clone(),
+            kinds: [self.reads, self.writes, self.swaps],
+            left: self.pending_writers.clone(),
         }
     }
 
-    fn restore(&mut self, saved: Saved) {
+    fn restore(&mut self, saved: BacktrackPoint) {
         self.frontier = saved.frontier;
         self.slots = saved.slots;
-        [self.looks, self.writes, self.swaps] = saved.kinds;
-        self.left = saved.left;
+        [self.reads, self.writes, self.swaps] = saved.kinds;
+        self.pending_writers = saved.left;
     }
 
     /// The value of an instance, unless it stands for many.
-    fn value(&self, instance: names::Instance) -> Option<u32> {
-        (instance != JUNK).then(|| self.names.known(instance).value)
+    fn value(&self, instance: instances::ValueInstance) -> Option<u32> {
+        (instance != IRRELEVANT).then(|| self.instances.known(instance).value)
     }
 
     /// Whether an operation with a known outcome can take effect.
-    fn holds(&self, op: usize, instance: names::Instance) -> bool {
+    fn holds(&self, op: usize, instance: instances::ValueInstance) -> bool {
         match self.ops[op].action.guard {
-            Guard::Any => true,
-            Guard::Is(_) => self.names.asks[op] == Some(instance),
-            Guard::IsNot(value) => self.names.known(instance).value != value,
+            RegisterGuard::Any => true,
+            RegisterGuard::Is(_) => self.instances.asks[op] == Some(instance),
+            RegisterGuard::IsNot(value) => self.instances.known(instance).value != value,
         }
     }
 
     /// The operation in a slot that is in use, with its beginning.
-    fn in_slot(&self, slot: usize) -> (usize, Moment) {
+    fn in_slot(&self, slot: usize) -> (usize, EventIndex) {
         let op = self.slots[slot].unwrap_or_default();
-        (op, self.names.begin[op])
+        (op, self.instances.begin[op])
     }
 
     /// Whether an open operation that has not taken effect asks for an instance.
-    fn is_asked(&self, instance: names::Instance, done: &Slots) -> bool {
-        let asks = |slot: usize| self.names.asks[self.in_slot(slot).0] == Some(instance);
-        self.looks.minus(done).iter().any(asks) || self.swaps.minus(done).iter().any(asks)
+    fn is_required(&self, instance: instances::ValueInstance, done: &SlotSet) -> bool {
+        let asks = |slot: usize| self.instances.asks[self.in_slot(slot).0] == Some(instance);
+        self.reads.minus(done).iter().any(asks) || self.swaps.minus(done).iter().any(asks)
     }
 
     /// Whether an open operation that has not taken effect asks for another value than this one.
-    fn is_shunned(&self, value: u32, done: &Slots) -> bool {
-        let shuns = |slot: usize| {
+    fn is_excluded(&self, value: u32, done: &SlotSet) -> bool {
+        let excludes = |slot: usize| {
             let guard = self.ops[self.in_slot(slot).0].action.guard;
-            guard == Guard::IsNot(value)
+            guard == RegisterGuard::IsNot(value)
         };
-        self.looks.minus(done).iter().any(shuns) || self.swaps.minus(done).iter().any(shuns)
+        self.reads.minus(done).iter().any(excludes) || self.swaps.minus(done).iter().any(excludes)
     }
 
     /// Whether it makes no difference that a value is this one.
-    fn is_junk(&self, instance: names::Instance, done: &Slots) -> bool {
-        let known = self.names.known(instance);
+    fn is_irrelevant(&self, instance: instances::ValueInstance, done: &SlotSet) -> bool {
+        let known = self.instances.known(instance);
         known.last_asked <= self.now
             && known.last_shunned <= self.now
-            && !self.is_asked(instance, done)
-            && !self.is_shunned(known.value, done)
+            && !self.is_required(instance, done)
+            && !self.is_excluded(known.value, done)
     }
 
     /// Whether an operation still asks for an instance, and nobody is left to write it.
-    fn is_lost(&self, instance: names::Instance, config: (&Slots, &frontier::Used)) -> bool {
+    fn is_lost(
+        &self,
+        instance: instances::ValueInstance,
+        config: (&SlotSet, &frontier::OptionalUses),
+    ) -> bool {
         let (done, used) = config;
-        let known = self.names.known(instance);
+        let known = self.instances.known(instance);
         if !self.limits.ahead
-            || instance == JUNK
-            || (known.last_asked <= self.now && !self.is_asked(instance, done))
+            || instance == IRRELEVANT
+            || (known.last_asked <= self.now && !self.is_required(instance, done))
         {
             return false;
         }
-        let writes = |slot: &usize| self.names.puts[self.in_slot(*slot).0] == Some(instance);
-        let open = Slots::default().plus(&self.writes).plus(&self.swaps);
+        let writes = |slot: &usize| self.instances.puts[self.in_slot(*slot).0] == Some(instance);
+        let open = SlotSet::default().plus(&self.writes).plus(&self.swaps);
         let spent = open.minus(&open.minus(done)).iter().filter(writes).count();
-        if self.left[instance as usize] as usize > spent {
+        if self.pending_writers[instance as usize] as usize > spent {
             return false;
         }
         !self.classes.iter().enumerate().any(|(class, of)| {
@@ -409,38 +414,40 @@ impl<'a> Search<'a> {
         })
     }
 
-    fn times_used(&self, class: usize, used: &frontier::Used) -> usize {
+    fn times_used(&self, class: usize, used: &frontier::OptionalUses) -> usize {
         let at = used.binary_search_by_key(&(class as u32), |(class, _)| *class);
         at.map_or(0, |at| used[at].1 as usize)
     }
 }
 
-impl frontier::Order for Search<'_> {
-    fn are_free(&self, slots: Slots, since: Moment) -> bool {
-        let free = |slot| self.writes.has(slot) && self.in_slot(slot).1 < since;
+impl frontier::DominanceOrder for RegisterSearch<'_> {
+    fn are_free(&self, slots: SlotSet, since: EventIndex) -> bool {
+        let free = |slot| self.writes.contains(slot) && self.in_slot(slot).1 < since;
         slots.iter().all(free)
     }
 
-    fn are_useless(&self, slots: Slots, done: &Slots) -> bool {
-        slots.minus(&self.looks).iter().all(|slot| {
+    fn are_useless(&self, slots: SlotSet, done: &SlotSet) -> bool {
+        slots.minus(&self.reads).iter().all(|slot| {
             let (op, _) = self.in_slot(slot);
-            let Some(instance) = self.names.puts[op] else {
+            let Some(instance) = self.instances.puts[op] else {
                 return true;
             };
-            let known = self.names.known(instance);
+            let known = self.instances.known(instance);
             // It could be of use to one that needs another value, too.
-            let after = self.shunners.partition_point(|begin| *begin <= self.now);
-            let next = self.shunners.get(after).copied().unwrap_or(NEVER);
-            let shunning = |slot| {
+            let after = self
+                .inequality_starts
+                .partition_point(|begin| *begin <= self.now);
+            let next = self.inequality_starts.get(after).copied().unwrap_or(NEVER);
+            let has_inequality_guard = |slot| {
                 let guard = self.ops[self.in_slot(slot).0].action.guard;
-                matches!(guard, Guard::IsNot(_))
+                matches!(guard, RegisterGuard::IsNot(_))
             };
             known.last_asked <= self.now
                 && known.last_shunned != NEVER
-                && !self.is_asked(instance, done)
-                && next > self.names.gone(op)
-                && !self.looks.minus(done).iter().any(shunning)
-                && !self.swaps.minus(done).iter().any(shunning)
+                && !self.is_required(instance, done)
+                && next > self.instances.overwritten_at(op)
+                && !self.reads.minus(done).iter().any(has_inequality_guard)
+                && !self.swaps.minus(done).iter().any(has_inequality_guard)
         })
     }
 }

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::frontier::{Config, Frontier, Slots, Used};
-use super::names::{Instance, JUNK, Moment, NEVER};
-use super::{Action, Guard, Search};
+use super::frontier::{ConfigFrontier, OptionalUses, RegisterConfig, SlotSet};
+use super::instances::{EventIndex, IRRELEVANT, NEVER, ValueInstance};
+use super::{RegisterAction, RegisterGuard, RegisterSearch};
 
 /// How long a chain of operations of unknown outcome may be that makes one possible.
 const MAX_CHAIN: usize = 6;
@@ -14,42 +14,42 @@ const FEW_WRITES: usize = 2;
 
 /// A configuration on the way.
 #[derive(Debug, Clone)]
-struct State {
+struct PartialConfig {
     /// Nothing before the first operation that is put before an earlier one.
-    value: Option<Instance>,
-    done: Slots,
-    used: Used,
+    value: Option<ValueInstance>,
+    done: SlotSet,
+    used: OptionalUses,
     /// Whether it contains a plain write.
-    headed: bool,
+    has_write: bool,
 }
 
 /// Where operations are put.
 #[derive(Debug, Clone, Copy)]
-struct Place {
+struct InsertionPoint {
     /// The moment at which they take effect: what began later cannot.
-    at: Moment,
+    at: EventIndex,
     /// The moment of the last plain write of the configuration.
-    since: Moment,
+    since: EventIndex,
     /// Whether it is before that write, so that the value afterwards is of no importance.
-    aside: bool,
+    retroactive: bool,
 }
 
 /// From which values the operation that returns can be reached without a plain write.
 #[derive(Debug, Clone, Default)]
-struct Relevant {
-    instances: BTreeSet<Instance>,
+struct RelevantValues {
+    instances: BTreeSet<ValueInstance>,
     values: BTreeSet<u32>,
     all: bool,
 }
 
 /// States that were visited, with what they used.
-type Visited = BTreeMap<(Option<Instance>, Slots, bool), Vec<Used>>;
+type VisitedConfigs = BTreeMap<(Option<ValueInstance>, SlotSet, bool), Vec<OptionalUses>>;
 
-impl Search<'_> {
+impl RegisterSearch<'_> {
     /// Adds a configuration under the name that its value has by now.
-    pub(super) fn keep(&mut self, mut config: Config, after: &mut Frontier) {
-        if self.is_junk(config.value, &config.done) {
-            config.value = JUNK;
+    pub(super) fn add_config(&mut self, mut config: RegisterConfig, after: &mut ConfigFrontier) {
+        if self.is_irrelevant(config.value, &config.done) {
+            config.value = IRRELEVANT;
         }
         let mut steps = 0;
         after.insert(config, self, &mut steps);
@@ -57,52 +57,61 @@ impl Search<'_> {
     }
 
     /// Adds all configurations in which the operation of a slot has taken effect, last of all.
-    pub(super) fn expand(&mut self, config: &Config, target: usize, after: &mut Frontier) {
+    pub(super) fn expand(
+        &mut self,
+        config: &RegisterConfig,
+        target: usize,
+        after: &mut ConfigFrontier,
+    ) {
         let relevant = self.relevant(target, &config.done);
-        let start = State {
+        let start = PartialConfig {
             value: Some(config.value),
             done: config.done,
             used: config.used.clone(),
-            headed: false,
+            has_write: false,
         };
-        let place = Place {
+        let point = InsertionPoint {
             at: self.now,
             since: config.since,
-            aside: false,
+            retroactive: false,
         };
-        self.explore(vec![start], place, target, &relevant, |search, state| {
-            let since = if state.headed { place.at } else { place.since };
-            let config = Config {
-                value: state.value.unwrap_or(JUNK),
+        self.explore(vec![start], point, target, &relevant, |search, state| {
+            let since = if state.has_write {
+                point.at
+            } else {
+                point.since
+            };
+            let config = RegisterConfig {
+                value: state.value.unwrap_or(IRRELEVANT),
                 since,
                 done: state.done,
                 used: state.used,
             };
-            search.keep(config, after);
+            search.add_config(config, after);
         });
         if self.in_slot(target).1 >= config.since {
             return;
         }
-        let place = Place {
+        let point = InsertionPoint {
             at: config.since,
             since: config.since,
-            aside: true,
+            retroactive: true,
         };
-        let start = State {
+        let start = PartialConfig {
             value: None,
             done: config.done,
             used: config.used.clone(),
-            headed: false,
+            has_write: false,
         };
-        self.explore(vec![start], place, target, &relevant, |search, state| {
-            let last = state.value.unwrap_or(JUNK);
+        self.explore(vec![start], point, target, &relevant, |search, state| {
+            let last = state.value.unwrap_or(IRRELEVANT);
             if !search.is_lost(last, (&state.done, &state.used)) {
-                let config = Config {
+                let config = RegisterConfig {
                     done: state.done,
                     used: state.used,
                     ..config.clone()
                 };
-                search.keep(config, after);
+                search.add_config(config, after);
             }
         });
     }
@@ -111,43 +120,44 @@ impl Search<'_> {
     /// also what can happen after it.
     fn explore(
         &mut self,
-        mut todo: Vec<State>,
-        place: Place,
+        mut todo: Vec<PartialConfig>,
+        point: InsertionPoint,
         target: usize,
-        relevant: &Relevant,
-        mut emit: impl FnMut(&mut Self, State),
+        relevant: &RelevantValues,
+        mut emit: impl FnMut(&mut Self, PartialConfig),
     ) {
-        let mut visited = Visited::new();
+        let mut visited = VisitedConfigs::new();
         while let Some(state) = todo.pop() {
             self.steps += 1;
             if self.steps > self.limits.steps {
                 return;
             }
-            let reached = state.done.has(target);
+            let reached = state.done.contains(target);
             if reached {
                 emit(self, state.clone());
-                if !place.aside {
+                if !point.retroactive {
                     continue;
                 }
             }
             let mut next = Vec::new();
             if let Some(value) = state.value {
-                self.swap(&state, value, place, &mut next);
+                self.try_swaps(&state, value, point, &mut next);
                 if !self.limits.thrifty {
-                    self.chain(&state, value, place, &mut next);
+                    self.try_chains(&state, value, point, &mut next);
                 }
-                if state.headed && !reached {
-                    let leads = |to: &State| {
-                        to.done.has(target) || to.value.is_some_and(|to| relevant.has(self, to))
+                if state.has_write && !reached {
+                    let leads = |to: &PartialConfig| {
+                        to.done.contains(target)
+                            || to.value.is_some_and(|to| relevant.has(self, to))
                     };
                     next.retain(leads);
                 }
             }
-            if !state.headed && !reached {
-                self.write(&state, place, target, relevant, &mut next);
+            if !state.has_write && !reached {
+                self.try_writes(&state, point, target, relevant, &mut next);
             }
             for state in next {
-                let key = (state.value, state.done, state.headed);
+                let key = (state.value, state.done, state.has_write);
                 let seen = visited.entry(key).or_default();
                 if !seen.contains(&state.used) {
                     seen.push(state.used.clone());
@@ -158,14 +168,14 @@ impl Search<'_> {
     }
 
     /// The state after an operation that leads to a value, unless one that is needed is lost.
-    fn reach(
+    fn transition(
         &mut self,
-        from: &State,
-        done: Slots,
-        used: Used,
-        to: Instance,
-        place: Place,
-    ) -> Option<State> {
+        from: &PartialConfig,
+        done: SlotSet,
+        used: OptionalUses,
+        to: ValueInstance,
+        point: InsertionPoint,
+    ) -> Option<PartialConfig> {
         self.steps += 1;
         if let Some(old) = from.value
             && old != to
@@ -173,17 +183,17 @@ impl Search<'_> {
         {
             return None;
         }
-        Some(State {
+        Some(PartialConfig {
             value: Some(to),
-            done: self.absorb(to, done, place.at),
+            done: self.apply_reads(to, done, point.at),
             used,
-            headed: from.headed,
+            has_write: from.has_write,
         })
     }
 
     /// Lets all operations take effect that leave the value as it is and can.
-    fn absorb(&self, value: Instance, mut done: Slots, at: Moment) -> Slots {
-        for slot in self.looks.minus(&done).iter() {
+    fn apply_reads(&self, value: ValueInstance, mut done: SlotSet, at: EventIndex) -> SlotSet {
+        for slot in self.reads.minus(&done).iter() {
             let (op, begin) = self.in_slot(slot);
             if begin < at && self.holds(op, value) {
                 done = done.with(slot);
@@ -193,18 +203,25 @@ impl Search<'_> {
     }
 
     /// What operations with a known outcome do that need a value.
-    fn swap(&mut self, state: &State, value: Instance, place: Place, out: &mut Vec<State>) {
+    fn try_swaps(
+        &mut self,
+        state: &PartialConfig,
+        value: ValueInstance,
+        point: InsertionPoint,
+        out: &mut Vec<PartialConfig>,
+    ) {
         // Of those that do the same: the one that ends first, and if it could be of use before the
         // last plain write, also the one that ends first of those that could not.
-        let mut best: BTreeMap<(Guard, Instance, bool), (Moment, usize)> = BTreeMap::new();
+        let mut best: BTreeMap<(RegisterGuard, ValueInstance, bool), (EventIndex, usize)> =
+            BTreeMap::new();
         for slot in self.swaps.minus(&state.done).iter() {
             let (op, begin) = self.in_slot(slot);
-            if begin >= place.at || !self.holds(op, value) {
+            if begin >= point.at || !self.holds(op, value) {
                 continue;
             }
-            let put = self.names.puts[op].unwrap_or(JUNK);
-            let late = !place.aside && !state.headed && begin >= place.since;
-            let end = (self.names.end[op], slot);
+            let put = self.instances.puts[op].unwrap_or(IRRELEVANT);
+            let late = !point.retroactive && !state.has_write && begin >= point.since;
+            let end = (self.instances.end[op], slot);
             let entry = best
                 .entry((self.ops[op].action.guard, put, late))
                 .or_insert(end);
@@ -212,70 +229,73 @@ impl Search<'_> {
         }
         for ((_, put, _), (_, slot)) in best {
             let done = state.done.with(slot);
-            out.extend(self.reach(state, done, state.used.clone(), put, place));
+            out.extend(self.transition(state, done, state.used.clone(), put, point));
         }
     }
 
     /// What plain writes do that lead to the operation of a slot.
-    fn write(
+    fn try_writes(
         &mut self,
-        state: &State,
-        place: Place,
+        state: &PartialConfig,
+        point: InsertionPoint,
         target: usize,
-        relevant: &Relevant,
-        out: &mut Vec<State>,
+        relevant: &RelevantValues,
+        out: &mut Vec<PartialConfig>,
     ) {
-        let headed = State {
-            headed: true,
+        let with_write = PartialConfig {
+            has_write: true,
             ..state.clone()
         };
-        if self.writes.has(target) {
-            let put = self.names.puts[self.in_slot(target).0].unwrap_or(JUNK);
+        if self.writes.contains(target) {
+            let put = self.instances.puts[self.in_slot(target).0].unwrap_or(IRRELEVANT);
             let done = state.done.with(target);
-            out.extend(self.reach(&headed, done, state.used.clone(), put, place));
+            out.extend(self.transition(&with_write, done, state.used.clone(), put, point));
             return;
         }
-        let mut best: BTreeMap<Instance, (Moment, usize, Instance)> = BTreeMap::new();
+        let mut best: BTreeMap<ValueInstance, (EventIndex, usize, ValueInstance)> = BTreeMap::new();
         for slot in self.writes.minus(&state.done).iter() {
             let (op, begin) = self.in_slot(slot);
-            let put = self.names.puts[op].unwrap_or(JUNK);
-            if begin >= place.at || !relevant.has(self, put) {
+            let put = self.instances.puts[op].unwrap_or(IRRELEVANT);
+            if begin >= point.at || !relevant.has(self, put) {
                 continue;
             }
-            let junk = self.is_junk(put, &state.done);
-            let end = (self.names.end[op], slot, put);
-            let entry = best.entry(if junk { JUNK } else { put }).or_insert(end);
+            let junk = self.is_irrelevant(put, &state.done);
+            let end = (self.instances.end[op], slot, put);
+            let entry = best
+                .entry(if junk { IRRELEVANT } else { put })
+                .or_insert(end);
             *entry = (*entry).min(end);
         }
         // Where any write will do, those are tried that nobody asks for and that end first.
-        let mut best: Vec<(Instance, (Moment, usize, Instance))> = best.into_iter().collect();
+        let mut best: Vec<(ValueInstance, (EventIndex, usize, ValueInstance))> =
+            best.into_iter().collect();
         if self.limits.thrifty && relevant.all {
-            best.sort_by_key(|(name, end)| (*name != JUNK, *end));
+            best.sort_by_key(|(name, end)| (*name != IRRELEVANT, *end));
             best.truncate(FEW_WRITES);
         }
         for (_, (_, slot, put)) in best {
             let done = state.done.with(slot);
-            out.extend(self.reach(&headed, done, state.used.clone(), put, place));
+            out.extend(self.transition(&with_write, done, state.used.clone(), put, point));
         }
         let mut has_junk = false;
         for class in 0..self.classes.len() {
-            let Action {
-                guard: Guard::Any,
+            let RegisterAction {
+                guard: RegisterGuard::Any,
                 put: Some(value),
             } = self.classes[class].action
             else {
                 continue;
             };
             // The value is worth what those make of it that ask for it.
-            for put in self.names.possible(value, place.at) {
-                let junk =
-                    self.names.is_forgotten(value, self.now) && self.is_junk(put, &state.done);
+            for put in self.instances.possible(value, point.at) {
+                let junk = self.instances.is_forgotten(value, self.now)
+                    && self.is_irrelevant(put, &state.done);
                 if !relevant.has(self, put) || (junk && has_junk) {
                     continue;
                 }
-                if let Some(used) = self.using(class, &state.used, place.at) {
+                if let Some(used) = self.use_optional(class, &state.used, point.at) {
                     has_junk |= junk;
-                    out.extend(self.reach(&headed, state.done, used, put, place));
+                    out.extend(self.transition(&with_write, state.done, used, put, point));
                 }
             }
         }
@@ -283,65 +303,77 @@ impl Search<'_> {
 
     /// What chains of operations of unknown outcome lead to, each of which needs a value: to values
     /// that an open operation asks for.
-    fn chain(&mut self, state: &State, value: Instance, place: Place, out: &mut Vec<State>) {
+    fn try_chains(
+        &mut self,
+        state: &PartialConfig,
+        value: ValueInstance,
+        point: InsertionPoint,
+        out: &mut Vec<PartialConfig>,
+    ) {
         if !self
             .classes
             .iter()
-            .any(|class| class.action.guard != Guard::Any)
+            .any(|class| class.action.guard != RegisterGuard::Any)
         {
             return;
         }
-        let open = self.looks.plus(&self.swaps).minus(&state.done);
-        let from = self.names.known(value).value;
-        let mut wanted: BTreeSet<Instance> = BTreeSet::new();
+        let open = self.reads.plus(&self.swaps).minus(&state.done);
+        let from = self.instances.known(value).value;
+        let mut wanted: BTreeSet<ValueInstance> = BTreeSet::new();
         for slot in open.iter() {
             let (op, begin) = self.in_slot(slot);
-            if begin >= place.at {
+            if begin >= point.at {
                 continue;
             }
-            wanted.extend(self.names.asks[op]);
-            if self.ops[op].action.guard == Guard::IsNot(from) {
+            wanted.extend(self.instances.asks[op]);
+            if self.ops[op].action.guard == RegisterGuard::IsNot(from) {
                 let moved = self
                     .classes
                     .iter()
-                    .filter(|class| class.action.guard == Guard::Is(from));
+                    .filter(|class| class.action.guard == RegisterGuard::Is(from));
                 let puts = moved.filter_map(|class| class.action.put);
-                wanted.extend(puts.flat_map(|put| self.names.possible(put, place.at)));
+                wanted.extend(puts.flat_map(|put| self.instances.possible(put, point.at)));
             }
         }
         for to in wanted {
-            let target = self.names.known(to).value;
+            let target = self.instances.known(to).value;
             if target == from {
                 continue;
             }
-            let mut ways = Vec::new();
+            let mut chains = Vec::new();
             let mut path = vec![target];
-            self.ways((from, target), &state.used, place.at, &mut path, &mut ways);
-            for used in ways {
-                out.extend(self.reach(state, state.done, used, to, place));
+            self.find_chains(
+                (from, target),
+                &state.used,
+                point.at,
+                &mut path,
+                &mut chains,
+            );
+            for used in chains {
+                out.extend(self.transition(state, state.done, used, to, point));
             }
         }
     }
 
     /// The chains of optional operations from one value to another, backwards.
-    fn ways(
+    fn find_chains(
         &mut self,
         (from, wanted): (u32, u32),
-        used: &Used,
-        at: Moment,
+        used: &OptionalUses,
+        at: EventIndex,
         path: &mut Vec<u32>,
-        out: &mut Vec<Used>,
+        out: &mut Vec<OptionalUses>,
     ) {
         for class in 0..self.classes.len() {
             let action = self.classes[class].action;
-            let Guard::Is(needed) = action.guard else {
+            let RegisterGuard::Is(needed) = action.guard else {
                 continue;
             };
             if action.put != Some(wanted) {
                 continue;
             }
             self.steps += 1;
-            let Some(used) = self.using(class, used, at) else {
+            let Some(used) = self.use_optional(class, used, at) else {
                 continue;
             };
             if needed == from {
@@ -353,14 +385,19 @@ impl Search<'_> {
                     continue;
                 }
                 path.push(needed);
-                self.ways((from, needed), &used, at, path, out);
+                self.find_chains((from, needed), &used, at, path, out);
                 path.pop();
             }
         }
     }
 
     /// The uses with one more of a class, if there is one more at that moment.
-    fn using(&self, class: usize, used: &Used, at: Moment) -> Option<Used> {
+    fn use_optional(
+        &self,
+        class: usize,
+        used: &OptionalUses,
+        at: EventIndex,
+    ) -> Option<OptionalUses> {
         let begins = &self.classes[class].begins;
         let available = begins.partition_point(|begin| *begin < at);
         if self.times_used(class, used) >= available {
@@ -376,21 +413,21 @@ impl Search<'_> {
     }
 
     /// From which values the operation of a slot can be reached.
-    fn relevant(&self, target: usize, done: &Slots) -> Relevant {
-        let mut out = Relevant::default();
+    fn relevant(&self, target: usize, done: &SlotSet) -> RelevantValues {
+        let mut out = RelevantValues::default();
         let (op, _) = self.in_slot(target);
         out.add(self, op);
         loop {
             let before = (out.instances.len(), out.values.len(), out.all);
             for slot in self.swaps.minus(done).iter() {
                 let (op, _) = self.in_slot(slot);
-                if self.names.puts[op].is_some_and(|put| out.has(self, put)) {
+                if self.instances.puts[op].is_some_and(|put| out.has(self, put)) {
                     out.add(self, op);
                 }
             }
             for class in &self.classes {
-                if let Action {
-                    guard: Guard::Is(needed),
+                if let RegisterAction {
+                    guard: RegisterGuard::Is(needed),
                     put: Some(put),
                 } = class.action
                     && (out.all || out.values.contains(&put))
@@ -405,14 +442,14 @@ impl Search<'_> {
     }
 }
 
-impl Relevant {
+impl RelevantValues {
     /// From what an operation needs, it can be reached.
-    fn add(&mut self, search: &Search<'_>, op: usize) {
+    fn add(&mut self, search: &RegisterSearch<'_>, op: usize) {
         match search.ops[op].action.guard {
-            Guard::Any => {}
-            Guard::IsNot(_) => self.all = true,
-            Guard::Is(value) => {
-                self.instances.extend(search.names.asks[op]);
+            RegisterGuard::Any => {}
+            RegisterGuard::IsNot(_) => self.all = true,
+            RegisterGuard::Is(value) => {
+                self.instances.extend(search.instances.asks[op]);
                 self.values.insert(value);
             }
         }
@@ -420,11 +457,11 @@ impl Relevant {
 
     /// Whether it is enough to reach an instance. One of a value that operations of unknown outcome
     /// can go on from is.
-    fn has(&self, search: &Search<'_>, instance: Instance) -> bool {
+    fn has(&self, search: &RegisterSearch<'_>, instance: ValueInstance) -> bool {
         if self.all || self.instances.contains(&instance) {
             return true;
         }
-        let known = search.names.known(instance);
+        let known = search.instances.known(instance);
         known.last_shunned == NEVER && self.values.contains(&known.value)
     }
 }

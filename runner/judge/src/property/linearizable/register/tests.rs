@@ -1,14 +1,14 @@
 //! The search against one that does without its cleverness, and at the size that it is made for.
 
-use super::passes::once;
+use super::passes::search_once;
 use super::*;
-use crate::property::linearizable::smallest::{part_of, smallest, without};
+use crate::property::linearizable::counterexample::{find, part_of, without};
 use crate::property::linearizable::{LIMITS, wing_gong::has_order};
 
 /// A small generator of numbers; its quality does not matter.
-struct Numbers(u64);
+struct TestXorshift(u64);
 
-impl Numbers {
+impl TestXorshift {
     fn below(&mut self, limit: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -17,9 +17,9 @@ impl Numbers {
     }
 }
 
-type Timed = (Op, u64, u64);
+type TimedOp = (RegisterOp, u64, u64);
 
-fn edges(timed: &[Timed]) -> (Vec<Op>, Vec<Edge>) {
+fn edges(timed: &[TimedOp]) -> (Vec<RegisterOp>, Vec<HistoryEvent>) {
     let mut all = Vec::new();
     for (at, (op, begin, end)) in timed.iter().enumerate() {
         all.push((*begin, false, at));
@@ -30,9 +30,9 @@ fn edges(timed: &[Timed]) -> (Vec<Op>, Vec<Edge>) {
     all.sort_unstable();
     let edge = |(_, ends, at)| {
         if ends {
-            Edge::Return(at)
+            HistoryEvent::Return(at)
         } else {
-            Edge::Invoke(at)
+            HistoryEvent::Invoke(at)
         }
     };
     let ops = timed.iter().map(|(op, ..)| *op).collect();
@@ -40,32 +40,28 @@ fn edges(timed: &[Timed]) -> (Vec<Op>, Vec<Edge>) {
 }
 
 /// A history of up to eleven operations of all kinds, few of which have an order.
-fn small(numbers: &mut Numbers) -> Vec<Timed> {
-    let count = 2 + numbers.below(10);
-    let (values, span, length) = (
-        2 + numbers.below(5),
-        5 + numbers.below(30),
-        1 + numbers.below(20),
-    );
-    let unknown = [2, 4, 8, 1_000][numbers.below(4) as usize];
-    let kinds = [5, 7, 8, 9, 10][numbers.below(5) as usize];
+fn small(rng: &mut TestXorshift) -> Vec<TimedOp> {
+    let count = 2 + rng.below(10);
+    let (values, span, length) = (2 + rng.below(5), 5 + rng.below(30), 1 + rng.below(20));
+    let unknown = [2, 4, 8, 1_000][rng.below(4) as usize];
+    let kinds = [5, 7, 8, 9, 10][rng.below(5) as usize];
     let mut out = Vec::new();
     for _ in 0..count {
-        let begin = numbers.below(span);
-        let end = begin + numbers.below(length);
-        let (a, b) = (numbers.below(values) as u32, numbers.below(values) as u32);
-        let (guard, put) = match numbers.below(kinds) {
-            0..=2 => (Guard::Is(a), None),
-            3 | 4 => (Guard::Any, Some(a)),
-            5 | 6 => (Guard::Is(a), (a != b).then_some(b)),
-            7 => (Guard::IsNot(a), None),
-            8 => (Guard::IsNot(a), Some(a)),
-            _ => (Guard::Any, Some(ABSENT)),
+        let begin = rng.below(span);
+        let end = begin + rng.below(length);
+        let (a, b) = (rng.below(values) as u32, rng.below(values) as u32);
+        let (guard, put) = match rng.below(kinds) {
+            0..=2 => (RegisterGuard::Is(a), None),
+            3 | 4 => (RegisterGuard::Any, Some(a)),
+            5 | 6 => (RegisterGuard::Is(a), (a != b).then_some(b)),
+            7 => (RegisterGuard::IsNot(a), None),
+            8 => (RegisterGuard::IsNot(a), Some(a)),
+            _ => (RegisterGuard::Any, Some(ABSENT)),
         };
-        let can = put.is_some() && !matches!(guard, Guard::IsNot(_));
-        let op = Op {
-            action: Action { guard, put },
-            optional: can && numbers.below(unknown) == 0,
+        let can = put.is_some() && !matches!(guard, RegisterGuard::IsNot(_));
+        let op = RegisterOp {
+            action: RegisterAction { guard, put },
+            optional: can && rng.below(unknown) == 0,
         };
         out.push((op, begin, end));
     }
@@ -74,18 +70,21 @@ fn small(numbers: &mut Numbers) -> Vec<Timed> {
 
 #[test]
 fn every_search_agrees_with_one_that_tries_all_orders() {
-    let mut numbers = Numbers(0x1234_5678_9abc_def1);
+    let mut rng = TestXorshift(0x1234_5678_9abc_def1);
     let mut with_order = 0;
     for _ in 0..60_000 {
-        let timed = small(&mut numbers);
+        let timed = small(&mut rng);
         let (ops, edges) = edges(&timed);
         let expected = has_order(&ops, &edges, u64::MAX).expect("it has no bound");
         with_order += u32::from(expected);
-        for found in [search(&ops, &edges, LIMITS).0, once(&ops, &edges, LIMITS).0] {
+        for found in [
+            search(&ops, &edges, LIMITS).0,
+            search_once(&ops, &edges, LIMITS).0,
+        ] {
             match found {
-                Found::Order => assert!(expected, "{timed:#?}"),
-                Found::Violation { .. } => assert!(!expected, "{timed:#?}"),
-                Found::GaveUp { why, .. } => panic!("{why}: {timed:#?}"),
+                RegisterResult::Order => assert!(expected, "{timed:#?}"),
+                RegisterResult::Violation { .. } => assert!(!expected, "{timed:#?}"),
+                RegisterResult::GaveUp { why, .. } => panic!("{why}: {timed:#?}"),
             }
         }
     }
@@ -93,18 +92,18 @@ fn every_search_agrees_with_one_that_tries_all_orders() {
 }
 
 #[test]
-fn the_smallest_part_has_no_order_by_itself_and_loses_that_with_any_operation() {
-    let mut numbers = Numbers(0x0fed_cba9_8765_4321);
+fn counterexamples_are_non_linearizable_and_minimal() {
+    let mut rng = TestXorshift(0x0fed_cba9_8765_4321);
     let mut found = 0;
     let (mut smaller, mut left_out) = (0, 0);
     while found < 5_000 {
-        let timed = small(&mut numbers);
+        let timed = small(&mut rng);
         let (ops, all) = edges(&timed);
-        let (Found::Violation { op, .. }, _) = search(&ops, &all, LIMITS) else {
+        let (RegisterResult::Violation { op, .. }, _) = search(&ops, &all, LIMITS) else {
             continue;
         };
         found += 1;
-        let part = smallest(&ops, &all, op);
+        let part = find(&ops, &all, op);
         let part = part.unwrap_or_else(|| panic!("none found near {op} of {timed:#?}"));
         assert!(
             part.minimal && part.ops.contains(&part.unexplained),
@@ -118,7 +117,7 @@ fn the_smallest_part_has_no_order_by_itself_and_loses_that_with_any_operation() 
                 assert_eq!(order, Some(true), "{op} of {part:?} of {timed:#?}");
             }
         }
-        let alone: Vec<Timed> = part.ops.iter().map(|op| timed[*op]).collect();
+        let alone: Vec<TimedOp> = part.ops.iter().map(|op| timed[*op]).collect();
         let (ops, all) = edges(&alone);
         assert_eq!(
             has_order(&ops, &all, u64::MAX),
@@ -132,15 +131,15 @@ fn the_smallest_part_has_no_order_by_itself_and_loses_that_with_any_operation() 
 
 /// The rule by which parts leave operations out: those of a part, what they can have seen, and nothing else.
 #[test]
-fn a_history_with_an_order_has_no_part_without_one() {
-    let mut numbers = Numbers(0x5eed_0123_4567_89ab);
+fn a_linearizable_history_has_no_counterexample() {
+    let mut rng = TestXorshift(0x5eed_0123_4567_89ab);
     let (mut none, mut some) = (0, 0);
     for _ in 0..40_000 {
-        let timed = small(&mut numbers);
+        let timed = small(&mut rng);
         let (ops, all) = edges(&timed);
         let mut of: Vec<usize> = (0..ops.len()).collect();
-        of.retain(|_| numbers.below(3) > 0);
-        let cut = numbers.below(all.len() as u64 + 1) as usize;
+        of.retain(|_| rng.below(3) > 0);
+        let cut = rng.below(all.len() as u64 + 1) as usize;
         let part = part_of(&ops, &all, &of, cut);
         if has_order(&part.0, &part.1, u64::MAX) == Some(false) {
             none += 1;
@@ -155,12 +154,12 @@ fn a_history_with_an_order_has_no_part_without_one() {
 
 #[test]
 fn a_stale_read_is_shown_with_the_write_that_it_misses_and_nothing_else() {
-    let op = |guard, put| Op {
-        action: Action { guard, put },
+    let op = |guard, put| RegisterOp {
+        action: RegisterAction { guard, put },
         optional: false,
     };
-    let write = |value| op(Guard::Any, Some(value));
-    let read = |value| op(Guard::Is(value), None);
+    let write = |value| op(RegisterGuard::Any, Some(value));
+    let read = |value| op(RegisterGuard::Is(value), None);
     let mut timed = Vec::new();
     for at in 0..50 {
         timed.push((write(at + 1), 10 * u64::from(at), 10 * u64::from(at) + 3));
@@ -168,10 +167,10 @@ fn a_stale_read_is_shown_with_the_write_that_it_misses_and_nothing_else() {
     }
     timed[81].0 = read(40);
     let (ops, edges) = edges(&timed);
-    let (Found::Violation { op, .. }, _) = search(&ops, &edges, LIMITS) else {
+    let (RegisterResult::Violation { op, .. }, _) = search(&ops, &edges, LIMITS) else {
         panic!("not found");
     };
-    let part = smallest(&ops, &edges, op).expect("it is found");
+    let part = find(&ops, &edges, op).expect("it is found");
     assert_eq!(
         (part.ops.as_slice(), part.unexplained),
         ([80, 81].as_slice(), 81)
@@ -180,23 +179,27 @@ fn a_stale_read_is_shown_with_the_write_that_it_misses_and_nothing_else() {
 }
 
 #[test]
-fn the_bounds_are_counts_and_say_what_they_are() {
+fn limits_are_deterministic_and_reported() {
     let mut timed = Vec::new();
     for at in 0..40 {
-        let op = |guard, put| Op {
-            action: Action { guard, put },
+        let op = |guard, put| RegisterOp {
+            action: RegisterAction { guard, put },
             optional: false,
         };
-        timed.push((op(Guard::IsNot(at), Some(at)), 0, 100 + u64::from(at)));
-        timed.push((op(Guard::Is(at), None), 0, 200));
+        timed.push((
+            op(RegisterGuard::IsNot(at), Some(at)),
+            0,
+            100 + u64::from(at),
+        ));
+        timed.push((op(RegisterGuard::Is(at), None), 0, 200));
     }
     let (ops, edges) = edges(&timed);
-    let limits = Limits {
+    let limits = LinearizationLimits {
         steps: 1_000,
         ..LIMITS
     };
     let found = search(&ops, &edges, limits);
-    let Found::GaveUp { why, .. } = &found.0 else {
+    let RegisterResult::GaveUp { why, .. } = &found.0 else {
         panic!("{found:?}");
     };
     assert!(why.contains("steps"), "{why}");

@@ -1,11 +1,11 @@
 //! Reads of whole sets, against trying all orders.
 
 use super::*;
-use crate::property::sample::{Numbers, operation};
+use crate::property::sample::{Xorshift, operation};
 use serde_json::{Value, json};
 
 /// Judges adds, as (element, begin, end), and reads, as (list, begin, end).
-fn verdict(adds: &[(u64, u64, Option<u64>)], reads: &[(Value, u64, u64)]) -> Verdict {
+fn verdict(adds: &[(u64, u64, Option<u64>)], reads: &[(Value, u64, u64)]) -> ObjectVerdict {
     let mut all = Vec::new();
     for (element, begin, end) in adds {
         all.push(operation("add", json!(element), Value::Null, *begin, *end));
@@ -22,14 +22,15 @@ fn verdict(adds: &[(u64, u64, Option<u64>)], reads: &[(Value, u64, u64)]) -> Ver
         ));
     }
     let reads: Vec<usize> = (adds.len()..all.len()).collect();
-    judge_whole("", &all, &elements, &reads)
+    check_whole_set("", &all, &elements, &reads)
 }
 
 #[test]
-fn reads_of_the_whole_set_tell_of_every_element() {
+fn whole_set_reads_constrain_every_element() {
     let adds = [(1, 0, Some(10)), (2, 20, Some(30)), (3, 5, None)];
-    let holds = |reads: &[(Value, u64, u64)]| verdict(&adds, reads) == Verdict::Holds;
-    let broken = |reads: &[(Value, u64, u64)]| matches!(verdict(&adds, reads), Verdict::Broken(_));
+    let holds = |reads: &[(Value, u64, u64)]| verdict(&adds, reads) == ObjectVerdict::Holds;
+    let broken =
+        |reads: &[(Value, u64, u64)]| matches!(verdict(&adds, reads), ObjectVerdict::Broken(_));
     assert!(holds(&[
         (json!([1]), 12, 14),
         (json!([1, 2]), 25, 26),
@@ -47,59 +48,59 @@ fn reads_of_the_whole_set_tell_of_every_element() {
         "3 is lost"
     );
     let undecided = verdict(&adds, &[(Value::Null, 40, 50)]);
-    assert!(matches!(undecided, Verdict::Undecided(_)));
+    assert!(matches!(undecided, ObjectVerdict::Undecided(_)));
 }
 
 #[test]
 fn two_reads_that_disagree_are_a_violation_though_each_element_has_an_order() {
     let adds = [(1, 0, Some(100)), (2, 0, Some(100))];
     let found = verdict(&adds, &[(json!([1]), 10, 90), (json!([2]), 10, 90)]);
-    let Verdict::Broken(violation) = found else {
+    let ObjectVerdict::Broken(violation) = found else {
         panic!("{found:?}");
     };
-    assert_eq!(violation.shown[1], (SMALLEST, vec![2, 3]));
+    assert_eq!(violation.shown[1], (COUNTEREXAMPLE_LABEL, vec![2, 3]));
     let agree = verdict(&adds, &[(json!([1]), 10, 90), (json!([1, 2]), 10, 90)]);
-    assert_eq!(agree, Verdict::Holds);
+    assert_eq!(agree, ObjectVerdict::Holds);
 }
 
 #[test]
-fn a_read_with_what_was_added_later_and_not_what_was_there_is_a_violation() {
+fn a_read_with_a_later_add_but_not_an_earlier_one_is_a_violation() {
     // The read has 3, which began after 2 had been added, and it does not have 2.
     let adds = [(2, 10, Some(20)), (3, 30, Some(40))];
     let found = verdict(&adds, &[(json!([3]), 5, 90)]);
-    let Verdict::Broken(violation) = found else {
+    let ObjectVerdict::Broken(violation) = found else {
         panic!("{found:?}");
     };
-    assert_eq!(violation.shown[1], (SMALLEST, vec![1, 0, 2]));
+    assert_eq!(violation.shown[1], (COUNTEREXAMPLE_LABEL, vec![1, 0, 2]));
 }
 
 /// Some operations on a set of three elements.
-fn small(numbers: &mut Numbers, has_removes: bool) -> Vec<Operation> {
-    let count = 2 + numbers.below(6);
+fn small(rng: &mut Xorshift, has_removes: bool) -> Vec<ClientOperation> {
+    let count = 2 + rng.below(6);
     let mut out = Vec::new();
     for _ in 0..count {
-        let begin = numbers.below(12);
-        let end = (numbers.below(6) > 0).then(|| begin + numbers.below(8));
-        let element = json!(1 + numbers.below(3));
-        let told = [Value::Null, json!(true), json!(false)][numbers.below(3) as usize].clone();
-        let list: Vec<u64> = (1..4).filter(|_| numbers.below(2) == 0).collect();
-        out.push(match numbers.below(if has_removes { 6 } else { 5 }) {
-            0 | 1 => operation("add", element, told, begin, end),
+        let begin = rng.below(12);
+        let end = (rng.below(6) > 0).then(|| begin + rng.below(8));
+        let element = json!(1 + rng.below(3));
+        let result = [Value::Null, json!(true), json!(false)][rng.below(3) as usize].clone();
+        let list: Vec<u64> = (1..4).filter(|_| rng.below(2) == 0).collect();
+        out.push(match rng.below(if has_removes { 6 } else { 5 }) {
+            0 | 1 => operation("add", element, result, begin, end),
             2 => {
-                let told = json!(!matches!(told, Value::Bool(false)));
-                operation("contains", element, told, begin, end)
+                let result = json!(!matches!(result, Value::Bool(false)));
+                operation("contains", element, result, begin, end)
             }
             3 | 4 => operation("read", Value::Null, json!(list), begin, end),
-            _ => operation("remove", element, told, begin, end),
+            _ => operation("remove", element, result, begin, end),
         });
     }
     out
 }
 
 /// Tries all orders.
-fn has_order(ops: &[Operation], done: u32, set: &BTreeSet<Json>) -> bool {
+fn has_order(ops: &[ClientOperation], done: u32, set: &BTreeSet<ExactJson>) -> bool {
     let left = |at: &usize| done & (1 << at) == 0;
-    let sure = |at: &usize| left(at) && ops[*at].outcome == Outcome::Ok;
+    let sure = |at: &usize| left(at) && ops[*at].outcome == OperationOutcome::Ok;
     let Some(first_end) = (0..ops.len())
         .filter(sure)
         .filter_map(|at| ops[at].returned)
@@ -114,50 +115,52 @@ fn has_order(ops: &[Operation], done: u32, set: &BTreeSet<Json>) -> bool {
         .any(|at| {
             let op = &ops[at];
             let there = set.contains(&op.argument);
-            let told = op.result.as_bool().filter(|_| sure(&at));
+            let result = op.result.as_bool().filter(|_| sure(&at));
             let mut after = set.clone();
             let fits = match op.f.as_str() {
                 "read" => {
                     let list = op.result.as_array().unwrap_or_default();
                     !sure(&at) || list.iter().cloned().collect::<BTreeSet<_>>() == *set
                 }
-                "contains" => told.is_none_or(|told| told == there),
+                "contains" => result.is_none_or(|result| result == there),
                 "add" => {
                     after.insert(op.argument.clone());
-                    told.is_none_or(|told| told != there)
+                    result.is_none_or(|result| result != there)
                 }
                 _ => {
                     after.remove(&op.argument);
-                    told.is_none_or(|told| told == there)
+                    result.is_none_or(|result| result == there)
                 }
             };
             fits && has_order(ops, done | 1 << at, &after)
         })
 }
 
-fn judged(ops: &[Operation]) -> Verdict {
-    let mut elements: BTreeMap<&Json, Vec<usize>> = BTreeMap::new();
+fn check(ops: &[ClientOperation]) -> ObjectVerdict {
+    let mut elements: BTreeMap<&ExactJson, Vec<usize>> = BTreeMap::new();
     for (at, op) in ops.iter().enumerate().filter(|(_, op)| op.f != "read") {
         elements.entry(&op.argument).or_default().push(at);
     }
     let elements: Vec<&[usize]> = elements.values().map(Vec::as_slice).collect();
     let reads: Vec<usize> = (0..ops.len()).filter(|at| ops[*at].f == "read").collect();
-    judge_whole("", ops, &elements, &reads)
+    check_whole_set("", ops, &elements, &reads)
 }
 
 #[test]
 fn whole_sets_agree_with_trying_all_orders() {
-    let mut numbers = Numbers(0x0123_4567_89ab_cdef);
+    let mut rng = Xorshift(0x0123_4567_89ab_cdef);
     for has_removes in [false, true] {
         let mut orders = [0, 0];
         for _ in 0..30_000 {
-            let ops = small(&mut numbers, has_removes);
+            let ops = small(&mut rng, has_removes);
             let expected = has_order(&ops, 0, &BTreeSet::new());
             orders[usize::from(expected)] += 1;
-            match judged(&ops) {
-                Verdict::Holds => assert!(expected, "{ops:#?}"),
-                Verdict::Broken(violation) => assert!(!expected, "{}: {ops:#?}", violation.why),
-                Verdict::Undecided(why) => panic!("{why}: {ops:#?}"),
+            match check(&ops) {
+                ObjectVerdict::Holds => assert!(expected, "{ops:#?}"),
+                ObjectVerdict::Broken(violation) => {
+                    assert!(!expected, "{}: {ops:#?}", violation.why)
+                }
+                ObjectVerdict::Undecided(why) => panic!("{why}: {ops:#?}"),
             }
         }
         assert!(orders[0] > 3_000 && orders[1] > 3_000, "{orders:?}");

@@ -1,6 +1,6 @@
 //! Faults of clocks: what a machine takes for the time.
 
-use super::{COMMON, Kind, LASTING, TARGET, key};
+use super::{COMMON, LASTING, TARGET, ValueType, key};
 
 fault!(
     CLOCK_SKEW,
@@ -11,7 +11,7 @@ fault!(
     [
         &[key(
             "by",
-            Kind::SignedDuration,
+            ValueType::SignedDuration,
             "How far ahead, or with a minus behind."
         )
         .required(),],
@@ -30,7 +30,7 @@ fault!(
     [
         &[key(
             "by",
-            Kind::Drift,
+            ValueType::Drift,
             "How much faster, or with a minus slower."
         )
         .required(),],
@@ -47,7 +47,7 @@ fault!(
     true,
     "Clocks jump, forward or (with a minus) back, and stay there.",
     [
-        &[key("by", Kind::SignedDuration, "How far.").required(),],
+        &[key("by", ValueType::SignedDuration, "How far.").required(),],
         TARGET,
         COMMON
     ]

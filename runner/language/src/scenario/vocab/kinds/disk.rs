@@ -1,28 +1,28 @@
 //! Faults of disks: what becomes of reads, writes and flushes.
 
-use super::{COMMON, Key, Kind, LASTING, Ref, TARGET, key};
+use super::{COMMON, KeyDef, LASTING, NameKind, TARGET, ValueType, key};
 
 /// Which disks a disk fault touches.
-const DISKS: &[Key] = &[
+const DISKS: &[KeyDef] = &[
     key(
         "disk",
-        Kind::Name(Ref::Disk),
+        ValueType::Name(NameKind::Disk),
         "The disk of those nodes; by default all their disks.",
     ),
-    key("chance", Kind::Ratio, "How many operations are hit.").default("100%"),
+    key("chance", ValueType::Ratio, "How many operations are hit.").default("100%"),
     key(
         "times",
-        Kind::Int(1, 1_000_000_000),
+        ValueType::Int(1, 1_000_000_000),
         "How many operations are hit at most; then the fault is over.",
     ),
     key(
         "offset",
-        Kind::Size,
+        ValueType::Size,
         "Only operations at or behind this byte of the disk.",
     ),
     key(
         "length",
-        Kind::Size,
+        ValueType::Size,
         "Only operations within so many bytes from `offset`.",
     ),
 ];
@@ -71,7 +71,7 @@ fault!(
     "Bits on the disk turn over; later reads see it.",
     [
         DISKS,
-        &[key("bits", Kind::Int(1, 1_000_000), "How many bits.").default("1"),],
+        &[key("bits", ValueType::Int(1, 1_000_000), "How many bits.").default("1"),],
         TARGET,
         LASTING,
         COMMON
@@ -113,7 +113,7 @@ fault!(
         DISKS,
         &[key(
             "by",
-            Kind::DurationRange,
+            ValueType::DurationRange,
             "How much longer, or a range to draw from."
         )
         .required(),],

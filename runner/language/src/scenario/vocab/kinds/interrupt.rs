@@ -1,6 +1,6 @@
 //! Faults of interrupts: what comes to processors unasked, or late.
 
-use super::{COMMON, Kind, LASTING, TARGET, key};
+use super::{COMMON, LASTING, TARGET, ValueType, key};
 
 fault!(
     IRQ,
@@ -11,7 +11,7 @@ fault!(
     [
         &[key(
             "line",
-            Kind::Int(0, 23),
+            ValueType::Int(0, 23),
             "The line of the interrupt controller."
         )
         .required(),],
@@ -29,7 +29,7 @@ fault!(
     [
         &[key(
             "vcpu",
-            Kind::Int(0, 7),
+            ValueType::Int(0, 7),
             "Which vcpu gets it; by default the first."
         )
         .default("0"),],
@@ -45,7 +45,7 @@ fault!(
     true,
     "Timer interrupts that were not asked for.",
     [
-        &[key("rate", Kind::Rate, "How often.").default("100/s"),],
+        &[key("rate", ValueType::Rate, "How often.").default("100/s"),],
         TARGET,
         LASTING,
         COMMON
@@ -61,7 +61,7 @@ fault!(
     [
         &[key(
             "by",
-            Kind::DurationRange,
+            ValueType::DurationRange,
             "How late, or a range to draw from."
         )
         .required(),],

@@ -1,6 +1,6 @@
 //! Faults of memory: how much of it there is.
 
-use super::{COMMON, Kind, LASTING, TARGET, key};
+use super::{COMMON, LASTING, TARGET, ValueType, key};
 
 fault!(
     MEMORY_PRESSURE,
@@ -9,7 +9,7 @@ fault!(
     true,
     "Nodes run short of memory.",
     [
-        &[key("take", Kind::Size, "How much is taken away.").required(),],
+        &[key("take", ValueType::Size, "How much is taken away.").required(),],
         TARGET,
         LASTING,
         COMMON

@@ -4,12 +4,12 @@
 //! [`FaultKind`] is made of the tables, so that a kind is written down once; the plan and the director have
 //! a file for each family, too, and the compiler sees to it that none of them leaves out a kind.
 
-use super::{Key, Kind, Ref, Section, key};
+use super::{KeyDef, NameKind, SectionDef, ValueType, key};
 
 /// A kind of fault: its name, positional arguments, documentation and keys.
 macro_rules! fault {
     ($id:ident, $name:literal, $args:expr, $variadic:literal, $doc:literal, [$($group:expr),+ $(,)?]) => {
-        static $id: super::Section = super::Section {
+        static $id: super::SectionDef = super::SectionDef {
             name: $name,
             doc: $doc,
             args: $args,
@@ -34,7 +34,7 @@ macro_rules! kinds {
 
             /// Its name and its keys.
             #[must_use]
-            pub const fn section(self) -> &'static super::Section {
+            pub const fn section(self) -> &'static super::SectionDef {
                 match self {
                     $(Self::$kind => &$section,)+
                 }
@@ -109,7 +109,7 @@ macro_rules! families {
 
             /// Its parameters and their defaults.
             #[must_use]
-            pub const fn section(self) -> &'static Section {
+            pub const fn section(self) -> &'static SectionDef {
                 match self {
                     $(Self::$family(kind) => kind.section(),)+
                 }
@@ -178,9 +178,9 @@ impl Family {
     }
 
     /// What `random` draws when it draws from the family, in the order of the language.
-    pub fn drawn(self) -> impl Iterator<Item = FaultKind> {
+    pub fn random_kinds(self) -> impl Iterator<Item = FaultKind> {
         let all = FaultKind::ALL.iter().copied();
-        all.filter(move |kind| kind.family() == self && kind.is_drawn())
+        all.filter(move |kind| kind.family() == self && kind.is_random_candidate())
     }
 }
 
@@ -199,7 +199,7 @@ impl FaultKind {
 
     /// Whether `random` can draw it. What only ends other faults has to be written, and so have commands.
     #[must_use]
-    pub const fn is_drawn(self) -> bool {
+    pub const fn is_random_candidate(self) -> bool {
         match self.role() {
             Role::Harm => true,
             Role::Cure | Role::Task => false,
@@ -208,62 +208,67 @@ impl FaultKind {
 }
 
 /// Whom a fault hits.
-const TARGET: &[Key] = &[
+const TARGET: &[KeyDef] = &[
     key(
         "target",
-        Kind::Names(Ref::Selector),
+        ValueType::Names(NameKind::Selector),
         "The nodes: names, `tag:NAME`, `role:NAME`, or one of `all`, `any`, `minority`, \
          `majority`.",
     )
     .default("all"),
     key(
         "tag",
-        Kind::Names(Ref::Tag),
+        ValueType::Names(NameKind::Tag),
         "The nodes with one of these tags.",
     ),
     key(
         "role",
-        Kind::Names(Ref::Role),
+        ValueType::Names(NameKind::Role),
         "The nodes with one of these roles.",
     ),
     key(
         "any",
-        Kind::Int(1, 4096),
+        ValueType::Int(1, 4096),
         "So many of the selected nodes, drawn each time.",
     ),
     key(
         "minority",
-        Kind::Bool,
+        ValueType::Bool,
         "Fewer than half of the selected nodes, drawn each time.",
     ),
     key(
         "majority",
-        Kind::Bool,
+        ValueType::Bool,
         "More than half of the selected nodes, drawn each time.",
     ),
 ];
 
 /// What every fault has.
-const COMMON: &[Key] = &[key(
+const COMMON: &[KeyDef] = &[key(
     "name",
-    Kind::Text,
+    ValueType::Text,
     "What the fault is called in reports, so that its random choices stay the same when others are added.",
 )];
 
 /// A fault that lasts.
-const LASTING: &[Key] = &[key(
+const LASTING: &[KeyDef] = &[key(
     "for",
-    Kind::DurationRange,
+    ValueType::DurationRange,
     "How long it lasts, or a range to draw from; without it, until the quiet period or a `heal`.",
 )];
 
 /// Every kind of fault, as a key of each trigger.
-pub const KINDS: &[Key] = &{
-    let mut keys = [key("", Kind::Bool, ""); FaultKind::ALL.len()];
+pub const KINDS: &[KeyDef] = &{
+    let mut keys = [key("", ValueType::Bool, ""); FaultKind::ALL.len()];
     let mut i = 0;
     while i < keys.len() {
         let kind = FaultKind::ALL[i];
-        keys[i] = key(kind.name(), Kind::Block(kind.section()), kind.summary()).many();
+        keys[i] = key(
+            kind.name(),
+            ValueType::Block(kind.section()),
+            kind.summary(),
+        )
+        .many();
         i += 1;
     }
     keys

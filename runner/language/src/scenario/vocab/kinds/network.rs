@@ -1,42 +1,42 @@
 //! Faults of networks: what becomes of frames.
 
-use super::{COMMON, Key, Kind, LASTING, Ref, Section, key};
+use super::{COMMON, KeyDef, LASTING, NameKind, SectionDef, ValueType, key};
 
 /// Which frames a network fault touches.
-const FRAMES: &[Key] = &[
+const FRAMES: &[KeyDef] = &[
     key(
         "network",
-        Kind::Name(Ref::Network),
+        ValueType::Name(NameKind::Network),
         "The network; by default all.",
     ),
     key(
         "from",
-        Kind::Names(Ref::Selector),
+        ValueType::Names(NameKind::Selector),
         "Only frames sent by these nodes.",
     )
     .default("all"),
     key(
         "to",
-        Kind::Names(Ref::Selector),
+        ValueType::Names(NameKind::Selector),
         "Only frames to these nodes.",
     )
     .default("all"),
 ];
 
-static SIDE: Section = Section {
+static SIDE: SectionDef = SectionDef {
     name: "side",
     doc: "The nodes of one side of a partition. Nodes on no side keep all their links.",
     args: &["node"],
     variadic: true,
-    groups: &[&[key("node", Kind::Names(Ref::Selector), "The nodes.").required()]],
+    groups: &[&[key("node", ValueType::Names(NameKind::Selector), "The nodes.").required()]],
 };
 
-const CHANCE: &[Key] = &[key("chance", Kind::Ratio, "How many frames are hit.").required()];
+const CHANCE: &[KeyDef] = &[key("chance", ValueType::Ratio, "How many frames are hit.").required()];
 
 /// Of the two kinds of jitter.
-const OVERTAKE: Key = key(
+const OVERTAKE: KeyDef = key(
     "overtake",
-    Kind::Bool,
+    ValueType::Bool,
     "Whether each frame is late by a time of its own, so that frames overtake each \
      other, as with Linux's netem. Without it they keep their order: one waits for \
      the one before it, so that where many frames come within the jitter's time \
@@ -56,29 +56,29 @@ fault!(
         &[
             key(
                 "network",
-                Kind::Name(Ref::Network),
+                ValueType::Name(NameKind::Network),
                 "The network; by default all."
             ),
-            key("side", Kind::Block(&SIDE), "The nodes of one side.").many(),
+            key("side", ValueType::Block(&SIDE), "The nodes of one side.").many(),
             key(
                 "groups",
-                Kind::Int(2, 4096),
+                ValueType::Int(2, 4096),
                 "Into how many groups of drawn nodes."
             ),
             key(
                 "isolate",
-                Kind::Names(Ref::Selector),
+                ValueType::Names(NameKind::Selector),
                 "Nodes that are cut off, each from all others: names, `any`, `minority`."
             ),
             key(
                 "among",
-                Kind::Names(Ref::Selector),
+                ValueType::Names(NameKind::Selector),
                 "Among whom `groups` and `isolate` cut. All others, such as clients, still reach every node."
             )
             .default("all"),
             key(
                 "one-way",
-                Kind::Bool,
+                ValueType::Bool,
                 "Whether only frames from the first side (or the isolated nodes) to the others are cut."
             )
             .default("false"),
@@ -97,7 +97,7 @@ fault!(
     [
         &[key(
             "network",
-            Kind::Name(Ref::Network),
+            ValueType::Name(NameKind::Network),
             "The network; by default all."
         ),],
         COMMON
@@ -113,10 +113,10 @@ fault!(
     [
         FRAMES,
         &[
-            key("by", Kind::Duration, "How much longer.").required(),
+            key("by", ValueType::Duration, "How much longer.").required(),
             key(
                 "jitter",
-                Kind::Duration,
+                ValueType::Duration,
                 "How much more than that, drawn for each frame."
             )
             .default("0"),
@@ -136,7 +136,7 @@ fault!(
     [
         FRAMES,
         &[
-            key("by", Kind::Duration, "The longest of those times.").required(),
+            key("by", ValueType::Duration, "The longest of those times.").required(),
             OVERTAKE,
         ],
         LASTING,
@@ -154,7 +154,7 @@ fault!(
         FRAMES,
         &[key(
             "rate",
-            Kind::Bandwidth,
+            ValueType::Bandwidth,
             "How many bits per second are left."
         )
         .required(),],
@@ -192,7 +192,7 @@ fault!(
         CHANCE,
         &[key(
             "window",
-            Kind::Duration,
+            ValueType::Duration,
             "How long such a frame is held back at most."
         )
         .default("5ms"),],
@@ -221,13 +221,13 @@ fault!(
         &[
             key(
                 "down",
-                Kind::DurationRange,
+                ValueType::DurationRange,
                 "How long they are down each time."
             )
             .default("200ms"),
             key(
                 "up",
-                Kind::DurationRange,
+                ValueType::DurationRange,
                 "How long they are up in between."
             )
             .default("500ms"),

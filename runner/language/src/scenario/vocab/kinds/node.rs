@@ -1,6 +1,6 @@
 //! Faults of nodes: of a machine as a whole.
 
-use super::{COMMON, Kind, LASTING, TARGET, key};
+use super::{COMMON, LASTING, TARGET, ValueType, key};
 
 fault!(
     KILL,
@@ -12,7 +12,7 @@ fault!(
         TARGET,
         &[key(
             "restart-after",
-            Kind::DurationRange,
+            ValueType::DurationRange,
             "When they start again, or a range to draw from; without it, at the \
              quiet period or by a `restart`."
         ),],
@@ -58,13 +58,13 @@ fault!(
         &[
             key(
                 "restart-after",
-                Kind::DurationRange,
+                ValueType::DurationRange,
                 "When they start again, or a range to draw from; without it, at the \
                  quiet period or by a `restart`."
             ),
             key(
                 "torn",
-                Kind::Ratio,
+                ValueType::Ratio,
                 "How many of the unflushed writes are kept in part."
             )
             .default("50%"),
@@ -81,7 +81,7 @@ fault!(
     "Nodes compute slower.",
     [
         TARGET,
-        &[key("to", Kind::Ratio, "What is left of their speed.").required(),],
+        &[key("to", ValueType::Ratio, "What is left of their speed.").required(),],
         LASTING,
         COMMON
     ]

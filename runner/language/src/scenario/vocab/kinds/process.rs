@@ -1,11 +1,11 @@
 //! Faults of processes: of programs inside a machine.
 
-use super::{COMMON, Key, Kind, LASTING, Ref, TARGET, key};
+use super::{COMMON, KeyDef, LASTING, NameKind, TARGET, ValueType, key};
 
 /// Whose process it is.
-const PROCESS: &[Key] = &[key(
+const PROCESS: &[KeyDef] = &[key(
     "process",
-    Kind::Name(Ref::Process),
+    ValueType::Name(NameKind::Process),
     "The guest whose process it is; by default all of the node.",
 )];
 
@@ -20,7 +20,7 @@ fault!(
         TARGET,
         &[key(
             "restart-after",
-            Kind::DurationRange,
+            ValueType::DurationRange,
             "When it is started again; without it, as the guest's `restart` says."
         ),],
         COMMON
@@ -48,13 +48,13 @@ fault!(
         &[
             key(
                 "grace",
-                Kind::Duration,
+                ValueType::Duration,
                 "How long it may take to end by itself, after a signal, before it is killed.",
             )
             .default("0"),
             key(
                 "signal",
-                Kind::Choice(&["TERM", "INT", "QUIT", "HUP"]),
+                ValueType::Choice(&["TERM", "INT", "QUIT", "HUP"]),
                 "The signal that asks it to end.",
             )
             .default("TERM")
@@ -75,19 +75,19 @@ fault!(
         &[
             key(
                 "command",
-                Kind::Texts,
+                ValueType::Texts,
                 "The program with its arguments, in which [names and addresses](#names-and-addresses) are \
                  filled in."
             )
             .required(),
             key(
                 "guest",
-                Kind::Name(Ref::Process),
+                ValueType::Name(NameKind::Process),
                 "The guest whose user, environment and directory it has; by default the first of the node."
             ),
             key(
                 "may-fail",
-                Kind::Bool,
+                ValueType::Bool,
                 "Whether it may also end with another code."
             )
             .default("false"),

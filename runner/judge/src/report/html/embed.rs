@@ -1,0 +1,135 @@
+//! How data and code get into a page: as text that no browser takes for markup.
+
+use std::io::{self, Write};
+
+use flate2::Compression;
+use flate2::write::ZlibEncoder;
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+
+use crate::outcome::text;
+
+/// The longest text of one line in a page, in characters. Commands are there to be copied whole.
+const MAX_LINE_CHARS: usize = 4_000;
+
+/// Makes every text in a value safe to be shown: escape sequences are gone, and characters that hide or
+/// turn others are written out.
+pub(super) fn sanitize(value: Value) -> Value {
+    match value {
+        Value::String(long) => Value::String(sanitize_text(&long)),
+        Value::Array(items) => items.into_iter().map(sanitize).collect(),
+        Value::Object(fields) => {
+            let one = |(key, value): (String, Value)| (sanitize_text(&key), sanitize(value));
+            Value::Object(fields.into_iter().map(one).collect())
+        }
+        plain => plain,
+    }
+}
+
+fn sanitize_text(long: &str) -> String {
+    match long.trim_end().contains('\n') {
+        true => text::block(long),
+        false => text::line(long, MAX_LINE_CHARS),
+    }
+}
+
+/// JSON for a data block. No tag can begin in it, since `<` is only ever in strings.
+pub(super) fn json_block(value: &Value) -> String {
+    text::inert(&value.to_string()).replace('<', "\\u003c")
+}
+
+/// JSON, compressed by zlib and in base64.
+pub(super) fn compressed(value: &Value) -> io::Result<String> {
+    // People wait for this at the end of each sweep.
+    let mut encoder = ZlibEncoder::new(Vec::new(), Compression::new(2));
+    encoder.write_all(value.to_string().as_bytes())?;
+    Ok(base64(&encoder.finish()?))
+}
+
+/// Text for the places of a page that are markup.
+pub(super) fn escaped(plain: &str) -> String {
+    let mut escaped = String::with_capacity(plain.len());
+    for character in plain.chars() {
+        match character {
+            '&' => escaped.push_str("&amp;"),
+            '<' => escaped.push_str("&lt;"),
+            '>' => escaped.push_str("&gt;"),
+            '"' => escaped.push_str("&quot;"),
+            '\'' => escaped.push_str("&#39;"),
+            // `triage` prints the page, possibly into a CI log, where `##[` starts a command.
+            '#' => escaped.push_str("&#35;"),
+            _ => escaped.push(character),
+        }
+    }
+    escaped
+}
+
+/// The source expression by which a Content Security Policy allows exactly this script or style.
+pub(super) fn source_hash(code: &str) -> String {
+    format!("'sha256-{}'", base64(&Sha256::digest(code.as_bytes())))
+}
+
+/// RFC 4648 §4, with padding.
+fn base64(bytes: &[u8]) -> String {
+    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
+    for group in bytes.chunks(3) {
+        let byte = |index: usize| group.get(index).copied().map_or(0, u32::from);
+        let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
+        for digit in 0..4 {
+            let value = bits >> (18 - 6 * digit) & 63;
+            let shown = digit <= group.len();
+            text.push(if shown {
+                char::from(DIGITS[value as usize])
+            } else {
+                '='
+            });
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn base64_is_that_of_the_specification() {
+        let cases = [
+            ("", ""),
+            ("f", "Zg=="),
+            ("fo", "Zm8="),
+            ("foo", "Zm9v"),
+            ("foobar", "Zm9vYmFy"),
+        ];
+        for (plain, encoded) in cases {
+            assert_eq!(base64(plain.as_bytes()), encoded);
+        }
+    }
+
+    #[test]
+    fn a_script_is_allowed_by_its_hash() {
+        // The example of Content Security Policy Level 3, §8.4.
+        let expected = "'sha256-qznLcsROx4GACP2dm0UCKCzCG+HiZ1guq6ZZDob/Tng='";
+        assert_eq!(source_hash("alert('Hello, world.');"), expected);
+    }
+
+    #[test]
+    fn no_tag_can_begin_in_a_data_block() {
+        let block = json_block(&json!({ "</script>": "<!--<script>" }));
+        assert!(!block.contains('<'), "{block}");
+        let read: Value = serde_json::from_str(&block).expect("it is still JSON");
+        assert_eq!(read["</script>"], "<!--<script>");
+    }
+
+    #[test]
+    fn keys_and_values_are_sanitized() {
+        let shown =
+            sanitize(json!({ "\u{202e}k": ["\u{1b}[31mred\u{1b}[0m", "a\u{202e}\nb"], "n": 7 }));
+        assert_eq!(
+            shown,
+            json!({ "\\u{202e}k": ["red", "a\\u{202e}\nb"], "n": 7 })
+        );
+    }
+}

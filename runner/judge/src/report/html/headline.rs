@@ -1,0 +1,91 @@
+//! The result of a document and of a run in a sentence.
+
+use crate::outcome::model::{ReportDocument, RunReport, Verdict};
+use crate::outcome::text;
+use crate::outcome::time::{counted, thousands};
+
+/// What stands at the top of a page.
+pub(super) struct PageHeadline {
+    /// For the browser's tab: the result's mark and what was tested.
+    pub title: String,
+    /// The result as a sentence.
+    pub sentence: String,
+}
+
+/// The result of everything.
+pub(super) fn document(document: &ReportDocument) -> PageHeadline {
+    let mark = match document.verdict {
+        Verdict::Pass => "✓",
+        Verdict::Inconclusive => "?",
+        Verdict::Fail => "✗",
+    };
+    let tested = match document.reports.as_slice() {
+        [] => "nothing".to_owned(),
+        [first, rest @ ..] => {
+            let title = text::line(&first.title(), 60);
+            let others = rest.iter().any(|report| report.title() != first.title());
+            format!("{title}{}", if others { " and others" } else { "" })
+        }
+    };
+    let sentence = match document.reports.as_slice() {
+        [one] => run(one),
+        several => runs(several),
+    };
+    PageHeadline {
+        title: format!("{mark} {tested}"),
+        sentence,
+    }
+}
+
+fn runs(reports: &[RunReport]) -> String {
+    let count = |verdict| {
+        reports
+            .iter()
+            .filter(|report| report.verdict == verdict)
+            .count() as u64
+    };
+    let all = counted(reports.len() as u64, "run", "runs");
+    match (count(Verdict::Fail), count(Verdict::Inconclusive)) {
+        _ if reports.is_empty() => "Nothing was run".to_owned(),
+        (0, 0) => format!("All {all} passed"),
+        (0, inconclusive) => format!("{} of {all} could not be decided", thousands(inconclusive)),
+        (failed, _) => format!("{} of {all} failed", thousands(failed)),
+    }
+}
+
+/// The result of a run.
+pub(super) fn run(report: &RunReport) -> String {
+    let totals = &report.totals;
+    let checked = counted(totals.checked(), "property", "properties");
+    let of = |count: u64| format!("{} of {checked}", thousands(count));
+    match report.verdict {
+        Verdict::Fail => format!("{} failed", of(totals.failed)),
+        Verdict::Pass if totals.checked() == 1 => "The only property holds".to_owned(),
+        Verdict::Pass => format!("All {checked} hold"),
+        Verdict::Inconclusive if totals.errors > 0 => "The run could not be judged".to_owned(),
+        Verdict::Inconclusive if totals.checked() == 0 => "Nothing was judged".to_owned(),
+        Verdict::Inconclusive => format!("{} could not be decided", of(totals.inconclusive)),
+    }
+}
+
+/// The first thing that is wrong with a run, if anything is: what it is, and why.
+pub(super) fn first_problem(report: &RunReport) -> Option<(&str, &str)> {
+    let of = |verdict| {
+        report
+            .properties
+            .iter()
+            .find(|property| property.verdict == verdict)
+    };
+    if let Some(failed) = of(Verdict::Fail) {
+        let finding = report.finding_of(failed);
+        let why = finding.map_or(&failed.reason, |finding| &finding.summary);
+        return Some((&failed.name, why));
+    }
+    let error = report
+        .errors
+        .first()
+        .map(|error| ("error", error.message.as_str()));
+    error.or_else(|| {
+        of(Verdict::Inconclusive).map(|inconclusive| (&*inconclusive.name, &*inconclusive.reason))
+    })
+}

@@ -1,0 +1,127 @@
+//! Guests of packages that are on one node, which has one file system with the packages of all.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Lowerer;
+use crate::plan::guest::GuestSource;
+use crate::plan::model::NodeSpec;
+use crate::scenario::codes;
+use crate::scenario::diag::Diag;
+
+impl Lowerer<'_> {
+    /// Gives all guests of packages that are on one node the packages of each other, wherever they run.
+    pub(super) fn merge_packages(&mut self, nodes: &[NodeSpec]) {
+        let own = self
+            .guests
+            .iter()
+            .filter_map(|(name, (guest, _))| match &guest.program {
+                GuestSource::Packages { packages, .. } => Some((name.as_str(), packages)),
+                _ => None,
+            });
+        let own: BTreeMap<&str, BTreeSet<&String>> = own
+            .map(|(name, packages)| (name, packages.iter().collect()))
+            .collect();
+        let mut merged = own.clone();
+        let tools = ["xfsprogs", "btrfs-progs"].map(str::to_owned);
+        for node in nodes {
+            // Whatever makes a node's file systems is with its guests.
+            let wanted = node
+                .disks
+                .iter()
+                .filter_map(|disk| disk.filesystem().package());
+            let wanted = wanted.filter_map(|package| tools.iter().find(|tool| *tool == package));
+            let guests = node
+                .workloads
+                .iter()
+                .map(|workload| workload.guest.as_str());
+            let first = guests.into_iter().find(|guest| merged.contains_key(guest));
+            if let Some(guest) = first {
+                merged.entry(guest).or_default().extend(wanted);
+            }
+        }
+        // One of them may be with others on another node.
+        loop {
+            let before = merged.clone();
+            for node in nodes {
+                let names = node
+                    .workloads
+                    .iter()
+                    .map(|workload| workload.guest.as_str());
+                let names: Vec<&str> = names.filter(|name| merged.contains_key(name)).collect();
+                let all: BTreeSet<&String> =
+                    names.iter().flat_map(|name| merged[name].clone()).collect();
+                merged.extend(names.into_iter().map(|name| (name, all.clone())));
+            }
+            if before == merged {
+                break;
+            }
+        }
+        merged.retain(|name, packages| own[name] != *packages);
+        let merged: Vec<(String, Vec<String>)> = merged
+            .into_iter()
+            .map(|(name, packages)| (name.to_owned(), canonical_list(&packages)))
+            .collect();
+        for (name, packages) in merged {
+            let found = self.files.packages(&packages);
+            let Some((guest, span)) = self.guests.get_mut(&name) else {
+                continue;
+            };
+            match found {
+                Ok(tree) => guest.program = GuestSource::Packages { packages, tree },
+                Err(problem) => {
+                    let span = *span;
+                    let diag = Diag::error(codes::BAD_FILE, format!("`packages`: {problem}"))
+                        .label(span, "with those of the other guests on its nodes");
+                    self.push(diag.help("`chaosrun artifact clean` removes what is damaged"));
+                }
+            }
+        }
+    }
+}
+
+/// Packages in the order that all lists of them have. What one guest names is not left out for another.
+fn canonical_list(packages: &BTreeSet<&String>) -> Vec<String> {
+    let is_named = |entry: &str| packages.iter().any(|other| other.as_str() == entry);
+    let (suites, others): (Vec<&String>, Vec<&String>) =
+        packages.iter().partition(|entry| entry.starts_with('@'));
+    let others = others
+        .into_iter()
+        .filter(|entry| !entry.strip_prefix('-').is_some_and(is_named));
+    suites.into_iter().chain(others).cloned().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use crate::plan::guest::GuestSource;
+    use crate::plan::{NameOnlyResolver, compile_all};
+    use crate::scenario::load_text;
+    use crate::scenario::source::ScenarioSyntax;
+
+    #[test]
+    fn guests_on_one_node_share_their_packages() {
+        let text = r#"scenario "a" schema=1 {
+            suite "trixie"
+            guest "web" { packages "nginx"; without "perl" "vim"; command "nginx" }
+            guest "cache" { packages "redis-server"; command "redis-server" }
+            guest "script" { packages "perl"; command "perl" }
+            guest "alone" { packages "nats-server"; command "nats-server" }
+            node "a" { guest "web"; guest "cache" }
+            node "b" { guest "cache"; guest "script" }
+            node "c" { guest "alone"; disk "data" size="1GiB" filesystem="xfs" mount="/data" }
+        }"#;
+        let mut loaded = load_text(text, ScenarioSyntax::Kdl, "a.kdl", Path::new(""));
+        let compiled = compile_all(&mut loaded, &NameOnlyResolver);
+        let packages = |guest: &str| match &compiled[0].plan.guests[guest].program {
+            GuestSource::Packages { packages, .. } => packages.join(" "),
+            other => panic!("{other:?}"),
+        };
+        let all = "@trixie -vim nginx perl redis-server";
+        assert_eq!(
+            [packages("web"), packages("cache"), packages("script")],
+            [all; 3]
+        );
+        assert_eq!(packages("alone"), "@trixie nats-server xfsprogs");
+    }
+}

@@ -1,0 +1,248 @@
+//! Folders of the cache with files that only save time: what is missing is made again.
+//!
+//! Files come by rename, so that no reader sees half of one, whoever else has the cache. All together take a
+//! bounded part of the disk; those that were not used for the longest time go first.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use super::{ArtifactError, ArtifactStore};
+
+/// What a writer that was killed left is removed when it is as old as this.
+const STALE_PART_AGE: Duration = Duration::from_secs(3600);
+
+/// See the module.
+#[derive(Debug)]
+pub struct DiskCache {
+    dir: PathBuf,
+    /// How the names of files end.
+    suffix: &'static str,
+    /// How many bytes all of them take at most.
+    max_bytes: u64,
+}
+
+/// How many files there are, and how many bytes they take.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct CacheUsage {
+    /// How many.
+    pub count: usize,
+    /// Their bytes.
+    pub bytes: u64,
+}
+
+impl DiskCache {
+    /// A folder of a cache, with files that end in `ending` and take `most` bytes at most.
+    ///
+    /// # Errors
+    /// The folder can't be made.
+    pub(super) fn open(
+        store: &ArtifactStore,
+        dir: &str,
+        suffix: &'static str,
+        max_bytes: u64,
+    ) -> Result<Self, ArtifactError> {
+        Ok(Self {
+            dir: store.directory(dir)?,
+            suffix,
+            max_bytes,
+        })
+    }
+
+    /// The moments at which all nodes of clusters were ready, in the user's cache.
+    ///
+    /// # Errors
+    /// The folder can't be made.
+    pub fn for_ready_snapshots(store: &ArtifactStore) -> Result<Self, ArtifactError> {
+        Self::open(store, "ready", "run", 4 << 30)
+    }
+
+    /// The machines that `chaosrun boot` has executed, where they ended, in the user's cache.
+    ///
+    /// # Errors
+    /// The folder can't be made.
+    pub fn for_machine_snapshots(store: &ArtifactStore) -> Result<Self, ArtifactError> {
+        Self::open(store, "machines", "machine", 2 << 30)
+    }
+
+    /// What there is.
+    #[must_use]
+    pub fn usage(&self) -> CacheUsage {
+        let files = self.files(self.suffix);
+        CacheUsage {
+            count: files.len(),
+            bytes: files.iter().map(|file| file.bytes).sum(),
+        }
+    }
+
+    /// The file of a name.
+    #[must_use]
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.dir.join(name).with_extension(self.suffix)
+    }
+
+    /// What was stored for a name, if it is there.
+    #[must_use]
+    pub fn load(&self, name: &str) -> Option<Vec<u8>> {
+        let path = self.path(name);
+        let bytes = fs::read(&path).ok()?;
+        // So that it is not the first to go. What the cache's disk refuses makes no difference.
+        let _ = File::options()
+            .append(true)
+            .open(&path)
+            .and_then(|file| file.set_modified(now()));
+        Some(bytes)
+    }
+
+    /// Writes a file, and removes those that are too many then.
+    ///
+    /// # Errors
+    /// It can't be written, or is too large.
+    pub fn store(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        if bytes.len() as u64 > self.max_bytes {
+            return Err(io::Error::from(io::ErrorKind::FileTooLarge));
+        }
+        let suffix = format!(".{PARTIAL_SUFFIX}");
+        let mut file = tempfile::Builder::new()
+            .suffix(&suffix)
+            .tempfile_in(&self.dir)?;
+        file.write_all(bytes)?;
+        file.persist(self.path(name))?;
+        let mut files = self.files(self.suffix);
+        files.sort_by_key(|file| std::cmp::Reverse(file.used));
+        let mut sum = 0;
+        for file in files {
+            sum += file.bytes;
+            // Another process may have removed it.
+            if sum > self.max_bytes {
+                let _ = fs::remove_file(file.path);
+            }
+        }
+        for file in self.files(PARTIAL_SUFFIX) {
+            if now()
+                .duration_since(file.used)
+                .is_ok_and(|age| age > STALE_PART_AGE)
+            {
+                let _ = fs::remove_file(file.path);
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the file of a name.
+    pub fn remove(&self, name: &str) {
+        let _ = fs::remove_file(self.path(name));
+    }
+
+    fn files(&self, suffix: &str) -> Vec<CachedFile> {
+        files(&self.dir, suffix)
+    }
+}
+
+/// How the names of files end that are not whole yet.
+const PARTIAL_SUFFIX: &str = "part";
+
+#[allow(
+    clippy::disallowed_methods,
+    reason = "the host's time decides only what is removed from the cache"
+)]
+pub(super) fn now() -> SystemTime {
+    SystemTime::now()
+}
+
+/// A stored file.
+struct CachedFile {
+    path: PathBuf,
+    bytes: u64,
+    used: SystemTime,
+}
+
+fn files(dir: &Path, suffix: &str) -> Vec<CachedFile> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let file = |entry: fs::DirEntry| {
+        let path = entry.path();
+        let metadata = entry.metadata().ok()?;
+        let is_one = metadata.is_file() && path.extension().is_some_and(|e| e == suffix);
+        is_one.then(|| CachedFile {
+            path,
+            bytes: metadata.len(),
+            used: metadata.modified().unwrap_or(SystemTime::UNIX_EPOCH),
+        })
+    };
+    entries.filter_map(file).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn test_cache() -> (tempfile::TempDir, DiskCache) {
+        let dir = tempfile::tempdir().expect("there is room");
+        let cache = DiskCache {
+            dir: dir.path().to_owned(),
+            suffix: "saved",
+            max_bytes: 25,
+        };
+        (dir, cache)
+    }
+
+    fn used_at(path: &Path, seconds: u64) {
+        let file = File::options().append(true).open(path).unwrap();
+        let time = SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
+        file.set_modified(time).unwrap();
+    }
+
+    #[test]
+    fn least_recently_used_files_are_evicted() {
+        let (_folder, cache) = test_cache();
+        for (name, age) in [("a", 1), ("b", 2)] {
+            cache.store(name, &[0; 10]).unwrap();
+            used_at(&cache.path(name), age);
+        }
+        assert_eq!(cache.load("a"), Some(vec![0; 10]));
+        cache.store("c", &[1; 10]).unwrap();
+        assert_eq!(cache.load("b"), None);
+        assert_eq!(cache.load("a"), Some(vec![0; 10]));
+        assert_eq!(cache.load("c"), Some(vec![1; 10]));
+        let listed = CacheUsage {
+            count: 2,
+            bytes: 20,
+        };
+        assert_eq!(cache.usage(), listed);
+    }
+
+    #[test]
+    fn oversized_and_stale_partial_files_are_dropped() {
+        let (dir, cache) = test_cache();
+        assert!(cache.store("large", &[0; 26]).is_err());
+        assert_eq!(cache.load("large"), None);
+        let left = [("old.part", 1), ("new.part", u64::from(u32::MAX))];
+        for (name, age) in left {
+            fs::write(dir.path().join(name), [0; 30]).unwrap();
+            used_at(&dir.path().join(name), age);
+        }
+        cache.store("a", &[0; 5]).unwrap();
+        cache.remove("a");
+        let left = fs::read_dir(dir.path()).unwrap();
+        let left: Vec<_> = left.map(|entry| entry.unwrap().file_name()).collect();
+        assert_eq!(left, ["new.part"]);
+    }
+
+    #[test]
+    fn several_writers_of_one_name_leave_one_whole_file() {
+        let (_folder, cache) = test_cache();
+        std::thread::scope(|scope| {
+            for writer in 0..4 {
+                let cache = &cache;
+                scope.spawn(move || {
+                    for _ in 0..50 {
+                        cache.store("a", &[writer; 20]).unwrap();
+                        let bytes = cache.load("a").expect("one of them is there");
+                        assert!(bytes.len() == 20 && bytes.iter().all(|byte| *byte == bytes[0]));
+                    }
+                });
+            }
+        });
+    }
+}

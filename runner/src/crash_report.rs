@@ -1,0 +1,269 @@
+//! What people are told when chaosrun itself goes wrong: a paragraph that says what to report, and a
+//! file with what is known.
+//!
+//! All is done where the panic begins, so that it does not matter whether somebody catches it, whether
+//! the thread can unwind, or whether others wait for it for ever.
+
+use std::backtrace::Backtrace;
+use std::cell::RefCell;
+use std::ffi::OsString;
+use std::fmt::Write as _;
+use std::fs::{File, OpenOptions};
+use std::io::Write as _;
+use std::panic::PanicHookInfo;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::outcome::time::seconds_nanos;
+use crate::scenario::wording::clipped;
+
+/// A run of a scenario that is under way.
+#[derive(Debug)]
+struct ActiveRun {
+    scenario: String,
+    plan: String,
+    seed: u64,
+    /// How far it has come, in nanoseconds of virtual time.
+    now_ns: AtomicU64,
+}
+
+struct CrashContext {
+    command: String,
+    /// Prints a paragraph for people.
+    print: fn(&str),
+    /// Does what has to be done before the process ends, and ends it.
+    exit: fn() -> !,
+    runs: Vec<Arc<ActiveRun>>,
+}
+
+static CONTEXT: Mutex<Option<CrashContext>> = Mutex::new(None);
+static PANICKED: AtomicBool = AtomicBool::new(false);
+
+thread_local! {
+    /// What runs on this thread.
+    static RUN: RefCell<Option<Arc<ActiveRun>>> = const { RefCell::new(None) };
+    /// The details of this thread's last defect.
+    static DETAILS: RefCell<Option<File>> = const { RefCell::new(None) };
+}
+
+fn context() -> MutexGuard<'static, Option<CrashContext>> {
+    CONTEXT.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// From now on, panics are told about. `command` is the command line; `print` prints a paragraph, `exit` ends
+/// the process if a thread cannot go on.
+pub fn install(command: &[OsString], print: fn(&str), exit: fn() -> !) {
+    let words: Vec<_> = command.iter().map(|word| word.to_string_lossy()).collect();
+    *context() = Some(CrashContext {
+        command: words.join(" "),
+        print,
+        exit,
+        runs: Vec::new(),
+    });
+    chaosrun_vmm::panic_context::set_listener(append);
+    std::panic::set_hook(Box::new(panic_hook));
+    let handler: extern "C" fn(libc::c_int) = on_abort;
+    // SAFETY: the handler calls only functions that are async-signal-safe.
+    unsafe { libc::signal(libc::SIGABRT, handler as libc::sighandler_t) };
+}
+
+/// The exit code for a host that lacks something.
+const HOST_CANNOT: i32 = 69;
+
+/// The standard library aborts when an allocation that it needs fails. That is no defect of chaosrun.
+extern "C" fn on_abort(signal: libc::c_int) {
+    const MESSAGE: &str = "chaosrun: out of memory: the host refused an allocation. Raise `ulimit -v` or \
+                           `ulimit -d`, or use fewer jobs or smaller nodes.\n";
+    // SAFETY: these functions are async-signal-safe, and the message is valid for its length.
+    unsafe {
+        if crate::allocator::has_failed() {
+            libc::write(libc::STDERR_FILENO, MESSAGE.as_ptr().cast(), MESSAGE.len());
+            libc::_exit(HOST_CANNOT);
+        }
+        libc::signal(signal, libc::SIG_DFL);
+        libc::raise(signal);
+    }
+}
+
+/// Whether a panic is how the standard library or tokio reports that the host refused a thread or its stacks.
+fn is_refused_thread(message: &str) -> bool {
+    let starts = [
+        "failed to spawn thread",
+        "failed to allocate an alternative stack",
+        "failed to set up alternative stack guard page",
+        "OS can't spawn worker thread",
+    ];
+    starts.iter().any(|start| message.starts_with(start))
+}
+
+/// Whether there was a panic, caught or not.
+#[must_use]
+pub fn has_panicked() -> bool {
+    PANICKED.load(Ordering::Relaxed)
+}
+
+/// A run that is told about as long as this lives.
+#[derive(Debug)]
+pub struct ActiveRunGuard(Arc<ActiveRun>);
+
+impl ActiveRunGuard {
+    /// A run on this thread: the scenario's name, the plan's hash, and the seed.
+    #[must_use]
+    pub fn new(scenario: &str, plan: String, seed: u64) -> Self {
+        let about = Arc::new(ActiveRun {
+            scenario: scenario.to_owned(),
+            plan,
+            seed,
+            now_ns: AtomicU64::new(0),
+        });
+        if let Some(state) = context().as_mut() {
+            state.runs.push(Arc::clone(&about));
+        }
+        RUN.with_borrow_mut(|run| *run = Some(Arc::clone(&about)));
+        Self(about)
+    }
+
+    /// It has come so far, in nanoseconds of virtual time.
+    pub fn set_time(&self, now_ns: u64) {
+        self.0.now_ns.store(now_ns, Ordering::Relaxed);
+    }
+}
+
+impl Drop for ActiveRunGuard {
+    fn drop(&mut self) {
+        if let Some(state) = context().as_mut() {
+            state.runs.retain(|run| !Arc::ptr_eq(run, &self.0));
+        }
+        RUN.with_borrow_mut(|run| *run = None);
+    }
+}
+
+/// The panic hook.
+fn panic_hook(info: &PanicHookInfo<'_>) {
+    PANICKED.store(true, Ordering::Relaxed);
+    let message = info.payload_as_str().unwrap_or("for an unknown reason");
+    if is_refused_thread(message) {
+        let text = "chaosrun: the host is out of memory or threads";
+        let _ = writeln!(std::io::stderr(), "{text}: {message}");
+        std::process::exit(HOST_CANNOT);
+    }
+    let location = info.location().map(ToString::to_string).unwrap_or_default();
+    let details = format!("message: {message}\nat: {location}\n");
+    // What the standard library says when a panic may not go further, which ends the process. What it was is
+    // told already.
+    let cannot_unwind = message.starts_with("panic in a ");
+    if cannot_unwind || message == "a scoped thread panicked" {
+        append(&details);
+    } else {
+        report_panic(message, &location, &details);
+    }
+    if cannot_unwind {
+        let exit = context().as_ref().map(|state| state.exit);
+        if let Some(exit) = exit {
+            exit();
+        }
+    }
+}
+
+/// Tells of a panic.
+fn report_panic(message: &str, location: &str, details: &str) {
+    let (command, print, runs) = {
+        let state = context();
+        let Some(state) = state.as_ref() else { return };
+        let own = RUN.with_borrow(Clone::clone);
+        let runs = own.map_or_else(|| state.runs.clone(), |own| vec![own]);
+        (state.command.clone(), state.print, runs)
+    };
+    let mut text = format!(
+        "chaosrun {}, internal error\ncommand: {command}\nthread: {}\n{details}",
+        env!("CARGO_PKG_VERSION"),
+        std::thread::current().name().unwrap_or("without a name"),
+    );
+    for run in &runs {
+        let (now_ns, plan) = (run.now_ns.load(Ordering::Relaxed), &run.plan);
+        let _ = writeln!(
+            text,
+            "run: scenario {:?}, seed {}, plan {plan}, after {now_ns} ns of virtual time",
+            run.scenario, run.seed
+        );
+    }
+    let _ = writeln!(text, "backtrace:\n{}", Backtrace::force_capture());
+    let details_file = write_details(&text);
+    print(&summary(message, location, &command, &runs, &details_file));
+    if details_file.is_err() {
+        print(&text);
+    }
+}
+
+/// What people are told.
+fn summary(
+    message: &str,
+    location: &str,
+    command: &str,
+    runs: &[Arc<ActiveRun>],
+    details_file: &Result<PathBuf, String>,
+) -> String {
+    let message: Vec<_> = message.split_whitespace().collect();
+    let message = clipped(&message.join(" "), 300);
+    let mut invocation = format!("chaosrun {}, `{command}`", env!("CARGO_PKG_VERSION"));
+    for run in runs {
+        let now_ns = run.now_ns.load(Ordering::Relaxed);
+        let _ = write!(
+            invocation,
+            ", scenario \"{}\" with seed {} (plan {:.16}) after {} s of virtual time",
+            run.scenario,
+            run.seed,
+            run.plan,
+            seconds_nanos(now_ns)
+        );
+    }
+    let file = match details_file {
+        Ok(path) => format!("the file {}, which has the details", path.display()),
+        Err(why) => format!("the details, which follow, as there is no file for them: {why}"),
+    };
+    format!(
+        "chaosrun: internal error: {message} ({location}). This is a defect of chaosrun, not of what it runs. \
+         Please report it at {}/issues with {file}. It was {invocation}.",
+        env!("CARGO_PKG_REPOSITORY")
+    )
+}
+
+/// Writes the details to a file of their own.
+fn write_details(text: &str) -> Result<PathBuf, String> {
+    static LAST: AtomicU64 = AtomicU64::new(0);
+    let dir = std::env::temp_dir();
+    loop {
+        let number = LAST.fetch_add(1, Ordering::Relaxed) + 1;
+        let name = format!(
+            "chaosrun-internal-error-{}-{number}.txt",
+            std::process::id()
+        );
+        let path = dir.join(name);
+        let file = OpenOptions::new().write(true).create_new(true).open(&path);
+        match file {
+            Ok(mut file) => {
+                let written = file.write_all(text.as_bytes());
+                written.map_err(|why| format!("{}: {why}", path.display()))?;
+                DETAILS.with_borrow_mut(|details| *details = Some(file));
+                return Ok(path);
+            }
+            // Somebody else's process had the same number once.
+            Err(why) if why.kind() == std::io::ErrorKind::AlreadyExists && number < 1000 => {}
+            Err(why) => return Err(format!("{}: {why}", path.display())),
+        }
+    }
+}
+
+/// Adds to the details of this thread's defect.
+fn append(text: &str) {
+    DETAILS.with_borrow_mut(|details| {
+        if let Some(file) = details {
+            // There is nobody to tell that it could not be written.
+            let _ = writeln!(file, "{text}");
+        }
+    });
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,198 @@
+//! What the folder of a search says.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use serde_json::{Value, json};
+
+use crate::explore::checkpoint::{self, SearchCheckpoint};
+use crate::explore::search::PropertyViolations;
+use crate::explore::summary::summary;
+use crate::outcome::finding::Finding;
+use crate::outcome::text::shell_line;
+use crate::report::html::live;
+
+use super::runs::{self, SweepEntry, SweepHeader};
+
+/// The most findings whose stories are told.
+const FINDINGS_MAX: usize = 50;
+/// The largest file of a finding that is read, in bytes.
+const FINDING_BYTES_MAX: u64 = 1 << 20;
+
+/// The folder of a search.
+#[derive(Debug, Clone)]
+pub struct WatchedDir(PathBuf);
+
+/// By which it is seen that a file is another one: when it was written, and its length.
+type FileVersion = Option<(SystemTime, u64)>;
+
+/// By which it is seen that there are news.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct DirVersions {
+    search: FileVersion,
+    runs: FileVersion,
+    report: FileVersion,
+    findings: Vec<FileVersion>,
+}
+
+/// What was written of a finding.
+struct FindingFile {
+    finding: Finding,
+    /// Its folder, in that of the search.
+    dir: PathBuf,
+}
+
+impl WatchedDir {
+    /// The folder at a path, which need not be there yet.
+    #[must_use]
+    pub fn new(path: &Path) -> Self {
+        Self(path.to_owned())
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.0
+    }
+
+    pub(super) fn versions(&self) -> DirVersions {
+        let stamp = |path: &Path| {
+            let info = fs::metadata(path).ok()?;
+            Some((info.modified().ok()?, info.len()))
+        };
+        let findings = self.finding_dirs().into_iter();
+        DirVersions {
+            search: stamp(&self.0.join(checkpoint::FILE_NAME)),
+            runs: stamp(&self.0.join(runs::PROGRESS_FILE)),
+            report: stamp(&self.0.join("report.html")),
+            findings: findings
+                .map(|dir| stamp(&self.0.join(dir).join("findings")))
+                .collect(),
+        }
+    }
+
+    /// The folders of the first findings, in that of the search.
+    fn finding_dirs(&self) -> Vec<PathBuf> {
+        let dirs = (1..=FINDINGS_MAX).map(|number| PathBuf::from(format!("findings/{number:03}")));
+        dirs.take_while(|dir| self.0.join(dir).exists()).collect()
+    }
+
+    /// What was written of violated properties, by their names.
+    fn finding_files(&self) -> BTreeMap<String, FindingFile> {
+        let mut told = BTreeMap::new();
+        for dir in self.finding_dirs() {
+            let files = fs::read_dir(self.0.join(&dir).join("findings"))
+                .into_iter()
+                .flatten();
+            for file in files.flatten() {
+                // One that is not complete yet is news later.
+                let small = file
+                    .metadata()
+                    .is_ok_and(|info| info.len() <= FINDING_BYTES_MAX);
+                let text = small.then(|| fs::read(file.path()).ok()).flatten();
+                let finding = text.and_then(|text| serde_json::from_slice::<Finding>(&text).ok());
+                if let Some(finding) = finding {
+                    let dir = dir.clone();
+                    let property = finding.property.clone();
+                    told.entry(property).or_insert(FindingFile { finding, dir });
+                }
+            }
+        }
+        told
+    }
+
+    /// All that there is to know now.
+    pub(super) fn status(&self) -> Value {
+        if let Some((info, ended)) = runs::read(&self.0) {
+            return self.sweep_status(&info, &ended);
+        }
+        let saved = SearchCheckpoint::read(&self.0).ok();
+        let Some((saved, search)) = saved
+            .as_ref()
+            .and_then(|it| Some((it, it.search.as_ref()?)))
+        else {
+            // It is not there yet, or of another chaosrun, whose report says all the same.
+            return json!({
+                "name": "",
+                "file": "",
+                "ended": self.0.join("report.html").exists(),
+                "findings": [],
+                "exploration": null,
+            });
+        };
+        // The report comes last.
+        let ended = self.0.join("report.html").exists();
+        let why = if ended { "it was done or stopped" } else { "" };
+        let files = self.finding_files();
+        let finding = |(property, found): (&String, &PropertyViolations)| {
+            json!({
+                "property": property,
+                "at_ns": found.first.at_ns,
+                "round": found.first.round,
+                "arm": found.first.arm.name(),
+                "told": files.get(property).map(|files| self.finding_details(files)),
+            })
+        };
+        let name = match saved.variant.as_str() {
+            "" => saved.scenario.clone(),
+            variant => format!("{}[{variant}]", saved.scenario),
+        };
+        json!({
+            "name": name,
+            "file": saved.file,
+            "ended": ended,
+            "rounds": saved.explore.rounds,
+            "findings": search.found.iter().map(finding).collect::<Vec<_>>(),
+            "exploration": summary(search, &saved.explore, why),
+            "assertions": search.assertions.properties(),
+        })
+    }
+
+    /// What happened in a finding, and what to do with it.
+    fn finding_details(&self, files: &FindingFile) -> Value {
+        let path = self.0.join(&files.dir).display().to_string();
+        let command = |name: &str| shell_line(&["chaosrun", name, &path]);
+        let page = files.dir.join("report.html");
+        json!({
+            "finding": live::finding(&files.finding),
+            "page": self.0.join(&page).exists().then(|| page.display().to_string()),
+            "commands": {
+                "See it again": command("reproduce"),
+                "Look into it": command("debug"),
+                "Tell others": command("triage"),
+            },
+        })
+    }
+
+    /// What there is to know of runs with many seeds, in the form of a report's list of runs.
+    fn sweep_status(&self, info: &SweepHeader, ended: &[SweepEntry]) -> Value {
+        let run = |(number, run): (usize, &SweepEntry)| {
+            let path = self.0.join(&run.folder).display().to_string();
+            let command = |name: &str| shell_line(&["chaosrun", name, &path]);
+            let problem = run.trouble.as_ref();
+            let problem = problem.map(|(what, why)| json!({ "what": what, "why": why }));
+            json!({
+                "number": number,
+                "name": info.name,
+                "title": info.name,
+                "seed": run.seed,
+                "verdict": run.verdict,
+                "sentence": run.verdict.as_str(),
+                "trouble": problem,
+                "commands": {
+                    "See it again": command("reproduce"),
+                    "Look into it": command("debug"),
+                },
+            })
+        };
+        json!({
+            "name": info.name,
+            "file": info.file,
+            "ended": self.0.join("report.html").exists(),
+            "findings": [],
+            "exploration": null,
+            "wanted": info.runs,
+            "runs": ended.iter().enumerate().map(run).collect::<Vec<_>>(),
+        })
+    }
+}

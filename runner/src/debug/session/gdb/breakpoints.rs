@@ -1,0 +1,133 @@
+//! Breakpoints and watchpoints.
+
+use std::sync::Arc;
+
+use chaosrun_vmm::machine::{BreakpointCondition, BreakpointSet};
+use chaosrun_vmm::{WatchSet, Watchpoint};
+use gdbstub::target::TargetResult;
+use gdbstub::target::ext::breakpoints::{
+    Breakpoints, HwWatchpoint, HwWatchpointOps, SwBreakpoint, SwBreakpointOps, WatchKind,
+};
+
+use super::GdbTarget;
+use super::condition::AgentExpression;
+
+impl GdbTarget<'_, '_> {
+    /// All that gdb waits for, and an instruction that always counts.
+    pub(super) fn stop_points(&self, also: Option<u64>) -> BreakpointSet {
+        let mut breakpoints = self.breakpoints.clone();
+        breakpoints.extend(also.map(|address| (address, Vec::new())));
+        let points = WatchSet {
+            code: breakpoints.keys().copied().collect(),
+            data: self.watchpoints.clone(),
+        };
+        if breakpoints.values().all(Vec::is_empty) {
+            return points.into();
+        }
+        let filter: BreakpointCondition = Arc::new(move |machine, cpu| {
+            let conditions = breakpoints.get(&cpu.rip);
+            conditions.is_none_or(|all| {
+                all.is_empty() || all.iter().any(|condition| condition.holds(machine, cpu))
+            })
+        });
+        BreakpointSet {
+            what: points,
+            counts: Some(filter),
+        }
+    }
+}
+
+impl Breakpoints for GdbTarget<'_, '_> {
+    fn support_sw_breakpoint(&mut self) -> Option<SwBreakpointOps<'_, Self>> {
+        Some(self)
+    }
+
+    fn support_hw_watchpoint(&mut self) -> Option<HwWatchpointOps<'_, Self>> {
+        Some(self)
+    }
+}
+
+impl SwBreakpoint for GdbTarget<'_, '_> {
+    /// Said again, it replaces the conditions of the one that is there.
+    fn add_sw_breakpoint(&mut self, address: u64, _: usize) -> TargetResult<bool, Self> {
+        let conditions = AgentExpression::parse_all(&self.packet.borrow());
+        self.breakpoints.insert(address, conditions);
+        Ok(true)
+    }
+
+    fn remove_sw_breakpoint(&mut self, address: u64, _: usize) -> TargetResult<bool, Self> {
+        Ok(self.breakpoints.remove(&address).is_some())
+    }
+}
+
+/// Data as the processor can wait for it: in pieces that lie at multiples of their sizes.
+pub fn aligned_watchpoints(address: u64, length: u64, reads: bool) -> Vec<Watchpoint> {
+    let (mut at, end) = (address, address.saturating_add(length));
+    let mut pieces = Vec::new();
+    while at < end && pieces.len() <= WatchSet::DATA_MAX {
+        let fits = |size: &u64| at.is_multiple_of(*size) && at + size <= end;
+        let size = [8, 4, 2, 1].into_iter().find(fits).unwrap_or(1);
+        pieces.push(Watchpoint {
+            address: at,
+            size: size as u8,
+            reads,
+        });
+        at += size;
+    }
+    pieces
+}
+
+impl HwWatchpoint for GdbTarget<'_, '_> {
+    fn add_hw_watchpoint(
+        &mut self,
+        address: u64,
+        length: u64,
+        kind: WatchKind,
+    ) -> TargetResult<bool, Self> {
+        let pieces = aligned_watchpoints(address, length, kind != WatchKind::Write);
+        if self.watchpoints.len() + pieces.len() > WatchSet::DATA_MAX {
+            return Ok(false);
+        }
+        self.watch_kinds
+            .extend(pieces.iter().map(|_| (address, kind)));
+        self.watchpoints.extend(pieces);
+        Ok(true)
+    }
+
+    fn remove_hw_watchpoint(
+        &mut self,
+        address: u64,
+        _: u64,
+        kind: WatchKind,
+    ) -> TargetResult<bool, Self> {
+        let before = self.watch_kinds.len();
+        let stays: Vec<bool> = self
+            .watch_kinds
+            .iter()
+            .map(|own| *own != (address, kind))
+            .collect();
+        let mut keep = stays.iter();
+        self.watch_kinds
+            .retain(|_| keep.next().copied().unwrap_or(true));
+        let mut keep = stays.iter();
+        self.watchpoints
+            .retain(|_| keep.next().copied().unwrap_or(true));
+        Ok(self.watch_kinds.len() < before)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ranges_are_split_to_fit_debug_registers() {
+        let parts = |address, length| -> Vec<(u64, u8)> {
+            let pieces = aligned_watchpoints(address, length, false).into_iter();
+            pieces.map(|piece| (piece.address, piece.size)).collect()
+        };
+        assert_eq!(parts(0x1000, 8), [(0x1000, 8)]);
+        assert_eq!(parts(0x1003, 6), [(0x1003, 1), (0x1004, 4), (0x1008, 1)]);
+        assert!(parts(0x1000, 1 << 40).len() > WatchSet::DATA_MAX);
+    }
+}

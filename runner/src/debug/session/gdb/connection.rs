@@ -1,0 +1,167 @@
+//! The connection with gdb. gdbstub reads and writes single bytes, and files have millions of them. It
+//! leaves out the conditions of breakpoints, so that these are announced here, and the present packet is kept
+//! for them.
+
+use std::cell::RefCell;
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::TcpStream;
+use std::rc::Rc;
+
+use gdbstub::conn::{Connection, ConnectionExt};
+
+use super::PACKET_MAX;
+
+/// How many bytes are read at once.
+const READ_SIZE: usize = 1 << 16;
+/// What gdb asks for what can be done here.
+const FEATURE_QUERY: &[u8] = b"qSupported";
+/// What gdbstub does not tell it ("General Query Packets" in gdb's manual).
+const EXTRA_FEATURES: &[u8] = b";ConditionalBreakpoints+";
+
+/// What the packet that came last says.
+pub(super) type LastPacket = Rc<RefCell<Vec<u8>>>;
+
+/// See the module.
+pub(super) struct GdbConnection {
+    stream: TcpStream,
+    /// What has come, of which the first `read` bytes were read.
+    input: Vec<u8>,
+    read: usize,
+    /// What is to be sent.
+    output: Vec<u8>,
+    packet: LastPacket,
+    /// Whether the byte that is read next belongs to it.
+    in_packet: bool,
+}
+
+impl GdbConnection {
+    pub fn new(stream: TcpStream, packet: LastPacket) -> Self {
+        Self {
+            stream,
+            input: Vec::new(),
+            read: 0,
+            output: Vec::new(),
+            packet,
+            in_packet: false,
+        }
+    }
+
+    /// Takes what has come, and waits for it if there is nothing.
+    fn fill_input(&mut self) -> io::Result<()> {
+        let mut part = vec![0; READ_SIZE];
+        let length = Read::read(&mut self.stream, &mut part)?;
+        if length == 0 {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+        part.truncate(length);
+        (self.input, self.read) = (part, 0);
+        Ok(())
+    }
+
+    /// Notes a byte that was read.
+    fn track_packet(&mut self, byte: u8) {
+        let mut packet = self.packet.borrow_mut();
+        match byte {
+            b'$' => {
+                packet.clear();
+                self.in_packet = true;
+            }
+            b'#' => self.in_packet = false,
+            _ if self.in_packet && packet.len() < PACKET_MAX => packet.push(byte),
+            _ => {}
+        }
+    }
+}
+
+impl Connection for GdbConnection {
+    type Error = io::Error;
+
+    fn write(&mut self, byte: u8) -> io::Result<()> {
+        self.output.push(byte);
+        Ok(())
+    }
+
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.output.extend(bytes);
+        Ok(())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        if self.packet.borrow().starts_with(FEATURE_QUERY) {
+            add_features(&mut self.output);
+        }
+        Write::write_all(&mut self.stream, &self.output)?;
+        self.output.clear();
+        Ok(())
+    }
+
+    fn on_session_start(&mut self) -> io::Result<()> {
+        self.stream.set_nodelay(true)
+    }
+}
+
+impl ConnectionExt for GdbConnection {
+    fn read(&mut self) -> io::Result<u8> {
+        if self.read == self.input.len() {
+            // Nobody answers who has not heard.
+            self.flush()?;
+            self.fill_input()?;
+        }
+        self.read += 1;
+        let byte = self.input[self.read - 1];
+        self.track_packet(byte);
+        Ok(byte)
+    }
+
+    fn peek(&mut self) -> io::Result<Option<u8>> {
+        if self.read == self.input.len() {
+            self.stream.set_nonblocking(true)?;
+            let received = self.fill_input();
+            self.stream.set_nonblocking(false)?;
+            match received {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(None),
+                received => received?,
+            }
+        }
+        Ok(Some(self.input[self.read]))
+    }
+}
+
+/// Adds to an answer what gdbstub does not tell.
+fn add_features(reply: &mut Vec<u8>) {
+    let Some(end) = reply.iter().position(|byte| *byte == b'#') else {
+        return;
+    };
+    let sum = str::from_utf8(&reply[end + 1..]).ok();
+    let Some(sum) = sum.and_then(|digits| u8::from_str_radix(digits, 16).ok()) else {
+        return;
+    };
+    let sum = EXTRA_FEATURES
+        .iter()
+        .fold(sum, |sum, byte| sum.wrapping_add(*byte));
+    reply.truncate(end);
+    reply.extend(EXTRA_FEATURES);
+    reply.extend(format!("#{sum:02x}").bytes());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn added_features_update_the_checksum() {
+        let reply = |text: &str| {
+            let sum = text.bytes().fold(0_u8, u8::wrapping_add);
+            format!("+${text}#{sum:02x}").into_bytes()
+        };
+        let mut output = reply("PacketSize=20000;swbreak+");
+        add_features(&mut output);
+        assert_eq!(
+            output,
+            reply("PacketSize=20000;swbreak+;ConditionalBreakpoints+")
+        );
+        let mut output = b"+".to_vec();
+        add_features(&mut output);
+        assert_eq!(output, b"+");
+    }
+}

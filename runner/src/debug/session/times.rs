@@ -1,0 +1,67 @@
+//! Moments as people name them, and going from one event to another.
+
+use super::{DebugError, DebugOutput, DebugSession, event_matches};
+use crate::scenario::scalar;
+
+/// What may stand for a moment.
+const TIME_SYNTAX: &str = "write a time since power-on as `4.2s`, a step as `+10ms` or `-1s`, or `start`, `ready`, \
+    `failure`, `end`";
+
+impl DebugSession<'_> {
+    /// The moment that a word means, in nanoseconds since power-on.
+    pub(super) fn parse_time(&self, word: &str) -> Result<u64, DebugError> {
+        let duration = |text: &str| {
+            scalar::duration(text).map_err(|wrong| {
+                DebugError::unavailable(format!("`{text}` {}; {TIME_SYNTAX}", wrong.why))
+            })
+        };
+        let now = self.now_ns();
+        if let Some(step) = word.strip_prefix('+') {
+            return Ok(now.saturating_add(duration(step)?));
+        }
+        if let Some(step) = word.strip_prefix('-') {
+            return Ok(now.saturating_sub(duration(step)?));
+        }
+        match word {
+            "start" => Ok(0),
+            "end" => Ok(self.timeline.end_ns()),
+            "ready" => {
+                let ready = self.outcome.ready_ns;
+                ready.ok_or_else(|| DebugError::unavailable("the nodes were never ready"))
+            }
+            "failure" => {
+                let failure = self.failure_ns();
+                failure.ok_or_else(|| {
+                    DebugError::unavailable("nothing failed at a moment of this run")
+                })
+            }
+            _ => duration(word),
+        }
+    }
+
+    /// Goes to the next event with a text in it, or to the last one before now.
+    pub(super) fn seek_event(
+        &mut self,
+        text: &[String],
+        forward: bool,
+    ) -> Result<DebugOutput, DebugError> {
+        let now = self.now_ns();
+        let wanted = text.join(" ").to_lowercase();
+        let events = self.outcome.events.iter();
+        let mut events = events.filter(|event| {
+            (event.is_notable() || !wanted.is_empty()) && event_matches(event, &wanted)
+        });
+        let found = match forward {
+            true => events.find(|event| event.vtime_ns > now),
+            false => events.take_while(|event| event.vtime_ns < now).last(),
+        };
+        let Some(at) = found.map(|event| event.vtime_ns) else {
+            let direction = if forward { "follows" } else { "came before" };
+            return Err(DebugError::unavailable(format!(
+                "nothing of that kind {direction}"
+            )));
+        };
+        self.timeline.go_to(at)?;
+        Ok(self.position())
+    }
+}

@@ -1,0 +1,309 @@
+//! What a search has found, as a scenario that shows it: the one that was explored, with what makes the
+//! difference.
+
+use std::path::{Component, Path, PathBuf};
+
+use kdl::KdlEntry;
+
+use crate::kdl_writer::{self, NodeBuilder};
+use crate::outcome::event::{InjectedFault, RunEventKind};
+use crate::plan::Plan;
+use crate::plan::model::{DecisionSpec, ForkSpec, RedrawSpec, RunSpec};
+use crate::run::RunOutcome;
+use crate::scenario::scalar::duration_range;
+use crate::scenario::units::duration;
+
+/// The `wall-limit` of a run that names none, in nanoseconds. A shorter one could only cut a finding short.
+const WALL_LIMIT_NS: u64 = 600_000_000_000;
+
+/// A fault that is written out.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ScheduledFault {
+    /// When it begins, in nanoseconds from when all nodes are ready.
+    pub at_ns: u64,
+    /// The fault, with everything that was drawn.
+    pub fault: InjectedFault,
+    /// What it waits for instead of that moment, which is then when it is expected.
+    pub cue: Option<ReproducerTrigger>,
+}
+
+/// Something that a node tells, after which a fault happens.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ReproducerTrigger {
+    /// The event or the line, as the language's `after` takes it.
+    pub what: String,
+    /// Who tells it.
+    pub node: String,
+    /// How long after it, in nanoseconds.
+    pub delay_ns: u64,
+}
+
+impl ScheduledFault {
+    /// A fault at a moment, in nanoseconds from when all nodes are ready.
+    #[must_use]
+    pub const fn at(at_ns: u64, fault: InjectedFault) -> Self {
+        Self {
+            at_ns,
+            fault,
+            cue: None,
+        }
+    }
+
+    /// The fault inside its trigger, as a `faults` block has it.
+    pub(super) fn to_kdl(&self) -> NodeBuilder {
+        let trigger = match &self.cue {
+            None => NodeBuilder::new("at").arg(duration(self.at_ns)),
+            Some(cue) => {
+                let signal = KdlEntry::parse(&cue.what);
+                NodeBuilder::new("after")
+                    .entry(signal.unwrap_or_else(|_| KdlEntry::new(cue.what.as_str())))
+                    .prop("on", cue.node.as_str())
+                    .prop("delay", duration(cue.delay_ns))
+            }
+        };
+        trigger.child(kdl_writer::fault(&self.fault)).inline()
+    }
+
+    /// The faults of a run, in order.
+    #[must_use]
+    pub fn from_outcome(outcome: &RunOutcome) -> Vec<Self> {
+        let ready_ns = outcome.ready_ns.unwrap_or(0);
+        let begun = outcome.events.iter().filter_map(|event| match &event.kind {
+            RunEventKind::Fault(record) if record.fault.is_start() => Some(Self::at(
+                event.vtime_ns.saturating_sub(ready_ns),
+                record.fault.clone(),
+            )),
+            _ => None,
+        });
+        begun.collect()
+    }
+
+    /// With its moment and all of its times rounded down to a multiple, as far as something is left of them.
+    #[must_use]
+    pub fn rounded(&self, to_ns: u64) -> Self {
+        let down = |ns: u64| ns / to_ns * to_ns;
+        let mut fault = self.fault.clone();
+        if let Some(ns) = fault.max_duration_ns.map(down).filter(|ns| *ns > 0) {
+            fault = fault.lasting(ns);
+        }
+        for value in fault.details.named.values_mut() {
+            let times = value.as_str().and_then(|text| duration_range(text).ok());
+            let Some((min, max)) = times.map(|(min, max)| (down(min), down(max))) else {
+                continue;
+            };
+            if min > 0 {
+                *value = match min == max {
+                    true => duration(min),
+                    false => format!("{}..{}", duration(min), duration(max)),
+                }
+                .into();
+            }
+        }
+        Self {
+            at_ns: down(self.at_ns),
+            fault,
+            cue: self.cue.clone(),
+        }
+    }
+}
+
+/// What makes the difference.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Reproducer {
+    /// The faults, if they are written out; else the scenario's own are drawn.
+    pub faults: Option<Vec<ScheduledFault>>,
+    /// The nodes that are not there.
+    pub left_out: Vec<String>,
+    /// The seed.
+    pub seed: u64,
+    /// From when on which seeds are others.
+    pub forks: Vec<ForkSpec>,
+    /// Single decisions that are made in advance.
+    pub decisions: Vec<DecisionSpec>,
+    /// Single decisions that other seeds make.
+    pub redraws: Vec<RedrawSpec>,
+    /// How long it runs, in nanoseconds from when all nodes are ready.
+    pub duration_ns: u64,
+}
+
+impl Reproducer {
+    /// A timeline of a plan as it was drawn: with a seed, and other seeds and decisions on the way.
+    #[must_use]
+    pub fn drawn(plan: &Plan, seed: u64, forks: &[ForkSpec], redraws: &[RedrawSpec]) -> Self {
+        Self {
+            faults: None,
+            left_out: Vec::new(),
+            seed,
+            forks: forks.to_vec(),
+            redraws: redraws.to_vec(),
+            decisions: plan.run.decisions.clone(),
+            duration_ns: plan.run.duration_ns,
+        }
+    }
+}
+
+/// The text of the scenario `name`, in a file in `folder`, which is `plan` of the file `original` with a
+/// difference. `about` is what it shows.
+#[must_use]
+pub fn scenario_text(
+    name: &str,
+    comment: &str,
+    plan: &Plan,
+    original: &Path,
+    dir: &Path,
+    reproducer: &Reproducer,
+) -> String {
+    let without = match reproducer.faults {
+        Some(_) => "explore,faults,run",
+        None => "explore,run",
+    };
+    let include = NodeBuilder::new("include")
+        .arg(relative_path(original, dir).to_string_lossy())
+        .prop(
+            "variant",
+            Some(plan.variant.as_str()).filter(|name| !name.is_empty()),
+        )
+        .prop("without", without);
+    let left_out =
+        (reproducer.left_out.iter()).map(|node| NodeBuilder::new("leave-out").arg(node.as_str()));
+    let quiet_ns = (plan.run.duration_ns).saturating_sub(plan.faults.quiet_from_ns);
+    let faults = reproducer.faults.as_ref().map(|steps| {
+        NodeBuilder::new("faults")
+            .children(steps.iter().map(ScheduledFault::to_kdl))
+            .child(NodeBuilder::new("quiet").arg(duration(quiet_ns)))
+            .after_blank_line()
+    });
+    NodeBuilder::new("scenario")
+        .arg(name)
+        .prop("schema", 1)
+        .child(include)
+        .child(NodeBuilder::new("model").arg(plan.model))
+        .children(left_out)
+        .children(faults)
+        .child(run_node(&plan.run, reproducer).after_blank_line())
+        .into_file(comment)
+}
+
+fn run_node(run: &RunSpec, reproducer: &Reproducer) -> NodeBuilder {
+    let Reproducer {
+        faults: _,
+        left_out: _,
+        seed,
+        forks,
+        decisions,
+        redraws,
+        duration_ns,
+    } = reproducer;
+    let fork = |fork: &ForkSpec| {
+        NodeBuilder::new("fork")
+            .arg(duration(fork.at_ns))
+            .prop("faults", fork.faults)
+            .prop("inputs", fork.inputs)
+            .prop("schedule", fork.schedule)
+            .prop("steps", fork.steps)
+            .prop("storms", fork.storms)
+            .prop("ambushes", fork.ambushes)
+    };
+    let decide = |decision: &DecisionSpec| {
+        NodeBuilder::new("decide")
+            .arg(decision.stream.as_str())
+            .prop("number", decision.number)
+            .prop("value", decision.value)
+    };
+    let redraw = |redraw: &RedrawSpec| {
+        NodeBuilder::new("redraw")
+            .arg(redraw.stream.as_str())
+            .prop("number", redraw.number)
+            .prop("count", redraw.count)
+            .prop("seed", redraw.seed)
+    };
+    let wall_limit = (run.wall_limit_ns > WALL_LIMIT_NS).then(|| duration(run.wall_limit_ns));
+    NodeBuilder::new("run")
+        .prop("duration", duration(*duration_ns))
+        .prop("seed", *seed)
+        .prop("hash-every", duration(run.hash_every_ns))
+        .prop("stop-on-failure", (!run.stop_on_failure).then_some(false))
+        .prop("wall-limit", wall_limit)
+        .children(forks.iter().map(fork))
+        .children(decisions.iter().map(decide))
+        .children(redraws.iter().map(redraw))
+}
+
+/// The way from a folder to a file; the file's own path if there is none.
+fn relative_path(file: &Path, dir: &Path) -> PathBuf {
+    let whole = |path: &Path| path.canonicalize().ok();
+    let (Some(file), Some(dir)) = (whole(file), whole(dir)) else {
+        return file.to_owned();
+    };
+    let both = file.components().zip(dir.components());
+    let shared = both.take_while(|(a, b)| a == b).count();
+    let up = dir.components().skip(shared).map(|_| Component::ParentDir);
+    up.chain(file.components().skip(shared)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_scenarios_own_decisions_are_preserved() {
+        let run = RunSpec {
+            duration_ns: 1_000_000_000,
+            seed_first: 1,
+            seed_last: 1,
+            hash_every_ns: 100_000_000,
+            stop_on_failure: true,
+            wall_limit_ns: 0,
+            forks: Vec::new(),
+            decisions: Vec::new(),
+            redraws: Vec::new(),
+        };
+        let reproducer = Reproducer {
+            decisions: vec![DecisionSpec {
+                stream: "n1/sdk/".to_owned(),
+                number: 3,
+                value: 7,
+            }],
+            ..Reproducer::default()
+        };
+        let text = super::run_node(&run, &reproducer).to_string();
+        assert!(
+            text.contains(r#"decide "n1/sdk/" number=3 value=7"#),
+            "{text}"
+        );
+        assert_eq!(text.matches('{').count(), text.matches('}').count());
+    }
+
+    #[test]
+    fn all_times_of_a_fault_are_rounded_unless_they_would_become_zero() {
+        let fault = InjectedFault::new("disk-slow", "disk", &["n1"])
+            .with("by", "10526473ns..42105894ns")
+            .with("chance", "37%")
+            .with("jitter", "37315us")
+            .lasting(1_414_000_001);
+        let at_ns = 16_237_000_123;
+        let rounded = |to_ns| ScheduledFault::at(at_ns, fault.clone()).rounded(to_ns);
+        let few = rounded(10_000_000);
+        assert_eq!(few.at_ns, 16_230_000_000);
+        assert_eq!(
+            kdl_writer::fault(&few.fault).to_string(),
+            r#"disk-slow target="n1" by="10ms..40ms" chance="37%" jitter="30ms" for="1410ms""#
+        );
+        // A time of zero would be another fault.
+        let by = &rounded(100_000_000).fault.details.named["by"];
+        assert_eq!(by, "10526473ns..42105894ns");
+    }
+
+    #[test]
+    fn relative_paths_go_up_and_down() {
+        let place = tempfile::tempdir().unwrap();
+        let dir = place.path().join("out/findings/001");
+        std::fs::create_dir_all(&dir).unwrap();
+        let file = place.path().join("a.kdl");
+        std::fs::write(&file, "").unwrap();
+        assert_eq!(relative_path(&file, &dir), Path::new("../../../a.kdl"));
+        assert_eq!(relative_path(&file, place.path()), Path::new("a.kdl"));
+        let missing = place.path().join("b.kdl");
+        assert_eq!(relative_path(&missing, &dir), missing);
+    }
+}

@@ -1,0 +1,310 @@
+//! Turns the world's events into observations for the checkers, the fault injector and the event log.
+
+use chaosrun_protocol::control::{TestCommands, TestListing};
+use chaosrun_protocol::input::InputStatus;
+use chaosrun_vmm::machine::{MachineEvent, MachineStop};
+use chaosrun_vmm::world::{WorldEvent, WorldEventKind};
+use serde::Deserialize;
+
+use super::{INIT_PID, RunController};
+use crate::outcome::event::RunEventKind;
+use crate::property::checker::ConsoleLine;
+use crate::property::decode::decode;
+use crate::property::exit::loses_memory;
+use crate::property::observation::{
+    InitObservation, NodeChange, Observation, ObservationKind, StuckKind,
+};
+use crate::run::console::{ConsoleReader, recorded_text};
+use crate::run::excerpt::LogExcerpt;
+use crate::run::injector::GuestActivity;
+
+impl RunController<'_> {
+    /// Takes notice of what the world did.
+    pub(super) fn on_world_event(&mut self, event: WorldEvent) {
+        let time = event.time.as_nanos();
+        let Some(node) = event.node else {
+            return;
+        };
+        match event.kind {
+            WorldEventKind::Machine(event) => self.on_machine_event(time, node, event),
+            WorldEventKind::Stopped(stop) => self.on_node_stopped(time, node, &stop),
+            WorldEventKind::Unflushed { bytes } => {
+                self.injector.on_unflushed(self.since_ready(), node, bytes)
+            }
+            WorldEventKind::Started => {
+                self.startup.on_start(node);
+                let change = if self.lifecycles[node].on_start() {
+                    NodeChange::Booting
+                } else {
+                    NodeChange::Restarted
+                };
+                self.emit_node_change(time, node, change);
+            }
+        }
+    }
+
+    /// Takes notice of what a machine gave out.
+    fn on_machine_event(&mut self, time: u64, node: usize, event: MachineEvent) {
+        match event {
+            MachineEvent::Console(bytes) => self.on_console_output(time, node, bytes),
+            MachineEvent::Sdk(bytes) => self.on_sdk_message(time, node, &bytes),
+            MachineEvent::BadSdkCall(why) => {
+                if !self.rate_limits[node].try_consume(time, 0) {
+                    return;
+                }
+                self.lost
+                    .add(node, 1, &format!("an SDK call was refused: {why}"));
+                let kind = ObservationKind::BadMessage { why };
+                self.emit(time, Some(node), None, kind);
+            }
+            MachineEvent::Control(_) => {}
+            MachineEvent::IgnoresInterrupts { vcpu, rip } => {
+                self.lifecycles[node].on_lockup(vcpu);
+                let how = StuckKind::InterruptsOff { vcpu, rip };
+                self.emit_node_change(time, node, NodeChange::Stuck { how });
+            }
+            MachineEvent::TakesInterrupts { vcpu } => {
+                if self.lifecycles[node].on_lockup_end(vcpu) {
+                    self.emit_node_change(time, node, NodeChange::Unstuck);
+                }
+            }
+        }
+    }
+
+    fn on_console_output(&mut self, time: u64, node: usize, bytes: Vec<u8>) {
+        if self.plan.nodes[node].console.capture && self.keeps_logs {
+            bytes
+                .iter()
+                .for_each(|byte| self.consoles[node].push(*byte));
+        }
+        self.with_console_lines(time, node, |console, sink| console.push(time, &bytes, sink));
+        self.emit(time, Some(node), None, ObservationKind::Console(bytes));
+    }
+
+    /// Lets patterns see the unfinished lines that rest.
+    pub(super) fn flush_idle_lines(&mut self) {
+        let now = self.now_ns;
+        for node in 0..self.console_readers.len() {
+            self.with_console_lines(now, node, |console, sink| console.flush_idle(now, sink));
+        }
+    }
+
+    /// Takes the lines that a node's console hands out at `time`.
+    pub(super) fn with_console_lines(
+        &mut self,
+        time: u64,
+        node: usize,
+        produce: impl FnOnce(&mut ConsoleReader, &mut dyn FnMut(&ConsoleLine<'_>)),
+    ) {
+        let mut console = std::mem::take(&mut self.console_readers[node]);
+        produce(&mut console, &mut |line| {
+            self.on_console_line(time, node, line)
+        });
+        self.console_readers[node] = console;
+    }
+
+    /// A console shows a line, or as much of it as there is.
+    fn on_console_line(&mut self, time: u64, node: usize, line: &ConsoleLine<'_>) {
+        self.lifecycles[node].on_console_line(line.text);
+        self.lost.console_line(node, line);
+        if self.readiness.on_console_line(node, line) {
+            self.emit_node_change(time, node, NodeChange::Ready);
+        }
+        if let Some(ready) = self.ready_ns {
+            let since = time.saturating_sub(ready);
+            self.injector
+                .observe(since, node, GuestActivity::Console(line));
+        }
+        if line.ended {
+            self.injector
+                .on_activity(self.since_ready(), node, line.text);
+            self.observed_state
+                .observe_line(node, line.text, &self.log_patterns);
+        }
+        if let Some(line) = recorded_text(line) {
+            self.seq += 1;
+            if self.keeps_logs {
+                let name = &self.plan.nodes[node].name;
+                self.recorder
+                    .add(self.seq, time, Some(name), RunEventKind::Console { line });
+            }
+        }
+    }
+
+    fn on_sdk_message(&mut self, time: u64, node: usize, bytes: &[u8]) {
+        if !self.rate_limits[node].try_consume(time, bytes.len()) {
+            return;
+        }
+        let (pid, kinds) = decode(bytes);
+        match &kinds[..] {
+            [ObservationKind::Event { name, details }] if name == InputStatus::EVENT => {
+                return self.on_input_status(time, node, details);
+            }
+            // Unreadable details of an event are not listed here: no verdict depends on them.
+            [ObservationKind::BadMessage { why }]
+            | [
+                ObservationKind::History(_),
+                ObservationKind::BadMessage { why },
+            ] => {
+                self.lost.add(node, 1, why);
+            }
+            _ => {}
+        }
+        for kind in kinds {
+            if let ObservationKind::History(step) = &kind {
+                self.lost.history_step(self.plan, &step.history);
+            }
+            if let ObservationKind::Event { name, .. }
+            | ObservationKind::Publish { key: name, .. } = &kind
+            {
+                self.injector.on_activity(self.since_ready(), node, name);
+            }
+            let became_ready = match &kind {
+                ObservationKind::Setup { .. } => {
+                    self.readiness.on_setup_complete(node, pid.unwrap_or(0))
+                }
+                ObservationKind::Event { name, details } => {
+                    if name == TestCommands::EVENT
+                        && let Ok(listing) = TestListing::deserialize(details)
+                    {
+                        self.injector
+                            .on_test_listing(self.since_ready(), node, listing);
+                    }
+                    if let Some(ready) = self.ready_ns {
+                        let since = time.saturating_sub(ready);
+                        self.injector
+                            .observe(since, node, GuestActivity::Event(name));
+                    }
+                    self.readiness.on_event(node, name)
+                }
+                // Programs can send what init sends, though not in its place.
+                ObservationKind::Init(report) if pid == Some(INIT_PID) => {
+                    self.on_init_report(node, report);
+                    self.startup.on_init_report(node, time, report);
+                    false
+                }
+                _ => false,
+            };
+            self.emit(time, Some(node), pid, kind);
+            if became_ready {
+                self.emit_node_change(time, node, NodeChange::Ready);
+            }
+        }
+    }
+
+    /// A node reports input of a program that it could not pass on, or not yet.
+    fn on_input_status(&mut self, time: u64, node: usize, details: &serde_json::Value) {
+        match InputStatus::deserialize(details) {
+            Ok(status) => {
+                if let Some(why) = self.lost.update(time, node, status) {
+                    self.emit(time, Some(node), None, ObservationKind::BadMessage { why });
+                }
+            }
+            Err(error) => self.lost.add(node, 1, &error.to_string()),
+        }
+    }
+
+    /// Lets the director know what a node's init says.
+    fn on_init_report(&mut self, node: usize, report: &InitObservation) {
+        // Whatever follows is done at the present moment, and lasts from then.
+        let since = self.since_ready();
+        match report {
+            InitObservation::Stage(name) if name == "mounted" => {
+                self.injector.on_disks_mounted(node)
+            }
+            // From then on it carries out commands.
+            InitObservation::Stage(name) if name == "workloads" => {
+                self.injector.on_init_listening(since, node)
+            }
+            InitObservation::Command { id, failure } => {
+                let failure = failure.as_deref();
+                self.injector.on_init_reply(since, node, *id, failure);
+            }
+            InitObservation::Started { .. }
+            | InitObservation::Ended { .. }
+            | InitObservation::NotStarted { .. } => {
+                self.injector.on_process_report(since, node, report)
+            }
+            _ => {}
+        }
+    }
+
+    fn on_node_stopped(&mut self, time: u64, node: usize, stop: &MachineStop) {
+        self.injector.on_node_exit(node);
+        self.lifecycles[node].ending = Some(stop.to_string());
+        let change = match stop {
+            MachineStop::Reached => return,
+            MachineStop::PowerOff => NodeChange::Exited,
+            // Guests are started with `panic=-1`, so a panic ends in a reset. Such a node stays down.
+            MachineStop::Reset if self.lifecycles[node].panicked() => NodeChange::Panicked {
+                detail: stop.to_string(),
+            },
+            MachineStop::Reset => {
+                self.lifecycles[node].on_reset(self.now_ns);
+                NodeChange::Reset
+            }
+            MachineStop::TripleFault { .. } => NodeChange::TripleFault,
+            MachineStop::HaltedForever { .. } => NodeChange::Stuck {
+                how: StuckKind::HaltedForEver,
+            },
+            MachineStop::Unimplemented(what) => {
+                let what = format!("{}: {what}", self.plan.nodes[node].name);
+                self.unimplemented = Some(what.clone());
+                NodeChange::Unimplemented { what }
+            }
+        };
+        if change != NodeChange::Reset {
+            self.startup.on_down(node, time, &stop.to_string());
+        }
+        self.emit_node_change(time, node, change);
+    }
+
+    pub(super) fn emit_node_change(&mut self, time: u64, node: usize, change: NodeChange) {
+        if loses_memory(&change) {
+            self.lost.node_stopped(node);
+            self.with_console_lines(time, node, |console, sink| console.end(sink));
+        }
+        self.emit(time, Some(node), None, ObservationKind::Node(change));
+    }
+
+    /// Shows something to the record and to the judges.
+    pub(super) fn emit(
+        &mut self,
+        time: u64,
+        node: Option<usize>,
+        pid: Option<u32>,
+        kind: ObservationKind,
+    ) {
+        let previous = std::mem::replace(&mut self.last_emit_ns, time);
+        debug_assert!(
+            previous <= time && time <= self.now_ns,
+            "{kind:?} at {time} is told behind what happened at {previous}, at {}",
+            self.now_ns
+        );
+        self.seq += 1;
+        let observation = Observation {
+            seq: self.seq,
+            time_ns: time,
+            node: node.map(|node| self.plan.nodes[node].name.as_str()),
+            pid,
+            kind,
+        };
+        if let Some(node) = node {
+            self.observed_state.observe(node, &observation.kind);
+        }
+        if self.keeps_logs {
+            self.recorder.observe(&observation);
+        }
+        let failed = self.checkers.observe(&observation);
+        self.note_failure(failed);
+    }
+
+    /// Notes whether a property has failed, and keeps what led to the first failure in the logs.
+    pub(super) fn note_failure(&mut self, failed: bool) {
+        if failed && !self.failed {
+            self.failed = true;
+            self.recorder.mark_failure();
+            self.consoles.iter_mut().for_each(LogExcerpt::mark_failure);
+        }
+    }
+}

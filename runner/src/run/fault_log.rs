@@ -1,0 +1,86 @@
+//! Faults in the record: each beginning as one, and each end as an end, with how long it lasted.
+
+use std::collections::BTreeMap;
+
+use super::injector::FaultTransition;
+use crate::outcome::event::{FaultStage, InjectedFault};
+
+/// The faults that go on, each with the moment when it began, in nanoseconds of virtual time.
+#[derive(Debug, Clone, Default)]
+pub(super) struct FaultLog {
+    began: BTreeMap<u64, u64>,
+}
+
+impl FaultLog {
+    /// The record of something that a fault does at `now`.
+    pub(super) fn record(
+        &mut self,
+        now: u64,
+        id: u64,
+        stage: FaultTransition,
+        source: String,
+        mut fault: InjectedFault,
+    ) -> InjectedFault {
+        let logged_stage = match stage {
+            FaultTransition::Begin | FaultTransition::Moment => FaultStage::Begin,
+            FaultTransition::End => FaultStage::End,
+            FaultTransition::LeftOut => FaultStage::LeftOut,
+            FaultTransition::WithoutEffect { .. } => FaultStage::WithoutEffect,
+        };
+        match stage {
+            FaultTransition::Begin => {
+                let before = self.began.insert(id, now);
+                debug_assert_eq!(before, None, "fault {id} begins twice");
+            }
+            FaultTransition::End => {
+                // How long it may last says nothing any more.
+                (fault.max_duration, fault.max_duration_ns) = (None, None);
+                let began = self.began.remove(&id);
+                debug_assert!(began.is_some_and(|began| began <= now), "fault {id}");
+                if let Some(began) = began {
+                    fault = fault.with("lasted_ns", now.saturating_sub(began));
+                }
+            }
+            FaultTransition::Moment
+            | FaultTransition::LeftOut
+            | FaultTransition::WithoutEffect { .. } => {}
+        }
+        fault.at_stage(logged_stage).with("source", source)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scenario::vocab::FaultKind;
+
+    #[test]
+    fn the_end_of_any_fault_is_logged_as_an_end() {
+        for (number, kind) in FaultKind::ALL.iter().enumerate() {
+            let (class, kind) = (kind.family().name(), kind.name());
+            let mut log = FaultLog::default();
+            let fault = InjectedFault::new(kind, class, &["n1"]).lasting(4_000_000_000);
+            let mut record = |now, stage| {
+                let source = "at 1".to_owned();
+                log.record(now, number as u64, stage, source, fault.clone())
+            };
+            let begin = record(1_000_000_000, FaultTransition::Begin);
+            let end = record(3_477_000_000, FaultTransition::End);
+            let left_out = record(5_000_000_000, FaultTransition::LeftOut);
+            assert_eq!(begin.summary(), format!("{kind} of n1 for 4 s"));
+            assert_eq!(end.summary(), format!("{kind} of n1 ends after 2.477 s"));
+            assert_eq!(left_out.summary(), format!("{kind} of n1 is left out"));
+            assert_eq!(end.details.stage, Some(FaultStage::End));
+            assert_eq!(end.max_duration_ns, None);
+        }
+    }
+
+    #[test]
+    fn an_instantaneous_fault_has_no_end() {
+        let mut log = FaultLog::default();
+        let kill = InjectedFault::new("kill", "node", &["n1"]);
+        let logged = log.record(1, 1, FaultTransition::Moment, "at 1".to_owned(), kill);
+        assert_eq!(logged.summary(), "kill of n1");
+        assert!(log.began.is_empty());
+    }
+}

@@ -1,0 +1,107 @@
+//! Notices that memory is running out while there is still enough to write reports.
+//!
+//! The kernel kills a process that exceeds a limit on resident memory, so a thread polls those limits.
+//! Limits on mappings make allocations fail instead, which the [allocator](crate::allocator) notices.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use super::limits::{self, MemoryLimit};
+use super::{approximately, resident_bytes};
+use crate::allocator;
+
+/// The start of every reason for stopping that is a lack of memory.
+pub(crate) const OUT_OF_MEMORY: &str = "out of memory";
+
+/// How the monitor reaches the user.
+#[derive(Clone, Copy)]
+pub(crate) struct MonitorHooks {
+    /// Prints a line.
+    pub print: fn(&str),
+    /// Ends the process because the host cannot run it.
+    pub exit: fn() -> !,
+}
+
+static HOOKS: OnceLock<MonitorHooks> = OnceLock::new();
+/// Whether the last poll found memory low.
+static LOW: AtomicBool = AtomicBool::new(false);
+
+/// Starts monitoring, unless that has happened already. Without it, [`shortage`] never reports one.
+pub(crate) fn start_monitor(hooks: MonitorHooks) {
+    if HOOKS.set(hooks).is_ok() {
+        // Without the reserve or the thread, runs still work; they only end less gracefully.
+        allocator::renew_reserve();
+        let thread = std::thread::Builder::new().name("memory".to_owned());
+        let _ = thread.stack_size(256 << 10).spawn(move || poll(hooks));
+    }
+}
+
+/// Prints a line for the user, if the monitor has been started.
+pub(crate) fn notify(line: &str) {
+    if let Some(hooks) = HOOKS.get() {
+        (hooks.print)(line);
+    }
+}
+
+/// The reason for which runs have to stop now, if memory is running out. Cheap while it is not.
+pub(crate) fn shortage() -> Option<String> {
+    let exhausted = if allocator::reserve_is_spent() && !allocator::renew_reserve() {
+        limits::mapping_limits()
+            .into_iter()
+            .min_by_key(|limit| limit.free)
+    } else if LOW.load(Ordering::Relaxed) {
+        // A run that has just ended may have made room.
+        allocator::release_unused();
+        let low = limits::resident_limits().into_iter().find(is_low);
+        LOW.store(low.is_some(), Ordering::Relaxed);
+        low
+    } else {
+        None
+    };
+    exhausted.map(describe)
+}
+
+/// Whether the reason for which a run or a search stopped is a [`shortage`].
+pub(crate) fn is_shortage(reason: &str) -> bool {
+    reason.starts_with(OUT_OF_MEMORY)
+}
+
+fn describe(limit: MemoryLimit) -> String {
+    format!(
+        "{OUT_OF_MEMORY}: only {} of {} are left under {}, with {} resident",
+        approximately(limit.free),
+        approximately(limit.total),
+        limit.source,
+        approximately(resident_bytes())
+    )
+}
+
+/// The memory that is kept free for stopping and reporting, in bytes.
+fn margin(limit: &MemoryLimit) -> u64 {
+    (limit.total / 32).clamp(48 << 20, 512 << 20)
+}
+
+fn is_low(limit: &MemoryLimit) -> bool {
+    limit.free < margin(limit)
+}
+
+fn poll(hooks: MonitorHooks) {
+    let mut resident_when_low = None;
+    loop {
+        let limits = limits::resident_limits();
+        let low = limits.iter().find(|limit| is_low(limit));
+        LOW.store(low.is_some(), Ordering::Relaxed);
+        resident_when_low = low.map(|_| resident_when_low.unwrap_or_else(resident_bytes));
+        // Work that cannot be stopped, such as a boot, has used up the margin: the kernel would be next.
+        if let (Some(limit), Some(before)) = (low, resident_when_low)
+            && limit.free < margin(limit) / 8
+            && resident_bytes() > before + margin(limit) / 2
+        {
+            (hooks.print)(&format!("chaosrun: {}", describe(*limit)));
+            (hooks.exit)();
+        }
+        let is_tight = limits.iter().any(|limit| limit.free < 2 << 30);
+        std::thread::sleep(Duration::from_millis(if is_tight { 10 } else { 100 }));
+    }
+}

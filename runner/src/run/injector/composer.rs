@@ -1,0 +1,406 @@
+//! Test commands: which of them runs when, and on which node, by the rules of Antithesis's test composer.
+//!
+//! Nodes tell which commands they have, and are told to run one after the other. What all nodes do together
+//! is decided here, so that a driver that has to be alone is alone in the cluster.
+
+mod audit;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chaosrun_protocol::control::{Action as GuestAction, Role, TestCommands, TestListing};
+
+use super::queue::ScheduledEvent;
+use super::{FaultAction, FaultInjector};
+use audit::TestAudit;
+
+/// The most drivers that run at the same time.
+const MAX_CONCURRENT_DRIVERS: u64 = 4;
+/// The longest pause between the starts of two commands, in parts of [`PAUSE_UNIT_NS`].
+const MAX_PAUSE_UNITS: u64 = 20;
+/// Nanoseconds of virtual time.
+const PAUSE_UNIT_NS: u64 = 10_000_000;
+/// Whose choices these are. By this name they are inputs, as guests' random numbers are.
+const STREAM: &str = "tests/sdk";
+/// The most commands of a node, which tells of them itself.
+const MAX_COMMANDS: usize = 10_000;
+
+/// A command on a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct TestStep {
+    node: usize,
+    role: Role,
+    path: String,
+    /// The workload whose user, environment and directory it has.
+    workload: String,
+}
+
+impl TestStep {
+    /// What reports call it.
+    fn name(&self) -> &str {
+        file_name(&self.path)
+    }
+}
+
+/// How far the test is.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+enum TestStage {
+    /// Not all nodes are ready.
+    #[default]
+    NotStarted,
+    /// Not all guests have listed their commands.
+    Listing,
+    /// The command runs that comes before all others.
+    First,
+    /// Drivers run, and what looks at them.
+    Drivers,
+    /// This command waits until it may run, and nothing comes behind it.
+    Last(TestStep),
+    /// The last command runs, has run, or must not run.
+    Done,
+}
+
+/// See the module.
+#[derive(Debug, Clone, Default)]
+pub(super) struct TestComposer {
+    /// What nodes have told, by node and workload.
+    listings: BTreeMap<(usize, String), TestListing>,
+    audit: TestAudit,
+    stage: TestStage,
+    /// The test of this run.
+    test: String,
+    /// The only driver of this run, which is gone once it has begun; none if there may be any number.
+    singleton: Option<Option<TestStep>>,
+    /// The driver that begins as soon as it may, and how many may run then, with itself.
+    next: Option<(TestStep, u64)>,
+}
+
+impl TestComposer {
+    fn steps(&self, roles: &[Role]) -> Vec<TestStep> {
+        let mut steps = Vec::new();
+        for ((node, like), listing) in &self.listings {
+            let offer = &listing.commands;
+            let own = |name: &&String| name.is_empty() || **name == self.test;
+            for path in offer
+                .tests
+                .keys()
+                .filter(own)
+                .flat_map(|name| &offer.tests[name])
+            {
+                let role = Role::of(file_name(path)).filter(|role| roles.contains(role));
+                steps.extend(role.map(|role| TestStep {
+                    node: *node,
+                    role,
+                    path: path.clone(),
+                    workload: like.clone(),
+                }));
+            }
+        }
+        steps
+    }
+}
+
+impl FaultInjector<'_> {
+    /// A node tells which test commands it has.
+    pub fn on_test_commands(&mut self, node: usize, commands: TestCommands) {
+        self.on_test_listing(self.now, node, commands.into());
+    }
+
+    /// A guest of a node has listed its test directory by `now`.
+    pub(in crate::run) fn on_test_listing(
+        &mut self,
+        now: u64,
+        node: usize,
+        mut listing: TestListing,
+    ) {
+        for paths in listing.commands.tests.values_mut() {
+            paths.truncate(MAX_COMMANDS);
+        }
+        let like = listing.commands.like.clone();
+        if !self.protects_test_commands() {
+            self.composer
+                .listings
+                .retain(|(other, _), _| *other != node);
+        } else if !self
+            .guests_with_tests()
+            .any(|(on, guest)| on == node && lists_for_guest(&like, guest))
+        {
+            return;
+        }
+        self.composer.listings.insert((node, like), listing);
+        self.retry_test(now);
+    }
+
+    /// The guests that have test commands, with their nodes.
+    fn guests_with_tests(&self) -> impl Iterator<Item = (usize, &str)> {
+        let nodes = self.plan.nodes.iter().enumerate();
+        let all =
+            nodes.flat_map(|(index, node)| node.workloads.iter().map(move |w| (index, &*w.guest)));
+        all.filter(|(_, name)| {
+            self.plan
+                .guests
+                .get(*name)
+                .is_some_and(|guest| guest.tests.is_some())
+        })
+    }
+
+    /// Those of them that have not listed their commands.
+    fn unlisted_guests(&self) -> impl Iterator<Item = (usize, &str)> {
+        self.guests_with_tests().filter(|(node, guest)| {
+            let mut listed = self.composer.listings.keys();
+            !listed.any(|(on, like)| on == node && lists_for_guest(like, guest))
+        })
+    }
+
+    /// Whether faults have to wait, because `first_` runs or may be about to.
+    pub(super) fn is_setting_up_test(&self) -> bool {
+        matches!(self.composer.stage, TestStage::Listing | TestStage::First)
+            && self.protects_test_commands()
+    }
+
+    /// Tries again to begin a test that waits for its nodes.
+    pub(super) fn retry_test(&mut self, now: u64) {
+        if self.composer.stage == TestStage::Listing {
+            self.queue.add(now, ScheduledEvent::BeginTest);
+        }
+    }
+
+    /// All nodes are ready, though their guests may still have to list their commands.
+    pub(super) fn begin_test(&mut self, at: u64) {
+        if !matches!(
+            self.composer.stage,
+            TestStage::NotStarted | TestStage::Listing
+        ) {
+            return;
+        }
+        let can_begin = self.unlisted_guests().next().is_none()
+            && self
+                .guests_with_tests()
+                .all(|(node, _)| self.nodes.accepts_requests(node));
+        if !can_begin && self.protects_test_commands() {
+            self.composer.stage = TestStage::Listing;
+            return;
+        }
+        let offers = self.composer.listings.values();
+        let tests: BTreeSet<String> = offers
+            .flat_map(|offer| offer.commands.tests.keys().cloned())
+            .collect();
+        let tests: Vec<String> = tests.into_iter().filter(|name| !name.is_empty()).collect();
+        if !tests.is_empty() {
+            let drawn = self.draw_for_test(tests.len() as u64);
+            self.composer.test.clone_from(&tests[drawn as usize]);
+        }
+        self.composer.stage = TestStage::First;
+        match self.draw_step(&[Role::First]) {
+            Some(step) => self.run_step(&step),
+            None => self.begin_drivers(at),
+        }
+    }
+
+    fn begin_drivers(&mut self, at: u64) {
+        if self.is_setting_up_test() {
+            self.queue.add(at, ScheduledEvent::Retry);
+        }
+        self.composer.stage = TestStage::Drivers;
+        let mut singletons = self.composer.steps(&[Role::Singleton]);
+        let others = !self
+            .composer
+            .steps(&[Role::Parallel, Role::Serial])
+            .is_empty();
+        if !singletons.is_empty() {
+            let drawn = self.draw_for_test(singletons.len() as u64 + u64::from(others)) as usize;
+            self.composer.singleton =
+                (drawn < singletons.len()).then(|| Some(singletons.swap_remove(drawn)));
+        }
+        self.queue.add(at, ScheduledEvent::TestTick);
+    }
+
+    /// Something may begin, and another time after that.
+    pub(super) fn test_tick(&mut self, at: u64) {
+        if self.composer.stage != TestStage::Drivers {
+            return;
+        }
+        self.next_step();
+        let pause = 1 + self.draw_for_test(MAX_PAUSE_UNITS);
+        self.queue.add(
+            at.saturating_add(pause * PAUSE_UNIT_NS),
+            ScheduledEvent::TestTick,
+        );
+    }
+
+    /// A command has ended, or its node has.
+    pub(super) fn step_ended(&mut self, at: u64) {
+        match self.composer.stage {
+            TestStage::First => self.begin_drivers(at),
+            TestStage::Drivers if self.composer.next.is_some() => self.next_step(),
+            _ => self.try_last_step(),
+        }
+    }
+
+    /// Nothing goes wrong any more. Where no command is there for that, all go on.
+    pub(super) fn end_test(&mut self) {
+        if self.is_setting_up_test() {
+            self.composer.audit.setup_overran = true;
+            return;
+        }
+        let mut last = self.composer.steps(&[Role::Eventually, Role::Finally]);
+        if last.is_empty() {
+            return;
+        }
+        last.retain(|step| self.may_end_test(step));
+        if last.is_empty() {
+            self.composer.stage = TestStage::Done;
+            return;
+        }
+        let drawn = self.draw_for_test(last.len() as u64);
+        let last = last[drawn as usize].clone();
+        if last.role == Role::Eventually {
+            let running = self
+                .commands
+                .iter()
+                .filter(|command| command.role.is_some());
+            let running: BTreeSet<(usize, String)> = running
+                .map(|command| (command.node, command.process.clone()))
+                .collect();
+            for (node, process) in running {
+                let process = Some(process);
+                let restart_after_ns = None;
+                self.send_to_init(
+                    node,
+                    GuestAction::ProcessKill {
+                        process,
+                        restart_after_ns,
+                    },
+                );
+            }
+        }
+        self.composer.stage = TestStage::Last(last);
+        self.try_last_step();
+    }
+
+    /// `finally_` may assume that every driver has done all of its work.
+    fn may_end_test(&self, step: &TestStep) -> bool {
+        step.role != Role::Finally
+            || self.composer.audit.killed_driver.is_none()
+            || !self.protects_test_commands()
+    }
+
+    /// Runs the last command, if its time has come and its node is there.
+    pub(super) fn try_last_step(&mut self) {
+        let TestStage::Last(step) = &self.composer.stage else {
+            return;
+        };
+        if !self.may_end_test(step) {
+            return self.end_test();
+        }
+        let runs = self.commands.iter().any(|command| command.role.is_some());
+        if runs || !self.nodes.accepts_requests(step.node) {
+            return;
+        }
+        let step = step.clone();
+        // It has to come to its end, or the run has not shown what it is there for.
+        if self.has_quiet_period() {
+            self.actions.push(FaultAction::Assert {
+                node: step.node,
+                message: success_message(&step),
+                ended: None,
+            });
+        }
+        self.composer.audit.last = Some(step.clone());
+        self.run_step(&step);
+        self.composer.stage = TestStage::Done;
+    }
+
+    fn has_quiet_period(&self) -> bool {
+        self.plan.faults.quiet_from_ns < self.plan.run.duration_ns
+    }
+
+    /// Runs what begins now, if anything does.
+    fn next_step(&mut self) {
+        let running = self.commands.iter().filter_map(|command| command.role);
+        let running: Vec<Role> = running.collect();
+        let drivers = running
+            .iter()
+            .filter(|role| **role != Role::Anytime)
+            .count() as u64;
+        let anytime_running = running.len() as u64 > drivers;
+        if !anytime_running
+            && let Some(step) = self.draw_step(&[Role::Anytime])
+            && self.draw_for_test(MAX_CONCURRENT_DRIVERS) == 0
+        {
+            return self.run_step(&step);
+        }
+        if let Some(only) = &mut self.composer.singleton {
+            if let Some(step) = only.take_if(|step| self.nodes.accepts_requests(step.node)) {
+                self.run_step(&step);
+            }
+            return;
+        }
+        let next = self.composer.next.take();
+        let next = next.filter(|(step, _)| self.nodes.accepts_requests(step.node));
+        let Some((step, concurrency)) = next.or_else(|| self.next_driver()) else {
+            return;
+        };
+        match drivers >= concurrency || running.contains(&Role::Serial) {
+            true => self.composer.next = Some((step, concurrency)),
+            false => self.run_step(&step),
+        }
+    }
+
+    /// Draws a driver, and how many may run with it.
+    fn next_driver(&mut self) -> Option<(TestStep, u64)> {
+        let step = self.draw_step(&[Role::Parallel, Role::Serial])?;
+        let concurrency = match step.role {
+            Role::Parallel => 1 + self.draw_for_test(MAX_CONCURRENT_DRIVERS),
+            _ => 1,
+        };
+        Some((step, concurrency))
+    }
+
+    /// Draws a command of a node that is there.
+    fn draw_step(&mut self, roles: &[Role]) -> Option<TestStep> {
+        let mut steps = self.composer.steps(roles);
+        steps.retain(|step| self.nodes.accepts_requests(step.node));
+        match steps.len() {
+            0 => None,
+            1 => steps.pop(),
+            count => Some(steps.swap_remove(self.draw_for_test(count as u64) as usize)),
+        }
+    }
+
+    fn run_step(&mut self, step: &TestStep) {
+        self.composer.count_start(step);
+        let action = GuestAction::Run {
+            process: step.name().to_owned(),
+            program: step.path.clone(),
+            args: Vec::new(),
+            like: Some(step.workload.clone()),
+        };
+        self.track_command(
+            step.node,
+            step.name(),
+            Some(success_message(step)),
+            Some(step.role),
+        );
+        let command = self.send_to_init(step.node, action);
+        self.assign_request_id(step.node, step.name(), command);
+    }
+
+    fn draw_for_test(&mut self, end: u64) -> u64 {
+        let tape = &self.tape;
+        let stream = self.streams.entry(STREAM.to_owned());
+        stream.or_insert_with(|| tape.stream(STREAM)).below(end)
+    }
+}
+
+/// Whether a workload of this name lists a guest's commands.
+fn lists_for_guest(workload: &str, guest: &str) -> bool {
+    matches!(workload.strip_prefix(guest), Some("" | "-tests"))
+}
+
+fn file_name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or_default()
+}
+
+fn success_message(step: &TestStep) -> String {
+    format!("{} ends with code 0", step.name())
+}

@@ -1,0 +1,64 @@
+//! Faults in the words of the scenario language, with everything that was drawn.
+
+use chaosrun_chance::Chance;
+
+use crate::outcome::event::InjectedFault;
+use crate::plan::model::DurationRange;
+use crate::scenario::units::duration;
+
+/// Something that is told of a fault: a key of the language and its value.
+pub(super) type FaultDetail = (&'static str, serde_json::Value);
+
+pub(super) fn signed(ns: i64) -> String {
+    let sign = if ns < 0 { "-" } else { "" };
+    format!("{sign}{}", duration(ns.unsigned_abs()))
+}
+
+pub(super) fn range(range: &DurationRange) -> String {
+    if range.min_ns == range.max_ns {
+        return duration(range.min_ns);
+    }
+    format!("{}..{}", duration(range.min_ns), duration(range.max_ns))
+}
+
+pub(super) fn ratio(chance: Chance) -> String {
+    // In millionths of a percent, which is finer than the language reads.
+    let scaled = u128::from(chance.num()) * 100_000_000 / u128::from(chance.den());
+    let text = format!("{}.{:06}", scaled / 1_000_000, scaled % 1_000_000);
+    format!("{}%", text.trim_end_matches('0').trim_end_matches('.'))
+}
+
+/// A fault of a record as one line of a scenario.
+#[must_use]
+pub fn fault_to_kdl(fault: &InjectedFault) -> String {
+    crate::kdl_writer::fault(fault).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn signs_and_ratios_are_exact() {
+        assert_eq!(signed(-2_000), "-2us");
+        assert_eq!(ratio(Chance::new(1, 3)), "33.333333%");
+        assert_eq!(ratio(Chance::new(1, 1)), "100%");
+    }
+
+    #[test]
+    fn a_fault_reads_like_a_line_of_a_scenario() {
+        let kill = InjectedFault::new("kill", "node", &["n1"]).with("restart-after", "500ms");
+        assert_eq!(fault_to_kdl(&kill), r#"kill "n1" restart-after="500ms""#);
+        let loss = InjectedFault::new("loss", "network", &["n1", "n2"]).with("chance", "5%");
+        assert_eq!(fault_to_kdl(&loss), r#"loss from="n1,n2" chance="5%""#);
+        let sides = serde_json::json!([["n1"], ["n2", "n3"]]);
+        let cut = InjectedFault::new("partition", "network", &["n1", "n2", "n3"])
+            .lasting(3_000_000_000)
+            .with("sides", sides)
+            .with("one_way", true);
+        assert_eq!(
+            fault_to_kdl(&cut),
+            r#"partition one-way=#true for="3s" { side "n1"; side "n2" "n3" }"#
+        );
+    }
+}

@@ -1,0 +1,95 @@
+//! Faults that are drawn altogether: kind, target, strength and moment.
+
+use super::FaultInjector;
+use super::kinds::{DrawContext, draw};
+use super::queue::ScheduledEvent;
+use crate::plan::fault::{FaultGenerator, FaultSpec, FaultTarget, NodePick};
+use crate::scenario::vocab::{Family, FaultKind};
+
+impl FaultInjector<'_> {
+    /// Puts the next occasion of a generator on the agenda.
+    pub(super) fn schedule_generator(&mut self, after: u64, index: usize) {
+        let generator = &self.plan.faults.random[index];
+        let mean = generator.rate.per_ns / generator.rate.count.max(1);
+        // Evenly from nothing to twice the mean: the rate is right and no floats are needed.
+        let wait = self
+            .stream(&generator.name)
+            .range(1, mean.saturating_mul(2).max(1));
+        let at = after.saturating_add(wait);
+        if at < generator.until_ns {
+            self.queue.add(at, ScheduledEvent::Generator(index));
+        }
+    }
+
+    /// Draws a fault and starts it, if it is possible.
+    pub(super) fn generate(&mut self, at: u64, index: usize) {
+        let generator = &self.plan.faults.random[index];
+        let kinds = generator.kinds.iter().copied();
+        let possible: Vec<FaultKind> = kinds.filter(|kind| self.is_possible(*kind)).collect();
+        let possible = self.enabled_kinds(possible);
+        if !possible.is_empty() {
+            let choice = self.stream(&generator.name).below(possible.len() as u64);
+            let kind = possible[choice as usize];
+            if let Some(fault) = self.draw_fault(generator, kind)
+                && !self.try_start(at, &fault)
+            {
+                self.record_skipped(&fault.name, &fault.action);
+            }
+        }
+        self.schedule_generator(at, index);
+    }
+
+    /// Whether the cluster has what a kind of fault is about.
+    fn is_possible(&self, kind: FaultKind) -> bool {
+        match kind.family() {
+            Family::Network => {
+                let mut networks = self.plan.networks.iter();
+                networks.any(|network| network.members.len() > 1)
+            }
+            Family::Disk => self.plan.nodes.iter().any(|node| !node.disks.is_empty()),
+            Family::Node | Family::Process | Family::Clock | Family::Memory | Family::Interrupt => {
+                true
+            }
+        }
+    }
+
+    fn draw_fault(&mut self, generator: &FaultGenerator, kind: FaultKind) -> Option<FaultSpec> {
+        // `all` nodes at once would be past any budget; a drawn fault hits one of them.
+        let target = match generator.target.pick {
+            NodePick::All => FaultTarget {
+                pick: NodePick::Any { count: 1 },
+                ..generator.target.clone()
+            },
+            _ => generator.target.clone(),
+        };
+        let all = FaultTarget {
+            pick: NodePick::All,
+            ..generator.target.clone()
+        };
+        let plan = self.plan;
+        let networks = plan.networks.iter().map(|network| network.name.clone());
+        let memory = plan.nodes.iter().map(|node| node.memory_bytes).min();
+        // One node can't be parted from itself.
+        let among = match self.node_set(&all.from).len() {
+            0 | 1 => "all".to_owned(),
+            _ => all.from.clone(),
+        };
+        let mut from = DrawContext {
+            stream: self.stream(&generator.name),
+            all,
+            among,
+            target,
+            networks: networks.collect(),
+            duration: generator.duration,
+            memory_bytes: memory.unwrap_or(0),
+        };
+        let action = draw(kind, &mut from)?;
+        // What restarts by itself has its duration there.
+        let duration = action.restart_after().is_none();
+        Some(FaultSpec {
+            name: generator.name.clone(),
+            action,
+            duration: duration.then_some(generator.duration),
+        })
+    }
+}

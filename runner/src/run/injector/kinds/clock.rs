@@ -1,0 +1,120 @@
+//! Faults of clocks.
+
+use chaosrun_vmm::world::WorldCommand;
+
+use super::{DrawContext, MS};
+use crate::plan::fault::ClockAction;
+use crate::run::injector::FaultInjector;
+use crate::run::injector::details::{FaultDetail, signed};
+use crate::run::injector::effect::{ResolvedEffect, UndoStep};
+use crate::run::injector::prepare::{FaultTraits, PreparedFault, TargetRequirement};
+use crate::scenario::vocab::ClockKind;
+
+/// What a fault does to a node's clock.
+#[derive(Debug, Clone, PartialEq)]
+pub(in crate::run::injector) enum ClockEffect {
+    Drift { node: usize, ppb: i64 },
+    Skew { node: usize, by_ns: i64 },
+    Jump { node: usize, by_ns: i64 },
+}
+
+/// How that is undone.
+#[derive(Debug, Clone, PartialEq)]
+pub(in crate::run::injector) enum ClockUndo {
+    Drift { node: usize },
+    Skew { node: usize },
+}
+
+/// A fault of this kind with a drawn strength.
+pub(super) fn draw(kind: ClockKind, draw: &mut DrawContext<'_>) -> ClockAction {
+    let target = draw.target.clone();
+    match kind {
+        ClockKind::ClockSkew => ClockAction::ClockSkew {
+            target,
+            by_ns: draw.signed(20 * MS, 5_000 * MS),
+        },
+        ClockKind::ClockDrift => ClockAction::ClockDrift {
+            target,
+            by_ppb: draw.signed(50_000, 20_000_000),
+        },
+        ClockKind::ClockJump => ClockAction::ClockJump {
+            target,
+            by_ns: draw.signed(10 * MS, 10_000 * MS),
+        },
+    }
+}
+
+/// What it is made of besides its targets.
+fn detail(action: &ClockAction) -> FaultDetail {
+    let by = match action {
+        ClockAction::ClockSkew { by_ns, .. } | ClockAction::ClockJump { by_ns, .. } => {
+            signed(*by_ns)
+        }
+        ClockAction::ClockDrift { by_ppb, .. } => format!("{by_ppb}ppb"),
+    };
+    ("by", by.into())
+}
+
+impl FaultInjector<'_> {
+    pub(super) fn prepare_clock(
+        &mut self,
+        name: &str,
+        action: &ClockAction,
+    ) -> Option<PreparedFault> {
+        let traits = FaultTraits {
+            // A clock goes on, and goes wrong, whatever the machine around it does.
+            needs: TargetRequirement::Nothing,
+            impairs: false,
+            lasts: match action {
+                ClockAction::ClockSkew { .. } | ClockAction::ClockDrift { .. } => true,
+                ClockAction::ClockJump { .. } => false,
+            },
+        };
+        let mut prepared = self.prepare_on_nodes(name, action.target(), traits, |_, node| {
+            ResolvedEffect::Clock(match *action {
+                ClockAction::ClockSkew { by_ns, .. } => ClockEffect::Skew { node, by_ns },
+                ClockAction::ClockDrift { by_ppb, .. } => ClockEffect::Drift { node, ppb: by_ppb },
+                ClockAction::ClockJump { by_ns, .. } => ClockEffect::Jump { node, by_ns },
+            })
+        })?;
+        prepared.details = vec![detail(action)];
+        Some(prepared)
+    }
+
+    pub(in crate::run::injector) fn perform_on_clock(
+        &mut self,
+        id: u64,
+        effect: ClockEffect,
+    ) -> Option<UndoStep> {
+        match effect {
+            ClockEffect::Drift { node, ppb } => {
+                self.nodes.get_mut(node).drifts.insert(id, ppb);
+                self.apply_drift(node);
+                Some(UndoStep::Clock(ClockUndo::Drift { node }))
+            }
+            ClockEffect::Skew { node, by_ns } => {
+                self.begin_skew(id, node, by_ns);
+                Some(UndoStep::Clock(ClockUndo::Skew { node }))
+            }
+            ClockEffect::Jump { node, by_ns } => {
+                self.jump_date(id, node, by_ns);
+                None
+            }
+        }
+    }
+
+    pub(in crate::run::injector) fn undo_on_clock(&mut self, id: u64, undo: ClockUndo) {
+        match undo {
+            ClockUndo::Drift { node } => {
+                self.nodes.get_mut(node).drifts.remove(&id);
+                self.apply_drift(node);
+            }
+            ClockUndo::Skew { node } => self.end_skew(id, node),
+        }
+    }
+
+    fn apply_drift(&mut self, node: usize) {
+        let ppb = self.nodes.drift(node);
+        self.command_world(WorldCommand::Drift { node, ppb });
+    }
+}

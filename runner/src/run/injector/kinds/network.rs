@@ -1,0 +1,363 @@
+//! Faults of networks.
+
+use chaosrun_chance::Chance;
+use chaosrun_vmm::world::{LinkFault, LinkFaultKind, WorldCommand};
+
+use super::{DrawContext, MS};
+use crate::plan::fault::{FrameFilter, NetworkAction, PartitionLayout};
+use crate::plan::model::DurationRange;
+use crate::run::injector::FaultInjector;
+use crate::run::injector::details::{FaultDetail, range, ratio};
+use crate::run::injector::effect::{ResolvedEffect, UndoStep};
+use crate::run::injector::prepare::PreparedFault;
+use crate::scenario::units::duration;
+use crate::scenario::vocab::NetworkKind;
+
+/// What a fault does to networks.
+#[derive(Debug, Clone, PartialEq)]
+pub(in crate::run::injector) enum NetworkEffect {
+    Link(LinkFault),
+    Heal { networks: Vec<usize> },
+}
+
+/// How what was done to a network is undone: the number of what was armed there.
+#[derive(Debug, Clone, PartialEq)]
+pub(in crate::run::injector) struct NetworkUndo {
+    id: u64,
+    network: usize,
+}
+
+/// A fault of this kind with a drawn strength.
+pub(super) fn draw(kind: NetworkKind, draw: &mut DrawContext<'_>) -> Option<NetworkAction> {
+    let frames = FrameFilter {
+        networks: draw.networks.clone(),
+        from: draw.target.clone(),
+        to: draw.all.clone(),
+    };
+    Some(match kind {
+        NetworkKind::Partition => {
+            // Whoever can't be hit, such as a client, sees both sides every second time.
+            let among = match draw.stream.below(2) {
+                0 => "all".to_owned(),
+                _ => draw.among.clone(),
+            };
+            let split = match draw.stream.below(3) {
+                0 => PartitionLayout::Groups { count: 2, among },
+                _ => PartitionLayout::Isolate {
+                    target: frames.from,
+                    among,
+                },
+            };
+            NetworkAction::Partition {
+                networks: frames.networks,
+                split,
+                one_way: draw.stream.below(4) == 0,
+            }
+        }
+        NetworkKind::Heal => return None,
+        NetworkKind::Latency => NetworkAction::Latency {
+            frames,
+            by_ns: draw.range(5 * MS, 500 * MS),
+            jitter_ns: draw.range(0, 50 * MS),
+            overtake: false,
+        },
+        NetworkKind::Jitter => NetworkAction::Jitter {
+            frames,
+            by_ns: draw.range(2 * MS, 100 * MS),
+            overtake: false,
+        },
+        NetworkKind::Bandwidth => NetworkAction::Bandwidth {
+            frames,
+            bandwidth_bps: draw.range(64_000, 10_000_000),
+        },
+        NetworkKind::Loss => NetworkAction::Loss {
+            frames,
+            chance: draw.percent(5, 60),
+        },
+        NetworkKind::Corrupt => NetworkAction::Corrupt {
+            frames,
+            chance: draw.percent(1, 20),
+        },
+        NetworkKind::Reorder => NetworkAction::Reorder {
+            frames,
+            chance: draw.percent(5, 50),
+            window_ns: draw.range(MS, 50 * MS),
+        },
+        NetworkKind::Duplicate => NetworkAction::Duplicate {
+            frames,
+            chance: draw.percent(5, 50),
+        },
+        NetworkKind::Flap => {
+            let down = draw.range(20 * MS, 500 * MS);
+            let up = draw.range(50 * MS, 1000 * MS);
+            NetworkAction::Flap {
+                frames,
+                down: DurationRange::from((down / 2, down)),
+                up: DurationRange::from((up / 2, up)),
+            }
+        }
+    })
+}
+
+/// What is done to frames, and how that is told of. None for what is done to networks as a whole.
+fn link_fault(action: &NetworkAction) -> Option<(LinkFaultKind, Vec<FaultDetail>)> {
+    let by = |ns: u64| ("by", duration(ns).into());
+    let hits = |chance: Chance| ("chance", ratio(chance).into());
+    Some(match *action {
+        NetworkAction::Partition { .. } | NetworkAction::Heal { .. } => return None,
+        NetworkAction::Latency {
+            by_ns,
+            jitter_ns,
+            overtake,
+            ..
+        } => {
+            let kind = LinkFaultKind::Latency {
+                by_ns,
+                jitter_ns,
+                overtake,
+            };
+            let jitter = ("jitter", duration(jitter_ns).into());
+            (kind, vec![by(by_ns), jitter, ("overtake", overtake.into())])
+        }
+        NetworkAction::Jitter {
+            by_ns, overtake, ..
+        } => {
+            let kind = LinkFaultKind::Jitter { by_ns, overtake };
+            (kind, vec![by(by_ns), ("overtake", overtake.into())])
+        }
+        NetworkAction::Bandwidth {
+            bandwidth_bps: bps, ..
+        } => {
+            let rate = ("rate", format!("{bps}bit").into());
+            (LinkFaultKind::Bandwidth { bps }, vec![rate])
+        }
+        NetworkAction::Loss { chance, .. } => (LinkFaultKind::Loss { chance }, vec![hits(chance)]),
+        NetworkAction::Corrupt { chance, .. } => {
+            (LinkFaultKind::Corrupt { chance }, vec![hits(chance)])
+        }
+        NetworkAction::Reorder {
+            chance, window_ns, ..
+        } => {
+            let kind = LinkFaultKind::Reorder { chance, window_ns };
+            let window = ("window", duration(window_ns).into());
+            (kind, vec![hits(chance), window])
+        }
+        NetworkAction::Duplicate { chance, .. } => {
+            (LinkFaultKind::Duplicate { chance }, vec![hits(chance)])
+        }
+        NetworkAction::Flap { down, up, .. } => {
+            let kind = LinkFaultKind::Flap {
+                down: (down.min_ns, down.max_ns),
+                up: (up.min_ns, up.max_ns),
+            };
+            let details = vec![("down", range(&down).into()), ("up", range(&up).into())];
+            (kind, details)
+        }
+    })
+}
+
+impl FaultInjector<'_> {
+    pub(super) fn prepare_network(
+        &mut self,
+        name: &str,
+        action: &NetworkAction,
+    ) -> Option<PreparedFault> {
+        match action {
+            NetworkAction::Partition {
+                networks,
+                split,
+                one_way,
+            } => self.prepare_partition(name, networks, split, *one_way),
+            NetworkAction::Heal { networks } => {
+                let networks = self.networks(networks);
+                let effects = vec![ResolvedEffect::Network(NetworkEffect::Heal { networks })];
+                Some(PreparedFault {
+                    effects,
+                    ..PreparedFault::default()
+                })
+            }
+            NetworkAction::Latency { frames, .. }
+            | NetworkAction::Jitter { frames, .. }
+            | NetworkAction::Bandwidth { frames, .. }
+            | NetworkAction::Loss { frames, .. }
+            | NetworkAction::Corrupt { frames, .. }
+            | NetworkAction::Reorder { frames, .. }
+            | NetworkAction::Duplicate { frames, .. }
+            | NetworkAction::Flap { frames, .. } => self.prepare_link_fault(name, frames, action),
+        }
+    }
+
+    fn prepare_link_fault(
+        &mut self,
+        name: &str,
+        frames: &FrameFilter,
+        action: &NetworkAction,
+    ) -> Option<PreparedFault> {
+        let (kind, mut details) = link_fault(action)?;
+        let from = self.pick_targets(name, &frames.from, |_, _| true)?;
+        let to = self.pick_targets(name, &frames.to, |_, _| true)?;
+        details.extend(self.network_detail(&frames.networks));
+        if to.len() < self.plan.nodes.len() {
+            let names: Vec<&str> = to
+                .iter()
+                .map(|node| self.plan.nodes[*node].name.as_str())
+                .collect();
+            details.push(("to", names.join(",").into()));
+        }
+        let mut prepared = PreparedFault::default();
+        for network in self.networks(&frames.networks) {
+            let fault = LinkFault {
+                network,
+                from: from.clone(),
+                to: to.clone(),
+                kind,
+            };
+            prepared.effects.push(fault.into());
+        }
+        prepared.targets = from.into_iter().collect();
+        prepared.cost.lasts = true;
+        prepared.details = details;
+        Some(prepared)
+    }
+
+    /// What is told of a fault that leaves other networks alone.
+    fn network_detail(&self, networks: &[String]) -> Option<FaultDetail> {
+        let [one] = networks else {
+            return None;
+        };
+        (self.plan.networks.len() > 1).then(|| ("network", one.as_str().into()))
+    }
+
+    fn prepare_partition(
+        &mut self,
+        name: &str,
+        networks: &[String],
+        split: &PartitionLayout,
+        one_way: bool,
+    ) -> Option<PreparedFault> {
+        let network_detail = self.network_detail(networks);
+        let networks = self.networks(networks);
+        let mut members: Vec<usize> = networks.iter().flat_map(|n| self.members(*n)).collect();
+        members.sort_unstable();
+        members.dedup();
+        if let PartitionLayout::Groups { among, .. } | PartitionLayout::Isolate { among, .. } =
+            split
+        {
+            let among = self.node_set(among);
+            members.retain(|node| among.contains(node));
+        }
+        let sides: Vec<Vec<usize>> = match split {
+            PartitionLayout::Sides { sides } => {
+                sides.iter().map(|side| self.node_set(side)).collect()
+            }
+            PartitionLayout::Groups { count, .. } => self.draw_groups(
+                name,
+                &members,
+                usize::try_from(*count).unwrap_or(usize::MAX),
+            ),
+            PartitionLayout::Isolate { target, .. } => {
+                let off = self.pick_targets(name, target, |this, node| this.nodes.is_up(node))?;
+                let rest = members
+                    .iter()
+                    .copied()
+                    .filter(|node| !off.contains(node))
+                    .collect();
+                // Each of the isolated is off from the others, too.
+                let mut sides: Vec<Vec<usize>> = off.into_iter().map(|node| vec![node]).collect();
+                sides.push(rest);
+                sides
+            }
+        };
+        let isolates = matches!(split, PartitionLayout::Isolate { .. });
+        let mut prepared = PreparedFault::default();
+        for network in networks {
+            for (i, from) in sides.iter().enumerate() {
+                for (j, to) in sides.iter().enumerate() {
+                    // One way: what the first side sends is lost; when nodes are isolated, what
+                    // each of them sends.
+                    let sends = if isolates {
+                        i + 1 < sides.len()
+                    } else {
+                        i == 0
+                    };
+                    if i == j || from.is_empty() || to.is_empty() || (one_way && !sends) {
+                        continue;
+                    }
+                    let fault = LinkFault {
+                        network,
+                        from: from.clone(),
+                        to: to.clone(),
+                        kind: LinkFaultKind::Down,
+                    };
+                    prepared.effects.push(fault.into());
+                }
+            }
+        }
+        if prepared.effects.is_empty() {
+            return None;
+        }
+        let largest = (0..sides.len()).max_by_key(|i| (sides[*i].len(), *i))?;
+        let cut = sides.iter().enumerate().filter(|(i, _)| *i != largest);
+        prepared.cost.nodes = cut.flat_map(|(_, side)| side.iter().copied()).collect();
+        prepared.targets = sides.iter().flatten().copied().collect();
+        let names = |side: &Vec<usize>| -> Vec<&str> {
+            side.iter()
+                .map(|node| self.plan.nodes[*node].name.as_str())
+                .collect()
+        };
+        let shown: Vec<Vec<&str>> = sides.iter().map(names).collect();
+        prepared.cost.lasts = true;
+        prepared.details = vec![("sides", shown.into()), ("one_way", one_way.into())];
+        prepared.details.extend(network_detail);
+        Some(prepared)
+    }
+
+    pub(in crate::run::injector) fn perform_on_network(
+        &mut self,
+        effect: NetworkEffect,
+    ) -> Option<UndoStep> {
+        match effect {
+            NetworkEffect::Link(fault) => {
+                let (id, network) = (self.fresh_id(), fault.network);
+                self.command_world(WorldCommand::ArmLink { id, fault });
+                Some(UndoStep::Network(NetworkUndo { id, network }))
+            }
+            NetworkEffect::Heal { networks } => {
+                self.heal(&networks);
+                None
+            }
+        }
+    }
+
+    pub(in crate::run::injector) fn undo_on_network(&mut self, undo: NetworkUndo) {
+        self.command_world(WorldCommand::DisarmLink { id: undo.id });
+    }
+
+    fn heal(&mut self, networks: &[usize]) {
+        let on = |undo: &UndoStep| matches!(undo, UndoStep::Network(of) if networks.contains(&of.network));
+        let hit: Vec<u64> = self
+            .active
+            .iter()
+            .filter(|(_, active)| active.undo.iter().any(on))
+            .map(|(id, _)| *id)
+            .collect();
+        for id in hit {
+            let Some(active) = self.active.get_mut(&id) else {
+                continue;
+            };
+            let (healed, left): (Vec<UndoStep>, Vec<UndoStep>) =
+                active.undo.drain(..).partition(on);
+            active.undo = left;
+            for undo in healed {
+                self.undo(id, undo);
+            }
+            self.discard_undo(id, |_| false);
+        }
+    }
+}
+
+impl From<LinkFault> for ResolvedEffect {
+    fn from(fault: LinkFault) -> Self {
+        Self::Network(NetworkEffect::Link(fault))
+    }
+}

@@ -1,0 +1,171 @@
+//! Faults of processes, which the node's init carries out.
+
+use std::path::Path;
+
+use chaosrun_protocol::control::Action as GuestAction;
+
+use super::DrawContext;
+use crate::plan::fault::ProcessAction;
+use crate::plan::model::NodeSpec;
+use crate::plan::placeholder::PlaceholderExpander;
+use crate::run::injector::FaultInjector;
+use crate::run::injector::effect::{ResolvedEffect, UndoStep};
+use crate::run::injector::prepare::{FaultTraits, PreparedFault, TargetRequirement};
+use crate::scenario::units::duration;
+use crate::scenario::vocab::ProcessKind;
+
+/// A fault of this kind, if it is ever drawn.
+pub(super) fn draw(kind: ProcessKind, draw: &mut DrawContext<'_>) -> Option<ProcessAction> {
+    let (target, process) = (draw.target.clone(), None);
+    Some(match kind {
+        ProcessKind::ProcessKill => ProcessAction::ProcessKill {
+            target,
+            process,
+            restart_after: Some(draw.duration),
+        },
+        ProcessKind::ProcessPause => ProcessAction::ProcessPause { target, process },
+        ProcessKind::ProcessRestart => ProcessAction::ProcessRestart {
+            target,
+            process,
+            grace_ns: 0,
+            signal: "TERM".to_owned(),
+        },
+        ProcessKind::Exec => return None,
+    })
+}
+
+impl FaultInjector<'_> {
+    pub(super) fn prepare_process(
+        &mut self,
+        name: &str,
+        action: &ProcessAction,
+    ) -> Option<PreparedFault> {
+        let traits = FaultTraits {
+            needs: TargetRequirement::Init,
+            impairs: !matches!(action, ProcessAction::Exec { .. }),
+            lasts: match action {
+                ProcessAction::ProcessKill { restart_after, .. } => restart_after.is_some(),
+                ProcessAction::ProcessPause { .. } => true,
+                ProcessAction::ProcessRestart { .. } | ProcessAction::Exec { .. } => false,
+            },
+        };
+        let mut prepared = self.prepare_on_nodes(name, action.target(), traits, |this, node| {
+            let after = action.restart_after();
+            let after = after.map(|range| this.draw_duration(name, range));
+            let action = guest_action(action, after, &this.plan.nodes, node);
+            ResolvedEffect::Guest { node, action }
+        })?;
+        let process = action.process().cloned();
+        let key = match action {
+            ProcessAction::Exec { .. } => "guest",
+            _ => "process",
+        };
+        let process = process.map(|process| (key, process.into()));
+        prepared.details = process.into_iter().collect();
+        match action {
+            ProcessAction::Exec {
+                command, may_fail, ..
+            } => {
+                let more = [
+                    ("command", command.clone().into()),
+                    ("may-fail", (*may_fail).into()),
+                ];
+                prepared.details.extend(more);
+            }
+            ProcessAction::ProcessRestart {
+                grace_ns, signal, ..
+            } if *grace_ns > 0 => {
+                let more = [
+                    ("grace", duration(*grace_ns).into()),
+                    ("signal", signal.clone().into()),
+                ];
+                prepared.details.extend(more);
+            }
+            _ => {}
+        }
+        if let Some(ResolvedEffect::Guest {
+            action:
+                GuestAction::ProcessKill {
+                    restart_after_ns: Some(after),
+                    ..
+                },
+            ..
+        }) = prepared.effects.first()
+        {
+            let after = duration(*after);
+            prepared.details.push(("restart-after", after.into()));
+        }
+        Some(prepared)
+    }
+
+    /// A killed process is back.
+    pub(in crate::run::injector) fn on_process_restarted(&mut self, at: u64, id: u64, node: usize) {
+        self.discard_undo(id, |undo| {
+            let of_node = |of: usize, action: &GuestAction| {
+                of == node && matches!(action, GuestAction::ProcessStart { .. })
+            };
+            matches!(undo, UndoStep::Guest { node, action } if of_node(*node, action))
+        });
+        self.last_fault = Some(at);
+        self.retry_waiting(at);
+    }
+}
+
+/// What init is told on a node.
+fn guest_action(
+    action: &ProcessAction,
+    restart_after_ns: Option<u64>,
+    nodes: &[NodeSpec],
+    node: usize,
+) -> GuestAction {
+    let process = action.process().cloned();
+    match action {
+        ProcessAction::ProcessKill { .. } => GuestAction::ProcessKill {
+            process,
+            restart_after_ns,
+        },
+        ProcessAction::ProcessPause { .. } => GuestAction::ProcessPause { process },
+        ProcessAction::ProcessRestart {
+            grace_ns, signal, ..
+        } => GuestAction::ProcessRestart {
+            process,
+            restart_after_ns: 0,
+            grace_ns: *grace_ns,
+            // Linux's numbers on x86-64 (signal(7)).
+            signal: match signal.as_str() {
+                "HUP" => 1,
+                "INT" => 2,
+                "QUIT" => 3,
+                _ => 15,
+            },
+        },
+        ProcessAction::Exec { command, .. } => {
+            let first = nodes[node].workloads.first();
+            let like = process.or_else(|| Some(first?.guest.clone()));
+            let fill = |word: &String| {
+                let filled = PlaceholderExpander::new(nodes).expand(word, node, like.as_deref());
+                filled.expect("the plan's texts can be filled in")
+            };
+            let mut words: Vec<String> = command.iter().map(fill).collect();
+            GuestAction::Run {
+                process: process_name(command),
+                program: words.remove(0),
+                args: words,
+                like,
+            }
+        }
+    }
+}
+
+/// What a node's init calls a command that it runs.
+pub(in crate::run::injector) fn process_name(command: &[String]) -> String {
+    let program = Path::new(&command[0]);
+    let name = program.file_name().unwrap_or(program.as_os_str());
+    format!("exec {}", name.to_string_lossy())
+}
+
+/// A command as a shell takes it.
+pub(in crate::run::injector) fn shell_line(command: &[String]) -> String {
+    let words = command.iter().map(String::as_str);
+    shlex::try_join(words).unwrap_or_else(|_| command.join(" "))
+}

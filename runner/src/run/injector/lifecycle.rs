@@ -1,0 +1,171 @@
+//! A fault from its beginning to its end: whether it may begin, what it did, and what is undone.
+
+use super::prepare::PreparedFault;
+use super::queue::ScheduledEvent;
+use super::{ActiveFault, FaultAction, FaultInjector, FaultTransition, occurrence_stream};
+use crate::outcome::event::InjectedFault as FaultEvent;
+use crate::plan::fault::{FaultEffect, FaultSpec};
+use crate::plan::model::DurationRange;
+
+impl FaultInjector<'_> {
+    /// Starts a fault, if somebody can be hit and the budget allows it.
+    pub(super) fn try_start(&mut self, at: u64, fault: &FaultSpec) -> bool {
+        if self.is_setting_up_test() {
+            return false;
+        }
+        let name = fault.name.clone();
+        let Some(prepared) = self.prepare(&name, &fault.action) else {
+            return false;
+        };
+        let (active, down) = (self.active.len(), self.nodes.down());
+        if !self.budget.allows(at, &prepared.cost, active, &down) {
+            // Without this, a fault that only the gap forbids would wait for the end of another.
+            if let Some(gap_end) = self.budget.gap_end().filter(|gap_end| *gap_end > at) {
+                self.queue.add(gap_end, ScheduledEvent::Retry);
+            }
+            return false;
+        }
+        let duration = fault
+            .duration
+            .as_ref()
+            .map(|range| self.draw_duration(&name, range));
+        let begun = self.start_counts.entry(name.clone()).or_default();
+        let decided = self.tape.override_at(&occurrence_stream(&name), *begun);
+        *begun += 1;
+        if decided == Some(0) {
+            self.record_skipped(&name, &fault.action);
+            return true;
+        }
+        self.start_fault(at, &name, &fault.action, prepared, duration);
+        true
+    }
+
+    fn start_fault(
+        &mut self,
+        at: u64,
+        source: &str,
+        action: &FaultEffect,
+        prepared: PreparedFault,
+        duration: Option<u64>,
+    ) {
+        let id = self.fresh_id();
+        let event = self.fault_event(action, &prepared, duration);
+        let (record, fault) = (self.actions.len(), event.clone());
+        self.track_init_fault(id, source, &prepared, &event);
+        self.maybe_start_storm(at, &prepared);
+        let missed = prepared.missed;
+        self.budget.begin(at, id, prepared.cost);
+        self.last_fault = Some(self.last_fault.map_or(at, |last| last.max(at)));
+        self.active.insert(
+            id,
+            ActiveFault {
+                source: source.to_owned(),
+                event: event.clone(),
+                undo: Vec::new(),
+            },
+        );
+        self.track_exec_fault(action, &prepared.targets);
+        let mut undo = Vec::new();
+        for effect in prepared.effects {
+            undo.extend(self.perform(at, id, effect));
+        }
+        let Some(active) = self.active.get_mut(&id) else {
+            return;
+        };
+        active.undo = undo;
+        let instantaneous = active.undo.is_empty();
+        if instantaneous {
+            self.active.remove(&id);
+            self.budget.end(id);
+            self.fault_ended(&event);
+        } else if let Some(duration) = duration {
+            self.queue
+                .add(at.saturating_add(duration), ScheduledEvent::EndFault(id));
+        }
+        // The record comes before what is done, and only now it is known whether that lasts.
+        let stage = if instantaneous {
+            FaultTransition::Moment
+        } else {
+            FaultTransition::Begin
+        };
+        let source = source.to_owned();
+        self.actions.insert(
+            record,
+            FaultAction::Record {
+                id,
+                source,
+                stage,
+                fault,
+            },
+        );
+        for node in missed {
+            let why = "it did not take commands";
+            self.record_ineffective(id, node, why, false);
+        }
+    }
+
+    /// Ends a fault and undoes what it did.
+    pub(super) fn end_fault(&mut self, at: u64, id: u64) {
+        let Some(active) = self.active.get_mut(&id) else {
+            return;
+        };
+        for undo in std::mem::take(&mut active.undo) {
+            self.undo(id, undo);
+        }
+        self.retire_fault(id);
+        self.last_fault = Some(at);
+        self.retry_waiting(at);
+    }
+
+    /// Takes a fault of which nothing is left to undo from the list.
+    pub(super) fn retire_fault(&mut self, id: u64) {
+        if let Some(ActiveFault { source, event, .. }) = self.active.remove(&id) {
+            self.budget.end(id);
+            self.fault_ended(&event);
+            self.actions.push(FaultAction::Record {
+                id,
+                source,
+                stage: FaultTransition::End,
+                fault: event,
+            });
+        }
+    }
+
+    pub(super) fn record_skipped(&mut self, source: &str, action: &FaultEffect) {
+        let fault = self.fault_event(action, &PreparedFault::default(), None);
+        let id = self.fresh_id();
+        self.actions.push(FaultAction::Record {
+            id,
+            source: source.to_owned(),
+            stage: FaultTransition::LeftOut,
+            fault,
+        });
+    }
+
+    fn fault_event(
+        &self,
+        action: &FaultEffect,
+        prepared: &PreparedFault,
+        duration: Option<u64>,
+    ) -> FaultEvent {
+        let kind = action.kind();
+        let names: Vec<&str> = prepared
+            .targets
+            .iter()
+            .map(|node| self.plan.nodes[*node].name.as_str())
+            .collect();
+        let mut event = FaultEvent::new(kind.name(), kind.family().name(), &names);
+        for (name, value) in &prepared.details {
+            event = event.with(name, value.clone());
+        }
+        match duration {
+            Some(duration) => event.lasting(duration),
+            None => event,
+        }
+    }
+
+    pub(super) fn draw_duration(&mut self, name: &str, range: &DurationRange) -> u64 {
+        let drawn = self.stream(name).range(range.min_ns, range.max_ns);
+        self.shorten_duration(drawn, range)
+    }
+}

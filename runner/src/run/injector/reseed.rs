@@ -1,0 +1,89 @@
+//! Going on by another tape in the middle of a run.
+
+use chaosrun_protocol::control::RESEED_LINE;
+use chaosrun_vmm::tape::{StreamTopic, Tape};
+use chaosrun_vmm::world::WorldCommand;
+
+use super::FaultInjector;
+use super::queue::ScheduledEvent;
+use crate::plan::fault::FaultTrigger;
+
+impl FaultInjector<'_> {
+    /// From `now` on, choices are those of `tape`. If that has other faults, then what was drawn and has not
+    /// happened yet is drawn again: else the next fault of each kind would be that of the old tape.
+    pub fn switch_tape(&mut self, now: u64, tape: &Tape) {
+        let leaves_boot_seed = self.tape.has_boot_seed()
+            && tape.seed_of(StreamTopic::Inputs) != self.tape.seed_of(StreamTopic::Inputs);
+        if leaves_boot_seed && tape.model().reseeds_guest_kernels() {
+            (0..self.plan.nodes.len()).for_each(|node| self.reseed_kernel(node));
+        }
+        let faults_changed = tape.seed_of(StreamTopic::Faults)
+            != self.tape.seed_of(StreamTopic::Faults)
+            || tape.has_storms() != self.tape.has_storms()
+            || tape.has_ambushes() != self.tape.has_ambushes();
+        self.tape.clone_from(tape);
+        for stream in self.streams.values_mut() {
+            *stream = tape.resume(stream.state());
+        }
+        if faults_changed {
+            let plan = self.plan;
+            let drawn = self.queue.remove_where(|item| match item {
+                ScheduledEvent::Every { .. } | ScheduledEvent::Generator(_) => true,
+                ScheduledEvent::Trigger(trigger) => {
+                    let trigger = &plan.faults.schedule[*trigger].trigger;
+                    matches!(trigger, FaultTrigger::Between { .. })
+                }
+                _ => false,
+            });
+            for item in drawn {
+                self.reschedule(now, item);
+            }
+            self.reschedule_storm(now);
+            self.arm_ambush(now);
+        }
+    }
+
+    /// Makes a node's `getrandom` and `/dev/urandom` follow the current tape instead of the boot seed.
+    pub(super) fn reseed_kernel(&mut self, node: usize) {
+        if self.nodes.accepts_requests(node) {
+            let bytes = RESEED_LINE.into();
+            self.command_world(WorldCommand::Control { node, bytes });
+        } else {
+            self.nodes.get_mut(node).needs_reseed = true;
+        }
+    }
+
+    fn reschedule(&mut self, now: u64, item: ScheduledEvent) {
+        let (ScheduledEvent::Trigger(trigger) | ScheduledEvent::Every { trigger, .. }) = item
+        else {
+            if let ScheduledEvent::Generator(generator) = item {
+                let start = self.plan.faults.random[generator].start_ns;
+                self.schedule_generator(start.max(now), generator);
+            }
+            return;
+        };
+        let scheduled = &self.plan.faults.schedule[trigger];
+        let stream = self.stream(&scheduled.name);
+        let at = match (&scheduled.trigger, item) {
+            (
+                FaultTrigger::Every {
+                    period_ns,
+                    jitter_ns,
+                    start_ns,
+                    ..
+                },
+                ScheduledEvent::Every { occurrence, .. },
+            ) => start_ns
+                .saturating_add(period_ns.saturating_mul(occurrence))
+                .saturating_add(stream.range(0, *jitter_ns)),
+            (
+                FaultTrigger::Between {
+                    start_ns, end_ns, ..
+                },
+                _,
+            ) => stream.range(now.max(*start_ns), end_ns.saturating_sub(1)),
+            _ => now,
+        };
+        self.queue.add(at.max(now), item);
+    }
+}

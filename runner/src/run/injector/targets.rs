@@ -1,0 +1,77 @@
+//! Whom a fault hits.
+
+use chaosrun_vmm::tape::Stream;
+
+use super::FaultInjector;
+use crate::plan::fault::{FaultTarget, NodePick};
+
+/// Draws `count` of `from`, which keep their order.
+pub(super) fn sample(stream: &mut Stream, from: &[usize], count: usize) -> Vec<usize> {
+    let mut left = from.to_vec();
+    let mut drawn = Vec::new();
+    for _ in 0..count.min(from.len()) {
+        drawn.push(left.remove(stream.below(left.len() as u64) as usize));
+    }
+    drawn.sort_unstable();
+    drawn
+}
+
+impl FaultInjector<'_> {
+    /// Draws the targets among those of the set that `eligible` accepts. The counts of `minority`
+    /// and `majority` are about the whole set. None if too few are eligible.
+    pub(super) fn pick_targets(
+        &mut self,
+        name: &str,
+        target: &FaultTarget,
+        eligible: impl Fn(&Self, usize) -> bool,
+    ) -> Option<Vec<usize>> {
+        let all = self.node_set(&target.from);
+        let size = all.len() as u64;
+        let candidates: Vec<usize> = all
+            .into_iter()
+            .filter(|node| eligible(self, *node))
+            .collect();
+        let stream = self.stream(name);
+        let count = match target.pick {
+            NodePick::All => return (!candidates.is_empty()).then_some(candidates),
+            NodePick::Any { count } => count,
+            NodePick::Minority => stream.range(1, (size.saturating_sub(1) / 2).max(1)),
+            NodePick::Majority => stream.range(size / 2 + 1, size),
+        };
+        let count = usize::try_from(count).ok()?;
+        let victim = self
+            .ambush
+            .victim
+            .filter(|victim| candidates.contains(victim));
+        if count == 1
+            && let Some(one) = victim.or_else(|| self.draw_storm_focus(&candidates))
+        {
+            return Some(vec![one]);
+        }
+        (count > 0 && count <= candidates.len())
+            .then(|| sample(self.stream(name), &candidates, count))
+    }
+
+    /// Parts `members` into `count` groups, each with at least one of them.
+    pub(super) fn draw_groups(
+        &mut self,
+        name: &str,
+        members: &[usize],
+        count: usize,
+    ) -> Vec<Vec<usize>> {
+        let count = count.min(members.len());
+        let stream = self.stream(name);
+        let mut groups = vec![Vec::new(); count];
+        let mut left = members.to_vec();
+        for group in &mut groups {
+            group.push(left.remove(stream.below(left.len() as u64) as usize));
+        }
+        for node in left {
+            groups[stream.below(count as u64) as usize].push(node);
+        }
+        for group in &mut groups {
+            group.sort_unstable();
+        }
+        groups
+    }
+}

@@ -1,0 +1,703 @@
+//! The director against plans made of real scenarios.
+
+mod ambushes;
+mod composer;
+mod disk_full;
+mod round_trip;
+mod storms;
+
+use chaosrun_chance::Chance;
+use chaosrun_vmm::world::LinkFaultKind;
+
+use super::*;
+use crate::plan::fault::FaultEffect;
+use crate::plan::{NameOnlyResolver, compile};
+use crate::scenario::source::ScenarioSyntax;
+use crate::scenario::vocab::{FaultKind, NetworkKind, NodeKind};
+use crate::scenario::{example_value, load_text};
+
+const MS: u64 = 1_000_000;
+const S: u64 = 1000 * MS;
+
+/// The plan of five nodes with these faults.
+fn plan(faults: &str) -> Plan {
+    plan_with("size=\"1MiB\"", faults)
+}
+
+/// The plan of five nodes with such a disk and these faults.
+fn plan_with(disk: &str, faults: &str) -> Plan {
+    let text = format!(
+        "scenario \"d\" schema=1 {{\n guest \"app\" binary=\"app\"\n network \"lan\"\n \
+         node \"n\" replicas=5 {{ guest \"app\"; network \"lan\"; disk \"data\" {disk} }}\n \
+         faults {{ {faults} }}\n run duration=\"30s\"\n}}\n"
+    );
+    let mut loaded = load_text(
+        &text,
+        ScenarioSyntax::Kdl,
+        "d.kdl",
+        std::path::Path::new(""),
+    );
+    let scenario = loaded.scenarios.first().expect("it has a scenario").clone();
+    let plan = compile(
+        &scenario,
+        &loaded.sources,
+        &NameOnlyResolver,
+        &mut loaded.diags,
+    )
+    .plan;
+    assert!(!loaded.diags.has_errors(), "{:?}", loaded.diags);
+    plan
+}
+
+/// Lets a director run to the end and returns its deeds with their moments. Nodes boot in no time.
+fn play(plan: &Plan, seed: u64) -> Vec<(u64, FaultAction)> {
+    play_with_tape(plan, &Tape::new(seed))
+}
+
+/// The same by any tape.
+fn play_with_tape(plan: &Plan, tape: &Tape) -> Vec<(u64, FaultAction)> {
+    let mut injector = FaultInjector::new(plan, tape);
+    (0..plan.nodes.len()).for_each(|node| injector.on_disks_mounted(node));
+    let mut actions = Vec::new();
+    for node in 0..5 {
+        injector.on_init_listening(0, node);
+    }
+    while let Some(at) = injector.next_deadline().filter(|at| *at <= 30 * S) {
+        let mut new = injector.advance(at);
+        for action in new.clone() {
+            if let FaultAction::World(WorldCommand::Start { node }) = action {
+                injector.on_disks_mounted(node);
+                new.extend(injector.advance(at));
+            }
+        }
+        actions.extend(new.into_iter().map(|action| (at, action)));
+    }
+    actions
+}
+
+fn commands(actions: &[(u64, FaultAction)]) -> Vec<(u64, WorldCommand)> {
+    let command = |(at, action): &(u64, FaultAction)| match action {
+        FaultAction::World(command) => Some((*at, command.clone())),
+        _ => None,
+    };
+    actions.iter().filter_map(command).collect()
+}
+
+/// How many nodes are down, over time.
+fn max_nodes_down(actions: &[(u64, FaultAction)]) -> usize {
+    let mut down = std::collections::BTreeSet::new();
+    let mut max = 0;
+    for (_, command) in commands(actions) {
+        match command {
+            WorldCommand::PowerLoss { node, .. } => drop(down.insert(node)),
+            WorldCommand::Start { node } => drop(down.remove(&node)),
+            _ => {}
+        }
+        max = max.max(down.len());
+    }
+    max
+}
+
+#[test]
+fn a_kill_happens_on_time_and_restarts_after_its_delay() {
+    let actions = play(
+        &plan("at \"2s\" { kill \"n2\" restart-after=\"500ms\" }"),
+        1,
+    );
+    assert_eq!(
+        commands(&actions),
+        [
+            (
+                2 * S,
+                WorldCommand::PowerLoss {
+                    node: 1,
+                    torn: Chance::NEVER
+                }
+            ),
+            (2 * S + 500 * MS, WorldCommand::Start { node: 1 }),
+        ]
+    );
+}
+
+#[test]
+fn a_partition_cuts_both_ways_or_one_way_and_heals() {
+    let split = |one_way| {
+        let text = format!(
+            "at \"1s\" {{ partition \"lan\" one-way=#{one_way} for=\"1s\" {{
+                side \"n1\"; side \"n2\" \"n3\"
+             }} }}"
+        );
+        commands(&play(&plan(&text), 1))
+    };
+    let (both, one) = (split(false), split(true));
+    let cuts = |list: &[(u64, WorldCommand)]| {
+        list.iter()
+            .filter(|(_, command)| matches!(command, WorldCommand::ArmLink { .. }))
+            .count()
+    };
+    assert_eq!((cuts(&both), cuts(&one)), (2, 1));
+    let WorldCommand::ArmLink { fault, .. } = &one[0].1 else {
+        panic!("{one:?}");
+    };
+    assert_eq!(
+        (fault.from.as_slice(), fault.to.as_slice()),
+        (&[0][..], &[1, 2][..])
+    );
+    assert!(matches!(one.last(), Some((at, WorldCommand::DisarmLink { .. })) if *at == 2 * S));
+}
+
+/// The nodes that a partition parts.
+fn partitioned_nodes(actions: &[(u64, FaultAction)]) -> Vec<std::collections::BTreeSet<usize>> {
+    let cut = |command: &WorldCommand| match command {
+        WorldCommand::ArmLink { fault, .. } if fault.kind == LinkFaultKind::Down => {
+            Some(fault.from.iter().chain(&fault.to).copied().collect())
+        }
+        _ => None,
+    };
+    let all = commands(actions);
+    all.iter().filter_map(|(_, command)| cut(command)).collect()
+}
+
+#[test]
+fn nodes_outside_among_reach_both_sides() {
+    for how in ["isolate=\"n2\"", "groups=2"] {
+        let text = format!("at \"1s\" {{ partition {how} among=\"n1,n2,n3\" for=\"1s\" }}");
+        let parted = partitioned_nodes(&play(&plan(&text), 1));
+        assert_eq!(parted, [[0, 1, 2].into(), [0, 1, 2].into()], "{how}");
+    }
+}
+
+#[test]
+fn random_partitions_cut_targets_from_all_nodes_or_from_each_other() {
+    let plan = plan("random rate=\"3/s\" from=\"network\" target=\"n1,n2,n3\"");
+    let (mut all, mut some) = (0, 0);
+    for seed in 0..10 {
+        for nodes in partitioned_nodes(&play(&plan, seed)) {
+            match nodes.iter().max() {
+                Some(3..) => all += 1,
+                _ => some += 1,
+            }
+        }
+    }
+    assert!(all > 10 && some > 10, "{all} and {some}");
+    // Of one node there are no two sides.
+    let plan = plan_with(
+        "size=\"1MiB\"",
+        "random rate=\"3/s\" from=\"partition\" target=\"n1\"",
+    );
+    let left_out = |(_, action): &(u64, FaultAction)| {
+        let stage = FaultTransition::LeftOut;
+        matches!(action, FaultAction::Record { stage: is, .. } if *is == stage)
+    };
+    assert!(!play(&plan, 1).iter().any(left_out));
+}
+
+#[test]
+fn at_quiet_everything_heals_and_nothing_begins() {
+    let text = "at \"1s\" { kill \"n1\"; loss \"lan\" chance=\"5%\"; pause \"n2\" }\n \
+                every \"1s\" { kill \"n3\" restart-after=\"100ms\" }\n quiet \"10s\"";
+    let actions = play(&plan(text), 3);
+    let quiet = actions
+        .iter()
+        .position(|(_, action)| *action == FaultAction::Quiet)
+        .expect("it comes");
+    assert_eq!(actions[quiet].0, 20 * S);
+    assert_eq!(
+        quiet,
+        actions.len() - 1,
+        "something happens in the quiet period"
+    );
+    let all = commands(&actions);
+    let count = |test: fn(&WorldCommand) -> bool| all.iter().filter(|(_, c)| test(c)).count();
+    let began = count(|c| matches!(c, WorldCommand::PowerLoss { .. }));
+    assert_eq!(began, count(|c| matches!(c, WorldCommand::Start { .. })));
+    assert_eq!(count(|c| matches!(c, WorldCommand::ArmLink { .. })), 1);
+    assert_eq!(count(|c| matches!(c, WorldCommand::DisarmLink { .. })), 1);
+    assert_eq!(count(|c| matches!(c, WorldCommand::Pause { .. })), 1);
+    assert_eq!(count(|c| matches!(c, WorldCommand::Resume { .. })), 1);
+}
+
+#[test]
+fn the_budget_limits_the_nodes_that_are_down() {
+    let storm = "every \"300ms\" { kill any=1 restart-after=\"2s\" }\n quiet \"5s\"";
+    let kept = format!("{storm}\n budget nodes=2");
+    assert!(max_nodes_down(&play(&plan(storm), 5)) > 2);
+    assert_eq!(max_nodes_down(&play(&plan(&kept), 5)), 2);
+    let left_out = |action: &FaultAction| {
+        matches!(
+            action,
+            FaultAction::Record {
+                stage: FaultTransition::LeftOut,
+                ..
+            }
+        )
+    };
+    assert!(
+        play(&plan(&kept), 5)
+            .iter()
+            .any(|(_, action)| left_out(action))
+    );
+}
+
+#[test]
+fn a_one_time_fault_waits_for_the_budget() {
+    let text = "at \"1s\" { kill \"n1\" restart-after=\"3s\" }\n \
+                at \"2s\" { kill \"n2\" restart-after=\"1s\" }\n budget nodes=1";
+    let all = commands(&play(&plan(text), 1));
+    let second = all
+        .iter()
+        .find(|(_, c)| matches!(c, WorldCommand::PowerLoss { node: 1, .. }));
+    assert_eq!(second.map(|(at, _)| *at), Some(4 * S));
+}
+
+#[test]
+fn the_gap_keeps_faults_apart() {
+    let text = "at \"1s\" { pause \"n1\" for=\"100ms\"; pause \"n2\" for=\"100ms\" }\n budget gap=\"700ms\"";
+    let all = commands(&play(&plan(text), 1));
+    let pauses: Vec<u64> = all
+        .iter()
+        .filter(|(_, c)| matches!(c, WorldCommand::Pause { .. }))
+        .map(|(at, _)| *at)
+        .collect();
+    assert_eq!(pauses, [S, S + 700 * MS]);
+}
+
+#[test]
+fn overlapping_throttles_end_one_by_one() {
+    let text = "at \"1s\" { throttle \"n1\" to=\"10%\" for=\"4s\" }\n \
+                at \"2s\" { throttle \"n1\" to=\"50%\" for=\"1s\" }";
+    let speeds: Vec<(u64, u64, u64)> = commands(&play(&plan(text), 1))
+        .into_iter()
+        .filter_map(|(at, command)| match command {
+            WorldCommand::Throttle { num, den, .. } => Some((at / S, num, den)),
+            _ => None,
+        })
+        .collect();
+    assert_eq!(speeds, [(1, 1, 10), (2, 1, 10), (3, 1, 10), (5, 1, 1)]);
+}
+
+#[test]
+fn a_guest_event_fires_its_trigger_at_most_times_times() {
+    let plan =
+        plan("after \"ready-to-break\" on=\"n3\" delay=\"50ms\" times=2 { irq \"n1\" line=4 }");
+    let mut injector = FaultInjector::new(&plan, &Tape::new(1));
+    let mut hits = 0;
+    for round in 0..5 {
+        let now = S + round * 100 * MS;
+        injector.observe(now, 2, GuestActivity::Event("ready-to-break"));
+        injector.observe(now, 0, GuestActivity::Event("ready-to-break"));
+        injector.observe(now, 2, GuestActivity::Event("something else"));
+        let actions = injector.advance(now + 50 * MS);
+        hits += actions
+            .iter()
+            .filter(|action| matches!(action, FaultAction::World(_)))
+            .count();
+    }
+    assert_eq!(hits, 2);
+}
+
+#[test]
+fn drawn_faults_differ_by_seed_and_repeat_with_it() {
+    let plan = plan(
+        "random rate=\"3/s\" from=\"network,disk,node,clock,process,memory,interrupt\"\n quiet \"10s\"",
+    );
+    let runs: Vec<Vec<(u64, FaultAction)>> = [1, 1, 2].map(|seed| play(&plan, seed)).into();
+    assert_eq!(runs[0], runs[1]);
+    assert_ne!(runs[0], runs[2]);
+    let mut kinds = std::collections::BTreeSet::new();
+    for seed in 0..20 {
+        for (_, action) in play(&plan, seed) {
+            if let FaultAction::Record {
+                stage: FaultTransition::Begin | FaultTransition::Moment,
+                fault,
+                ..
+            } = action
+            {
+                kinds.insert(fault.name);
+            }
+        }
+    }
+    for kind in FaultKind::ALL {
+        let name = kind.name();
+        assert_eq!(kinds.contains(name), kind.is_random_candidate(), "{name}");
+    }
+}
+
+/// A fault of this kind with everything that has to be written.
+fn minimal_fault_text(kind: FaultKind) -> String {
+    let required = kind.section().keys().filter(|key| key.required);
+    let keys = required.map(|key| {
+        let value = example_value(key.kind).expect("a plain value");
+        format!(" {}={value}", key.name)
+    });
+    // One of several keys is required here.
+    let one_of = match kind {
+        FaultKind::Network(NetworkKind::Partition) => " groups=2",
+        _ => "",
+    };
+    format!("{}{one_of}{}", kind.name(), keys.collect::<String>())
+}
+
+#[test]
+fn every_kind_has_the_same_name_in_scenario_plan_and_event() {
+    for kind in FaultKind::ALL {
+        let (name, family) = (kind.name(), kind.family().name());
+        let before = match kind {
+            // Something has to be paused to go on again.
+            FaultKind::Node(NodeKind::Resume) => "pause; ",
+            _ => "",
+        };
+        let plan = plan(&format!(
+            "at \"3s\" {{ {before}{} }}",
+            minimal_fault_text(*kind)
+        ));
+        let of_kind = |fault: &&FaultSpec| fault.action.kind() == *kind;
+        let scheduled = plan.faults.schedule.last().expect("a trigger");
+        let fault = scheduled.faults.iter().find(of_kind);
+        let fault = fault.unwrap_or_else(|| panic!("{name} is lowered to something else"));
+        let json = serde_json::to_value(&fault.action).unwrap();
+        assert_eq!(json["kind"], name);
+        let read: FaultEffect = serde_json::from_value(json).unwrap();
+        assert_eq!(read, fault.action);
+        let records = play(&plan, 1)
+            .into_iter()
+            .filter_map(|(at, action)| match action {
+                FaultAction::Record {
+                    fault,
+                    stage: FaultTransition::Begin | FaultTransition::Moment,
+                    ..
+                } if at == 3 * S => Some(fault),
+                _ => None,
+            });
+        let told: Vec<(String, String)> = records.map(|fault| (fault.name, fault.class)).collect();
+        assert!(
+            told.contains(&(name.to_owned(), family.to_owned())),
+            "{told:?}"
+        );
+    }
+    let unknown = serde_json::json!({ "kind": "meteorite", "target": { "from": "all" } });
+    let error = serde_json::from_value::<FaultEffect>(unknown).unwrap_err();
+    assert_eq!(error.to_string(), "`meteorite` is no kind of fault");
+}
+
+#[test]
+fn a_fault_waits_for_a_node_that_is_about_to_start_again() {
+    let plan = plan("at \"1s\" { kill \"n2\" }");
+    let kills = |actions: Vec<FaultAction>| {
+        let kill = |action: &FaultAction| {
+            matches!(
+                action,
+                FaultAction::World(WorldCommand::PowerLoss { node: 1, .. })
+            )
+        };
+        actions.iter().filter(|action| kill(action)).count()
+    };
+    let mut injector = FaultInjector::new(&plan, &Tape::new(1));
+    injector.on_node_exit(1);
+    assert_eq!(kills(injector.advance(S + 50 * MS)), 0);
+    assert!(injector.on_node_reboot(S + 100 * MS, 1));
+    assert!(!injector.on_node_reboot(S + 100 * MS, 1), "it runs");
+    assert_eq!(kills(injector.advance(S + 100 * MS)), 1);
+}
+
+#[test]
+fn waiting_faults_are_skipped_when_the_quiet_period_begins() {
+    let text = "at \"1s\" { partition \"lan\" { side \"n1\"; side \"n2\" \"n3\" \"n4\" \"n5\" } }\n \
+                at \"2s\" { partition \"lan\" { side \"n2\"; side \"n1\" \"n3\" \"n4\" \"n5\" } }\n \
+                budget nodes=1\n quiet \"10s\"";
+    let actions = play(&plan(text), 1);
+    let all = commands(&actions);
+    let count = |test: fn(&WorldCommand) -> bool| all.iter().filter(|(_, c)| test(c)).count();
+    assert_eq!(count(|c| matches!(c, WorldCommand::ArmLink { .. })), 2);
+    assert_eq!(count(|c| matches!(c, WorldCommand::DisarmLink { .. })), 2);
+    let left_out = |(at, action): &&(u64, FaultAction)| {
+        let stage = matches!(
+            action,
+            FaultAction::Record {
+                stage: FaultTransition::LeftOut,
+                ..
+            }
+        );
+        *at == 20 * S && stage
+    };
+    assert_eq!(actions.iter().filter(left_out).count(), 1);
+}
+
+/// The nanoseconds by which the world is told that the date of node n1 is moved, with the moments.
+fn date_offsets(actions: &[(u64, FaultAction)]) -> Vec<(u64, i64)> {
+    let moved = |(at, command): (u64, WorldCommand)| match command {
+        WorldCommand::MoveWall { node: 0, moved_ns } => Some((at, moved_ns)),
+        _ => None,
+    };
+    commands(actions).into_iter().filter_map(moved).collect()
+}
+
+/// The actions that inits are told, with the moments.
+fn init_requests(
+    actions: &[(u64, FaultAction)],
+) -> Vec<(u64, chaosrun_protocol::control::Command)> {
+    use chaosrun_protocol::control::Command as Told;
+    let told = |(at, command): (u64, WorldCommand)| match command {
+        WorldCommand::Control { bytes, .. } => {
+            let line = String::from_utf8(bytes).expect("it is a line");
+            Some((at, Told::from_line(&line).expect("it is a command")))
+        }
+        _ => None,
+    };
+    commands(actions).into_iter().filter_map(told).collect()
+}
+
+#[test]
+fn skews_of_a_node_that_is_down_add_up_and_end_one_by_one() {
+    let text = "at \"1s\" { kill \"n1\" restart-after=\"3s\" }\n \
+                at \"2s\" { clock-skew \"n1\" by=\"50s\" for=\"4s\" }\n \
+                at \"3s\" { clock-skew \"n1\" by=\"-20ms\" for=\"2s\"; clock-jump \"n1\" by=\"1h\" }";
+    let actions = play(&plan(text), 1);
+    let (s, hour) = (S as i64, 3_600 * S as i64);
+    let expected = [
+        (2 * S, 50 * s),
+        (3 * S, 50 * s - 20_000_000),
+        (3 * S, 50 * s - 20_000_000 + hour),
+        (5 * S, 50 * s + hour),
+        (6 * S, hour),
+    ];
+    assert_eq!(date_offsets(&actions), expected);
+    // No init takes commands any more, for nobody says that it started.
+    assert_eq!(init_requests(&actions), []);
+}
+
+#[test]
+fn init_is_notified_of_a_date_change_during_boot() {
+    let plan = plan("at \"1s\" { clock-skew \"n1\" by=\"1s\" for=\"4s\" }");
+    for moved_before in [false, true] {
+        let mut injector = FaultInjector::new(&plan, &Tape::new(1));
+        let at = if moved_before { 2 * S } else { S / 2 };
+        let mut actions: Vec<FaultAction> = injector.advance(at);
+        injector.on_init_listening(at, 0);
+        actions.extend(injector.advance(at));
+        let told = init_requests(
+            &actions
+                .into_iter()
+                .map(|action| (at, action))
+                .collect::<Vec<_>>(),
+        );
+        assert_eq!(told.len(), usize::from(moved_before));
+    }
+}
+
+#[test]
+fn a_failed_init_request_is_recorded_and_not_undone() {
+    let text = "at \"1s\" { memory-pressure \"n1\" take=\"1MiB\" for=\"3s\"
+                         clock-skew \"n1\" by=\"1s\" for=\"3s\" }";
+    let plan = plan(text);
+    let mut injector = FaultInjector::new(&plan, &Tape::new(1));
+    injector.on_init_listening(0, 0);
+    let mut actions: Vec<(u64, FaultAction)> = Vec::new();
+    let mut advance = |injector: &mut FaultInjector<'_>, at: u64| {
+        let new: Vec<(u64, FaultAction)> = injector
+            .advance(at)
+            .into_iter()
+            .map(|action| (at, action))
+            .collect();
+        actions.extend(new.iter().cloned());
+        new
+    };
+    let orders = init_requests(&advance(&mut injector, S));
+    assert_eq!(orders.len(), 2);
+    for (_, order) in &orders {
+        // Another node's word does not count.
+        injector.on_init_reply(S, 1, order.id, Some("no"));
+        injector.on_init_reply(S, 0, order.id, Some("it is full"));
+    }
+    let after = advance(&mut injector, 2 * S);
+    assert!(!injector.has_active_faults());
+    let without = |(_, action): &&(u64, FaultAction)| {
+        matches!(
+            action,
+            FaultAction::Record {
+                stage: FaultTransition::WithoutEffect { entirely: true },
+                ..
+            }
+        )
+    };
+    assert_eq!(after.iter().filter(without).count(), 2);
+    assert_eq!(date_offsets(&after), [(2 * S, 0)]);
+    assert_eq!(init_requests(&advance(&mut injector, 10 * S)), []);
+    assert_eq!(injector.close(20 * S), (Vec::new(), Vec::new()));
+}
+
+#[test]
+fn a_failed_or_unanswered_undo_is_reported() {
+    let plan = plan("at \"1s\" { clock-skew \"n1\" \"n2\" by=\"1s\" for=\"1s\" }");
+    let unhealed = |closed: u64| {
+        let mut injector = FaultInjector::new(&plan, &Tape::new(1));
+        for node in 0..2 {
+            injector.on_init_listening(0, node);
+        }
+        let told_at = |injector: &mut FaultInjector<'_>, at: u64| {
+            let actions = injector.advance(at).into_iter();
+            init_requests(&actions.map(|action| (at, action)).collect::<Vec<_>>())
+        };
+        for (node, (_, order)) in told_at(&mut injector, S).iter().enumerate() {
+            injector.on_init_reply(S, node, order.id, None);
+        }
+        let ends = told_at(&mut injector, 2 * S);
+        injector.on_init_reply(2 * S, 0, ends[0].1.id, Some("no such date"));
+        injector.close(closed).1
+    };
+    let refused = "clock-skew of n1 was not undone: no such date";
+    // The other one has not had the time to answer.
+    assert_eq!(unhealed(2 * S + S / 2), [refused]);
+    let silent = "clock-skew of n2 was not undone: its init does not answer";
+    assert_eq!(unhealed(4 * S), [refused, silent]);
+}
+
+#[test]
+fn a_node_that_accepts_no_requests_is_recorded_as_missed_or_waited_for() {
+    let plan = plan(
+        "at \"1s\" { process-kill \"n1\" \"n2\"; pause \"n3\" for=\"2s\" }\n \
+         at \"2s\" { process-kill \"n3\"; process-kill \"n4\" }",
+    );
+    let mut injector = FaultInjector::new(&plan, &Tape::new(1));
+    for node in [0, 2] {
+        injector.on_init_listening(0, node);
+    }
+    let mut actions = Vec::new();
+    for at in [S, 2 * S, 3 * S] {
+        let new = injector.advance(at).into_iter();
+        actions.extend(new.map(|action| (at, action)));
+    }
+    let missed = |(_, action): &(u64, FaultAction)| match action {
+        FaultAction::Record {
+            stage: FaultTransition::WithoutEffect { entirely: false },
+            fault,
+            ..
+        } => Some(fault.affected_nodes.clone()),
+        _ => None,
+    };
+    let missed: Vec<Vec<String>> = actions.iter().filter_map(missed).collect();
+    assert_eq!(missed, [["n2"]]);
+    let sent: Vec<(u64, usize)> = commands(&actions)
+        .into_iter()
+        .filter_map(|(at, command)| match command {
+            WorldCommand::Control { node, .. } => Some((at, node)),
+            _ => None,
+        })
+        .collect();
+    assert_eq!(sent, [(S, 0), (3 * S, 2)]);
+    // One never comes to take commands.
+    injector.on_init_listening(4 * S, 3);
+    assert!(injector.advance(4 * S).iter().any(|action| {
+        matches!(
+            action,
+            FaultAction::World(WorldCommand::Control { node: 3, .. })
+        )
+    }));
+}
+
+#[test]
+fn no_end_of_a_fault_reads_like_a_beginning() {
+    let plan = plan(
+        "random rate=\"3/s\" from=\"network,disk,node,clock,process,memory,interrupt\"\n quiet \"10s\"",
+    );
+    let mut ended = std::collections::BTreeSet::new();
+    for seed in 0..20 {
+        let mut log = crate::run::fault_log::FaultLog::default();
+        for (at, action) in play(&plan, seed) {
+            let FaultAction::Record {
+                id,
+                source,
+                stage,
+                fault,
+            } = action
+            else {
+                continue;
+            };
+            let (name, class) = (fault.name.clone(), fault.class.clone());
+            let told = log.record(at, id, stage, source, fault).summary();
+            assert_eq!(
+                told.contains(" ends after "),
+                stage == FaultTransition::End,
+                "{told}"
+            );
+            assert!(told.starts_with(&name), "{told}");
+            if stage == FaultTransition::End {
+                ended.insert(class);
+            }
+        }
+    }
+    let lasting = [
+        "clock",
+        "disk",
+        "interrupt",
+        "memory",
+        "network",
+        "node",
+        "process",
+    ];
+    assert!(ended.iter().eq(lasting), "{ended:?}");
+}
+
+#[test]
+fn a_budget_that_is_exceeded_is_noticed() {
+    let budget = crate::plan::fault::FaultBudget {
+        nodes: Some(1),
+        ..plan("").faults.budget
+    };
+    let mut usage = BudgetUsage::new(budget);
+    let cost = budget::FaultCost {
+        nodes: [0].into(),
+        lasts: true,
+        ..budget::FaultCost::default()
+    };
+    usage.begin(0, 1, cost);
+    assert!(usage.is_respected(&[0].into(), |_| true));
+    assert!(
+        !usage.is_respected(&[1].into(), |_| true),
+        "two are impaired"
+    );
+    assert!(!usage.is_respected(&[0].into(), |_| false), "by nothing");
+}
+
+#[test]
+fn redrawing_one_decision_changes_one_time_target_or_duration() {
+    let pause = r#"{ pause any=1 for="1ms..1s" }"#;
+    let plan = plan(&format!(
+        r#"between "1s" "9s" {pause}; between "20s" "25s" {pause}"#
+    ));
+    let traits = |tape: &Tape| -> Vec<[u64; 3]> {
+        let all = commands(&play_with_tape(&plan, tape));
+        let fault = |pair: &[(u64, WorldCommand)]| match pair {
+            [(from, WorldCommand::Pause { node }), (to, _)] => [*from, *node as u64, to - from],
+            _ => panic!("{pair:?}"),
+        };
+        all.chunks(2).map(fault).collect()
+    };
+    let (plain, mut changed) = (traits(&Tape::new(1)), std::collections::BTreeSet::new());
+    let mut injector = FaultInjector::new(&plan, &Tape::new(1));
+    (0..5).for_each(|node| injector.on_init_listening(0, node));
+    injector.advance(15 * S);
+    let drawn = injector
+        .stream_states()
+        .flat_map(|stream| (0..stream.next).map(|number| (stream.name.clone(), number)));
+    for (stream, number) in drawn {
+        for seed in 2..6 {
+            let (mut tape, stream, numbers) = (Tape::new(1), stream.clone(), number..number + 1);
+            tape.redraw(chaosrun_vmm::tape::TapeRedraw {
+                stream,
+                numbers,
+                seed,
+            });
+            let other = traits(&tape);
+            let both = plain.iter().flatten().zip(other.iter().flatten());
+            let differing: Vec<_> = both
+                .enumerate()
+                .filter(|(_, (a, b))| a != b)
+                .map(|(at, _)| at)
+                .collect();
+            assert!(differing.len() <= 1, "{plain:?} {other:?}");
+            changed.extend(differing);
+        }
+    }
+    assert!(changed.is_superset(&[0, 1, 2].into()), "{changed:?}");
+}

@@ -1,0 +1,84 @@
+//! Faults as lines of a scenario, which have to do what they say of a run.
+
+use super::*;
+use crate::scenario::units::duration;
+
+/// What a run did to the world, without the numbers that faults and commands have.
+fn normalized_commands(actions: &[(u64, FaultAction)]) -> Vec<String> {
+    let number = regex::Regex::new(r"\bid: \d+").expect("it is one");
+    let commands = commands(actions).into_iter();
+    // What inits are told has numbers in it, too.
+    let commands = commands.filter(|(_, command)| !matches!(command, WorldCommand::Control { .. }));
+    let shown = commands.map(|(at, command)| format!("{at} {command:?}"));
+    let mut shown: Vec<String> = shown
+        .map(|text| number.replace_all(&text, "id").into_owned())
+        .collect();
+    // Faults of one moment are told in the order of the language.
+    shown.sort();
+    shown
+}
+
+#[test]
+fn random_faults_rendered_as_kdl_have_the_same_effect() {
+    let mut different = Vec::new();
+    for (family, rate) in [
+        ("network", "9/s"),
+        ("disk", "9/s"),
+        ("node", "1/s"),
+        ("clock", "2/s"),
+        ("interrupt", "2/s"),
+        ("process", "1/s"),
+        ("memory", "1/s"),
+    ] {
+        for seed in 1..=5 {
+            let text =
+                format!("random rate=\"{rate}\" from=\"{family}\" for=\"100ms..2s\"; quiet \"5s\"");
+            let drawn = play(&plan(&text), seed);
+            let lines = drawn.iter().filter_map(|(at, action)| match action {
+                FaultAction::Record {
+                    stage: FaultTransition::Begin | FaultTransition::Moment,
+                    fault,
+                    ..
+                } => Some(format!(
+                    "at \"{}\" {{ {} }}",
+                    duration(*at),
+                    fault_to_kdl(fault)
+                )),
+                _ => None,
+            });
+            let lines: Vec<String> = lines.collect();
+            assert!(lines.len() > 3, "{family}: {lines:?}");
+            let written = play(&plan(&format!("{}\nquiet \"5s\"", lines.join("\n"))), seed);
+            let (drawn, written) = (normalized_commands(&drawn), normalized_commands(&written));
+            let only = |a: &[String], b: &[String]| -> Vec<String> {
+                a.iter()
+                    .filter(|one| !b.contains(one))
+                    .take(3)
+                    .cloned()
+                    .collect()
+            };
+            if drawn != written {
+                let (missing, more) = (only(&drawn, &written), only(&written, &drawn));
+                different.push(format!("{family} {seed}: not {missing:#?}, but {more:#?}"));
+            }
+        }
+    }
+    assert!(different.is_empty(), "{}", different.join("\n"));
+}
+
+#[test]
+fn exec_and_restart_faults_render_as_written() {
+    for written in [
+        r#"exec "n1" guest="app" may-fail=#true { command "sh" "-c" "a b" "{node}" }"#,
+        r#"exec "n1" "n2" { command "check" }"#,
+        r#"process-restart "n1" grace="2s" process="app" signal="QUIT""#,
+        r#"process-restart "n3""#,
+    ] {
+        let actions = play(&plan(&format!("at \"1s\" {{ {written} }}")), 1);
+        let told = actions.iter().find_map(|(_, action)| match action {
+            FaultAction::Record { fault, .. } => Some(fault_to_kdl(fault)),
+            _ => None,
+        });
+        assert_eq!(told.as_deref(), Some(written));
+    }
+}

@@ -1,0 +1,362 @@
+//! The record of a run: the events of its reports, in order, within bounds.
+
+use std::collections::BTreeMap;
+
+use super::excerpt::{LogExcerpt, Weighted};
+use crate::outcome::event::{
+    AssertLocation, AssertType, AssertionRecord, FaultRecord, NodeLifecycle, RunEvent,
+    RunEventKind, SetupRecord,
+};
+use crate::outcome::heap_size::of_json;
+use crate::property::observation::{
+    AssertionHit, AssertionKind, AssertionSite, InitObservation, NodeChange, Observation,
+    ObservationKind, PublishedValue, RunPhase, StuckKind,
+};
+
+/// What guests say that is kept, in events of all nodes together. Each node has its share, so that one
+/// that floods the record leaves room to the others; and what is not said by guests is always kept.
+const MAX_EVENTS: usize = 400_000;
+/// The memory that those events take, in bytes.
+const MAX_BYTES: usize = 128 << 20;
+
+/// The events so far.
+#[derive(Debug, Clone)]
+pub(super) struct EventRecorder {
+    /// The events that are always kept.
+    events: Vec<RunEvent>,
+    /// The memory for each node's guest events, in bytes.
+    share: usize,
+    guest_events: BTreeMap<String, LogExcerpt<SizedEvent>>,
+    failed: bool,
+    /// Faults by kind.
+    pub faults: BTreeMap<String, u64>,
+}
+
+/// An event that a guest can cause as often as it likes.
+#[derive(Debug, Clone)]
+struct SizedEvent {
+    event: RunEvent,
+    bytes: usize,
+}
+
+impl Weighted for SizedEvent {
+    fn weight(&self) -> usize {
+        self.bytes.max(MAX_BYTES / MAX_EVENTS)
+    }
+}
+
+impl EventRecorder {
+    /// The empty record of a cluster of this many nodes.
+    pub fn new(nodes: usize) -> Self {
+        Self {
+            events: Vec::new(),
+            share: MAX_BYTES / nodes.max(1),
+            guest_events: BTreeMap::new(),
+            failed: false,
+            faults: BTreeMap::new(),
+        }
+    }
+
+    /// A property has failed: the events that led to it are kept, however many follow.
+    pub fn mark_failure(&mut self) {
+        self.failed = true;
+        self.guest_events
+            .values_mut()
+            .for_each(LogExcerpt::mark_failure);
+    }
+
+    /// A fault of this kind has begun and did nothing to anybody: it does not count.
+    pub fn uncount_fault(&mut self, kind: &str) {
+        if let Some(count) = self.faults.get_mut(kind) {
+            *count = count.saturating_sub(1);
+        }
+    }
+
+    /// Adds an event. If its node has used up its share, older events of the node's guest are dropped.
+    pub fn add(&mut self, seq: u64, time_ns: u64, node: Option<&str>, kind: RunEventKind) {
+        if let RunEventKind::Fault(recorder) = &kind
+            && recorder.fault.is_start()
+        {
+            *self.faults.entry(recorder.fault.name.clone()).or_default() += 1;
+        }
+        let bytes = guest_event_bytes(&kind);
+        let event = RunEvent::new(seq, time_ns, node, kind);
+        let (Some(node), Some(bytes)) = (node, bytes) else {
+            return self.events.push(event);
+        };
+        let excerpt = self.guest_events.entry(node.to_owned());
+        let excerpt = excerpt.or_insert_with(|| LogExcerpt::new(self.share));
+        if self.failed {
+            excerpt.mark_failure();
+        }
+        excerpt.push(SizedEvent { event, bytes });
+    }
+
+    /// Adds what an observation says, if the reports show such things.
+    pub fn observe(&mut self, observation: &Observation<'_>) {
+        if let Some(kind) = to_event(&observation.kind) {
+            self.add(observation.seq, observation.time_ns, observation.node, kind);
+        }
+    }
+
+    /// All events, and how many of which node there was no room for.
+    pub fn finish(self) -> (Vec<RunEvent>, BTreeMap<String, u64>) {
+        let (mut events, mut dropped) = (self.events, BTreeMap::new());
+        for (node, excerpt) in self.guest_events {
+            for section in excerpt.into_sections() {
+                if section.omitted > 0 {
+                    *dropped.entry(node.clone()).or_default() += section.omitted;
+                }
+                events.extend(section.entries.into_iter().map(|entry| entry.event));
+            }
+        }
+        events.sort_unstable_by_key(|event| event.seq);
+        (events, dropped)
+    }
+}
+
+/// About how much memory an event takes that a guest makes as often as it likes; none for others.
+fn guest_event_bytes(kind: &RunEventKind) -> Option<usize> {
+    let inside = match kind {
+        RunEventKind::Console { line } => line.len(),
+        RunEventKind::Guest { name, details } => name.len() + of_json(details),
+        RunEventKind::Published { key, value } => key.len() + of_json(value),
+        RunEventKind::Setup { antithesis_setup } => of_json(&antithesis_setup.details),
+        RunEventKind::Assertion { antithesis_assert } => {
+            let AssertionRecord {
+                id,
+                message,
+                details,
+                location,
+                ..
+            } = antithesis_assert;
+            let place = location.file.len() + location.function.len();
+            id.len() + message.len() + place + of_json(details)
+        }
+        _ => return None,
+    };
+    Some(size_of::<RunEvent>() + inside)
+}
+
+/// The event for an observation. Consoles are recorded line by line and faults with their details,
+/// by whoever has those; operations go to the judges only.
+fn to_event(kind: &ObservationKind) -> Option<RunEventKind> {
+    Some(match kind {
+        ObservationKind::Catalog(site) => assertion_event(site, None),
+        ObservationKind::Assert(hit) => assertion_event(&hit.site, Some(hit)),
+        ObservationKind::Setup { details } => RunEventKind::Setup {
+            antithesis_setup: SetupRecord {
+                status: "complete".to_owned(),
+                details: details.clone(),
+            },
+        },
+        ObservationKind::Event { name, details } => RunEventKind::Guest {
+            name: name.clone(),
+            details: details.clone(),
+        },
+        ObservationKind::Publish { key, value } => RunEventKind::Published {
+            key: key.clone(),
+            value: published(value),
+        },
+        ObservationKind::Init(report) => return init_event(report),
+        ObservationKind::Node(change) => node_event(change)?,
+        ObservationKind::Phase(phase) => RunEventKind::Phase {
+            phase: phase_name(*phase).to_owned(),
+        },
+        ObservationKind::BadMessage { why } => RunEventKind::Guest {
+            name: "bad SDK message".to_owned(),
+            details: why.clone().into(),
+        },
+        ObservationKind::Console(_)
+        | ObservationKind::History(_)
+        | ObservationKind::FaultPoint { .. }
+        | ObservationKind::FaultBegan { .. }
+        | ObservationKind::FaultEnded { .. } => return None,
+    })
+}
+
+/// A published value as JSON, whose readers have no whole numbers of more than 64 bits.
+fn published(value: &PublishedValue) -> serde_json::Value {
+    match value {
+        PublishedValue::Number(number) => match (i64::try_from(*number), u64::try_from(*number)) {
+            (Ok(number), _) => number.into(),
+            (_, Ok(number)) => number.into(),
+            _ => number.to_string().into(),
+        },
+        PublishedValue::Text(text) => text.as_str().into(),
+    }
+}
+
+/// The names of guests' events that chaosrun gives itself. No program sends them, so nothing waits for them.
+pub const BUILT_IN_EVENTS: [&str; 8] = [
+    "all processes ended",
+    "bad SDK message",
+    "command failed",
+    "no process is left",
+    "process ended",
+    "process not started",
+    "process started",
+    "trouble",
+];
+
+fn init_event(report: &InitObservation) -> Option<RunEventKind> {
+    let (name, details) = match report {
+        InitObservation::Stage(_) => return None,
+        InitObservation::Started { process, pid } => (
+            "process started",
+            serde_json::json!({ "process": process, "pid": pid }),
+        ),
+        InitObservation::Ended {
+            process,
+            pid,
+            status,
+            by_fault,
+        } => (
+            "process ended",
+            serde_json::json!({
+                "process": process, "pid": pid, "status": status.to_string(), "by_fault": by_fault,
+            }),
+        ),
+        InitObservation::NotStarted { process, reason } => (
+            "process not started",
+            serde_json::json!({ "process": process, "reason": reason }),
+        ),
+        InitObservation::Trouble(text) => ("trouble", serde_json::json!({ "text": text })),
+        InitObservation::NothingLeft => ("no process is left", serde_json::Value::Null),
+        InitObservation::AllEnded => ("all processes ended", serde_json::Value::Null),
+        InitObservation::Command { failure: None, .. } => return None,
+        InitObservation::Command {
+            id,
+            failure: Some(why),
+        } => (
+            "command failed",
+            serde_json::json!({ "id": id, "why": why }),
+        ),
+    };
+    assert!(BUILT_IN_EVENTS.contains(&name), "{name} is listed");
+    Some(RunEventKind::Guest {
+        name: name.to_owned(),
+        details,
+    })
+}
+
+fn phase_name(phase: RunPhase) -> &'static str {
+    match phase {
+        RunPhase::Ready => "ready",
+        RunPhase::Quiet => "quiet",
+        RunPhase::End => "end",
+    }
+}
+
+fn node_event(change: &NodeChange) -> Option<RunEventKind> {
+    let (state, detail) = match change {
+        NodeChange::Booting => (NodeLifecycle::Booting, None),
+        NodeChange::Ready => (NodeLifecycle::Ready, None),
+        NodeChange::Crashed => (NodeLifecycle::Crashed, None),
+        NodeChange::Restarted => (NodeLifecycle::Restarted, None),
+        NodeChange::Paused => (NodeLifecycle::Paused, None),
+        NodeChange::Resumed => (NodeLifecycle::Resumed, None),
+        NodeChange::Panicked { detail } => (NodeLifecycle::Panicked, Some(detail.clone())),
+        NodeChange::Exited => (NodeLifecycle::Exited, None),
+        NodeChange::Reset => (NodeLifecycle::Exited, Some("it reset itself".to_owned())),
+        NodeChange::Stuck { how } => (NodeLifecycle::Panicked, Some(describe_stuck(*how))),
+        NodeChange::Unstuck => return None,
+        NodeChange::TripleFault => (NodeLifecycle::Panicked, Some("triple fault".to_owned())),
+        NodeChange::Unimplemented { what } => (NodeLifecycle::Panicked, Some(what.clone())),
+    };
+    Some(RunEventKind::Node { state, detail })
+}
+
+fn describe_stuck(how: StuckKind) -> String {
+    match how {
+        StuckKind::HaltedForEver => "stuck: it has halted and nothing can wake it".to_owned(),
+        StuckKind::InterruptsOff { vcpu, rip } => {
+            format!("stuck: processor {vcpu} loops at {rip:#x} with interrupts off")
+        }
+    }
+}
+
+fn assertion_event(site: &AssertionSite, hit: Option<&AssertionHit>) -> RunEventKind {
+    let (display, assert_type, must_hit) = match site.kind {
+        AssertionKind::Always => ("Always", AssertType::Always, true),
+        AssertionKind::AlwaysOrUnreachable => ("AlwaysOrUnreachable", AssertType::Always, false),
+        AssertionKind::Sometimes => ("Sometimes", AssertType::Sometimes, true),
+        AssertionKind::Reachable => ("Reachable", AssertType::Reachability, true),
+        AssertionKind::Unreachable => ("Unreachable", AssertType::Reachability, false),
+    };
+    let location = site.location.clone().unwrap_or_default();
+    RunEventKind::Assertion {
+        antithesis_assert: AssertionRecord {
+            id: site.message.clone(),
+            message: site.message.clone(),
+            condition: hit.is_some_and(|hit| hit.condition),
+            display_type: display.to_owned(),
+            hit: hit.is_some(),
+            must_hit,
+            assert_type,
+            location: AssertLocation {
+                class: String::new(),
+                function: location.function,
+                file: location.file,
+                begin_line: location.line,
+                begin_column: location.column,
+            },
+            details: hit.map(|hit| hit.details.clone()).unwrap_or_default(),
+        },
+    }
+}
+
+/// The event of a fault.
+pub(super) fn fault_event(
+    time_ns: u64,
+    fault: crate::outcome::event::InjectedFault,
+) -> RunEventKind {
+    RunEventKind::Fault(FaultRecord::new(time_ns, fault))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn line(length: usize) -> RunEventKind {
+        let line = "x".repeat(length);
+        RunEventKind::Console { line }
+    }
+
+    #[test]
+    fn only_the_flooding_node_loses_events() {
+        let mut recorder = EventRecorder::new(2);
+        for seq in 0..MAX_EVENTS as u64 {
+            recorder.add(seq, seq, Some("loud"), line(1));
+        }
+        let (next, after) = (MAX_EVENTS as u64, MAX_EVENTS as u64 + 1);
+        recorder.add(next, next, Some("quiet"), line(1));
+        let state = NodeLifecycle::Crashed;
+        let detail = None;
+        recorder.add(
+            after,
+            after,
+            Some("loud"),
+            RunEventKind::Node { state, detail },
+        );
+        let (events, dropped) = recorder.finish();
+        assert_eq!(dropped.keys().collect::<Vec<_>>(), ["loud"]);
+        assert_eq!(events.len() as u64 + dropped["loud"], after + 1);
+        assert!(events.len() < MAX_EVENTS / 2 + 1000);
+        let seqs: Vec<u64> = events.iter().map(|event| event.seq).collect();
+        assert!(seqs.is_sorted() && seqs.starts_with(&[0, 1]));
+        assert!(seqs.ends_with(&[next - 1, next, after]));
+    }
+
+    #[test]
+    fn long_events_count_by_their_memory() {
+        let mut recorder = EventRecorder::new(1);
+        let many = MAX_BYTES / 4096 + 1;
+        for seq in 0..many as u64 {
+            recorder.add(seq, seq, Some("n1"), line(4096));
+        }
+        let (events, dropped) = recorder.finish();
+        assert!(events.len() < many && events.len() > many / 2);
+        assert_eq!(dropped["n1"], (many - events.len()) as u64);
+    }
+}

@@ -1,0 +1,137 @@
+//! Which nodes are given up, and which are waited for.
+
+use super::*;
+use crate::plan::{NameOnlyResolver, compile};
+use crate::property::observation::ProcessExitStatus;
+use crate::scenario::load_text;
+use crate::scenario::source::ScenarioSyntax;
+
+const SECOND: u64 = 1_000_000_000;
+
+/// Two nodes with two programs each and one with none.
+fn monitor(ready: &str) -> StartupMonitor {
+    let text = format!(
+        "scenario \"p\" schema=1 {{\n guest \"a\" binary=\"a\"\n guest \"b\" binary=\"b\"\n \
+         node \"n1\" \"n2\" {{ guest \"a\"; guest \"b\" }}\n node \"bare\"\n \
+         {ready}\n run duration=\"1s\"\n}}\n"
+    );
+    let mut loaded = load_text(
+        &text,
+        ScenarioSyntax::Kdl,
+        "p.kdl",
+        std::path::Path::new(""),
+    );
+    let scenario = loaded.scenarios.first().expect("it has a scenario").clone();
+    let plan = compile(
+        &scenario,
+        &loaded.sources,
+        &NameOnlyResolver,
+        &mut loaded.diags,
+    )
+    .plan;
+    assert!(!loaded.diags.has_errors(), "{:?}", loaded.diags);
+    StartupMonitor::new(&plan)
+}
+
+fn ended(process: &str, status: ProcessExitStatus) -> InitObservation {
+    InitObservation::Ended {
+        process: process.to_owned(),
+        pid: 70,
+        status,
+        by_fault: false,
+    }
+}
+
+#[test]
+fn startup_fails_when_no_process_is_left() {
+    let mut all = monitor("");
+    all.on_init_report(0, SECOND, &ended("a", ProcessExitStatus::Code(1)));
+    all.on_init_report(0, 2 * SECOND, &ended("b", ProcessExitStatus::Signal(9)));
+    all.on_init_report(0, 2 * SECOND, &InitObservation::AllEnded);
+    assert_eq!(all.failed_nodes(&[0, 1]), [], "a child of theirs may go on");
+    all.on_init_report(0, 3 * SECOND, &InitObservation::NothingLeft);
+    let lost = all.failed_nodes(&[0, 1]);
+    assert_eq!(lost.len(), 1);
+    assert_eq!((lost[0].node, lost[0].at_ns), (0, 3 * SECOND));
+    assert_eq!(
+        lost[0].why,
+        "a on n1 ended with exit code 1 at 1 s; b on n1 ended with signal 9 at 2 s; \
+         nothing starts again, and no other process is left"
+    );
+    assert_eq!(all.failed_nodes(&[1]), [], "it is ready");
+}
+
+#[test]
+fn a_node_whose_programs_did_not_start_says_why() {
+    let mut all = monitor("ready console=\"up\"");
+    let reason = "No such file or directory".to_owned();
+    let process = "a".to_owned();
+    all.on_init_report(0, 1, &InitObservation::NotStarted { process, reason });
+    all.on_init_report(0, 1, &InitObservation::NothingLeft);
+    let why = all.failed_nodes(&[0]).remove(0).why;
+    assert!(
+        why.contains("a on n1 could not be started: No such file"),
+        "{why}"
+    );
+    all.on_init_report(
+        1,
+        1,
+        &InitObservation::Trouble("no program is started without its disk".to_owned()),
+    );
+    all.on_init_report(1, 1, &InitObservation::NothingLeft);
+    let why = all.failed_nodes(&[1]).remove(0).why;
+    assert!(
+        why.contains("init of n2: no program is started without its disk"),
+        "{why}"
+    );
+}
+
+#[test]
+fn a_stopped_machine_has_failed_until_it_restarts() {
+    let mut all = monitor("ready console=\"up\"");
+    all.on_down(2, SECOND, "the guest switched the machine off");
+    all.on_down(2, 2 * SECOND, "again");
+    let why = all.failed_nodes(&[2]).remove(0).why;
+    assert_eq!(
+        why,
+        "the machine of bare ended at 1 s (the guest switched the machine off), and nothing starts it again"
+    );
+    all.on_start(2);
+    assert_eq!(all.failed_nodes(&[2]), []);
+}
+
+#[test]
+fn a_node_that_may_still_become_ready_has_not_failed() {
+    let mut all = monitor("ready event=\"up\"");
+    all.on_init_report(0, 1, &InitObservation::NothingLeft);
+    let process = "a".to_owned();
+    all.on_init_report(0, 2, &InitObservation::Started { process, pid: 71 });
+    assert_eq!(all.failed_nodes(&[0]), [], "it was started again");
+    all.on_init_report(2, 1, &InitObservation::NothingLeft);
+    assert_eq!(all.failed_nodes(&[2]), [], "its kernel goes on");
+    let mut timed = monitor("ready after=\"3s\"");
+    timed.on_down(0, 1, "triple fault");
+    timed.on_init_report(1, 1, &InitObservation::NothingLeft);
+    assert_eq!(timed.failed_nodes(&[0, 1]), [], "time passes all the same");
+}
+
+#[test]
+fn programs_that_fail_to_start_after_a_restart_are_inconclusive() {
+    let mut all = monitor("");
+    let start = |all: &mut StartupMonitor| {
+        for process in ["a", "b"].map(str::to_owned) {
+            all.on_init_report(0, SECOND, &InitObservation::Started { process, pid: 70 });
+        }
+    };
+    start(&mut all);
+    all.on_init_report(0, SECOND, &ended("a", ProcessExitStatus::Code(0)));
+    all.on_init_report(0, SECOND, &InitObservation::NothingLeft);
+    assert_eq!(all.check_starts(), None);
+    all.on_start(0);
+    all.on_init_report(0, SECOND, &InitObservation::Trouble("no disk".to_owned()));
+    all.on_init_report(0, SECOND, &InitObservation::NothingLeft);
+    assert!(all.check_starts().unwrap().reason.contains("no disk"));
+    all.on_start(0);
+    start(&mut all);
+    assert_eq!(all.check_starts(), None);
+}

@@ -1,0 +1,239 @@
+//! Beginnings as files.
+//!
+//! A file is sealed. It has, compressed with Zstandard, a head in postcard and then the pages of RAM, each
+//! with its index in front. It is for the same
+//! chaosrun only, whose hash is in the name, because what a machine does is a matter of each version.
+
+use std::io::{self, Read, Write};
+
+use chaosrun_x86::{PAGE_SIZE, PageBytes};
+use serde::{Deserialize, Serialize};
+
+use super::{BootSnapshot, IdleJump};
+use crate::SOURCES;
+use crate::engine::VcpuSnapshot;
+use crate::envelope::{EnvelopeError, EnvelopeFormat};
+use crate::machine::boot::BootLayout;
+use crate::machine::config::MachineConfig;
+use crate::machine::image::ImageId;
+use crate::machine::io::{MachineOutput, OutputBuffer};
+use crate::machine::platform::PlatformState;
+use crate::machine::sched::SchedState;
+use crate::machine::snapshot::{PlatformSnapshot, VmSnapshot};
+use crate::ram::{RamImageBuilder, RamSnapshot};
+use crate::tape::StreamState;
+use crate::time::VirtTime;
+
+/// The version changes with what [`Head`] has.
+const FORMAT: EnvelopeFormat = EnvelopeFormat {
+    magic: *b"CRBOOT\r\n",
+    version: 1,
+};
+/// The longest head, which has the outputs, in bytes.
+const HEADER_MAX: u64 = 256 << 20;
+/// How much is spent on compressing: what is read more often than written.
+const LEVEL: i32 = 1;
+
+/// Why a file can't be used.
+#[derive(Debug, thiserror::Error)]
+pub enum BootSnapshotError {
+    /// It is of another kind or version, or damaged.
+    #[error(transparent)]
+    Seal(#[from] EnvelopeError),
+    /// It is of another machine, although its name says otherwise.
+    #[error("it is of another image or another chaosrun")]
+    Other,
+    /// It ends too soon, or can't be unpacked.
+    #[error("it can't be unpacked: {0}")]
+    Unpack(#[from] io::Error),
+    /// It says something impossible.
+    #[error("it is not understood: {0}")]
+    Head(#[from] postcard::Error),
+    /// A page is outside of the RAM, or out of order.
+    #[error("page {0} has no place in the RAM")]
+    Page(u32),
+}
+
+/// All but the pages.
+#[derive(Serialize, Deserialize)]
+struct BootSnapshotHeader {
+    build: String,
+    image: ImageId,
+    end: VirtTime,
+    outputs: Vec<MachineOutput>,
+    jumps: Vec<IdleJump>,
+    vcpus: Vec<VcpuSnapshot>,
+    state: PlatformState,
+    random: StreamState,
+    tsc_reads: u64,
+    scheduler: SchedState,
+    booted: BootLayout,
+    windows: u32,
+    pages: u32,
+}
+
+impl BootSnapshot {
+    /// The name by which it is stored.
+    pub fn file_name(image: &ImageId) -> String {
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(SOURCES.as_bytes());
+        hasher.update(image.bytes());
+        format!("{:.32}", hasher.finalize().to_hex())
+    }
+
+    /// The content of a file.
+    pub fn to_bytes(&self, image: ImageId) -> Vec<u8> {
+        FORMAT.encode(&self.pack(image).expect("a vector takes everything"))
+    }
+
+    fn pack(&self, image: ImageId) -> io::Result<Vec<u8>> {
+        let Self {
+            end,
+            machine,
+            outputs,
+            jumps,
+        } = self;
+        let VmSnapshot {
+            vcpus,
+            ram,
+            platform,
+            scheduler,
+            // Nothing was hashed yet.
+            chain: _,
+            booted,
+            windows,
+            // It goes on.
+            over: _,
+        } = machine;
+        let PlatformSnapshot {
+            state,
+            random,
+            tsc_reads,
+            // Nothing of a node is in it.
+            entropy: _,
+            outputs: _,
+            disks: _,
+        } = platform;
+        let header = BootSnapshotHeader {
+            build: SOURCES.to_owned(),
+            image,
+            end: *end,
+            outputs: outputs.clone(),
+            jumps: jumps.clone(),
+            vcpus: vcpus.clone(),
+            state: state.clone(),
+            random: random.clone(),
+            tsc_reads: *tsc_reads,
+            scheduler: scheduler.clone(),
+            booted: booted.clone(),
+            windows: *windows,
+            pages: ram.held() as u32,
+        };
+        let header = postcard::to_allocvec(&header).map_err(io::Error::other)?;
+        let mut out = zstd::Encoder::new(Vec::new(), LEVEL)?;
+        out.write_all(&(header.len() as u64).to_le_bytes())?;
+        out.write_all(&header)?;
+        let mut result = Ok(());
+        ram.for_each(&mut |index, bytes| {
+            let page = out
+                .write_all(&index.to_le_bytes())
+                .and_then(|()| out.write_all(bytes));
+            result = std::mem::replace(&mut result, Ok(())).and(page);
+        });
+        result?;
+        out.finish()
+    }
+
+    /// What a file contains, which has to be of this image.
+    ///
+    /// # Errors
+    /// It is not what it should be.
+    pub fn from_bytes(
+        bytes: &[u8],
+        config: &MachineConfig<'_>,
+        image: ImageId,
+    ) -> Result<Self, BootSnapshotError> {
+        let content = FORMAT.decode(bytes)?;
+        let mut packed = zstd::Decoder::new(content)?;
+        let header = read_header(&mut packed)?;
+        if header.build != SOURCES || header.image != image {
+            return Err(BootSnapshotError::Other);
+        }
+        let all = (config.memory / PAGE_SIZE) as usize;
+        let mut builder = RamImageBuilder::new(all).ok();
+        read_pages(&mut packed, header.pages, all, |index, bytes| {
+            builder.take_if(|builder| builder.add(index, bytes).is_err());
+        })?;
+        let ram = match builder.and_then(|builder| builder.finish().ok()) {
+            Some(settled) => settled,
+            // The file is good, and machines will copy what it has.
+            None => {
+                let (mut again, mut loose) =
+                    (zstd::Decoder::new(content)?, RamSnapshot::zeros(all));
+                read_header(&mut again)?;
+                read_pages(&mut again, header.pages, all, |index, bytes| {
+                    loose.copy_in(index, bytes)
+                })?;
+                loose
+            }
+        };
+        let machine = VmSnapshot {
+            vcpus: header.vcpus,
+            ram,
+            platform: PlatformSnapshot {
+                state: header.state,
+                random: header.random,
+                entropy: StreamState {
+                    name: String::new(),
+                    next: 0,
+                },
+                tsc_reads: header.tsc_reads,
+                outputs: OutputBuffer::default(),
+                disks: Vec::new(),
+            },
+            scheduler: header.scheduler,
+            chain: 0,
+            booted: header.booted,
+            windows: header.windows,
+            over: None,
+        };
+        Ok(Self {
+            end: header.end,
+            machine,
+            outputs: header.outputs,
+            jumps: header.jumps,
+        })
+    }
+}
+
+fn read_header(packed: &mut impl Read) -> Result<BootSnapshotHeader, BootSnapshotError> {
+    let mut length = [0; 8];
+    packed.read_exact(&mut length)?;
+    let length = u64::from_le_bytes(length);
+    let mut header = Vec::new();
+    packed
+        .take(length.min(HEADER_MAX))
+        .read_to_end(&mut header)?;
+    Ok(postcard::from_bytes(&header)?)
+}
+
+/// Hands out `count` pages of a RAM that has so many in `all`.
+fn read_pages(
+    packed: &mut impl Read,
+    count: u32,
+    all: usize,
+    mut page: impl FnMut(u32, &PageBytes),
+) -> Result<(), BootSnapshotError> {
+    let (mut index, mut bytes, mut next) = ([0; 4], [0; PAGE_SIZE as usize], 0);
+    for _ in 0..count {
+        packed.read_exact(&mut index)?;
+        let index = u32::from_le_bytes(index);
+        if !(next..all).contains(&(index as usize)) {
+            return Err(BootSnapshotError::Page(index));
+        }
+        next = index as usize + 1;
+        packed.read_exact(&mut bytes)?;
+        page(index, &bytes);
+    }
+    Ok(())
+}

@@ -1,0 +1,81 @@
+//! Compiled code that a world leaves to the next one, which mostly runs the same guests. It has no effect on
+//! results.
+
+use std::ops::Deref;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use chaosrun_x86::CodeStore;
+
+/// Worlds that run side by side each have their own code, so that they need not wait for each other, as
+/// long as they are no more than these: memory for code has an end.
+const STORES_MAX: usize = 8;
+
+/// The code of worlds that there are or were.
+#[derive(Default)]
+pub(super) struct CodeStorePool(Mutex<Vec<Arc<CodeStore>>>);
+
+/// Where the exact engine keeps the compiled code of a world.
+#[derive(Default)]
+pub(super) struct CodeLease {
+    store: CodeStore,
+    /// The same among [`CodeStorePool`], which counts who uses it.
+    _lent: Option<Arc<CodeStore>>,
+}
+
+impl CodeLease {
+    /// Code that is made as that of `new` is: that of the world `beside` it, one of `stores`, or else `new`.
+    pub fn acquire(
+        new: CodeStore,
+        parent: Option<&CodeStore>,
+        pool: Option<&CodeStorePool>,
+    ) -> Self {
+        let making = |store: &CodeStore| (store.covered(), store.has_pauses());
+        let fits = |store: &CodeStore| making(store) == making(&new);
+        let parent = parent.filter(|parent| fits(parent));
+        let lent = pool.filter(|_| parent.is_none()).map(|pool| {
+            let mut all = pool.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let constraints = all.iter().filter(|store| fits(store));
+            match constraints.min_by_key(|store| Arc::strong_count(store)) {
+                Some(store) if Arc::strong_count(store) == 1 || all.len() >= STORES_MAX => {
+                    Arc::clone(store)
+                }
+                _ => Arc::clone(all.push_mut(Arc::new(new.clone()))),
+            }
+        });
+        let store = parent
+            .or(lent.as_deref())
+            .map_or(new, CodeStore::with_separate_coverage);
+        Self { store, _lent: lent }
+    }
+}
+
+impl Deref for CodeLease {
+    type Target = CodeStore;
+
+    fn deref(&self) -> &CodeStore {
+        &self.store
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chaosrun_x86::CodeCache;
+    use chaosrun_x86::CoverageScope::{Nothing, Programs};
+
+    use super::*;
+
+    #[test]
+    fn a_released_store_goes_to_the_next_compatible_world() {
+        let left = CodeStorePool::default();
+        let code =
+            |coverage| CodeLease::acquire(CodeStore::new(coverage, false), None, Some(&left));
+        let (first, mut cache) = (code(Nothing), CodeCache::new());
+        cache.share(&first);
+        assert!(!cache.is_backed_by(&code(Nothing)));
+        drop(first);
+        assert!(!cache.is_backed_by(&code(Programs)));
+        assert!(cache.is_backed_by(&code(Nothing)));
+        let many: Vec<CodeLease> = (0..3 * STORES_MAX).map(|_| code(Nothing)).collect();
+        assert!(many.iter().filter(|code| cache.is_backed_by(code)).count() >= 3);
+    }
+}

@@ -1,0 +1,277 @@
+//! Flags that compiled code owes.
+//!
+//! Most flags are replaced before anybody asks for them. But a handler may have to take over in between,
+//! because an access to memory fails, and whoever it calls sees them. As that is rare, the flags are computed
+//! then, from what the operations have left in the registers.
+
+use super::arith::ShiftKind;
+use super::binary::BinaryKind;
+use super::select::JitOp;
+use super::trace::TraceGuard;
+use crate::cpu::{Cpu, gpr};
+use crate::exec::{alu, shift};
+use crate::flags::LazyFlags;
+use crate::lower::OperandForm;
+use crate::op::Op;
+use crate::word::OperandInt;
+
+/// What becomes of the flags that an operation sets.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum FlagLiveness {
+    /// They are stored.
+    Live,
+    /// They are computed if a handler takes over.
+    Deferred,
+    /// Nobody sees them.
+    Dead,
+}
+
+/// An operation whose flags are owed.
+#[derive(Clone, Copy)]
+pub(super) struct DeferredFlags {
+    jit_op: JitOp,
+    op: Op,
+}
+
+/// Registers of the guest, a bit for each.
+type RegisterSet = u16;
+
+fn register(offset: u8) -> RegisterSet {
+    1 << (offset / 8)
+}
+
+/// What becomes of the flags of operations in a row. Those for whose index `is_safe` holds never need their
+/// handlers, whatever they are.
+pub(super) fn analyze(
+    jit_ops: &[Option<JitOp>],
+    ops: &[Op],
+    is_safe: &dyn Fn(usize) -> bool,
+) -> Vec<FlagLiveness> {
+    let mut liveness = vec![FlagLiveness::Live; jit_ops.len()];
+    let mut live = true;
+    for (index, jit_op) in jit_ops.iter().enumerate().rev() {
+        let Some(jit_op) = jit_op else {
+            live = true;
+            continue;
+        };
+        if !live && (jit_op.sets_flags() || jit_op.changes_flags()) {
+            liveness[index] = classify(index, jit_ops, ops, is_safe);
+        }
+        if jit_op.reads_flags() {
+            live = true;
+        } else if jit_op.sets_flags() {
+            live = false;
+        } else if jit_op.changes_flags() {
+            // What is stored of some flags is stored beside the others.
+            live |= liveness[index] == FlagLiveness::Live;
+        }
+    }
+    liveness
+}
+
+/// What becomes of the flags of operation `index`, which nobody asks for but handlers that take over.
+fn classify(
+    index: usize,
+    jit_ops: &[Option<JitOp>],
+    ops: &[Op],
+    is_safe: &dyn Fn(usize) -> bool,
+) -> FlagLiveness {
+    let needed = jit_ops[index].and_then(|jit_op| recovery_registers(jit_op, &ops[index]));
+    let (mut changed, mut result) = (0, FlagLiveness::Dead);
+    for (later, (jit_op, op)) in jit_ops.iter().zip(ops).enumerate().skip(index + 1) {
+        let Some(jit_op) = jit_op else {
+            return FlagLiveness::Live;
+        };
+        if jit_op.may_fall_back() && !is_safe(later) {
+            result = FlagLiveness::Deferred;
+            if needed.is_none_or(|needed| needed & changed != 0) {
+                return FlagLiveness::Live;
+            }
+        }
+        if jit_op.sets_flags() {
+            break;
+        }
+        changed |= clobbers(*jit_op, op);
+    }
+    result
+}
+
+/// The registers by which the flags of an operation can be computed behind it, if they can.
+fn recovery_registers(jit_op: JitOp, op: &Op) -> Option<RegisterSet> {
+    let own = register(op.dst);
+    match jit_op {
+        JitOp::Binary(kind, form, _) => match form {
+            OperandForm::RI => Some(own),
+            // The result and the second operand say what the first one was, unless it was the same.
+            OperandForm::RR if kind.is_logic() && kind.writes() => Some(own),
+            OperandForm::RR if kind.writes() && register(op.src) == own => None,
+            OperandForm::RR => Some(own | register(op.src)),
+            OperandForm::RM if kind.is_logic() && kind.writes() => Some(own),
+            _ => None,
+        },
+        JitOp::Zero
+        | JitOp::Negate(_)
+        | JitOp::Shift(..)
+        | JitOp::Rotate { .. }
+        | JitOp::IncDec { memory: false, .. } => Some(own),
+        _ => None,
+    }
+}
+
+/// The registers that an operation may change.
+pub(super) fn clobbers(jit_op: JitOp, op: &Op) -> RegisterSet {
+    const STACK: RegisterSet = 1 << gpr::RSP;
+    match jit_op {
+        JitOp::Nop
+        | JitOp::Move(OperandForm::MR | OperandForm::MI, _)
+        | JitOp::Binary(_, OperandForm::MR | OperandForm::MI, _)
+        | JitOp::Binary(BinaryKind::Cmp | BinaryKind::Test, ..)
+        | JitOp::IncDec { memory: true, .. }
+        | JitOp::BitTest(_)
+        | JitOp::BitMemory { .. }
+        | JitOp::SetMemory
+        | JitOp::ShiftMemory(..)
+        | JitOp::ClearInterrupts
+        | JitOp::SetInterrupts
+        | JitOp::Guard(
+            TraceGuard::Charge(_) | TraceGuard::Branch { .. } | TraceGuard::Page { .. },
+        )
+        | JitOp::ZeroUpper => 0,
+        JitOp::Sse(op) => op.written().map_or(0, register),
+        JitOp::Guard(TraceGuard::Call | TraceGuard::Return { .. }) => STACK,
+        JitOp::Native(op) => op.changed_registers(),
+        JitOp::Move(..)
+        | JitOp::Binary(..)
+        | JitOp::IncDec { .. }
+        | JitOp::Extend { .. }
+        | JitOp::Lea(_)
+        | JitOp::Zero
+        | JitOp::Negate(_)
+        | JitOp::Not(_)
+        | JitOp::Shift(..)
+        | JitOp::ShiftByCl(..)
+        | JitOp::Rotate { .. }
+        | JitOp::Multiply(..)
+        | JitOp::MultiplyBy { .. }
+        | JitOp::WithCarry { .. }
+        | JitOp::BitRegister(..)
+        | JitOp::Swap(_)
+        | JitOp::Set
+        | JitOp::Cmov { .. } => register(op.dst),
+        JitOp::PushRegister | JitOp::PushConstant | JitOp::PushMemory | JitOp::PushFlags => STACK,
+        JitOp::Scan { dst, .. }
+        | JitOp::CountOnes { dst, .. }
+        | JitOp::Crc32 { dst, .. }
+        | JitOp::AddByFlag { dst, .. }
+        | JitOp::ShiftDouble { dst, .. } => register(dst),
+        JitOp::ExchangeAdd(_) | JitOp::ExchangeMemory(_) => register(op.src),
+        JitOp::WidenA { .. } | JitOp::CompareExchange(_) => 1 << gpr::RAX,
+        JitOp::WidenD(_) | JitOp::MultiplyPair { .. } | JitOp::Divide { .. } => {
+            1 << gpr::RAX | 1 << gpr::RDX
+        }
+        JitOp::Pop => register(op.dst) | STACK,
+        _ => RegisterSet::MAX,
+    }
+}
+
+/// What is owed where the handler of operation `index` takes over, in the order in which it is to be
+/// computed.
+pub(super) fn deferred_before(
+    index: usize,
+    liveness: &[FlagLiveness],
+    jit_ops: &[Option<JitOp>],
+    ops: &[Op],
+) -> Vec<DeferredFlags> {
+    let mut deferred = Vec::new();
+    for index in (0..index).rev() {
+        let Some(jit_op) = jit_ops[index] else {
+            break;
+        };
+        let changes = jit_op.sets_flags() || jit_op.changes_flags();
+        match liveness[index] {
+            FlagLiveness::Deferred if changes => deferred.push(DeferredFlags {
+                jit_op,
+                op: ops[index],
+            }),
+            FlagLiveness::Live if changes => break,
+            _ => {}
+        }
+        if jit_op.sets_flags() {
+            break;
+        }
+    }
+    deferred.reverse();
+    deferred
+}
+
+impl DeferredFlags {
+    /// Sets the flags as the operation would have. Doing so again changes nothing.
+    pub(super) fn materialize(&self, cpu: &mut Cpu) {
+        let size = match self.jit_op {
+            JitOp::Binary(_, _, size)
+            | JitOp::Negate(size)
+            | JitOp::Shift(_, size)
+            | JitOp::Rotate { size, .. }
+            | JitOp::IncDec { size, .. } => size,
+            _ => 8,
+        };
+        match size {
+            1 => self.materialize_as::<u8>(cpu),
+            2 => self.materialize_as::<u16>(cpu),
+            4 => self.materialize_as::<u32>(cpu),
+            _ => self.materialize_as::<u64>(cpu),
+        }
+    }
+
+    fn materialize_as<T: OperandInt>(&self, cpu: &mut Cpu) {
+        let op = &self.op;
+        let own = cpu.reg::<T>(op.dst);
+        let less = |a: T, b: T| T::low(a.wide().wrapping_sub(b.wide()));
+        cpu.lazy = match self.jit_op {
+            JitOp::Binary(kind, form, _) => {
+                let second = match form {
+                    OperandForm::RR => cpu.reg::<T>(op.src),
+                    _ => T::low(op.imm),
+                };
+                match kind {
+                    BinaryKind::Add => LazyFlags::added(own, second),
+                    BinaryKind::Sub => LazyFlags::subtracted(own, second),
+                    BinaryKind::Cmp => LazyFlags::subtracted(less(own, second), second),
+                    BinaryKind::Test => LazyFlags::logic(own & second),
+                    BinaryKind::And | BinaryKind::Or | BinaryKind::Xor => LazyFlags::logic(own),
+                }
+            }
+            JitOp::Negate(_) => LazyFlags::subtracted(own, less(T::low(0), own)),
+            JitOp::Shift(kind, _) => {
+                let (before, count) = (T::low(cpu.shift_operand), op.aux.into());
+                match kind {
+                    ShiftKind::Left => <shift::Shl as shift::ShiftAlu>::apply(cpu, before, count),
+                    ShiftKind::Right => <shift::Shr as shift::ShiftAlu>::apply(cpu, before, count),
+                    ShiftKind::Arithmetic => {
+                        <shift::Sar as shift::ShiftAlu>::apply(cpu, before, count)
+                    }
+                };
+                return;
+            }
+            JitOp::Rotate { left: needed, .. } => {
+                let (low, high) = (own.wide() & 1 != 0, own.sign() < 0);
+                let next = own.wide() >> (T::TOP - 1) & 1 != 0;
+                match needed {
+                    true => cpu.lazy.replace_carry(low, low != high),
+                    false => cpu.lazy.replace_carry(high, high != next),
+                }
+            }
+            JitOp::IncDec { up: true, .. } => {
+                <alu::Inc as alu::UnaryAlu>::apply(cpu, less(own, T::low(1)));
+                return;
+            }
+            JitOp::IncDec { .. } => {
+                let before = T::low(own.wide().wrapping_add(1));
+                <alu::Dec as alu::UnaryAlu>::apply(cpu, before);
+                return;
+            }
+            JitOp::Zero => LazyFlags::logic(own),
+            _ => unreachable!("its flags are stored"),
+        };
+    }
+}

@@ -1,0 +1,71 @@
+//! Pushes and pops in a row, as functions begin and end with: one look into the TLB for all of them.
+
+use super::emit::{Emitter, RCX, dest_register};
+use super::select::JitOp;
+use crate::cpu::gpr;
+use crate::op::Op;
+
+/// The most that are taken together.
+const MAX_LEN: usize = 8;
+
+const RSP: u8 = gpr::RSP as u8 * 8;
+
+/// Operations in a row.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum StackRun {
+    Pushes(usize),
+    Pops(usize),
+}
+
+impl StackRun {
+    /// How many there are.
+    pub(super) fn len(self) -> usize {
+        let (Self::Pushes(len) | Self::Pops(len)) = self;
+        len
+    }
+
+    /// What the operations begin with. RSP itself is left out, because it changes with each of them.
+    pub(super) fn at_start(jit_ops: &[Option<JitOp>], ops: &[Op]) -> Option<Self> {
+        let both = || jit_ops.iter().zip(ops).take(MAX_LEN);
+        let push = |&(jit_op, op): &(&Option<JitOp>, &Op)| {
+            matches!(jit_op, Some(JitOp::PushRegister)) && op.src != RSP
+        };
+        let pop = |&(jit_op, op): &(&Option<JitOp>, &Op)| {
+            matches!(jit_op, Some(JitOp::Pop)) && op.dst != RSP
+        };
+        let (pushes, pops) = (
+            both().take_while(push).count(),
+            both().take_while(pop).count(),
+        );
+        match (pushes, pops) {
+            (1.., _) => Some(Self::Pushes(pushes)),
+            (_, 1..) => Some(Self::Pops(pops)),
+            _ => None,
+        }
+    }
+}
+
+impl Emitter<'_> {
+    /// Emits the code of operations in a row. If the stack is not at hand, the handler of the first takes
+    /// over, and those of the others follow.
+    pub(super) fn stack_run(&mut self, index: usize, run: StackRun) {
+        let ops = &self.ops[index..index + run.len()];
+        match run {
+            StackRun::Pushes(len) => {
+                let slots = self.reserve_push_slots(index, len);
+                for (position, op) in ops.iter().rev().enumerate() {
+                    let from = self.source(op.src, 8, RCX);
+                    self.save(from, 8, slots.plus(8 * position));
+                }
+            }
+            StackRun::Pops(len) => {
+                let slots = self.release_pop_slots(index, len);
+                for (position, op) in ops.iter().enumerate() {
+                    let to = dest_register(op.dst, 8, RCX);
+                    self.load(to, 8, slots.plus(8 * position));
+                    self.put(op.dst, to, 8);
+                }
+            }
+        }
+    }
+}

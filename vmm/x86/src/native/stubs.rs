@@ -1,0 +1,215 @@
+//! The code that executes an instruction on a frame.
+//!
+//! It is made once for each form and immediate and kept as long as the process lives. Its memory is mapped
+//! twice, so that nothing is writable and executable at the same address.
+
+use std::collections::BTreeMap;
+use std::ffi::CStr;
+use std::mem::offset_of;
+use std::ptr::null_mut;
+use std::sync::{Mutex, PoisonError};
+
+use iced_x86::{Encoder, Instruction, Register};
+
+use super::{NativeFrame, NativeOperand};
+
+/// A stub, by the calling convention of System V: the frame's address is in RDI.
+pub(super) type Stub = unsafe extern "sysv64" fn(*mut NativeFrame);
+
+/// Room for all of them: those with an immediate exist 256 times, which makes about three megabytes.
+const CAPACITY: usize = 8 << 20;
+const NAME: &CStr = c"chaosrun-stubs";
+
+/// The position of the operand that stubs have in XMM0, where SHA256RNDS2 wants its third one.
+pub(super) const IN_XMM0: usize = 2;
+
+/// The number of the vector register that stands for operand `n`.
+fn vector_register(n: u8) -> u8 {
+    n ^ IN_XMM0 as u8
+}
+
+/// The register that stands for operand `n`: one of the first four vector registers, or R8 to R11.
+pub(super) fn register(register: Register, n: u32) -> Option<Register> {
+    let vector = u32::from(vector_register(n as u8));
+    let first = match register {
+        _ if register.is_xmm() => return Some(Register::XMM0 + vector),
+        _ if register.is_ymm() => return Some(Register::YMM0 + vector),
+        _ if register.is_gpr64() => Register::R8,
+        _ if register.is_gpr32() => Register::R8D,
+        _ if register.is_gpr16() => Register::R8W,
+        _ => return None,
+    };
+    Some(first + n)
+}
+
+/// The stub of an instruction whose registers are chosen already. None if it can't be encoded, or the host
+/// has no memory for it.
+pub(super) fn stub(
+    mut ins: Instruction,
+    operands: &[NativeOperand; 4],
+    is_vector: bool,
+) -> Option<Stub> {
+    super::set_memory_base(&mut ins, Register::RDI);
+    let mut encoder = Encoder::new(64);
+    encoder.encode(&ins, 0).ok()?;
+    let code = wrap_instruction(&encoder.take_buffer(), operands, is_vector);
+    let place = STORE
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .put(code)?;
+    // SAFETY: there is a whole function at this address from now on.
+    Some(unsafe { std::mem::transmute::<*const u8, Stub>(place) })
+}
+
+/// The instruction with all that comes before and after it.
+fn wrap_instruction(instruction: &[u8], operands: &[NativeOperand; 4], is_vector: bool) -> Vec<u8> {
+    let mut code = Vec::with_capacity(192);
+    // An instruction whose operand is at a displacement from RDI of four bytes.
+    let mut at = |opcode: &[u8], register: u8, offset: usize| {
+        code.extend(opcode);
+        code.push(0x87 | register << 3);
+        code.extend((offset as u32).to_le_bytes());
+    };
+    let vector = |n: u8| offset_of!(NativeFrame, vectors) + 32 * usize::from(n);
+    let general = |n: u8| offset_of!(NativeFrame, general) + 8 * usize::from(n);
+    let places = |wanted: fn(&NativeOperand) -> bool| {
+        let numbered = (0..).zip(operands);
+        numbered
+            .filter(move |(_, operand)| wanted(operand))
+            .map(|(n, _)| n)
+    };
+    let vectors = || places(|operand| matches!(operand, NativeOperand::Vector(_)));
+    let generals = || places(|operand| matches!(operand, NativeOperand::General(_)));
+    if is_vector {
+        // STMXCSR and LDMXCSR.
+        at(&[0x0f, 0xae], 3, offset_of!(NativeFrame, host_mxcsr));
+        at(&[0x0f, 0xae], 2, offset_of!(NativeFrame, mxcsr));
+    }
+    // VMOVDQA of a YMM register from memory, MOV of R8 to R11, and of RDX.
+    vectors().for_each(|n| at(&[0xc5, 0xfd, 0x6f], vector_register(n), vector(n)));
+    generals().for_each(|n| at(&[0x4c, 0x8b], n, general(n)));
+    at(&[0x48, 0x8b], 2, offset_of!(NativeFrame, rdx));
+    code.extend(instruction);
+    // PUSHFQ.
+    code.push(0x9c);
+    let mut at = |opcode: &[u8], register: u8, offset: usize| {
+        code.extend(opcode);
+        code.push(0x87 | register << 3);
+        code.extend((offset as u32).to_le_bytes());
+    };
+    // POP to memory.
+    at(&[0x8f], 0, offset_of!(NativeFrame, flags));
+    vectors().for_each(|n| at(&[0xc5, 0xfd, 0x7f], vector_register(n), vector(n)));
+    generals().for_each(|n| at(&[0x4c, 0x89], n, general(n)));
+    if is_vector {
+        at(&[0x0f, 0xae], 3, offset_of!(NativeFrame, mxcsr));
+        at(&[0x0f, 0xae], 2, offset_of!(NativeFrame, host_mxcsr));
+        // VZEROUPPER, without which all SSE instructions that follow would be slow.
+        code.extend([0xc5, 0xf8, 0x77]);
+    }
+    // RET.
+    code.push(0xc3);
+    code
+}
+
+static STORE: Mutex<StubCache> = Mutex::new(StubCache {
+    writable: null_mut(),
+    executable: null_mut(),
+    used: 0,
+    known: BTreeMap::new(),
+});
+
+/// All stubs of the process.
+struct StubCache {
+    writable: *mut u8,
+    executable: *const u8,
+    used: usize,
+    known: BTreeMap<Vec<u8>, usize>,
+}
+
+// SAFETY: the mappings belong to the process, and are written to under the lock only.
+unsafe impl Send for StubCache {}
+
+impl StubCache {
+    /// The address of this code, which is put there if it is new.
+    fn put(&mut self, code: Vec<u8>) -> Option<*const u8> {
+        if self.writable.is_null() {
+            (self.writable, self.executable) = map()?;
+        }
+        let at = match self.known.get(&code) {
+            Some(at) => *at,
+            None => {
+                let at = self.used.next_multiple_of(16);
+                if at + code.len() > CAPACITY {
+                    return None;
+                }
+                // SAFETY: the room is mapped and free from here on.
+                unsafe {
+                    std::ptr::copy_nonoverlapping(code.as_ptr(), self.writable.add(at), code.len());
+                }
+                self.used = at + code.len();
+                self.known.insert(code, at);
+                at
+            }
+        };
+        // SAFETY: it is within the mapping.
+        Some(unsafe { self.executable.add(at) })
+    }
+}
+
+/// The same memory, to be written to and to be executed.
+fn map() -> Option<(*mut u8, *const u8)> {
+    // SAFETY: new mappings of a new file that nobody else has.
+    unsafe {
+        let file = libc::memfd_create(NAME.as_ptr(), libc::MFD_CLOEXEC);
+        if file < 0 {
+            return None;
+        }
+        if libc::ftruncate(file, CAPACITY as libc::off_t) != 0 {
+            libc::close(file);
+            return None;
+        }
+        let view = |protection| {
+            let view = libc::mmap(null_mut(), CAPACITY, protection, libc::MAP_SHARED, file, 0);
+            (view != libc::MAP_FAILED).then_some(view.cast::<u8>())
+        };
+        // This one first, since it is what hosts forbid, and they are asked again and again.
+        let executable = view(libc::PROT_READ | libc::PROT_EXEC);
+        let writable = executable.and_then(|_| view(libc::PROT_READ | libc::PROT_WRITE));
+        libc::close(file);
+        Some((writable?, executable?.cast_const()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::native::EXTENSIONS;
+    use iced_x86::{Code, OpCodeOperandKind};
+
+    /// The longest stub, and what is left free behind it.
+    const LONGEST: usize = 144;
+
+    /// Whatever guests execute, there is room for the instructions of all others.
+    #[test]
+    fn all_stubs_fit() {
+        let is_new = |code: &Code| {
+            let features = code.cpuid_features();
+            !features.is_empty() && features.iter().all(|one| EXTENSIONS.contains(one))
+        };
+        let of_form = |code: Code| {
+            let has_immediate = code.op_code().op_kinds().contains(&OpCodeOperandKind::imm8);
+            // With a register and with memory.
+            2 * if has_immediate { 256 } else { 1 }
+        };
+        let stubs: usize = Code::values().filter(is_new).map(of_form).sum();
+        assert!(stubs * LONGEST <= CAPACITY, "{stubs} stubs");
+        let vector = [NativeOperand::Vector(0); 4];
+        assert!(
+            wrap_instruction(&[0; 15], &vector, true)
+                .len()
+                .next_multiple_of(16)
+                <= LONGEST
+        );
+    }
+}

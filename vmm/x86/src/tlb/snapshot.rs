@@ -1,0 +1,143 @@
+//! What a TLB holds, as it is saved, put back and hashed.
+
+use serde::{Deserialize, Serialize};
+
+use super::{AccessKind, EMPTY, ENTRIES, GLOBAL, NONE, SLOW, TABLES, Tlb, TlbEntry, index};
+use crate::memory::PAGE_SIZE;
+
+/// What is in a TLB: only the entries in use, in their order.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TlbSnapshot(Vec<TlbEntrySnapshot>);
+
+/// An entry that is in use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct TlbEntrySnapshot {
+    /// The linear address of the page, with the number of the table from bit 8 on and the span below.
+    key: u64,
+    add: u64,
+}
+
+impl TlbEntrySnapshot {
+    fn page(self) -> u64 {
+        self.key & !(PAGE_SIZE - 1)
+    }
+
+    fn table(self) -> usize {
+        (self.key % PAGE_SIZE) as usize >> 8
+    }
+
+    fn position(self) -> usize {
+        self.table() * ENTRIES + index(self.key)
+    }
+
+    /// What it adds to the digest of all, by the finaliser of SplitMix64.
+    pub(super) fn digest(self) -> u64 {
+        let mix = |z: u64| {
+            let z = (z ^ z >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+            let z = (z ^ z >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+            z ^ z >> 31
+        };
+        mix(mix(self.key).wrapping_add(self.add))
+    }
+}
+
+impl TlbSnapshot {
+    /// Whether all of it has a place of its own, and all translations lead to pages that are `inside`.
+    pub(crate) fn fits(&self, inside: impl Fn(u64) -> bool) -> bool {
+        let fits = |entry: &TlbEntrySnapshot| {
+            entry.table() < TABLES
+                && (12..=30).contains(&(entry.key as u8 & !GLOBAL))
+                && inside(entry.page().wrapping_add(entry.add))
+        };
+        self.0.iter().all(fits) && self.0.is_sorted_by(|a, b| a.position() < b.position())
+    }
+}
+
+impl Tlb {
+    pub(super) fn entry_snapshot(&self, position: usize) -> Option<TlbEntrySnapshot> {
+        let TlbEntry { tag, add } = self.entries[position];
+        (tag != EMPTY).then(|| TlbEntrySnapshot {
+            key: tag & !SLOW | ((position / ENTRIES) as u64) << 8 | u64::from(self.spans[position]),
+            add,
+        })
+    }
+
+    /// A copy of what it holds.
+    pub(crate) fn save(&self) -> TlbSnapshot {
+        let mut all = Vec::with_capacity(self.counts.iter().sum());
+        all.extend(
+            self.used
+                .all_from(0)
+                .filter_map(|position| self.entry_snapshot(position)),
+        );
+        TlbSnapshot(all)
+    }
+
+    /// Puts back what was held. Entries that are the same keep their shortcuts, but all stores take the slow
+    /// path once.
+    pub(crate) fn restore(&mut self, saved: &TlbSnapshot) {
+        let mut others = self.used.clone();
+        for entry in &saved.0 {
+            let position = entry.position();
+            others.set(position, false);
+            if self.entry_snapshot(position) != Some(*entry) {
+                let slow = SLOW * u64::from(AccessKind::at(position) == AccessKind::Write);
+                let (tag, add) = (entry.page() | slow, entry.add);
+                self.set(position, TlbEntry { tag, add }, entry.key as u8);
+            }
+        }
+        others
+            .all_from(0)
+            .for_each(|position| self.set(position, NONE, 0));
+        self.protect_all();
+    }
+
+    /// Feeds the architecturally relevant content to `sink`.
+    pub(crate) fn hash_into(&self, sink: &mut dyn FnMut(&[u8])) {
+        sink(&self.digest.to_le_bytes());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn holding(pages: &[(u64, u64)]) -> Box<Tlb> {
+        let mut tlb = Tlb::new();
+        for (page, frame) in pages {
+            tlb.insert(
+                AccessKind::Write,
+                true,
+                page * PAGE_SIZE,
+                frame * PAGE_SIZE,
+                12,
+                true,
+            );
+        }
+        tlb
+    }
+
+    #[test]
+    fn digest_depends_only_on_the_entries() {
+        let wanted = holding(&[(1, 5), (2, 6)]);
+        let displaced = 1 + ENTRIES as u64;
+        assert_eq!(
+            holding(&[(2, 6), (displaced, 9), (1, 5)]).digest,
+            wanted.digest
+        );
+        for other in [
+            &[(1, 6), (2, 5)][..],
+            &[(1, 5)],
+            &[(displaced, 5), (2, 6), (3, 7)],
+        ] {
+            let mut other = holding(other);
+            assert_ne!(other.digest, wanted.digest);
+            other.restore(&wanted.save());
+            assert_eq!((other.digest, other.save()), (wanted.digest, wanted.save()));
+            assert!(
+                other.is_consistent(|_| true, |_| false),
+                "stores are looked at"
+            );
+        }
+    }
+}
