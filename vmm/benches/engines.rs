@@ -1,6 +1,7 @@
-//! The KVM engine and the exact engine side by side: `cargo bench -p chaosrun-vmm --bench engines`.
+//! Benchmark of the KVM engine against the exact engine: `cargo bench -p chaosrun-vmm --bench
+//! engines`.
 //!
-//! Numbers of the host's time, for people; nothing is asserted.
+//! Prints host wall-clock figures and asserts nothing about them.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,7 @@ const ACCESSES: u32 = 20_000;
 const KERNEL_PASSES: u32 = 200_000;
 const USER_PASSES: u32 = 20_000_000;
 
-/// Defines a function that returns the code of some assembly, followed by power-off.
+/// Defines a function that returns the machine code of the given assembly, followed by a power-off.
 macro_rules! guest {
     ($name:ident, $($line:literal),+ $(,)?) => {
         core::arch::global_asm!(
@@ -77,8 +78,8 @@ guest!(
     "jnz 2b"
 );
 guest!(kernel_loop, "mov ecx, 200000", "2: dec ecx", "jnz 2b");
-/// Defines a guest that has a handler for interrupt 0x40, which counts in ESI, and the local APIC on.
-/// RBX is the local APIC's address.
+/// Defines a guest with the local APIC enabled and a handler for vector 0x40 that counts in ESI.
+/// RBX holds the local APIC's address.
 macro_rules! interrupted {
     ($name:ident, $($line:literal),+ $(,)?) => {
         guest!(
@@ -105,7 +106,7 @@ macro_rules! interrupted {
         );
     };
 }
-// The timer wakes it every 10 us of its time.
+// The APIC timer wakes the guest every 10 us of virtual time.
 interrupted!(
     wake_ups,
     "mov dword ptr [rbx + 0x3e0], 0xb",
@@ -117,8 +118,8 @@ interrupted!(
     "jb 2b",
     "cli",
 );
-// Sends itself interrupts that it does not take yet, and then lets them in. Where the host does not
-// leave the guest just then, the port is what it leaves for.
+// Sends a self-IPI with interrupts masked, then unmasks them. On hosts without exact
+// interrupt-window exits, the port read provides the exit.
 interrupted!(
     windows,
     "mov ecx, 20000",
@@ -129,14 +130,14 @@ interrupted!(
     "in al, 0x21",
     "dec ecx",
     "jnz 2b",
-    // For ever, if one of them was lost.
+    // Halts forever if an interrupt was lost.
     "cli",
     "cmp esi, 20000",
     "je 5f",
     "hlt",
     "5:",
 );
-// Makes all memory the user's, enters user mode, counts, and ends in a triple fault.
+// Makes all memory user-accessible, enters user mode, counts down, and ends with a triple fault.
 guest!(
     user_loop,
     "mov edi, 0x9000",
@@ -202,7 +203,7 @@ fn timed(work: impl FnOnce()) -> Duration {
     start.elapsed()
 }
 
-/// How long a guest takes, at best of three.
+/// Returns the fastest of three run times of a guest.
 fn run(engine: EngineKind, code: &[u8]) -> Duration {
     let once = || {
         let mut machine = machine(engine, code).unwrap();
@@ -220,7 +221,7 @@ fn run(engine: EngineKind, code: &[u8]) -> Duration {
     (0..3).map(|_| once()).min().expect("three runs")
 }
 
-/// A state hash right after another one, and carrying the vCPU over to a fresh engine.
+/// Times a state hash when nothing has changed, and moving the vCPU to a new engine.
 fn states(engine: EngineKind) -> (Duration, Duration) {
     let mut machine = machine(engine, ports()).unwrap();
     machine.run_until(VirtTime(1000)).unwrap();
@@ -248,7 +249,7 @@ fn main() {
     let mut engines = vec![("exact", EngineKind::Exact)];
     match machine(EngineKind::Kvm, ports()) {
         Ok(_) => engines.push(("kvm", EngineKind::Kvm)),
-        Err(error) => println!("kvm is left out: {error}"),
+        Err(error) => println!("skipping kvm: {error}"),
     }
     println!(
         "{:<42}{:>16}{:>16}",
@@ -265,26 +266,23 @@ fn main() {
     };
     let rate = |count, code: &'static [u8]| move |kind| per_second(count, run(kind, code));
     row("port accesses per second", &rate(ACCESSES, ports()));
-    row(
-        "accesses to the local APIC per second",
-        &rate(ACCESSES, memory()),
-    );
+    row("local APIC accesses per second", &rate(ACCESSES, memory()));
     row(
         "RDMSR of the APIC base per second",
         &rate(ACCESSES, registers()),
     );
     row(
-        "lowerings of the task priority per second",
+        "task priority drops per second",
         &rate(ACCESSES, priorities()),
     );
     row("wake-ups from HLT per second", &rate(ACCESSES, wake_ups()));
-    row("interrupts let in per second", &rate(ACCESSES, windows()));
+    row("interrupt windows per second", &rate(ACCESSES, windows()));
     row(
-        "passes of a kernel loop per second",
+        "kernel loop iterations per second",
         &rate(KERNEL_PASSES, kernel_loop()),
     );
     row(
-        "passes of a user loop per second",
+        "user loop iterations per second",
         &rate(USER_PASSES, user_loop()),
     );
     row("state hash, nothing changed", &|kind| {

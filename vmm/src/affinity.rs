@@ -1,48 +1,48 @@
-//! Binds threads to processors of the host, which changes how fast things go and nothing else.
+//! CPU affinity of host threads. Pinning affects speed only, never results.
 
 use std::io;
 
-/// A processor of the host that a thread can't be bound to.
+/// Failure to pin a thread to a host CPU.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot bind to processor {cpu} of this host")]
+#[error("cannot pin a thread to host CPU {cpu}")]
 pub struct AffinityError {
-    /// Its number.
+    /// The host CPU's number.
     pub cpu: u32,
-    /// What the operating system says.
+    /// The error from `sched_setaffinity`.
     pub source: io::Error,
 }
 
-/// Binds the calling thread to one of the host's processors for good.
+/// Pins the calling thread to one host CPU permanently.
 ///
 /// # Errors
-/// If there is no such processor, or it is not ours to use.
+/// If the CPU does not exist or this process may not use it.
 pub fn pin_thread(cpu: u32) -> Result<(), AffinityError> {
     system::set(&[cpu]).map_err(|source| AffinityError { cpu, source })
 }
 
-/// Tries whether a thread of this process can be bound to each of `cpus`. The calling thread is bound
-/// afterwards to what it was before.
+/// Checks that a thread of this process can be pinned to each of `cpus`, then restores the calling
+/// thread's affinity.
 ///
 /// # Errors
-/// If one of the processors does not exist, or is not ours to use.
+/// If one of the CPUs does not exist or this process may not use it.
 pub fn check(cpus: &[u32]) -> Result<(), AffinityError> {
     for &cpu in cpus {
-        // One by one, since the host ignores what it does not have of several.
+        // One at a time, because the kernel ignores missing CPUs in a mask that has a valid one.
         let bound = AffinityGuard::new(&[cpu]).map_err(|source| AffinityError { cpu, source })?;
         drop(bound);
     }
     Ok(())
 }
 
-/// Holds the calling thread on some of the host's processors for as long as it lives.
-#[must_use = "the thread is bound only as long as this lives"]
+/// Pins the calling thread to a set of host CPUs until dropped.
+#[must_use = "dropping the guard restores the previous affinity"]
 pub(crate) struct AffinityGuard {
-    /// Where the thread may run otherwise; none if it was not bound at all.
+    /// The affinity to restore, or `None` if it was not changed.
     previous: Option<system::Set>,
 }
 
 impl AffinityGuard {
-    /// Binds the calling thread to `cpus`. For none nothing is done, and no system call made.
+    /// Pins the calling thread to `cpus`. An empty list does nothing and makes no system call.
     pub(crate) fn new(cpus: &[u32]) -> io::Result<Self> {
         if cpus.is_empty() {
             return Ok(Self { previous: None });
@@ -58,8 +58,8 @@ impl AffinityGuard {
 impl Drop for AffinityGuard {
     fn drop(&mut self) {
         if let Some(before) = &self.previous {
-            // It was allowed before. Where the host has changed its mind meanwhile, the thread stays
-            // where it is, which only costs speed.
+            // This fails only if the process's allowed set has changed since. The thread then stays
+            // pinned, which only costs speed.
             let _ = system::restore(before);
         }
     }
@@ -74,17 +74,17 @@ mod system {
 
     pub(super) type Set = CpuSet;
 
-    /// The processors on which the calling thread may run.
+    /// Returns the calling thread's affinity.
     pub(super) fn get() -> io::Result<Set> {
         Ok(sched_getaffinity(None)?)
     }
 
-    /// Lets the calling thread run on `cpus` only.
+    /// Restricts the calling thread to `cpus`.
     pub(super) fn set(cpus: &[u32]) -> io::Result<()> {
         let mut set = CpuSet::new();
         for &cpu in cpus {
             let cpu = cpu as usize;
-            // A set has no room for it, and putting it there would be a panic.
+            // `CpuSet::set` would panic.
             if cpu >= CpuSet::MAX_CPU {
                 return Err(Errno::INVAL.into());
             }
@@ -97,7 +97,7 @@ mod system {
         Ok(sched_setaffinity(None, set)?)
     }
 
-    /// The numbers in a set.
+    /// Lists the CPUs in a set.
     #[cfg(test)]
     pub(super) fn numbers(set: &Set) -> Vec<u32> {
         let numbers = 0..CpuSet::MAX_CPU;
@@ -108,7 +108,7 @@ mod system {
     }
 }
 
-/// Other systems can't be asked.
+/// Stubs for platforms without affinity support.
 #[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
 mod system {
     use std::io;
@@ -128,10 +128,10 @@ mod system {
     }
 }
 
-/// The processors on which the calling thread may run.
+/// Lists the CPUs on which the calling thread may run.
 #[cfg(all(test, target_os = "linux", target_arch = "x86_64"))]
 pub(crate) fn allowed() -> Vec<u32> {
-    system::numbers(&system::get().expect("a thread may ask that"))
+    system::numbers(&system::get().expect("a thread can read its own affinity"))
 }
 
 #[cfg(all(test, target_os = "linux", target_arch = "x86_64"))]
@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn check_reports_a_missing_cpu_and_keeps_the_affinity() {
         let before = allowed();
-        // The last number of a set, and one behind it.
+        // The highest CPU that a `CpuSet` can hold, and one beyond it.
         for missing in [1023, 4095] {
             if before.contains(&missing) {
                 continue;

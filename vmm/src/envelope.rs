@@ -1,39 +1,39 @@
-//! What files of chaosrun have in front: magic bytes, the version of the format, and the BLAKE3 hash of all
-//! that follows, so that what is damaged, foreign or of another version is told before anybody reads it.
+//! The common envelope of chaosrun's binary files: 8 bytes of magic, a `u32` version and the BLAKE3
+//! hash of the payload. It is checked before the payload is parsed.
 
-/// What kind of file it is.
+/// The magic and version of one file format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EnvelopeFormat {
-    /// Its first bytes.
+    /// The first bytes of the file.
     pub magic: [u8; 8],
-    /// The version of its format that this chaosrun writes, and the only one that it reads.
+    /// The version that is written, and the only one that is accepted.
     pub version: u32,
 }
 
-/// Magic, version, hash.
+/// The size of the magic, the version and the hash.
 const HEADER_SIZE: usize = 8 + 4 + 32;
 
-/// Why a file can't be used.
+/// An invalid file envelope.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum EnvelopeError {
-    /// It begins with other bytes.
-    #[error("it is a file of another kind")]
+    /// The magic bytes are wrong.
+    #[error("the file has the wrong format (unexpected magic bytes)")]
     Magic,
-    /// It is of another version.
-    #[error("it has version {found} of the format, and this chaosrun knows version {known}")]
+    /// The format version is not supported.
+    #[error("the file has format version {found}, but this chaosrun supports version {known}")]
     Version {
-        /// The version that it has.
+        /// The file's version.
         found: u32,
-        /// The version that it should have.
+        /// The supported version.
         known: u32,
     },
-    /// It ends too soon, or bytes of it have changed.
-    #[error("it is damaged: its content does not have the hash that it had when it was written")]
+    /// The file is truncated or its checksum does not match.
+    #[error("the file is damaged or truncated (checksum mismatch)")]
     Damaged,
 }
 
 impl EnvelopeFormat {
-    /// A file with this content.
+    /// Wraps `content` in an envelope.
     pub fn encode(&self, content: &[u8]) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(HEADER_SIZE + content.len());
         bytes.extend_from_slice(&self.magic);
@@ -43,10 +43,10 @@ impl EnvelopeFormat {
         bytes
     }
 
-    /// The content of a file.
+    /// Verifies the envelope of `file` and returns its payload.
     ///
     /// # Errors
-    /// It is of another kind or version, or damaged.
+    /// If the magic, the version or the checksum is wrong.
     pub fn decode<'a>(&self, file: &'a [u8]) -> Result<&'a [u8], EnvelopeError> {
         let rest = file.strip_prefix(&self.magic).ok_or(EnvelopeError::Magic)?;
         let (version, rest) = rest.split_first_chunk().ok_or(EnvelopeError::Damaged)?;

@@ -1,14 +1,14 @@
-//! What may never be.
+//! The [`invariant!`] macro, and the crate's policy on assertions.
 //!
-//! Two words say so. `assert!` is for what is cheap and guards a guest's data or the order of time: it
-//! holds in release builds too, for a run that goes on with a torn disk or a clock that ran backwards would
-//! be believed. [`invariant!`] is for the rest: it is checked in debug builds and in all tests of this
-//! crate, also those of release builds.
+//! Use `assert!` for cheap checks that protect guest data or the order of time. They stay on in
+//! release builds, because users would trust a run that continued with a corrupted disk or a clock
+//! that ran backwards. Use [`invariant!`] for the rest: it is checked in debug builds and in this
+//! crate's tests, including release-mode tests.
 //!
-//! Neither is about what comes from outside. A guest may be hostile, a plan absurd and a host broken;
-//! those are errors, counters or verdicts, and that a guest can trip an assertion is a defect.
+//! Neither validates external input. A hostile guest, an absurd plan or a broken host must result
+//! in an error, a counter or a verdict. An assertion that a guest can trigger is a bug.
 
-/// Panics if a condition does not hold, in tests and debug builds; otherwise the condition is not looked at.
+/// Like `debug_assert!`, but also enabled in release-mode tests.
 macro_rules! invariant {
     ($($condition:tt)*) => {
         if cfg!(any(test, debug_assertions)) {

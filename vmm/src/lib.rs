@@ -35,6 +35,6 @@ pub mod world;
 
 pub use chaosrun_x86::{ActivityState, CpuModel, CpuState, WatchSet, Watchpoint};
 
-/// The hash of the sources of which these machines were made. Others may do something else, so that what
-/// follows from how machines behave is for the same ones only.
+/// A hash of the VMM's source code. Cached boots and snapshots are tagged with it, because another
+/// build may behave differently.
 pub const SOURCES: &str = env!("CHAOSRUN_VMM_SOURCES");

@@ -1,8 +1,8 @@
-//! Numbered machine models: the behaviour that decides a run and is not part of its plan.
+//! Numbered machine models: the behavior that affects a run but is not part of its plan.
 //!
-//! A released model never changes, so that its recordings keep replaying. Every difference between
-//! models in this crate and in the processor is a method here; other code asks, and does not compare
-//! model numbers.
+//! A released model never changes, so its recordings keep replaying. Every difference between
+//! models in this crate and in the CPU is a method of [`MachineModel`]; other code calls those
+//! instead of comparing model numbers.
 
 use std::fmt;
 
@@ -51,7 +51,7 @@ impl MachineModel {
         }
     }
 
-    /// The processor of this model: x86-64-v3 with `avx2`, otherwise x86-64-v2.
+    /// The CPU of this model: x86-64-v3 with `avx2`, otherwise x86-64-v2.
     pub fn cpu(self, avx2: bool) -> CpuModel {
         match (self, avx2) {
             (Self::V1 | Self::V2, false) => CpuModel::default(),
@@ -68,7 +68,8 @@ impl MachineModel {
         }
     }
 
-    /// Whether virtio-blk advertises `size_max`, which keeps requests within what a disk carries out.
+    /// Whether virtio-blk advertises `size_max`, which keeps requests within the disk's size limit
+    /// per operation.
     pub(crate) const fn limits_block_segments(self) -> bool {
         !matches!(self, Self::V1)
     }
@@ -78,7 +79,8 @@ impl MachineModel {
         !matches!(self, Self::V1)
     }
 
-    /// Whether the user's scripts lose CRLF line ends and byte order marks on their way into a guest.
+    /// Whether CRLF line ends and byte order marks are removed from the user's scripts when they
+    /// are copied into a guest.
     pub const fn normalizes_scripts(self) -> bool {
         !matches!(self, Self::V1)
     }

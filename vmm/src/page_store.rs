@@ -1,5 +1,5 @@
-//! Pages on their way to a file and back. Each content is there once, whichever machines and disks have it,
-//! and is called by its number.
+//! The page store of a snapshot file. Each distinct 4 KiB page is stored once, for all machines and
+//! disks, and is referenced by number.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -12,34 +12,34 @@ use twox_hash::XxHash3_128;
 
 use crate::SOURCES;
 
-/// The longest head, in bytes. What machines gave out and nobody took is in it.
+/// The maximum size of a header in bytes. It includes the machines' untaken outputs.
 const HEADER_MAX: u64 = 1 << 30;
 
-/// Why what was packed can't be unpacked.
+/// A failure to read a serialized snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotReadError {
-    /// Another version of the machines packed it, whose machines may do something else.
-    #[error("it is of another build of chaosrun")]
+    /// Another build wrote the snapshot, and its machines may behave differently.
+    #[error("the snapshot was written by another build of chaosrun")]
     OtherBuild,
-    /// It is not what its reader expects.
-    #[error("it is of another cluster: {0}")]
+    /// The snapshot does not match the configuration; the text says how.
+    #[error("the snapshot belongs to a different cluster: {0}")]
     Other(&'static str),
-    /// It ends too soon, or can't be decompressed.
-    #[error("it ends too soon or can't be decompressed: {0}")]
+    /// The data is truncated or cannot be decompressed.
+    #[error("the snapshot is truncated or cannot be decompressed: {0}")]
     Read(#[from] io::Error),
-    /// It says something impossible.
-    #[error("it is not understood: {0}")]
+    /// The header cannot be decoded.
+    #[error("the snapshot has an invalid header: {0}")]
     Head(#[from] postcard::Error),
-    /// It has pages where there is no place, or refers to some that it does not have.
-    #[error("it has pages that lead nowhere")]
+    /// There are too many pages, a page index is out of range or order, or a reference has no page.
+    #[error("the snapshot has an invalid page count, index or reference")]
     Pages,
 }
 
-/// Writes a head in postcard with its length in front, which calls pages by their numbers, and then those
-/// pages. The head names this build of chaosrun.
+/// Writes a length-prefixed postcard header, tagged with this build's hash, followed by the pages
+/// that it references.
 ///
 /// # Errors
-/// It can't be written.
+/// If writing fails.
 pub fn write(
     out: &mut dyn Write,
     header: &impl Serialize,
@@ -51,11 +51,11 @@ pub fn write(
     writer.write(out)
 }
 
-/// Reads the head of what [`write`] wrote. [`PageStore::read`] reads what follows. `any_build` is for layouts
-/// that later builds promise to read.
+/// Reads the header that [`write()`] wrote; [`PageStore::read`] reads the rest. Set `any_build` for
+/// layouts that later builds promise to read.
 ///
 /// # Errors
-/// It is of another build, or says something impossible.
+/// If the header is invalid, or belongs to another build and `any_build` is not set.
 pub fn read_header<T: DeserializeOwned>(
     input: &mut dyn Read,
     any_build: bool,
@@ -67,7 +67,7 @@ pub fn read_header<T: DeserializeOwned>(
     input
         .take(length.min(HEADER_MAX))
         .read_to_end(&mut header)?;
-    // What follows the name of another build is not looked at.
+    // Check the build first, because another build's header may have a different layout.
     let (sources, header): (&str, &[u8]) = postcard::take_from_bytes(&header)?;
     if sources != SOURCES && !any_build {
         return Err(SnapshotReadError::OtherBuild);
@@ -75,7 +75,7 @@ pub fn read_header<T: DeserializeOwned>(
     Ok(postcard::from_bytes(header)?)
 }
 
-/// Pages that are to be written.
+/// Collects and deduplicates the pages to be written.
 #[derive(Default)]
 pub struct PageStoreWriter {
     pages: Vec<Arc<PageBytes>>,
@@ -83,14 +83,14 @@ pub struct PageStoreWriter {
 }
 
 impl PageStoreWriter {
-    /// Takes a page, and returns its number.
+    /// Adds a page and returns its number.
     pub fn add(&mut self, page: Arc<PageBytes>) -> u32 {
         let next = self.pages.len() as u32;
         let number = *self
             .known
             .entry(XxHash3_128::oneshot(&*page))
             .or_insert(next);
-        // Guests can make pages whose hashes are equal, and must not get another one's content for it.
+        // Compare the contents too, because a guest can craft hash collisions.
         if number < next && self.pages[number as usize] == page {
             return number;
         }
@@ -98,10 +98,10 @@ impl PageStoreWriter {
         next
     }
 
-    /// Writes all pages, with their number in front.
+    /// Writes the page count and then all pages.
     ///
     /// # Errors
-    /// It can't be written.
+    /// If writing fails.
     pub fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         out.write_all(&(self.pages.len() as u32).to_le_bytes())?;
         self.pages
@@ -110,14 +110,14 @@ impl PageStoreWriter {
     }
 }
 
-/// Pages that were read.
+/// The pages of a snapshot file, by number.
 pub struct PageStore(Vec<Arc<PageBytes>>);
 
 impl PageStore {
-    /// Reads the pages that [`PageStoreWriter::write`] wrote, of which there are `most` at most.
+    /// Reads the pages that [`PageStoreWriter::write`] wrote.
     ///
     /// # Errors
-    /// They are not there, or are too many.
+    /// If the data is truncated or has more than `most` pages.
     pub fn read(input: &mut dyn Read, most: u64) -> Result<Self, SnapshotReadError> {
         let mut count = [0; 4];
         input.read_exact(&mut count)?;
@@ -136,17 +136,18 @@ impl PageStore {
         Ok(Self(pages))
     }
 
-    /// The page with a number.
+    /// The page with this number.
     ///
     /// # Errors
-    /// There is none.
+    /// If the number is out of range.
     pub fn get(&self, number: u32) -> Result<Arc<PageBytes>, SnapshotReadError> {
         let page = self.0.get(number as usize);
         page.cloned().ok_or(SnapshotReadError::Pages)
     }
 }
 
-/// What some memory holds: the indices of pages, ascending, and the number of what is there.
+/// The contents of RAM or a disk overlay, as (page index, number in the page store) with ascending
+/// indices.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct PageList(pub Vec<(u64, u32)>);
 
@@ -154,7 +155,7 @@ impl PageList {
     /// Calls `put` with each index and its page.
     ///
     /// # Errors
-    /// An index is not below `count` or comes twice, or there is no such page.
+    /// If the indices are not strictly ascending and below `count`, or a page is missing.
     pub fn for_each(
         &self,
         count: u64,

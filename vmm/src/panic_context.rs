@@ -1,26 +1,26 @@
-//! What is known where a defect of this program ends an execution: the code that unwinds says it, and a
-//! listener that reports the defect to people hears it.
+//! Context for crash reports: guards that describe the current work to a listener while a panic
+//! unwinds.
 
 use std::sync::OnceLock;
 
 static LISTENER: OnceLock<fn(&str)> = OnceLock::new();
 
-/// Has `listener` hear what is said. It is called while a panic unwinds, by any thread. Only the first
-/// one ever is.
+/// Registers the function that receives panic context. It runs on the panicking thread during
+/// unwinding. Only the first registration takes effect.
 pub fn set_listener(listener: fn(&str)) {
-    // A second listener would hear of another's defects.
+    // The first listener owns the process's crash report.
     let _ = LISTENER.set(listener);
 }
 
-/// Says something if it is dropped by a panic.
+/// A guard that sends a description of its value to the listener if it is dropped during a panic.
 pub(crate) struct PanicContext<T, F: Fn(&T) -> String> {
-    /// What is used meanwhile.
+    /// The guarded value, which stays usable.
     pub value: T,
     describe: F,
 }
 
 impl<T, F: Fn(&T) -> String> PanicContext<T, F> {
-    /// `words` says what is known of `about`.
+    /// Guards a value, with a function that describes it.
     pub(crate) fn new(about: T, words: F) -> Self {
         Self {
             value: about,
@@ -52,7 +52,7 @@ mod tests {
         set_listener(|words| {
             HEARD
                 .lock()
-                .expect("nobody panics with it")
+                .expect("the lock is not poisoned")
                 .push(words.to_owned())
         });
         let words = |name: &&str| format!("about {name}");
@@ -62,7 +62,7 @@ mod tests {
             panic!("a defect");
         });
         assert!(done.is_err());
-        let heard = HEARD.lock().expect("nobody panics with it");
+        let heard = HEARD.lock().expect("the lock is not poisoned");
         let own: Vec<_> = heard
             .iter()
             .filter(|words| words.starts_with("about "))

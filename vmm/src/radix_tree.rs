@@ -1,33 +1,32 @@
-//! Values by index, in a tree that shares with its copies what is the same in both: a radix tree that is
-//! copied on write.
+//! A persistent (copy-on-write) radix tree, used for RAM and disk pages.
 //!
-//! A node has four children. So a copy with a changed value makes a few nodes anew, and all others are
-//! shared; two trees are compared by looking only where they do not share.
+//! Each node has four children. A change copies only the nodes on its path, and a comparison skips
+//! the subtrees that two trees share.
 
 use std::sync::Arc;
 
-/// Children of a node, and the bits of an index that choose one. To copy a node touches each child, so that
-/// more of them cost more than the height that they save.
+/// The number of children per node. Copying a node touches every child's reference count, so a
+/// wider node costs more than the height that it saves.
 const FANOUT: usize = 4;
 const BITS: u32 = FANOUT.trailing_zeros();
-/// The bits of the largest index.
+/// The maximum width of an index in bits.
 const INDEX_BITS: u32 = 56;
 
-/// Values of which one can say at little cost that they are the same, though not that they are not.
+/// Cheap identity comparison. `true` implies equal contents; `false` implies nothing.
 pub trait PtrEq {
-    /// Whether the two are one.
+    /// Whether both refer to the same allocation.
     fn ptr_eq(&self, other: &Self) -> bool;
 }
 
-/// A tree, which is copied at the cost of a pointer.
+/// A sparse map from integer indices to values, with O(1) clone.
 #[derive(Debug, Clone)]
 pub struct RadixTree<T> {
     root: RadixChild<T>,
-    /// Nodes from the root to the one that has values.
+    /// The number of inner levels above the leaves.
     height: u32,
 }
 
-/// Nothing below it has a value if there is none.
+/// A subtree; `None` if it is empty.
 type RadixChild<T> = Option<RadixNode<T>>;
 
 #[derive(Debug)]
@@ -107,7 +106,7 @@ impl<T> RadixTree<T> {
         }
     }
 
-    /// Makes room for an index.
+    /// Raises the tree to at least `height` inner levels.
     fn grow(&mut self, height: u32) {
         while self.height < height {
             self.height += 1;
@@ -121,7 +120,7 @@ impl<T> RadixTree<T> {
 }
 
 impl<T: Clone> RadixTree<T> {
-    /// Sets values whose indices ascend, and comes by each node once for that.
+    /// Sets many values, visiting each node once. The indices must ascend.
     ///
     /// # Panics
     /// As [`Self::entry`].
@@ -132,10 +131,10 @@ impl<T: Clone> RadixTree<T> {
         }
     }
 
-    /// The place of the value at an index, for changing it.
+    /// The mutable slot for an index. Copies the shared nodes on its path.
     ///
     /// # Panics
-    /// If the index has more than 56 bits, which no page has.
+    /// If the index exceeds 56 bits, which no page index does.
     pub fn entry(&mut self, index: u64) -> &mut Option<T> {
         self.grow(height_for(index));
         let mut child = &mut self.root;
@@ -153,8 +152,8 @@ impl<T: Clone> RadixTree<T> {
 }
 
 impl<T: Clone + PtrEq> RadixTree<T> {
-    /// Calls `differs` with the indices of all values that the two do not share, in ascending order. Those
-    /// may still be equal.
+    /// Calls `differs` with the index of each value that the two trees do not share, in ascending
+    /// order. Such values may still be equal.
     pub fn differences(&self, other: &Self, differs: &mut impl FnMut(u64)) {
         let (mut a, mut b) = (self.clone(), other.clone());
         a.grow(b.height);
@@ -164,7 +163,10 @@ impl<T: Clone + PtrEq> RadixTree<T> {
 }
 
 fn height_for(index: u64) -> u32 {
-    assert!(index >> INDEX_BITS == 0, "there is no page {index:#x}");
+    assert!(
+        index >> INDEX_BITS == 0,
+        "page index {index:#x} is out of range"
+    );
     (u64::BITS - index.leading_zeros())
         .div_ceil(BITS)
         .saturating_sub(1)
@@ -179,7 +181,7 @@ fn set_below<T: Clone>(child: &mut RadixChild<T>, level: u32, values: &mut [(u64
             }
         }
         RadixNode::Last(old) => {
-            // A value that is replaced is not copied first, which would wait for memory.
+            // Do not clone a value that is about to be replaced, which would cost a cache miss.
             *old = Arc::new(std::array::from_fn(|place| {
                 let new = values
                     .iter_mut()
@@ -235,7 +237,7 @@ fn compare<T: PtrEq>(
     }
 }
 
-/// Whether there are none, or both are one.
+/// Whether both are `None` or both are the same allocation.
 pub fn same<T: PtrEq>(a: Option<&T>, b: Option<&T>) -> bool {
     match (a, b) {
         (Some(a), Some(b)) => a.ptr_eq(b),

@@ -1,16 +1,16 @@
-//! The decision tape: every choice that a guest does not make itself.
+//! The tape: the deterministic source of every choice that a guest does not make itself.
 //!
-//! Choices are drawn from **named streams** of one seeded generator and are numbered within their
-//! stream. A [`Tape`] is the seed together with overrides of the form "in stream S, decision K is
-//! V". A stream's key depends on the seed and on the stream's name alone, so that a new stream
-//! shifts no other; decision K depends on the key, on K and on the range asked for alone, so that an
-//! override shifts no later decision.
+//! Choices (*decisions*) are drawn from **named streams** of one seeded generator, and are numbered
+//! within their stream. A [`Tape`] is the seed plus overrides of the form "decision K of stream S
+//! is V". A stream's key depends only on the seed and the stream's name, so adding a stream does
+//! not disturb the others. Decision K depends only on the key, K and the requested range, so an
+//! override does not shift later decisions.
 //!
-//! A tape can have another seed for all decisions of one [`StreamTopic`]. Whoever goes on from a checkpoint with
-//! such a tape tries other faults, for instance, while guests draw the same random numbers as before.
+//! Each [`StreamTopic`] can have its own seed. A branch from a snapshot can thus try other faults,
+//! for example, while guests draw the same random numbers as before.
 //!
-//! The generator is ChaCha8. A decision takes 64 bits at word `2 K` of the key's ChaCha stream 0;
-//! should those be rejected (see [`Stream::below`]), it takes the bits at the same place of ChaCha
+//! The generator is ChaCha8. Decision K uses the 64 bits at word `2 K` of the key's ChaCha
+//! stream 0. If those are rejected (see [`Stream::below`]), it uses the same position of ChaCha
 //! stream 1, 2 and so on.
 
 use std::collections::BTreeMap;
@@ -24,23 +24,23 @@ use serde::{Deserialize, Serialize};
 use crate::invariant::invariant;
 use crate::model::MachineModel;
 
-/// Separates these keys from any other use of the hash.
+/// The BLAKE3 domain-separation string for stream keys.
 const KEY_CONTEXT: &str = "chaosrun 2026 decision tape: stream key";
 
-/// What a decision is about.
+/// A group of streams that can be reseeded together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum StreamTopic {
-    /// Which faults there are, and what networks and disks do.
+    /// Injected faults, and random network and disk behavior.
     Faults,
     /// The guests' random numbers.
     Inputs,
-    /// The turns of vCPUs.
+    /// vCPU scheduling.
     Schedule,
 }
 
 impl StreamTopic {
-    /// All of them.
+    /// All topics.
     pub const ALL: [Self; 3] = [Self::Faults, Self::Inputs, Self::Schedule];
 
     /// What the decisions of a stream are about, by its name: `fault/..` and `net/..` are the world's, and
@@ -56,15 +56,15 @@ impl StreamTopic {
     }
 }
 
-/// A seed and the decisions that differ from what the seed says.
+/// A seed with overrides, which together determine every random decision of a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tape {
     seed: u64,
     overrides: BTreeMap<String, BTreeMap<u64, u64>>,
-    /// Seeds of the topics that have one of their own.
+    /// The seeds of the topics that have their own.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     sown: BTreeMap<StreamTopic, u64>,
-    /// The seed that decides everything at first, if that is another one.
+    /// The boot seed, which replaces all other seeds until it is removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     first: Option<u64>,
     /// Whether faults are drawn in storms.
@@ -76,7 +76,7 @@ pub struct Tape {
     /// The steps of the pass of PCT that begins where the seed of the schedule becomes this tape's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     steps: Option<u32>,
-    /// Decisions that other seeds make; of two the later one counts.
+    /// Ranges of decisions that use another seed. Later entries take precedence.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     redraws: Vec<TapeRedraw>,
     /// The machine model that interprets the decisions.
@@ -84,14 +84,15 @@ pub struct Tape {
     model: MachineModel,
 }
 
-/// Decisions in a row that another seed makes. Unlike an override it needs no knowledge of what is asked for.
+/// A range of decisions that are drawn from another seed. Unlike an override, it works without
+/// knowing the range of valid values.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TapeRedraw {
-    /// The name of their stream.
+    /// The stream's name.
     pub stream: String,
-    /// Their numbers in it, from zero.
+    /// The zero-based decision numbers.
     pub numbers: Range<u64>,
-    /// The seed.
+    /// The replacement seed.
     pub seed: u64,
 }
 
@@ -115,17 +116,18 @@ impl Tape {
         self.model
     }
 
-    /// Has another seed decide everything, until whoever runs the world goes on by [`Self::without_boot_seed`].
+    /// Sets a boot seed, which decides everything until the caller switches to
+    /// [`Self::without_boot_seed`], typically once the cluster is ready.
     pub fn set_boot_seed(&mut self, seed: u64) {
         self.first = Some(seed);
     }
 
-    /// Whether something else decides at first.
+    /// Whether a boot seed is set.
     pub fn has_boot_seed(&self) -> bool {
         self.first.is_some()
     }
 
-    /// What decides later on.
+    /// The tape to use after the boot: this one without its boot seed.
     pub fn without_boot_seed(&self) -> Self {
         Self {
             first: None,
@@ -133,7 +135,8 @@ impl Tape {
         }
     }
 
-    /// What decides at first, without what comes later.
+    /// The tape in effect during the boot, without the settings that only apply later. Runs with
+    /// equal boot tapes boot identically.
     pub fn boot_tape(&self) -> Self {
         match self.first {
             Some(seed) => Self {
@@ -188,29 +191,30 @@ impl Tape {
         self.ambushes
     }
 
-    /// Has another seed make some decisions. Overrides win over that.
+    /// Draws a range of decisions from another seed. Overrides take precedence.
     pub fn redraw(&mut self, redraw: TapeRedraw) {
         self.redraws.push(redraw);
     }
 
-    /// See [`Self::redraw`].
+    /// The redrawn ranges, in the order in which they were added.
     pub fn redraws(&self) -> &[TapeRedraw] {
         &self.redraws
     }
 
-    /// The seed of the decisions about `topic`, as they are made now.
+    /// The seed currently in effect for `topic`: the boot seed, else the topic's own, else the main
+    /// seed.
     pub fn seed_of(&self, topic: StreamTopic) -> u64 {
         let sown = self.first.or_else(|| self.sown.get(&topic).copied());
         sown.unwrap_or(self.seed)
     }
 
-    /// The seed, also where another one decides at first.
+    /// The main seed, even if a boot seed is set.
     pub fn seed(&self) -> u64 {
         self.seed
     }
 
-    /// Decides that in stream `stream`, decision number `decision` (from zero) is `value`. A value
-    /// outside the range that is asked for then counts as the nearest one inside.
+    /// Overrides decision number `decision` (from zero) of `stream` with `value`. The value is
+    /// clamped to the requested range when it is drawn.
     pub fn set(&mut self, stream: &str, decision: u64, value: u64) {
         self.overrides
             .entry(stream.to_owned())
@@ -218,7 +222,7 @@ impl Tape {
             .insert(decision, value);
     }
 
-    /// Withdraws an override.
+    /// Removes an override.
     pub fn unset(&mut self, stream: &str, decision: u64) {
         if let Some(decisions) = self.overrides.get_mut(stream) {
             decisions.remove(&decision);
@@ -228,7 +232,7 @@ impl Tape {
         }
     }
 
-    /// What the overrides say of a decision, if they do.
+    /// The override of a decision, if any.
     pub fn override_at(&self, stream: &str, decision: u64) -> Option<u64> {
         self.overrides.get(stream)?.get(&decision).copied()
     }
@@ -250,8 +254,8 @@ impl Tape {
         })
     }
 
-    /// A stream at the position that `state` describes. The overrides are this tape's, which may
-    /// differ from those of the tape on which the state was taken: that is how a branch is made.
+    /// Opens a stream at a saved position. Seeds and overrides come from this tape, which may
+    /// differ from the one in use when the position was saved; that is how a branch diverges.
     pub fn resume(&self, state: &StreamState) -> Stream {
         let mut rng =
             ChaCha8Rng::from_seed(key(self.seed_of(StreamTopic::of(&state.name)), &state.name));
@@ -270,7 +274,7 @@ impl Tape {
     }
 }
 
-/// The position of a stream: all of it that has to be saved besides the tape.
+/// The position of a stream, which is all that a snapshot needs besides the tape.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamState {
     /// The stream's name.
@@ -299,11 +303,11 @@ impl Stream {
         self.draw(Some).unwrap_or_else(|value| value)
     }
 
-    /// Draws a number below `bound`; every one is equally likely. A bound of zero counts as one.
+    /// Draws a uniform number below `bound`. A bound of zero counts as one.
     ///
-    /// The number is the upper half of the 128-bit product of 64 random bits and `bound`. Of the
-    /// `2^64` possible products some numbers would get one more than others; the products whose
-    /// lower half is less than `2^64 mod bound` are the surplus and are rejected.
+    /// This is Lemire's method: the result is the upper half of the 128-bit product of 64 random
+    /// bits and `bound`. Products whose lower half is less than `2^64 mod bound` would bias it and
+    /// are rejected.
     pub fn below(&mut self, bound: u64) -> u64 {
         let bound = bound.max(1);
         let surplus = bound.wrapping_neg() % bound;
@@ -314,13 +318,12 @@ impl Stream {
         drawn.unwrap_or_else(|value| value.min(bound - 1))
     }
 
-    /// Draws whether something of this chance happens. That takes a decision also if it never does or always.
+    /// Returns `true` with probability `chance`. Consumes a decision even if that is 0 or 1.
     pub fn happens(&mut self, chance: Chance) -> bool {
         self.below(chance.den()) < chance.num()
     }
 
-    /// Draws a number from `low` to `high`, both included. An empty range gives `low`, and still
-    /// takes a decision.
+    /// Draws a number in `low..=high`. An empty range gives `low` and still consumes a decision.
     pub fn range(&mut self, low: u64, high: u64) -> u64 {
         let high = high.max(low);
         if low == 0 && high == u64::MAX {
@@ -329,16 +332,16 @@ impl Stream {
         let fixed = self.overrides.get(&self.state.next).copied();
         let drawn = low + self.below(high - low + 1);
         let value = fixed.map_or(drawn, |value| value.clamp(low, high));
-        // Positions on disks and lengths of time are drawn here, which nobody checks again.
+        // Callers use the result as a disk offset or a duration without checking it again.
         invariant!(
             (low..=high).contains(&value),
-            "{value} was drawn from {low} to {high}"
+            "drew {value}, outside {low}..={high}"
         );
         value
     }
 
-    /// Takes the next decision: `Ok` with what `accept` makes of its random bits, or `Err` with the
-    /// overriding value. The bits are consumed in either case.
+    /// Consumes the next decision. Returns `Ok` with the first result that `accept` derives from
+    /// its random bits, or `Err` with its override.
     fn draw(&mut self, accept: impl Fn(u64) -> Option<u64>) -> Result<u64, u64> {
         let decision = self.state.next;
         self.state.next += 1;

@@ -1,8 +1,8 @@
-//! Virtual time, the only time in this crate.
+//! Virtual time, which is the only time that guests see, and the TSC derived from it.
 
 use serde::{Deserialize, Serialize};
 
-/// A moment in virtual time: nanoseconds since the machine's power-on.
+/// A point in virtual time, in nanoseconds since the power-on of a machine or the start of a world.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -14,17 +14,17 @@ impl VirtTime {
         self.0
     }
 
-    /// The moment `nanos` nanoseconds later, or the end of time.
+    /// The time `nanos` nanoseconds later, saturating.
     #[must_use]
     pub const fn after(self, nanos: u64) -> Self {
         Self(self.0.saturating_add(nanos))
     }
 }
 
-/// A time stamp counter: how it follows virtual time.
+/// A time stamp counter as a linear function of virtual time.
 ///
-/// `offset` is added modulo 2^64, so that a guest that writes the counter, or IA32_TSC_ADJUST,
-/// is described by another offset.
+/// `offset` is added modulo 2^64, so guest writes to the TSC or to IA32_TSC_ADJUST just change the
+/// offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TscClock {
     /// The frequency in kHz.
@@ -55,10 +55,9 @@ impl TscClock {
         (self.ticks(now) as u64).wrapping_add(self.offset)
     }
 
-    /// The first moment, not before `now`, at which the counter has reached `tsc`.
+    /// The earliest time, not before `now`, at which the counter has reached `tsc`.
     ///
-    /// It is `now` if the counter has reached it already, and `None` if it is not reached before
-    /// the end of time.
+    /// Returns `now` if it already has, and `None` if that time does not fit in 64 bits.
     pub fn time_at(&self, tsc: u64, now: VirtTime) -> Option<VirtTime> {
         let current = self.tsc(now);
         let Some(distance) = tsc.checked_sub(current).filter(|ticks| *ticks > 0) else {
@@ -74,9 +73,9 @@ impl TscClock {
         u64::try_from(nanos).ok().map(VirtTime)
     }
 
-    /// Ticks since power-on, which 64 bits don't hold at the end of time.
+    /// Ticks since power-on, which can exceed 64 bits.
     fn ticks(&self, now: VirtTime) -> u128 {
-        // Guests ask all the time, and a division of 128 bits is a call.
+        // Guests read the TSC constantly, and a 128-bit division is a library call.
         match now.as_nanos().checked_mul(self.khz) {
             Some(product) => (product / Self::NANOS_PER_KHZ_TICK as u64).into(),
             None => u128::from(now.as_nanos()) * u128::from(self.khz) / Self::NANOS_PER_KHZ_TICK,

@@ -1,9 +1,9 @@
-//! Tells on which host the tests run, since some of them compare with what it does, or need what it has.
+//! Prints a description of the host, since some tests compare against its CPU or need its features.
 
 use std::fs;
 use std::io::Write;
 
-/// What `/proc/cpuinfo` says of the first processor.
+/// The value of `key` for the first CPU in `/proc/cpuinfo`.
 fn cpuinfo(key: &str) -> String {
     let info = fs::read_to_string("/proc/cpuinfo").expect("there is /proc");
     let mut lines = info.lines().filter_map(|line| line.split_once(':'));
@@ -11,7 +11,7 @@ fn cpuinfo(key: &str) -> String {
     found.map_or("", |(_, value)| value).trim().to_owned()
 }
 
-/// Words of a list with whether they are in it.
+/// Lists `words`, prefixing those that are missing from `list` with "no".
 fn which(list: &str, words: &[&str]) -> String {
     let has = |word: &&str| {
         let no = if list.split(' ').any(|own| own == *word) {
@@ -27,7 +27,7 @@ fn which(list: &str, words: &[&str]) -> String {
 #[test]
 fn print_host_description() {
     let vendor = cpuinfo("vendor_id");
-    assert!(!vendor.is_empty(), "the make of the processor is not known");
+    assert!(!vendor.is_empty(), "the CPU's vendor is unknown");
     let features = which(
         &cpuinfo("flags"),
         &[
@@ -50,7 +50,7 @@ fn print_host_description() {
     };
     let name = cpuinfo("model name");
     let release = release.trim();
-    // Past the harness, which shows nothing of tests that pass.
+    // Write directly to stderr, because the harness hides the output of passing tests.
     let _ = writeln!(
         std::io::stderr(),
         "HOST: {vendor} ({name}), {features}; {cores} cores, Linux {release}, {kvm}"

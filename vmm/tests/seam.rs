@@ -1,13 +1,13 @@
-//! The seam between engines and everything else: only vmm/src/engine knows which engines there are,
-//! and others choose one by its name.
+//! A layering test: only vmm/src/engine may name a concrete engine. All other code selects one by
+//! `EngineKind`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Where source code is that must not know.
+/// The source directories to check.
 const DIRECTORIES: [&str; 4] = ["src", "../runner/src", "../sdk", "../guests"];
 
-/// Names of an engine's own things. `EngineKind`, `EngineOptions` and `EngineError` are the seam's.
+/// Engine-internal names. `EngineKind`, `EngineOptions` and `EngineError` are the public interface.
 const OWN: [&str; 8] = [
     "kvm_ioctls",
     "kvm_bindings",

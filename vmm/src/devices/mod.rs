@@ -1,9 +1,8 @@
-//! The devices of a machine, one folder each.
+//! The emulated devices, one module each.
 //!
-//! A device is a plain state struct plus pure steps. A step takes an access or the arrival of a
-//! moment and returns effects as data; the machine applies them. A device has no thread, no clock
-//! and no input or output of its own, so that saving, restoring, logging and testing it are the
-//! same for all of them.
+//! A device is a plain state struct with pure step functions. A step handles an access or a
+//! deadline and returns [`DeviceEffect`]s, which the machine applies. Devices have no threads,
+//! clocks or I/O, so they are all saved, restored, logged and tested in the same way.
 
 use crate::time::VirtTime;
 
@@ -17,7 +16,7 @@ pub mod sdk;
 pub mod serial;
 pub mod virtio;
 
-/// What a device's step does to the rest of the machine.
+/// An effect of a device step on the rest of the machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DeviceEffect {
     /// The level of an interrupt line into the IOAPIC and the PIC changed.
@@ -29,7 +28,7 @@ pub enum DeviceEffect {
         /// Whether the line is now asserted.
         asserted: bool,
     },
-    /// A processor's local APIC has to be told something.
+    /// An interrupt message for the local APICs.
     Ipi(Ipi),
     /// The PIC pair's output changed. It is wired to LINT0 of the local APICs: see
     /// [`lapic::LapicState::set_lint`].
@@ -42,20 +41,20 @@ pub enum DeviceEffect {
         /// The vector of the interrupt.
         vector: u8,
     },
-    /// Bytes went out on the serial line.
+    /// The guest wrote bytes to the serial port.
     Console(Vec<u8>),
-    /// A frame left a network interface.
+    /// The guest transmitted a frame.
     Frame {
         /// The index of the network interface.
         nic: usize,
         /// The frame, without its check sequence.
         bytes: Vec<u8>,
     },
-    /// Bytes went out on the control console.
+    /// The guest wrote bytes to the control console.
     Control(Vec<u8>),
-    /// A program sent an SDK message.
+    /// A guest program sent an SDK message.
     Sdk(Vec<u8>),
-    /// A program called the SDK port in a way that can't be served, for this reason.
+    /// A guest program made an invalid SDK call; the text is the reason.
     BadSdkCall(&'static str),
     /// The guest asked for power-off.
     PowerOff,
@@ -74,7 +73,7 @@ pub struct Ipi {
     pub level: bool,
     /// Whether this is an INIT de-assert, which modern processors ignore.
     pub deassert: bool,
-    /// Whom it is for.
+    /// The target CPUs.
     pub destination: IpiDestination,
 }
 
@@ -96,5 +95,5 @@ pub enum IpiDestination {
     Others(u32),
 }
 
-/// The next moment at which a device wants to be stepped, if any. The machine asks after each step.
+/// When a device must be stepped next, if ever. The machine queries it after each step.
 pub type DeviceDeadline = Option<VirtTime>;

@@ -1,35 +1,35 @@
-//! The content that a disk starts with, shared by all disks that were made from it.
+//! The initial, read-only contents of a disk, shared by all disks created from it.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// Bytes in memory.
+/// A shared byte buffer.
 pub type SharedBytes = Arc<dyn AsRef<[u8]> + Send + Sync>;
 
-/// Bytes that are not in memory, such as those of a large file, of which only what is read is fetched.
-/// The same offset always gives the same bytes: they are part of what a run is a function of.
+/// A lazily read disk image, such as a large file. It is an input of the run, so an offset must
+/// always yield the same bytes.
 pub trait DiskBacking: Send + Sync {
-    /// How many there are.
+    /// The length in bytes.
     fn len(&self) -> u64;
 
-    /// Whether there are none.
+    /// Whether the length is zero.
     fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Copies what is at `offset` into `into`, and zeros for what is beyond the end. This cannot fail
-    /// for the guest, whose disk has no such error; an implementation that cannot read remembers that,
-    /// and its maker must ask before believing what came of the run.
+    /// Copies the bytes at `offset` into `into`, with zeros beyond the end. Host read errors must
+    /// not reach the guest: an implementation records them, and its owner must check before
+    /// trusting the run.
     fn read(&self, offset: u64, into: &mut [u8]);
 
-    /// An offset, at least `offset`, before which there are only zeros from there on. It saves time and
-    /// makes no other difference, so `offset` itself is always right.
+    /// Returns an `end >= offset` such that `offset..end` is all zeros. Only an optimization:
+    /// returning `offset` is always correct.
     fn zeros_until(&self, offset: u64) -> u64 {
         offset
     }
 }
 
-/// The content that a disk starts with. It never changes; what is written lies over it.
+/// The initial contents of a disk. They are immutable; writes go to a copy-on-write overlay.
 #[derive(Clone, Default)]
 pub enum DiskBase {
     /// Zeros only.
@@ -37,7 +37,7 @@ pub enum DiskBase {
     Blank,
     /// These bytes, then zeros up to the size of the disk.
     Bytes(SharedBytes),
-    /// The same, fetched when it is read.
+    /// Like `Bytes`, but read on demand.
     Content(Arc<dyn DiskBacking>),
 }
 
@@ -47,7 +47,7 @@ impl DiskBase {
         Self::Bytes(Arc::new(bytes))
     }
 
-    /// The number of bytes that are not zeros by definition.
+    /// The length of the backing data in bytes. The rest of the disk is zeros.
     pub fn len(&self) -> u64 {
         match self {
             Self::Blank => 0,
@@ -56,12 +56,12 @@ impl DiskBase {
         }
     }
 
-    /// Whether all of it is zeros by definition.
+    /// Whether there is no backing data.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Copies what is at `offset` into `into`.
+    /// Copies the bytes at `offset` into `into`.
     pub fn read(&self, offset: u64, into: &mut [u8]) {
         let bytes = match self {
             Self::Blank => &[],
@@ -74,8 +74,8 @@ impl DiskBase {
         into[known..].fill(0);
     }
 
-    /// An offset, at least `offset`, before which there are only zeros from there on; the end of the
-    /// world if there is nothing else any more.
+    /// Returns an `end >= offset` such that `offset..end` is all zeros; `u64::MAX` beyond the
+    /// backing data.
     pub fn zeros_until(&self, offset: u64) -> u64 {
         match self {
             _ if offset >= self.len() => u64::MAX,

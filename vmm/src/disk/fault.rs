@@ -1,4 +1,4 @@
-//! What can go wrong with a disk, as data.
+//! Disk faults: their kinds, their triggers and their counters.
 
 use std::collections::BTreeMap;
 
@@ -7,49 +7,49 @@ use serde::{Deserialize, Serialize};
 
 use crate::tape::Stream;
 
-/// What goes wrong.
+/// The kind of a disk fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DiskFaultKind {
     /// A read fails.
     ReadError,
     /// A write fails, with nothing written.
     WriteError,
-    /// A write that the end of its machine interrupts, or that was not flushed when the power
-    /// failed, is kept in part.
+    /// A write is partially persisted, if it is in flight at power-off or unflushed at a power
+    /// loss.
     Torn,
-    /// A write succeeds, but in another place.
+    /// A write succeeds, but at another offset.
     Misdirected,
-    /// Bits on the medium turn over where an operation reads or has written; this and later reads
-    /// see it until the place is written again.
+    /// Bits flip on the medium within the range that an operation reads or writes. Reads see the
+    /// damage until the range is overwritten.
     BitFlip {
-        /// How many bits.
+        /// The number of bits to flip.
         bits: u64,
     },
     /// A flush reports success and makes nothing durable.
     LostFlush,
-    /// A write to pages that were never written fails, as in a thin pool without space.
+    /// A write to never-written pages fails, as in an exhausted thin pool.
     Full,
     /// An operation takes longer.
     Slow {
-        /// The least that is added, in nanoseconds.
+        /// The minimum added latency in nanoseconds.
         min: u64,
-        /// The most that is added, in nanoseconds.
+        /// The maximum added latency in nanoseconds.
         max: u64,
     },
 }
 
-/// A fault that is armed until it is disarmed or used up.
+/// A disk fault, which stays armed until it is disarmed or has triggered `times` times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskFault {
-    /// What goes wrong.
+    /// The kind of fault.
     pub kind: DiskFaultKind,
-    /// For how many of the operations.
+    /// The probability per matching operation.
     pub chance: Chance,
-    /// How often at most.
+    /// The maximum number of triggers, if limited.
     pub times: Option<u64>,
-    /// Only for operations that touch bytes from here on; a flush touches all.
+    /// The start of the byte range that an operation must overlap. A flush overlaps every range.
     pub offset: u64,
-    /// And only so many bytes from there.
+    /// The length of that range; `None` extends it to the end of the disk.
     pub length: Option<u64>,
 }
 
@@ -66,28 +66,28 @@ impl DiskFault {
     }
 }
 
-/// What a disk has done, and how often which fault struck.
+/// Operation and fault counters of a disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskCounters {
-    /// Reads asked for.
+    /// Read requests.
     pub reads: u64,
-    /// Writes asked for, with discards and writes of zeros.
+    /// Write requests, including discard and write-zeroes.
     pub writes: u64,
-    /// Flushes asked for.
+    /// Flush requests.
     pub flushes: u64,
     /// Bytes read successfully.
     pub bytes_read: u64,
     /// Bytes written successfully.
     pub bytes_written: u64,
-    /// Reads that a fault failed.
+    /// Injected read errors.
     pub read_errors: u64,
-    /// Writes that a fault failed.
+    /// Injected write errors.
     pub write_errors: u64,
-    /// Writes that were kept in part.
+    /// Partially persisted writes.
     pub torn: u64,
-    /// Writes that landed elsewhere.
+    /// Writes that went to the wrong offset.
     pub misdirected: u64,
-    /// Bits that turned over.
+    /// Flipped bits.
     pub bits_flipped: u64,
     /// Flushes that did nothing.
     pub lost_flushes: u64,
@@ -95,11 +95,11 @@ pub struct DiskCounters {
     pub full: u64,
     /// Operations that were slowed down.
     pub slowed: u64,
-    /// Unflushed pages that a power loss took, in part or whole.
+    /// Unflushed pages that were lost, wholly or partly, at a power loss.
     pub lost_pages: u64,
 }
 
-/// A fault and how often it can still strike.
+/// A fault with its remaining number of triggers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct ArmedDiskFault {
     fault: DiskFault,
@@ -112,7 +112,7 @@ pub(super) struct ArmedDiskFaults {
     armed: BTreeMap<u64, ArmedDiskFault>,
 }
 
-/// The bytes that an operation touches.
+/// The byte range of an operation.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct DiskExtent {
     pub offset: u64,
@@ -120,7 +120,7 @@ pub(super) struct DiskExtent {
 }
 
 impl DiskExtent {
-    /// What a flush touches.
+    /// The whole disk, as for a flush.
     pub const ALL: Self = Self {
         offset: 0,
         len: u64::MAX,
@@ -141,8 +141,8 @@ impl ArmedDiskFaults {
         self.armed.is_empty()
     }
 
-    /// The first armed fault of a kind that `wanted` accepts and that strikes an operation on
-    /// `extent`. Each candidate takes one decision from `stream`.
+    /// Returns the first armed fault that `wanted` selects and that triggers on `extent`. Each
+    /// candidate draws one decision from `stream`.
     pub fn trigger<T>(
         &mut self,
         extent: DiskExtent,

@@ -1,9 +1,10 @@
-//! The model of a disk: copy-on-write pages over a shared base, a volatile write cache, and faults.
+//! The disk model: copy-on-write pages over a shared base image, a volatile write cache, and
+//! faults.
 //!
-//! A disk has no time of its own. Whoever drives it asks [`VirtualDisk::service_time`] when an operation
-//! starts and carries the operation out when that time has passed. What was written is in the cache
-//! until a flush; only what is durable survives [`VirtualDisk::power_loss`]. A disk without writeback has no
-//! cache. Sectors of 512 bytes are what a crash can't split.
+//! A disk has no clock. Its caller queries [`VirtualDisk::service_time`] when an operation starts
+//! and performs the operation once that time has elapsed. Writes stay in the cache until a flush,
+//! and only durable data survives [`VirtualDisk::power_loss`]. A disk without writeback has no
+//! cache. Writes are atomic per 512-byte sector.
 
 mod base;
 mod fault;
@@ -29,84 +30,84 @@ use pages::{ALL_SECTORS, DiskPageBytes, DiskPages};
 
 /// The size of a sector in bytes.
 pub const SECTOR: u64 = 512;
-/// The size of a page in bytes, in which writes lie over the base.
+/// The size of a copy-on-write page in bytes.
 pub const PAGE: u64 = 4096;
 /// The longest serial number in bytes (virtio 1.2, 5.2.6.4).
 pub const SERIAL_MAX: usize = 20;
-/// The most bytes of one operation.
+/// The maximum size of one operation in bytes.
 pub const OPERATION_MAX: u64 = 4 << 20;
 
 const SECTORS_PER_PAGE: u64 = PAGE / SECTOR;
-/// Nanoseconds that an operation takes on a fast disk, whatever it does.
+/// The default base latency of an operation in nanoseconds, that of a fast disk.
 pub const LATENCY: u64 = 100_000;
 
-/// What a disk is.
+/// The configuration of a disk.
 #[derive(Debug, Clone)]
 pub struct DiskConfig {
     /// The serial number that the guest sees.
     pub serial: String,
     /// The size in bytes, a multiple of 512.
     pub size: u64,
-    /// The content that it starts with.
+    /// The initial contents.
     pub base: DiskBase,
     /// Whether writes are refused.
     pub read_only: bool,
     /// Whether writes wait in a volatile cache for a flush.
     pub writeback: bool,
-    /// How many nanoseconds every operation takes, besides one for each byte.
+    /// The base latency of an operation in nanoseconds. Each byte adds one nanosecond.
     pub latency: u64,
 }
 
-/// Why a disk could not be made.
+/// An invalid disk configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DiskError {
     /// The size is zero or not a multiple of a sector.
-    #[error("a disk can't have {size} bytes; use a positive multiple of {SECTOR}")]
+    #[error("invalid disk size of {size} bytes; use a positive multiple of {SECTOR}")]
     Size {
-        /// The size asked for.
+        /// The requested size.
         size: u64,
     },
-    /// The base does not fit.
-    #[error("{base} bytes do not fit on a disk of {size} bytes")]
+    /// The base image is larger than the disk.
+    #[error("a disk image of {base} bytes does not fit on a disk of {size} bytes")]
     Base {
         /// The length of the base in bytes.
         base: u64,
         /// The size of the disk in bytes.
         size: u64,
     },
-    /// The serial number is too long or has other characters than printable ASCII.
+    /// The serial number is too long or is not printable ASCII.
     #[error(
-        "`{serial}` can't be a disk's serial number: use at most {SERIAL_MAX} ASCII characters"
+        "invalid disk serial number `{serial}`; use at most {SERIAL_MAX} printable ASCII characters"
     )]
     Serial {
-        /// The serial number asked for.
+        /// The requested serial number.
         serial: String,
     },
 }
 
 /// An operation that failed, which the guest sees as an I/O error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the operation failed")]
+#[error("disk I/O error")]
 pub struct DiskIoError;
 
 /// A kind of operation, for [`VirtualDisk::service_time`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DiskOperation {
-    /// Reading.
+    /// A read.
     Read,
-    /// Writing, discarding, writing zeros.
+    /// A write, discard or write-zeroes.
     Write,
-    /// Making durable what was written.
+    /// A cache flush.
     Flush,
 }
 
-/// A disk. Copies share all pages that neither has written since.
+/// A simulated disk. Clones share pages until one of them writes.
 #[derive(Debug, Clone)]
 pub struct VirtualDisk {
     config: DiskConfig,
     durable: DiskPages,
     cache: DiskPages,
-    /// Writes that the end of the machine interrupted.
+    /// Writes that were in flight at power-off, as (offset, data). A power loss may tear them.
     interrupted_writes: Vec<(u64, Vec<u8>)>,
     faults: ArmedDiskFaults,
     stream: Stream,
@@ -114,10 +115,10 @@ pub struct VirtualDisk {
 }
 
 impl VirtualDisk {
-    /// A disk with the content of its base.
+    /// Creates a disk with the contents of its base image.
     ///
     /// # Errors
-    /// If its size or serial number is impossible.
+    /// If the size or the serial number is invalid, or the base image does not fit.
     pub fn new(config: DiskConfig) -> Result<Self, DiskError> {
         let (size, base) = (config.size, config.base.len());
         if size == 0 || !size.is_multiple_of(SECTOR) {
@@ -143,10 +144,10 @@ impl VirtualDisk {
         })
     }
 
-    /// A disk of zeros with a write cache.
+    /// Creates a zero-filled disk with a write cache.
     ///
     /// # Errors
-    /// If its size or serial number is impossible.
+    /// If the size or the serial number is invalid.
     pub fn blank(serial: &str, size: u64) -> Result<Self, DiskError> {
         Self::new(DiskConfig {
             serial: serial.to_owned(),
@@ -178,19 +179,19 @@ impl VirtualDisk {
         self.config.writeback
     }
 
-    /// What it has done so far.
+    /// The operation and fault counters.
     pub fn counters(&self) -> &DiskCounters {
         &self.counters
     }
 
-    /// Pages that lie over the base, durable or not; a measure of its memory.
+    /// The number of overlay pages, durable or cached; a measure of memory use.
     pub fn pages_written(&self) -> usize {
         self.durable.len() + self.cache.len()
     }
 
-    /// Puts the disk into a machine: its choices come from stream `name` of `tape`, at the decision
-    /// after the last one if the disk drew from a stream of this name before. What was under way in
-    /// an earlier machine is forgotten.
+    /// Attaches the disk to a machine. Fault decisions come from stream `name` of `tape`,
+    /// continuing at the previous position if the disk already used that stream. Interrupted writes
+    /// of an earlier machine are discarded.
     pub fn attach(&mut self, tape: &Tape, name: &str) {
         self.interrupted_writes.clear();
         self.stream = if self.stream.state().name == name {
@@ -200,12 +201,12 @@ impl VirtualDisk {
         };
     }
 
-    /// Goes on with the decisions of `tape`, at the position at which it is.
+    /// Switches to `tape`, keeping the stream position.
     pub fn set_tape(&mut self, tape: &Tape) {
         self.stream = tape.resume(self.stream.state());
     }
 
-    /// Arms a fault. One that was armed with the same id is replaced.
+    /// Arms a fault, replacing any with the same id.
     pub fn arm(&mut self, id: u64, fault: DiskFault) {
         self.faults.arm(id, fault);
     }
@@ -234,10 +235,10 @@ impl VirtualDisk {
         latency.saturating_add(len).saturating_add(added)
     }
 
-    /// Reads `into.len()` bytes at `offset`, both multiples of a sector.
+    /// Reads `into.len()` bytes at `offset`. Both must be multiples of the sector size.
     ///
     /// # Errors
-    /// If the range is not on the disk or a fault says so.
+    /// If the range is invalid or a fault triggers.
     pub fn read(&mut self, offset: u64, into: &mut [u8]) -> Result<(), DiskIoError> {
         self.counters.reads += 1;
         let extent = self.extent(offset, into.len() as u64)?;
@@ -251,11 +252,11 @@ impl VirtualDisk {
         Ok(())
     }
 
-    /// Writes `bytes` at `offset`; offset and length are multiples of a sector. The bytes are durable
-    /// at once if `through` is set or the disk has no cache.
+    /// Writes `bytes` at `offset`. Offset and length must be multiples of the sector size. The
+    /// write is durable immediately if `through` is set or the disk has no cache.
     ///
     /// # Errors
-    /// If the range is not on the disk, the disk is read-only, or a fault says so.
+    /// If the range is invalid, the disk is read-only, or a fault triggers.
     pub fn write(&mut self, offset: u64, bytes: &[u8], through: bool) -> Result<(), DiskIoError> {
         let offset = self.begin_write(offset, bytes.len() as u64)?;
         self.store(offset, bytes, through || !self.config.writeback);
@@ -263,7 +264,7 @@ impl VirtualDisk {
         Ok(())
     }
 
-    /// Makes `len` bytes at `offset` zeros: what both a write of zeros and a discard do.
+    /// Zeroes `len` bytes at `offset`, for both write-zeroes and discard.
     ///
     /// # Errors
     /// As for [`Self::write`].
@@ -284,10 +285,10 @@ impl VirtualDisk {
         Ok(())
     }
 
-    /// Makes everything durable that was written so far.
+    /// Makes all cached writes durable.
     ///
     /// # Errors
-    /// None so far: a flush that is lost reports success.
+    /// Never: a lost flush also reports success.
     pub fn flush(&mut self) -> Result<(), DiskIoError> {
         self.counters.flushes += 1;
         if self.triggers(DiskExtent::ALL, DiskFaultKind::LostFlush) {
@@ -299,8 +300,8 @@ impl VirtualDisk {
         Ok(())
     }
 
-    /// The end of the machine interrupts a write. A torn write is kept in part; otherwise the write
-    /// has not happened, unless the power fails as well.
+    /// Handles a write that was in flight at power-off. If a torn-write fault triggers, a prefix is
+    /// stored. Otherwise the write is dropped, unless a following [`Self::power_loss`] tears it.
     pub fn interrupt(&mut self, offset: u64, bytes: Vec<u8>) {
         let Ok(extent) = self.extent(offset, bytes.len() as u64) else {
             return;
@@ -317,9 +318,9 @@ impl VirtualDisk {
         }
     }
 
-    /// The power fails: what is not durable is lost, but of a share `torn` of
-    /// the writes under way and of the unflushed pages some sectors are kept, drawn from `stream`. A
-    /// [`DiskFaultKind::Torn`] fault adds to the share.
+    /// Simulates a power loss, which discards all data that is not durable. Each unflushed page and
+    /// interrupted write is instead partly persisted with probability `torn`, drawn from `stream`.
+    /// An armed [`DiskFaultKind::Torn`] fault can tear further pages.
     pub fn power_loss(&mut self, torn: Chance, stream: &mut Stream) {
         let cache = self.cache.take();
         cache.for_each(&mut |index, sectors, bytes| {
@@ -331,10 +332,11 @@ impl VirtualDisk {
             if stream.happens(torn) || self.triggers(extent, DiskFaultKind::Torn) {
                 let nth = stream.range(1, (1 << sectors.count_ones()) - 1);
                 let kept = deposit_bits(nth, sectors);
-                // The others are on the medium as they were flushed, which no power loss undoes.
+                // Only unflushed sectors may change: a power loss never undoes a flush.
                 assert!(
                     kept != 0 && kept & !sectors == 0,
-                    "of sectors {sectors:#b} of a page {kept:#b} are torn"
+                    "torn sectors {kept:#b} are not a non-empty subset of the unflushed \
+                     sectors {sectors:#b}"
                 );
                 self.persist_sectors(index, kept, bytes);
                 self.counters.torn += 1;
@@ -348,7 +350,7 @@ impl VirtualDisk {
         }
     }
 
-    /// What is written and not flushed, so that a power loss takes it: offsets and lengths in bytes.
+    /// The unflushed ranges, which a power loss would discard, as (offset, length) in bytes.
     pub fn unflushed(&self) -> Vec<(u64, u64)> {
         let mut runs: Vec<(u64, u64)> = Vec::new();
         self.cache.for_each(&mut |index, sectors, _| {
@@ -363,7 +365,7 @@ impl VirtualDisk {
         runs
     }
 
-    /// Copies what a read without faults would give, from anywhere on the disk; zeros beyond it.
+    /// Reads any byte range without faults or counters; zeros beyond the end of the disk.
     pub fn peek(&self, offset: u64, into: &mut [u8]) {
         for_pages(offset, into.len() as u64, |index, start, range| {
             let into = &mut into[range];
@@ -375,7 +377,7 @@ impl VirtualDisk {
         });
     }
 
-    /// The digest of everything that decides what the disk does next.
+    /// Hashes all state that affects the disk's future behavior.
     pub fn digest(&mut self) -> u128 {
         let mut hasher = XxHash3_128::new();
         hasher.write(&self.durable.digest().to_le_bytes());
@@ -390,7 +392,7 @@ impl VirtualDisk {
         hasher.finish_128()
     }
 
-    /// The bytes that an operation touches, if they are sectors of the disk.
+    /// Validates that a range is sector-aligned and within the disk.
     fn extent(&self, offset: u64, len: u64) -> Result<DiskExtent, DiskIoError> {
         let end = offset.checked_add(len).ok_or(DiskIoError)?;
         let whole = offset.is_multiple_of(SECTOR) && len.is_multiple_of(SECTOR);
@@ -411,7 +413,7 @@ impl VirtualDisk {
                 .is_some()
     }
 
-    /// Decides what becomes of a write. Returns where it lands.
+    /// Validates a write and applies write faults. Returns the offset at which it lands.
     fn begin_write(&mut self, offset: u64, len: u64) -> Result<u64, DiskIoError> {
         self.counters.writes += 1;
         let extent = self.extent(offset, len)?;
@@ -443,7 +445,7 @@ impl VirtualDisk {
         self.counters.bytes_written += len;
     }
 
-    /// Whether a write needs pages that the disk does not have yet.
+    /// Whether a write touches a page that has never been written.
     fn allocates(&self, extent: DiskExtent) -> bool {
         let last = extent.offset.saturating_add(extent.len.max(1) - 1) / PAGE;
         (extent.offset / PAGE..=last)
@@ -460,7 +462,7 @@ impl VirtualDisk {
                 DiskFaultKind::BitFlip { bits } => Some(bits),
                 _ => None,
             });
-        // More flips than bits would only undo each other.
+        // Cap the count: further flips would only undo earlier ones.
         for _ in 0..bits.unwrap_or(0).min(extent.len * 8) {
             let bit = self.stream.below(extent.len * 8);
             let (at, mask) = (extent.offset + bit / 8, 1 << (bit % 8));
@@ -480,9 +482,9 @@ impl VirtualDisk {
         }
     }
 
-    /// Stores bytes that lie on the disk.
+    /// Stores `bytes` at a validated offset, durably or in the cache.
     fn store(&mut self, offset: u64, bytes: &[u8], durable: bool) {
-        // Wherever a fault or the end of a machine has it land.
+        // This also holds for misdirected and torn writes.
         assert!(
             self.extent(offset, bytes.len() as u64).is_ok(),
             "{} bytes at {offset} are not sectors of a disk of {} bytes",
@@ -499,7 +501,7 @@ impl VirtualDisk {
             let bytes = &bytes[range];
             let sectors = sectors_of(start, bytes.len());
             if durable || cache.contains(index) {
-                // A page in the cache stands before the medium, so that both have to know.
+                // A cached page shadows the medium, so a durable write must update both.
                 let stale = || base_page(&config.base, index);
                 if durable {
                     medium.write(index, ALL_SECTORS, stale)[start..start + bytes.len()]
@@ -520,9 +522,9 @@ impl VirtualDisk {
         });
     }
 
-    /// Makes a page zeros at little cost, for guests discard whole disks. Where the base is zeros
-    /// anyway, and it may be a terabyte of them, nothing is remembered. Up to `zeros_until` the base is
-    /// known to be zeros.
+    /// Zeroes a page cheaply, because guests discard whole disks. Nothing is stored where the base
+    /// is already zero, which may be a terabyte. `zeros_until` caches how far the base is known to
+    /// be zero.
     fn zero_page(&mut self, index: u64, durable: bool, zeros_until: &mut u64) {
         static ZEROS: LazyLock<Arc<DiskPageBytes>> = LazyLock::new(|| Arc::new([0; PAGE as usize]));
         let known = self.durable.contains(index) || self.cache.contains(index);
@@ -537,8 +539,8 @@ impl VirtualDisk {
         }
     }
 
-    /// Whether a page of the base is all zeros. That depends on its content only, not on how the base
-    /// is kept.
+    /// Whether a page of the base is all zeros. The result depends only on the contents, not on how
+    /// the base is stored.
     fn base_page_is_zero(&self, index: u64, zeros_until: &mut u64) -> bool {
         let (start, end) = (index * PAGE, (index + 1) * PAGE);
         if *zeros_until < end {
@@ -567,20 +569,20 @@ fn base_page(base: &DiskBase, index: u64) -> DiskPageBytes {
     bytes
 }
 
-/// The first sectors of an interrupted write, which are all that is kept of it: at least one and, if
-/// there are several, not all.
+/// The prefix of an interrupted write that is persisted: at least one sector and, if there are
+/// several, not all.
 fn torn_prefix<'a>(bytes: &'a [u8], stream: &mut Stream) -> &'a [u8] {
     let sectors = bytes.len() as u64 / SECTOR;
     let kept = stream.range(1, sectors.saturating_sub(1).max(1));
     invariant!(
         kept < sectors || sectors == 1,
-        "a torn write is whole: {kept} of {sectors} sectors"
+        "a torn write kept all of its data: {kept} of {sectors} sectors"
     );
     &bytes[..(kept * SECTOR) as usize]
 }
 
-/// Calls `part` with the page, the start in it and the range of bytes for each page that `len` bytes
-/// at `offset` touch.
+/// Splits `len` bytes at `offset` by page. Calls `part` with the page index, the offset in the page
+/// and the range within the buffer.
 fn for_pages(offset: u64, len: u64, mut part: impl FnMut(u64, usize, std::ops::Range<usize>)) {
     let mut done = 0;
     while done < len {
@@ -595,13 +597,13 @@ fn for_pages(offset: u64, len: u64, mut part: impl FnMut(u64, usize, std::ops::R
     }
 }
 
-/// The sectors of a page that `len` bytes at `start` fill.
+/// The bitmask of the sectors of a page that `len` bytes at `start` cover.
 fn sectors_of(start: usize, len: usize) -> u8 {
     let (first, end) = (start as u64 / SECTOR, (start + len) as u64 / SECTOR);
     (first..end).fold(0, |sectors, sector| sectors | 1 << sector)
 }
 
-/// The bits of `nth` moved to the places of the bits that are set in `sectors`.
+/// Deposits the low bits of `nth` at the set bits of `sectors`, like the PDEP instruction.
 fn deposit_bits(nth: u64, sectors: u8) -> u8 {
     (0..u8::BITS)
         .filter(|bit| sectors >> bit & 1 != 0)
@@ -611,5 +613,5 @@ fn deposit_bits(nth: u64, sectors: u8) -> u8 {
 }
 
 fn digest_of(state: &impl Serialize) -> u128 {
-    XxHash3_128::oneshot(&postcard::to_allocvec(state).expect("disk states have a postcard form"))
+    XxHash3_128::oneshot(&postcard::to_allocvec(state).expect("disk state is serializable"))
 }

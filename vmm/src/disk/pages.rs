@@ -1,4 +1,4 @@
-//! Pages that were written, with a digest that costs only what changed.
+//! A disk's overlay: a copy-on-write page map with an incremental digest.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,16 +16,16 @@ pub(super) type DiskPageBytes = [u8; PAGE as usize];
 pub(super) const ALL_SECTORS: u8 = u8::MAX;
 const _: () = assert!(SECTORS_PER_PAGE == u8::BITS as u64);
 
-/// A page and which of its sectors count.
+/// An overlay page and the bitmask of its written sectors.
 #[derive(Debug, Clone)]
 struct DiskPage {
     bytes: Arc<DiskPageBytes>,
     sectors: u8,
-    /// Its part of the digest, unless the page is stale.
+    /// This page's term of the digest. Out of date while the page is in `stale`.
     hash: u128,
 }
 
-/// Pages by their index. Copies share the pages that are the same in both, and cost next to nothing.
+/// Overlay pages by index. Cloning is cheap, and clones share unchanged pages.
 #[derive(Debug, Clone, Default)]
 pub(super) struct DiskPages {
     slots: RadixTree<DiskPage>,
@@ -47,8 +47,8 @@ impl DiskPages {
         self.slots.get(index).map(|slot| &*slot.bytes)
     }
 
-    /// The page for writing to the sectors whose bits are set; `fill` makes its content if there
-    /// is no such page yet.
+    /// Returns page `index` for writing and marks `sectors` as written. `fill` provides the
+    /// contents of a new page.
     pub fn write(
         &mut self,
         index: u64,
@@ -60,13 +60,13 @@ impl DiskPages {
         Arc::make_mut(&mut slot.bytes)
     }
 
-    /// Makes page `index` a shared one, all of whose sectors count.
+    /// Replaces page `index` with a shared page and marks all its sectors as written.
     pub fn put(&mut self, index: u64, bytes: Arc<DiskPageBytes>) {
         let slot = self.slot(index, || Arc::clone(&bytes));
         (slot.bytes, slot.sectors) = (bytes, ALL_SECTORS);
     }
 
-    /// The slot of a page that is about to change.
+    /// Returns the entry of a page that is about to change, and marks its hash as stale.
     fn slot(&mut self, index: u64, fill: impl FnOnce() -> Arc<DiskPageBytes>) -> &mut DiskPage {
         self.stale.insert(index);
         let place = self.slots.entry(index);
@@ -78,17 +78,17 @@ impl DiskPages {
         })
     }
 
-    /// Calls `page` with the index, the sectors that count and the bytes of each page, in ascending order.
+    /// Calls `page` with the index, written sectors and bytes of each page, in ascending order.
     pub fn for_each<'a>(&'a self, page: &mut impl FnMut(u64, u8, &'a Arc<DiskPageBytes>)) {
         self.slots
             .for_each(&mut |index, slot| page(index, slot.sectors, &slot.bytes));
     }
 
-    /// The pages for a file, and which of their sectors count.
+    /// Adds the pages to a page store. Returns their references and their sector masks.
     pub fn pack(&self, writer: &mut PageStoreWriter) -> (PageList, Vec<u8>) {
         let mut places = Vec::new();
         let mut counting = Vec::new();
-        // Hashes are found again.
+        // Hashes are recomputed after loading.
         self.for_each(&mut |index, sectors, bytes| {
             places.push((index, writer.add(Arc::clone(bytes))));
             counting.push(sectors);
@@ -96,7 +96,7 @@ impl DiskPages {
         (PageList(places), counting)
     }
 
-    /// What was packed of a disk of `count` pages.
+    /// Deserializes the overlay of a disk with `count` pages.
     pub fn unpack(
         count: u64,
         (places, sectors): &(PageList, Vec<u8>),
@@ -115,7 +115,7 @@ impl DiskPages {
         std::mem::take(self)
     }
 
-    /// The digest of all pages, of which those written since the last call are hashed.
+    /// The digest of all pages. Rehashes only those written since the last call.
     pub fn digest(&mut self) -> u128 {
         for index in std::mem::take(&mut self.stale) {
             let Some(slot) = self.slots.entry(index) else {

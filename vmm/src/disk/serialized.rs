@@ -1,4 +1,5 @@
-//! Disks in files: what lies over their bases, and what is armed.
+//! The serialized form of a disk: its overlay pages, armed faults and counters, without the base
+//! image.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +9,7 @@ use super::{PAGE, VirtualDisk};
 use crate::page_store::{PageList, PageStore, PageStoreWriter, SnapshotReadError};
 use crate::tape::{StreamState, Tape};
 
-/// A disk without its configuration, and with the numbers of its pages.
+/// A disk's mutable state, with pages replaced by references into a page store.
 #[derive(Serialize, Deserialize)]
 pub struct SerializedDisk {
     size: u64,
@@ -21,9 +22,9 @@ pub struct SerializedDisk {
 }
 
 impl VirtualDisk {
-    /// The disk for a file.
+    /// Serializes the disk, adding its pages to the page store.
     pub fn pack(&self, writer: &mut PageStoreWriter) -> SerializedDisk {
-        // Every field is named, so that a new one can't be forgotten.
+        // Exhaustive destructuring: a new field fails to compile until it is handled.
         let Self {
             config,
             durable,
@@ -44,11 +45,11 @@ impl VirtualDisk {
         }
     }
 
-    /// This disk, of which only the configuration matters, as it was packed. Whoever has it attaches it to
-    /// a tape.
+    /// Deserializes a disk, taking the configuration from `self`. The caller must attach the result
+    /// to a tape.
     ///
     /// # Errors
-    /// It was another one.
+    /// If the saved disk has a different size or invalid page references.
     pub fn unpack(
         &self,
         packed: SerializedDisk,
@@ -64,7 +65,7 @@ impl VirtualDisk {
             counters,
         } = packed;
         if size != self.config.size {
-            return Err(SnapshotReadError::Other("a disk has another size"));
+            return Err(SnapshotReadError::Other("a disk has a different size"));
         }
         let count = size.div_ceil(PAGE);
         Ok(Self {
@@ -78,17 +79,19 @@ impl VirtualDisk {
         })
     }
 
-    /// As many of these disks, one after the other, as were packed.
+    /// Deserializes one disk for each of `disks`, in order.
     ///
     /// # Errors
-    /// It was another number, or one was another one.
+    /// If the number of disks differs, or as [`Self::unpack`].
     pub fn unpack_all(
         disks: &[Self],
         packed: Vec<SerializedDisk>,
         store: &PageStore,
     ) -> Result<Vec<Self>, SnapshotReadError> {
         if disks.len() != packed.len() {
-            return Err(SnapshotReadError::Other("a node has other disks"));
+            return Err(SnapshotReadError::Other(
+                "a node has a different number of disks",
+            ));
         }
         let pairs = disks.iter().zip(packed);
         pairs

@@ -161,7 +161,7 @@ fn torn_pages_keep_whole_sectors_of_what_was_written() {
         for (sector, bytes) in bytes.chunks(512).enumerate() {
             assert!(bytes.iter().all(|byte| *byte == sectors[sector]));
         }
-        assert_eq!(sectors[..2], [1, 1], "sectors that nobody wrote");
+        assert_eq!(sectors[..2], [1, 1], "unwritten sectors changed");
         assert!(sectors.contains(&2), "nothing was kept");
         some_in_part |= sectors[2..].contains(&1);
         assert_eq!(disk.counters().torn, 1);
@@ -357,13 +357,14 @@ fn reattaching_continues_the_fault_stream() {
     assert_eq!(disk.stream.state().next, 0);
 }
 
-/// A disk after `steps` drawn operations, and what it should hold: all bytes, and the durable ones.
+/// Runs `steps` random operations. Returns the disk, its expected contents and its expected durable
+/// contents.
 fn run_random_ops(seed: u64, steps: u64) -> (VirtualDisk, Vec<u8>, Vec<u8>) {
     let base: Vec<u8> = (0..5 * PAGE + 512).map(|at| (at / 512) as u8).collect();
     run_random_ops_over(DiskBase::from_bytes(base.clone()), &base, seed, steps)
 }
 
-/// The same over a base of these bytes.
+/// Like [`run_random_ops`], over the base `kept`, whose contents are `bytes`.
 fn run_random_ops_over(
     kept: DiskBase,
     bytes: &[u8],
@@ -427,14 +428,14 @@ fn digest_does_not_depend_on_when_it_was_asked_for() {
     for _ in 0..3 {
         assert_eq!(last.digest(), asked_once.digest());
     }
-    // One more bit, on the medium or only in the cache, is another state.
+    // The same write gives a different digest on the medium than in the cache.
     let mut other = last.clone();
     other.write(0, &[0x5a; 512], false).unwrap();
     last.write(0, &[0x5a; 512], true).unwrap();
     assert_ne!(other.digest(), last.digest());
 }
 
-/// A base that is not in memory: `bytes` at `at`, and zeros on all sides, of which it knows.
+/// A lazily read base with `bytes` at `at` and known zeros elsewhere.
 struct SparseBacking {
     at: u64,
     bytes: Vec<u8>,
@@ -452,7 +453,7 @@ impl SparseBacking {
         })
     }
 
-    /// How often something was read.
+    /// The number of reads so far.
     fn fetched(&self) -> u64 {
         self.fetched.load(Ordering::Relaxed)
     }
@@ -528,8 +529,8 @@ fn a_terabyte_of_zeros_costs_nothing_to_have_to_hash_and_to_discard() {
         disk.flush().unwrap();
         disk.digest();
     }
-    // Only the two pages with something in them are remembered, and looked at: once to see that, and
-    // once when what lies over them is flushed.
+    // Only the two non-zero pages are stored. Each is read twice: to check for zeros, and when its
+    // overlay is flushed.
     assert_eq!(disk.pages_written(), 2);
     assert_eq!(content.fetched(), 4);
     assert_eq!(read(&mut disk, TERABYTE / 2, 2 * PAGE).unwrap(), [0; 8192]);

@@ -1,4 +1,4 @@
-//! Compares two logs and finds where they part.
+//! Comparison of two determinism logs, to find the first record that differs.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -10,24 +10,24 @@ use super::format::{DlogError, DlogReader};
 /// Records shown before a divergence, for context.
 const CONTEXT: usize = 5;
 
-/// What a comparison leaves out.
+/// The fields that a comparison ignores.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DlogIgnore {
-    /// Values that were read or written, console bytes, registers and hashes: only what happened is
-    /// compared, not what it carried.
+    /// Values read or written, console bytes, registers and hashes. Only the sequence of events is
+    /// compared.
     pub payloads: bool,
     /// Virtual times and instruction counts.
     pub times: bool,
 }
 
-/// The first place at which two logs differ.
+/// The first difference between two logs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DlogDivergence {
     /// The number of the first record that differs, from zero.
     pub index: u64,
-    /// What differs about it.
+    /// A short description of the difference.
     pub what: &'static str,
-    /// The records before it, which both logs have; oldest first.
+    /// The preceding records, common to both logs, oldest first.
     pub context: Vec<DlogRecord>,
     /// The left log's record, unless it ended.
     pub left: Option<DlogRecord>,
@@ -72,12 +72,12 @@ pub fn diff<L: BufRead, R: BufRead>(
     Ok(None)
 }
 
-/// What differs between two records, if anything that is not ignored does.
+/// Describes how two records differ, or returns `None` if they differ only in ignored fields.
 fn difference(a: &DlogRecord, b: &DlogRecord, ignore: DlogIgnore) -> Option<&'static str> {
     if !a.event.same_shape(&b.event) {
         Some("the events differ")
     } else if !ignore.times && (a.time, a.retired) != (b.time, b.retired) {
-        Some("the moments differ")
+        Some("the timestamps differ")
     } else if !ignore.payloads && a.event != b.event {
         Some("the payloads differ")
     } else {

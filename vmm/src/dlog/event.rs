@@ -1,4 +1,4 @@
-//! What a determinism log records.
+//! The records and events of a determinism log.
 
 use std::fmt;
 
@@ -7,18 +7,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::time::VirtTime;
 
-/// One entry of a log: something that happened, and when.
+/// One timestamped log entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DlogRecord {
     /// The virtual time.
     pub time: VirtTime,
-    /// Instructions that the machine's vCPUs together had retired.
+    /// Instructions retired by all vCPUs so far.
     pub retired: u64,
-    /// What happened.
+    /// The event.
     pub event: DlogEvent,
 }
 
-/// A read or a write that left a CPU.
+/// An MMIO, port or MSR access by a vCPU.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BusTransfer {
     /// The index of the vCPU.
@@ -29,13 +29,13 @@ pub struct BusTransfer {
     pub address: u64,
     /// The size in bytes.
     pub size: u8,
-    /// What was read or written.
+    /// The value read or written.
     pub value: u64,
 }
 
-/// Something that happened in a machine.
+/// An event in a machine.
 ///
-/// The order of the variants is part of the file format; new ones go to the end.
+/// The order of the variants is part of the file format; append new ones.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DlogEvent {
     /// A maskable interrupt was delivered.
@@ -62,29 +62,29 @@ pub enum DlogEvent {
         /// The page of its entry point.
         page: u8,
     },
-    /// A device was accessed in memory.
+    /// An MMIO access.
     Mmio(BusTransfer),
-    /// A port was accessed.
+    /// A port I/O access.
     Port(BusTransfer),
-    /// A model-specific register of the machine was accessed.
+    /// An access to an MSR that the machine emulates.
     Msr(BusTransfer),
-    /// Another vCPU got its turn.
+    /// The scheduler switched to another vCPU.
     Slice {
         /// The index of the vCPU.
         vcpu: u32,
-        /// The most instructions that it may run; `u64::MAX` if it is alone.
+        /// The timeslice in instructions; `u64::MAX` if no other vCPU is runnable.
         budget: u64,
     },
-    /// The timers of the devices that were due expired.
+    /// Device timers expired.
     Timer {
-        /// The deadline of the earliest.
+        /// The earliest expired deadline.
         due: VirtTime,
     },
-    /// Bytes went out on the console.
+    /// The guest wrote to the serial console.
     Console(#[serde(with = "serde_bytes")] Vec<u8>),
     /// All vCPUs were idle, and time jumped.
     Idle {
-        /// The moment jumped to.
+        /// The time after the jump.
         until: VirtTime,
     },
     /// The registers of a vCPU.
@@ -94,16 +94,16 @@ pub enum DlogEvent {
         /// All of its architectural state.
         state: Box<CpuState>,
     },
-    /// Hashes of RAM pages that changed since they were last written: page index and hash.
+    /// The RAM pages that changed since the previous state hash, as (page index, hash).
     Pages(Vec<(u64, u128)>),
     /// A state hash was taken.
     Hash {
         /// The chained hash.
         chain: u128,
     },
-    /// The machine stopped for good.
+    /// The machine stopped permanently.
     End {
-        /// Why.
+        /// The reason.
         why: String,
     },
 }
@@ -130,7 +130,7 @@ impl DlogEvent {
         }
     }
 
-    /// Whether two events are the same but for what they carry: values, bytes, registers, hashes.
+    /// Whether two events are equal apart from their payloads: values, bytes, registers and hashes.
     pub fn same_shape(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Mmio(a), Self::Mmio(b))

@@ -1,9 +1,9 @@
-//! The file: a header, then records, each with its length in front.
+//! The determinism log's file format: a header followed by length-prefixed records.
 //!
-//! Header: the magic number, the major and the minor version (u16, little-endian), and a title with
-//! its length (u16). Record: the length (LEB128), then the body in postcard's wire format, in which
-//! time and instruction count are differences to the record before. A reader of another major version
-//! refuses the file; a minor version only adds kinds of events.
+//! The header has the magic number, the major and minor version (u16, little-endian), and a title
+//! prefixed with its length (u16). A record has its length (LEB128) and a postcard body, whose time
+//! and instruction count are deltas from the previous record. Readers reject other major versions;
+//! a minor version only adds event kinds.
 
 use std::io::{self, BufRead, Read, Write};
 
@@ -18,23 +18,23 @@ pub const MAGIC: [u8; 8] = *b"CHAOSLOG";
 pub const MAJOR: u16 = 1;
 /// The version that changes when kinds of events are added.
 pub const MINOR: u16 = 0;
-/// The most bytes of a record's body.
+/// The maximum size of a record's body in bytes.
 pub const RECORD_MAX: usize = 1 << 16;
-/// The most bytes of a title.
+/// The maximum size of a title in bytes.
 pub const TITLE_MAX: usize = 256;
-/// The most bytes of one console record and pages of one page record, so that they fit.
+/// The maximum console bytes or page hashes per record, which keeps records below [`RECORD_MAX`].
 pub(crate) const CHUNK_MAX: usize = 1024;
 
-/// Why a log can't be read or written.
+/// An error in reading or writing a determinism log.
 #[derive(Debug, thiserror::Error)]
 pub enum DlogError {
     /// Reading or writing failed.
-    #[error("the determinism log can't be accessed: {0}")]
+    #[error("cannot access the determinism log: {0}")]
     Io(#[from] io::Error),
-    /// The file is something else.
+    /// The magic number is wrong.
     #[error("the file is not a determinism log")]
     Magic,
-    /// The file is of another format version.
+    /// The major version is not supported.
     #[error("the determinism log has format {major}.{minor}, but this program reads {MAJOR}.x")]
     Version {
         /// The file's major version.
@@ -42,23 +42,23 @@ pub enum DlogError {
         /// The file's minor version.
         minor: u16,
     },
-    /// The file ends in the midst of a record.
-    #[error("the determinism log is cut off in record {index}")]
+    /// The file ends inside a record.
+    #[error("the determinism log is truncated in record {index}")]
     Truncated {
         /// The number of the record, from zero.
         index: u64,
     },
-    /// A record makes no sense.
+    /// A record cannot be decoded.
     #[error("record {index} of the determinism log is damaged: {what}")]
     Damaged {
         /// The number of the record, from zero.
         index: u64,
-        /// What is wrong.
+        /// A description of the damage.
         what: String,
     },
 }
 
-/// A record as it is on disk.
+/// A record's body as stored, with delta-encoded time and instruction count.
 #[derive(Serialize)]
 struct RecordBodyRef<'a> {
     time: u64,
@@ -73,7 +73,7 @@ struct RecordBody {
     event: DlogEvent,
 }
 
-/// Writes a log.
+/// The writer of a determinism log.
 pub struct DlogWriter<W: Write> {
     out: W,
     time: u64,
@@ -129,10 +129,10 @@ impl<W: Write> DlogWriter<W> {
         }
     }
 
-    /// Writes out what is buffered and returns the underlying writer.
+    /// Flushes and returns the underlying writer.
     ///
     /// # Errors
-    /// If that fails.
+    /// If the flush fails.
     pub fn finish(mut self) -> Result<W, DlogError> {
         self.out.flush()?;
         Ok(self.out)
@@ -162,7 +162,7 @@ impl<W: Write> DlogWriter<W> {
     }
 }
 
-/// Reads a log. It iterates over the records and ends after the first error.
+/// An iterator over the records of a determinism log. It ends after the first error.
 pub struct DlogReader<R: BufRead> {
     input: R,
     title: String,
@@ -177,7 +177,7 @@ impl<R: BufRead> DlogReader<R> {
     /// Opens a log.
     ///
     /// # Errors
-    /// If it is not one, or of another version.
+    /// If the header is invalid or the major version differs.
     pub fn new(mut input: R) -> Result<Self, DlogError> {
         let mut header = [0; 14];
         let complete = read_full(&mut input, &mut header)?;
@@ -196,7 +196,7 @@ impl<R: BufRead> DlogReader<R> {
         if !complete || length > TITLE_MAX || !read_full(&mut input, &mut title)? {
             return Err(DlogError::Damaged {
                 index: 0,
-                what: "the header".to_owned(),
+                what: "invalid header".to_owned(),
             });
         }
         let title = String::from_utf8_lossy(&title).into_owned();
@@ -231,7 +231,7 @@ impl<R: BufRead> DlogReader<R> {
         let (body, rest): (RecordBody, _) =
             postcard::take_from_bytes(&self.buffer).map_err(|error| damaged(error.to_string()))?;
         if !rest.is_empty() {
-            return Err(damaged(format!("{} bytes are left over", rest.len())));
+            return Err(damaged(format!("{} trailing bytes", rest.len())));
         }
         self.time = self.time.wrapping_add(body.time);
         self.retired = self.retired.wrapping_add(body.retired);
@@ -261,7 +261,7 @@ impl<R: BufRead> DlogReader<R> {
                 return Ok(Some(length));
             }
         }
-        let what = format!("it claims more than {RECORD_MAX} bytes");
+        let what = format!("its length exceeds the maximum of {RECORD_MAX} bytes");
         Err(DlogError::Damaged {
             index: self.index,
             what,

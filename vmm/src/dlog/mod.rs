@@ -1,7 +1,8 @@
-//! The determinism log: what happened in a machine and when, as a compact binary file.
+//! The determinism log: a compact binary trace of a machine's interrupts, device accesses and
+//! scheduling.
 //!
-//! Two runs that should be equal are compared by their logs: the first record that differs tells
-//! where they parted, long before a state hash could.
+//! Comparing the logs of two runs that should be identical finds the first differing event, which
+//! is much more precise than the first differing state hash.
 
 mod diff;
 mod event;

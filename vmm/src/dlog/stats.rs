@@ -1,4 +1,4 @@
-//! Counts what a log contains.
+//! Summary statistics of a determinism log.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,13 +8,13 @@ use super::event::DlogEvent;
 use super::format::{DlogError, DlogReader};
 use crate::time::VirtTime;
 
-/// How many addresses the text form shows.
+/// The number of most-accessed addresses that `Display` lists.
 const BUSIEST: usize = 10;
 
-/// The contents of a log in numbers.
+/// Record counts of a determinism log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DlogStats {
-    /// All records.
+    /// The total number of records.
     pub records: u64,
     /// Records by kind.
     pub kinds: BTreeMap<&'static str, u64>,
@@ -24,7 +24,7 @@ pub struct DlogStats {
     pub vectors: BTreeMap<u8, u64>,
     /// Bytes of console output.
     pub console_bytes: u64,
-    /// The moment of the last record.
+    /// The time of the last record.
     pub end: VirtTime,
     /// Instructions at the last record.
     pub retired: u64,

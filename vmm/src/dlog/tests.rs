@@ -14,7 +14,7 @@ fn access(address: u64, value: u64) -> BusTransfer {
 }
 
 fn state() -> Box<CpuState> {
-    // There is no default state on purpose; a zeroed one is made of its wire form.
+    // `CpuState` deliberately has no `Default`, so deserialize one from zeros.
     let zeros = vec![0; 4096];
     Box::new(postcard::from_bytes(&zeros).unwrap())
 }
@@ -146,7 +146,7 @@ fn timestamps_are_compared_unless_ignored() {
     };
     let plain = log_of(&every_event()[..1]);
     let found = compare(&plain, &shifted, DlogIgnore::default()).unwrap();
-    assert_eq!(found.what, "the moments differ");
+    assert_eq!(found.what, "the timestamps differ");
     assert_eq!(
         compare(
             &plain,

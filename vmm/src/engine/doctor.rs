@@ -1,8 +1,8 @@
-//! What this host can run, found out by trying.
+//! Host diagnosis for the KVM engine, behind `chaosrun doctor`.
 //!
-//! Each probe runs a tiny guest on the host's KVM. Some hosts let a vCPU hang for ever, so a probe is
-//! meant to be run in a process of its own that can be given up; [`run`] is what such a process does,
-//! and [`HostDiagnosis`] is what all of them together mean.
+//! Each probe runs a tiny guest on the host's KVM. On some hosts a vCPU can hang forever, so run
+//! each probe in a child process that can be killed. That process calls [`run`], and
+//! [`HostDiagnosis`] combines the results.
 
 use serde::{Deserialize, Serialize};
 
@@ -26,14 +26,14 @@ fn probes() -> &'static [HostProbe] {
         ),
         run: || ProbeResult {
             grade: ProbeGrade::Bad,
-            measured: "this is not Linux on an x86-64 processor".to_owned(),
+            measured: "this host is not x86-64 Linux".to_owned(),
             means: "the kvm engine can't be used".to_owned(),
             blocks: vec![BlockedFeature::Everything],
         },
     }]
 }
 
-/// The names of all probes. The first one tells whether the others make sense.
+/// The names of all probes. If the first one fails, the others are pointless.
 pub fn names() -> impl Iterator<Item = &'static str> {
     probes().iter().map(|probe| probe.name)
 }
@@ -72,7 +72,7 @@ pub fn run(name: &str) -> Option<ProbeMeasurement> {
     })
 }
 
-/// The measurement of a probe whose process did not come back, because of `why`.
+/// The measurement to report for a probe whose process hung or died; `why` says which.
 pub fn failed_measurement(name: &str, why: &str) -> Option<ProbeMeasurement> {
     let probe = probes().iter().find(|probe| probe.name == name)?;
     let (means, blocks) = probe.on_hang;
@@ -86,28 +86,28 @@ pub fn failed_measurement(name: &str, why: &str) -> Option<ProbeMeasurement> {
     })
 }
 
-/// All measurements, and what follows from them.
+/// All probe results and the conclusions from them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostDiagnosis {
-    /// What was found. In JSON it keeps the name that people's scripts read.
+    /// The probe results. The JSON key stays `findings` for compatibility.
     #[serde(rename = "findings")]
     pub measurements: Vec<ProbeMeasurement>,
     /// Whether the kvm engine can run guests without an operating system.
     pub runs_bare: bool,
-    /// Whether it can run Linux.
+    /// Whether the kvm engine can run Linux.
     pub runs_linux: bool,
-    /// Whether its runs are functions of their inputs whatever the guest does.
+    /// Whether runs on the kvm engine are deterministic for every guest.
     pub deterministic: bool,
-    /// Whether a guest that does not exit can be stopped at an exact point.
+    /// Whether a guest that never exits can be preempted at an exact instruction.
     pub preempts: bool,
-    /// The engine that `auto` stands for on this host.
+    /// The engine that `auto` selects on this host.
     pub auto: EngineKind,
-    /// Why.
+    /// The reason for that selection.
     pub why: String,
 }
 
 impl HostDiagnosis {
-    /// Draws the conclusions.
+    /// Derives the conclusions from `measurements`.
     pub fn new(measurements: Vec<ProbeMeasurement>) -> Self {
         let free_of = |what: BlockedFeature| {
             measurements
@@ -125,15 +125,15 @@ impl HostDiagnosis {
         } else if !deterministic {
             (
                 EngineKind::Exact,
-                "on this host's KVM a guest can read what is not a function of its inputs",
+                "on this host's KVM a guest can observe nondeterministic host state",
             )
         } else if !preempts {
             (
                 EngineKind::Exact,
-                "this host's KVM can't stop a guest that does not exit at an exact point",
+                "this host's KVM can't preempt a guest at an exact instruction",
             )
         } else {
-            (EngineKind::Kvm, "nothing that was tried stands against it")
+            (EngineKind::Kvm, "no probe found a problem")
         };
         Self {
             runs_bare,
@@ -146,13 +146,12 @@ impl HostDiagnosis {
         }
     }
 
-    /// Why no guest runs on the kvm engine, in one sentence; `None` if those without an operating
-    /// system do.
+    /// Why the kvm engine cannot run even bare-metal guests, in one line; `None` if it can.
     pub fn bare_metal_blocker(&self) -> Option<String> {
         (!self.runs_bare).then(|| self.blockers(&[BlockedFeature::Everything]))
     }
 
-    /// Why Linux does not run on the kvm engine, in one sentence; `None` if it does.
+    /// Why the kvm engine cannot run Linux, in one line; `None` if it can.
     pub fn linux_blocker(&self) -> Option<String> {
         (!self.runs_linux)
             .then(|| self.blockers(&[BlockedFeature::Everything, BlockedFeature::Linux]))

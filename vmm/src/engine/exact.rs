@@ -1,4 +1,5 @@
-//! The exact engine: the software CPU of `chaosrun-x86`, which never fails and counts instructions.
+//! The exact engine: runs vCPUs on the software CPU of `chaosrun-x86` (interpreter and JIT), which
+//! counts instructions exactly.
 
 use chaosrun_protocol::port::{PORT, PORT_COUNT, SIGNATURE};
 use chaosrun_x86::{
@@ -14,18 +15,18 @@ use crate::ram::WarmCaches;
 const XCR0_AVX: u64 = 1 << 2;
 const NO_AVX: EngineError = EngineError::Lacks {
     engine: "exact",
-    what: "AVX: the model of its processor is x86-64-v2",
+    what: "AVX with the x86-64-v2 CPU model",
 };
 
-/// The vCPUs of one machine as software CPUs.
+/// The exact engine: one software CPU per vCPU.
 pub(super) struct ExactEngine {
     cpus: Vec<Cpu>,
-    /// What they have made of the code in memory: no state of the machine, which goes with the engine.
+    /// Decoded and JIT-compiled guest code. A cache, not machine state.
     code: CodeCache,
 }
 
 impl ExactEngine {
-    /// Compiled code is in `store`, and a block is compiled after `compile_after` executions.
+    /// Creates the vCPUs. The JIT compiles a block into `store` after `compile_after` executions.
     pub(super) fn new(model: &CpuModel, store: &CodeStore, compile_after: u8) -> Self {
         let model = with_open_ports(model);
         let mut cpus: Vec<Cpu> = (0..model.cpus)
@@ -38,7 +39,8 @@ impl ExactEngine {
         Self { cpus, code }
     }
 
-    /// The same, but for the state of its CPUs, out of what one has left that was made alike.
+    /// Like [`Self::new`], but reuses the caches of a dropped engine; `None` if its model or JIT
+    /// threshold differs. The caller must restore the vCPU state.
     pub(super) fn from_warm_caches(
         heritage: WarmCaches,
         model: &CpuModel,

@@ -1,8 +1,8 @@
-//! What executes a machine's instructions.
+//! Execution engines: the [`Engine`] trait and its two implementations, `exact` and `kvm`.
 //!
-//! An engine owns the vCPUs and nothing else: RAM, devices, interrupt controllers and the clock are
-//! the machine's, and are the same for every engine. The machine lends the engine its RAM and its bus
-//! for the time of one call. Only this folder knows which engines there are.
+//! An engine owns only the vCPUs. RAM, devices, interrupt controllers and the clock belong to the
+//! machine and are the same for every engine; the machine lends its RAM and bus for the duration of
+//! a call. No code outside this module names a concrete engine type.
 
 pub mod doctor;
 mod exact;
@@ -19,7 +19,7 @@ use crate::ram::WarmCaches;
 pub use chaosrun_x86::{CoverageScope, EdgeHit};
 use serde::{Deserialize, Serialize};
 
-/// The engines that there are.
+/// The available engines.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum EngineKind {
@@ -30,35 +30,35 @@ pub enum EngineKind {
     Kvm,
 }
 
-/// The settings of an engine besides the identity of its processors.
+/// Engine settings other than the CPU model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EngineOptions {
-    /// Go on when a guest had to be stopped at a point that is not a function of its inputs, instead
-    /// of ending with [`EngineError::NotDeterministic`]. The exact engine never has to.
+    /// Continue after stopping a guest at a nondeterministic point, instead of failing with
+    /// [`EngineError::NotDeterministic`]. Irrelevant to the exact engine.
     pub allow_nondeterminism: bool,
-    /// For how many milliseconds of the host's processor time a guest may run without an exit before
-    /// it is stopped. It has no effect on guests that exit in time.
+    /// The KVM watchdog's limit: milliseconds of host CPU time that a guest may run without an
+    /// exit. It has no effect on guests that exit in time.
     pub patience_ms: u64,
-    /// After how many executions the exact engine compiles a block of the guest's code to the host's; 0 for
-    /// never. It changes nothing but the time that things take.
+    /// The JIT threshold: executions of a block before it is compiled; 0 disables the JIT. Affects
+    /// speed only.
     pub compile_after: u8,
-    /// Of which code the exact engine notes which ways it goes, for
-    /// [`World::take_coverage`](crate::world::World::take_coverage). It changes nothing but the time that
-    /// things take.
+    /// The guest code for which the exact engine collects edge coverage, for
+    /// [`World::take_coverage`](crate::world::World::take_coverage). Affects speed only.
     pub coverage: CoverageScope,
 }
 
-/// Instructions by which threads of programs get into each other's way.
+/// A class of instructions at which guest threads interact, and before which a timeslice may end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum PreemptionPoint {
-    /// Atomic ones, and calls of futex.
+    /// Atomic instructions and futex calls.
     Synchronization,
-    /// Stores to pages that another vCPU uses, too.
+    /// Stores to a page that another vCPU also uses.
     SharedStore,
 }
 
 impl EngineOptions {
-    /// For a guest that may be stopped anywhere: soon, since its timers tick only then.
+    /// Options that accept nondeterministic stops. The watchdog's limit is short, because a busy
+    /// guest's timers advance only when it is stopped.
     pub const NONDETERMINISTIC: Self = Self {
         allow_nondeterminism: true,
         patience_ms: 10,
@@ -78,7 +78,7 @@ impl Default for EngineOptions {
     }
 }
 
-/// Why an engine could not go on. Unlike an [`CpuExit`] this is not the guest's doing.
+/// An engine failure. Unlike an [`Exit`], it is not caused by the guest.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EngineError {
     /// This host can't run the engine.
@@ -89,25 +89,25 @@ pub enum EngineError {
         /// What is missing, and what would help.
         why: String,
     },
-    /// The engine does not have what the processor is to have.
-    #[error("the {engine} engine has no {what}")]
+    /// The engine does not support a requested feature.
+    #[error("the {engine} engine does not support {what}")]
     Lacks {
         /// The engine's name.
         engine: &'static str,
-        /// What it lacks, and which engine has it.
+        /// The missing feature.
         what: &'static str,
     },
-    /// The host refused or misbehaved.
+    /// A host call failed or behaved unexpectedly.
     #[error("the {engine} engine failed on vCPU {vcpu}: {what}")]
     Host {
         /// The engine's name.
         engine: &'static str,
         /// The index of the vCPU.
         vcpu: u32,
-        /// What happened, with the guest's instruction pointer where that helps.
+        /// A description, with the guest's RIP where that helps.
         what: String,
     },
-    /// The guest had to be stopped at a point that is not a function of the machine's inputs.
+    /// The watchdog stopped the guest at a nondeterministic point.
     #[error(
         "vCPU {vcpu} ran for {ran_ms} ms without an exit and was stopped at {rip:#x}; from here on the \
          run is not deterministic"
@@ -120,23 +120,23 @@ pub enum EngineError {
         /// The instruction pointer.
         rip: u64,
     },
-    /// The machine has to execute from now on, and could not be made for that.
-    #[error("the machine can't be made: {why}")]
+    /// The machine could not be created when its replayed boot ended.
+    #[error("cannot create the machine: {why}")]
     NotMade {
-        /// Why.
+        /// The underlying error.
         why: String,
     },
-    /// Something was to be put back, and part of it was not.
-    #[error("the machine was put back in part only, and can't be used any more")]
+    /// A restore failed partway.
+    #[error("the machine is unusable after a failed snapshot restore")]
     Poisoned,
 }
 
-/// A vCPU as it is saved and put back, on any engine.
+/// The saved state of a vCPU, restorable on any engine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VcpuSnapshot {
-    /// With what the exact engine remembers of page tables.
+    /// From the exact engine: architectural state plus the TLB.
     Exact(Box<CpuSnapshot>),
-    /// What an engine has that can't say what it remembers.
+    /// Architectural state only, from an engine that cannot save its TLB.
     Architectural(Box<CpuState>),
 }
 
@@ -149,7 +149,8 @@ impl VcpuSnapshot {
         }
     }
 
-    /// Whether it can be put back beside a RAM of so many bytes, which what comes from a file may not.
+    /// Whether this state is valid for `ram_bytes` of RAM. State from a file must be checked before
+    /// it is restored.
     pub fn fits(&self, ram_bytes: u64) -> bool {
         match self {
             Self::Exact(saved) => saved.fits(ram_bytes),
@@ -158,10 +159,10 @@ impl VcpuSnapshot {
     }
 }
 
-/// The vCPUs of one machine.
+/// The vCPUs of one machine and the means of executing them.
 ///
-/// *Progress* is what virtual time is made of: retired instructions on the exact engine. An engine
-/// that can't count those charges its exits instead. Whatever it counts must be a function of the
+/// *Progress* drives virtual time. On the exact engine it is retired instructions; an engine that
+/// cannot count those charges its exits instead. Progress must be a deterministic function of the
 /// machine's inputs.
 pub trait Engine: Send {
     /// The engine's name, for reports.
@@ -170,10 +171,10 @@ pub trait Engine: Send {
     /// The number of vCPUs.
     fn vcpus(&self) -> u32;
 
-    /// Runs `vcpu` until the bus asks to stop, an exit that the caller has to handle, or `budget`
-    /// units of progress. An engine that can't stop in the midst of guest code stops at the first exit
-    /// at or behind the budget, which is a function of the machine's inputs as well; if it has to stop
-    /// elsewhere, it declares that with [`EngineError::NotDeterministic`].
+    /// Runs `vcpu` until the bus asks it to stop, an exit needs the caller, or it has made `budget`
+    /// units of progress. An engine that cannot stop inside guest code stops at the first exit that
+    /// reaches the budget, which is still deterministic. Any other stop must be reported as
+    /// [`EngineError::NotDeterministic`].
     ///
     /// # Errors
     /// If the engine itself failed.
@@ -191,8 +192,8 @@ pub trait Engine: Send {
     /// Whether `vcpu` would take an NMI now.
     fn nmi_acceptable(&self, vcpu: u32) -> bool;
 
-    /// Asks that `run` returns [`CpuExit::InterruptWindow`] as soon as `vcpu` is interruptible, or
-    /// withdraws that wish.
+    /// Sets or clears the request that `run` return [`Exit::InterruptWindow`] as soon as `vcpu` is
+    /// interruptible.
     fn request_interrupt_window(&mut self, vcpu: u32, wanted: bool);
 
     /// Delivers the maskable interrupt `vector` and wakes the vCPU. Only for an interruptible vCPU.
@@ -225,7 +226,7 @@ pub trait Engine: Send {
     /// If the engine itself failed.
     fn init(&mut self, vcpu: u32) -> Result<(), EngineError>;
 
-    /// A start-up IPI, which a vCPU that does not wait for one ignores.
+    /// Delivers a start-up IPI, which a vCPU ignores unless it is waiting for one.
     ///
     /// # Errors
     /// If the engine itself failed.
@@ -234,7 +235,7 @@ pub trait Engine: Send {
     /// Units of progress that `vcpu` has made since power-on.
     fn retired(&self, vcpu: u32) -> u64;
 
-    /// What `vcpu` is doing.
+    /// The activity state of `vcpu`: running, halted and so on.
     fn activity(&self, vcpu: u32) -> ActivityState;
 
     /// A copy of the architectural state of `vcpu`.
@@ -249,7 +250,7 @@ pub trait Engine: Send {
     /// If the engine itself failed or does not support the state.
     fn set_state(&mut self, vcpu: u32, state: &CpuState) -> Result<(), EngineError>;
 
-    /// Saves `vcpu`, between two runs of it.
+    /// Saves `vcpu` between two calls of [`Self::run`].
     ///
     /// # Errors
     /// If the engine itself failed.
@@ -257,8 +258,8 @@ pub trait Engine: Send {
         Ok(VcpuSnapshot::Architectural(Box::new(self.state(vcpu)?)))
     }
 
-    /// Puts back what was saved of `vcpu`, after its RAM. It is asked for no interrupt window. A vCPU that
-    /// was saved on another engine goes on as one that remembers nothing of page tables.
+    /// Restores `vcpu`; RAM must be restored first. Clears any interrupt-window request. A vCPU
+    /// that was saved on another engine starts with an empty TLB.
     ///
     /// # Errors
     /// If the engine itself failed or does not support the state.
@@ -268,72 +269,74 @@ pub trait Engine: Send {
         Ok(())
     }
 
-    /// Feeds everything that decides what `vcpu` does next to `sink`. Equal vCPUs feed equal bytes.
+    /// Feeds all state that affects the future behavior of `vcpu` to `sink`. Equal states produce
+    /// equal bytes.
     ///
     /// # Errors
     /// If the engine itself failed.
     fn hash_into(&self, vcpu: u32, sink: &mut dyn FnMut(&[u8])) -> Result<(), EngineError>;
 
-    /// Marks in `memory` the pages that the engine knows to be written and `memory` does not, such
-    /// as those of the host kernel's dirty log.
+    /// Marks pages as dirty in `memory` that only the engine knows to be written, such as those in
+    /// KVM's dirty log.
     ///
     /// # Errors
     /// If the engine itself failed.
     fn collect_dirty(&mut self, memory: &mut CpuMemory) -> Result<(), EngineError>;
 
-    /// Gives away what it has learnt of memory, if anything. It is not used again.
+    /// Gives up the engine's code caches, if any, for reuse by another engine. This engine must not
+    /// be used afterwards.
     fn bequeath(&mut self) -> Option<WarmCaches> {
         None
     }
 
-    /// Has [`Self::run`] return with [`CpuExit::WatchSet`] whenever `vcpu` executes, reads or writes this, until
-    /// it is put back or its state is set. The guest's debug registers are used for it.
+    /// Sets breakpoints and watchpoints: [`Self::run`] returns [`Exit::Watched`] on each hit, until
+    /// `vcpu` is restored or its state is set. This uses the guest's debug registers.
     ///
     /// # Errors
-    /// If the engine has no such thing.
+    /// If the engine does not support breakpoints.
     fn watch(&mut self, vcpu: u32, watched: &WatchSet) -> Result<(), EngineError> {
         let _ = (vcpu, watched);
         Err(EngineError::Lacks {
             engine: self.name(),
-            what: "way to wait for instructions and data: the exact engine has one",
+            what: "breakpoints or watchpoints; use the exact engine",
         })
     }
 
-    /// Has the next [`Self::run`] return with [`CpuExit::Paused`] in front of such an instruction, if any is
-    /// wanted. An engine that can't stop there does not.
+    /// Makes the next [`Self::run`] return [`Exit::Paused`] before an instruction of the class
+    /// `wanted`. Engines without preemption points ignore this.
     fn pause_at(&mut self, vcpu: u32, wanted: Option<PreemptionPoint>) {
         let _ = (vcpu, wanted);
     }
 
-    /// Says whether the ways that `vcpu` goes count as [coverage](EngineOptions::coverage) from now on.
+    /// Enables or disables [coverage](EngineOptions::coverage) collection for `vcpu`.
     fn cover(&mut self, vcpu: u32, counts: bool) {
         let _ = (vcpu, counts);
     }
 
-    /// Notes from now on whether `vcpu` writes to the pages of these linear addresses, until it is put back
-    /// or its state is set.
+    /// Starts tracking whether `vcpu` writes to the pages of these linear addresses, until it is
+    /// restored or its state is set.
     fn glance(&mut self, vcpu: u32, addresses: &[u64]) {
         let _ = (vcpu, addresses);
     }
 
-    /// Whether it may have done so since the last time.
+    /// Whether `vcpu` may have written to a page tracked by [`Self::glance`] since the last call.
     fn glimpsed(&mut self, vcpu: u32) -> bool {
         let _ = vcpu;
         true
     }
 
-    /// What makes a run on this engine depend on more than the machine's inputs, a line each, for the
-    /// report. None on an engine that keeps everything of the host from the guest.
+    /// Sources of nondeterminism in this run, one line each, for the report. Empty if the engine
+    /// isolates the guest from the host completely.
     fn caveats(&self) -> Vec<String> {
         Vec::new()
     }
 }
 
-/// Makes the vCPUs of a machine: vCPU 0 as after power-on, the others waiting for a start-up IPI. An
-/// engine that compiles the guest's code has what it compiles in `code`.
+/// Creates an engine with vCPU 0 in its power-on state and the others waiting for a start-up IPI.
+/// The JIT, if any, stores compiled code in `code`.
 ///
 /// # Errors
-/// If this host can't run the engine, or the engine lacks what the model has.
+/// If this host cannot run the engine, or the engine lacks a feature of `model`.
 pub fn build(
     kind: EngineKind,
     model: &CpuModel,
@@ -349,7 +352,8 @@ pub fn build(
     }
 }
 
-/// An exact engine for a RAM that another one has left, if that was alike. Its vCPUs have to be restored.
+/// Creates an exact engine from the caches of a dropped one, or returns `None` if they are
+/// incompatible. The caller must restore the vCPUs.
 pub(crate) fn build_from_warm_caches(
     heritage: WarmCaches,
     model: &CpuModel,
@@ -369,11 +373,11 @@ fn build_kvm(model: &CpuModel, options: &EngineOptions) -> Result<Box<dyn Engine
 fn build_kvm(_model: &CpuModel, _options: &EngineOptions) -> Result<Box<dyn Engine>, EngineError> {
     Err(EngineError::Unavailable {
         engine: "kvm",
-        why: "it needs Linux on an x86-64 processor".to_owned(),
+        why: "it requires x86-64 Linux".to_owned(),
     })
 }
 
-/// What tests of machines on an engine need.
+/// Test helpers for other modules.
 #[cfg(test)]
 pub(crate) mod tests {
     #[cfg(all(target_os = "linux", target_arch = "x86_64"))]

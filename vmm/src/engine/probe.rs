@@ -1,56 +1,57 @@
-//! What a probe of the host is, and the words of what it found.
+//! The types of host probes and their results.
 //!
-//! Whoever probes knows these and not the doctor, who knows all probes.
+//! They are separate from [`super::doctor`] so that the probes do not depend on the module that
+//! lists them.
 
 use serde::{Deserialize, Serialize};
 
-/// How good what was found is.
+/// The rating of a probe's result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ProbeGrade {
-    /// As it should be.
+    /// Works as required.
     Good,
-    /// It works, with limits.
+    /// Works with limitations.
     Limited,
-    /// It does not work.
+    /// Does not work.
     Bad,
-    /// It could not be determined.
+    /// The probe could not tell.
     Unknown,
 }
 
-/// What a measurement stands in the way of.
+/// A capability that a bad probe result rules out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum BlockedFeature {
-    /// Any guest on this engine.
+    /// Running any guest on this engine.
     Everything,
-    /// Linux.
+    /// Running Linux.
     Linux,
-    /// A run that is a function of its inputs, whatever the guest does.
+    /// Deterministic runs for arbitrary guests.
     Determinism,
-    /// Stopping a guest that does not exit at an exact point.
+    /// Preempting a guest at an exact instruction.
     Preemption,
 }
 
-/// What one probe found.
+/// The result of one probe, as `chaosrun doctor` reports it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProbeMeasurement {
     /// The probe's name.
     pub probe: String,
-    /// What it looks at, in a few words.
+    /// What the probe tests, in a few words.
     pub subject: String,
-    /// How good it is. In JSON it keeps the name that people's scripts read.
+    /// The rating. The JSON key stays `verdict` for compatibility.
     #[serde(rename = "verdict")]
     pub grade: ProbeGrade,
-    /// What was measured.
+    /// The observed behavior.
     pub measured: String,
-    /// What that means for scenarios.
+    /// The consequence for scenarios.
     pub means: String,
-    /// What it stands in the way of.
+    /// The capabilities that this result rules out.
     pub blocks: Vec<BlockedFeature>,
 }
 
-/// What a probe has to say, which its name and subject make a [`ProbeMeasurement`] of.
+/// A [`ProbeMeasurement`] without the probe's name and subject.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ProbeResult {
     pub grade: ProbeGrade,
@@ -59,11 +60,11 @@ pub(super) struct ProbeResult {
     pub blocks: Vec<BlockedFeature>,
 }
 
-/// A probe: its name, what it looks at, and how.
+/// A probe: its name, its subject and the function that runs it.
 pub(super) struct HostProbe {
     pub name: &'static str,
     pub subject: &'static str,
-    /// What it means if the probe itself never returns.
+    /// The consequence and the blocked capabilities to report if the probe hangs.
     pub on_hang: (&'static str, &'static [BlockedFeature]),
     pub run: fn() -> ProbeResult,
 }

@@ -1,7 +1,7 @@
-//! Routes what leaves a CPU to the device that claims it.
+//! The system bus: routes a vCPU's MMIO, port and MSR accesses to devices.
 //!
-//! A read that nobody claims gives all ones and a write that nobody claims is dropped, as on a PC's
-//! bus; both are counted.
+//! As on a PC, an unclaimed read returns all ones and an unclaimed write is dropped. Both are
+//! counted.
 
 use chaosrun_x86::{Bus, BusAccess};
 
@@ -17,16 +17,16 @@ use crate::dlog::{BusTransfer, DlogEvent};
 use crate::ram::map;
 use crate::time::VirtTime;
 
-/// A register page of 32-bit registers, by the offset in it.
+/// The device that an MMIO address belongs to, with the offset in its register page.
 enum MmioTarget {
     Lapic(u32),
     Ioapic(u32),
-    /// A virtio device and the offset.
+    /// A virtio slot and the offset.
     Virtio(usize, u64),
 }
 
 impl MachinePlatform {
-    /// The register page at `gpa` as `vcpu` sees it: each vCPU sees its own local APIC.
+    /// Resolves `gpa` for `vcpu`. Each vCPU sees its own local APIC.
     fn mmio_target(&self, vcpu: u32, gpa: u64) -> Option<MmioTarget> {
         let own = self.state.lapics[vcpu as usize].mmio_base();
         if let Some(base) = own
@@ -46,7 +46,7 @@ impl MachinePlatform {
             .then_some(MmioTarget::Virtio(slot, offset % map::VIRTIO_MMIO_STRIDE))
     }
 
-    /// Writes an access to the log.
+    /// Writes an access to the determinism log, if there is one.
     fn log_access(
         &mut self,
         at: &BusAccess,
@@ -62,7 +62,7 @@ impl MachinePlatform {
     }
 }
 
-/// The low `size` bytes set.
+/// A mask of the low `size` bytes.
 fn mask(size: u8) -> u64 {
     if size >= 8 {
         u64::MAX
@@ -75,7 +75,7 @@ impl Bus for MachinePlatform {
     fn read_mmio(&mut self, at: &mut BusAccess, gpa: u64, size: u8) -> u64 {
         let vcpu = at.vcpu as usize;
         let value = match self.mmio_target(at.vcpu, gpa) {
-            // A read of less than a register gives its part; one of more has no upper half.
+            // A narrow read returns part of the 32-bit register; a wide read has a zero upper half.
             Some(MmioTarget::Lapic(offset)) => self.serve(at, |state, now, _| {
                 u64::from(state.lapics[vcpu].read(offset & !3, now)) >> (8 * (offset & 3))
             }),
@@ -111,8 +111,8 @@ impl Bus for MachinePlatform {
         };
         self.log_access(at, DlogEvent::Mmio, transfer);
         let vcpu = at.vcpu as usize;
-        // The registers of both APICs take 32-bit writes only (SDM vol. 3, 11.4.1); a larger one
-        // counts as its lower half.
+        // APIC registers accept only 32-bit writes (SDM vol. 3, 11.4.1); a wider write is
+        // truncated.
         let aligned = size >= 4 && gpa.is_multiple_of(4);
         match self.mmio_target(at.vcpu, gpa) {
             Some(MmioTarget::Virtio(slot, offset)) => self.serve(at, |state, _, effects| {

@@ -1,15 +1,15 @@
-//! A machine's virtual clock: retired instructions at a fixed rate, plus the idle time skipped.
+//! A machine's virtual clock: retired instructions at a configured rate, plus skipped idle time.
 //!
-//! All arithmetic is on integers, so that both directions are exact and the same on every host.
-//! Time since the last idle jump is `floor(retired * 1000 / rate)` nanoseconds; the number of
-//! instructions until a moment is the matching ceiling.
+//! All arithmetic is on integers, so both conversions are exact and the same on every host. The
+//! time since the last idle jump is `floor(retired * 1000 / rate)` nanoseconds, and the instruction
+//! count until a given time is the matching ceiling.
 
 use serde::{Deserialize, Serialize};
 
 use crate::invariant::invariant;
 use crate::time::VirtTime;
 
-/// Nanoseconds in a microsecond, the unit of [`MachineClock::new`]'s rate.
+/// Nanoseconds per microsecond. Rates are in instructions per microsecond.
 const NANOS_PER_MICRO: u128 = 1000;
 
 /// The virtual clock of one machine, shared by its vCPUs, which run one at a time.
@@ -19,7 +19,7 @@ pub struct MachineClock {
     rate: u64,
     /// Instructions that all vCPUs together have retired.
     retired: u64,
-    /// The moment of the last idle jump and the instruction count at it.
+    /// The time and the instruction count at the last idle jump or rate change.
     base: VirtTime,
     base_retired: u64,
 }
@@ -40,17 +40,16 @@ impl MachineClock {
         self.retired
     }
 
-    /// The present moment.
+    /// The current machine time.
     pub fn now(&self) -> VirtTime {
         self.at(self.retired)
     }
 
-    /// The moment at which `retired` instructions have been retired, provided that the machine does
-    /// not idle until then. `retired` must not lie before the last idle jump; if it does, the jump's
-    /// moment is returned.
+    /// The time at which the instruction count reaches `retired`, assuming no idling until then. A
+    /// count before the last idle jump gives the time of that jump.
     pub fn at(&self, retired: u64) -> VirtTime {
         let run = retired.saturating_sub(self.base_retired);
-        // Most machines have this rate, and a division this wide takes a while.
+        // Fast path for the default rate, which avoids a 128-bit division.
         if u128::from(self.rate) == NANOS_PER_MICRO {
             return self.base.after(run);
         }
@@ -58,21 +57,20 @@ impl MachineClock {
         self.base.after(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 
-    /// The least number of instructions from now after which `moment` is reached: zero if it is
-    /// already past. Never more than `u64::MAX`, which stands for "not in this lifetime".
+    /// The smallest number of further instructions that reaches `time`; zero if it has passed.
+    /// Saturates at `u64::MAX`, meaning never.
     pub fn instructions_until(&self, time: VirtTime) -> u64 {
         let nanos = u128::from(time.0.saturating_sub(self.base.0));
         let needed = (nanos * u128::from(self.rate)).div_ceil(NANOS_PER_MICRO);
         invariant!(
             self.base_retired <= self.retired,
-            "the last idle jump lies ahead"
+            "the last idle jump is in the future"
         );
         let run = u128::from(self.retired - self.base_retired);
         u64::try_from(needed.saturating_sub(run)).unwrap_or(u64::MAX)
     }
 
-    /// Changes the rate from now on; zero counts as one. A part of a nanosecond that has begun starts
-    /// anew.
+    /// Changes the rate; zero counts as one. Any fraction of a nanosecond is discarded.
     pub fn set_rate(&mut self, rate: u64) {
         self.base = self.now();
         self.base_retired = self.retired;
@@ -84,7 +82,7 @@ impl MachineClock {
         self.retired = self.retired.saturating_add(instructions);
     }
 
-    /// Jumps to `moment` because every vCPU is idle. A moment in the past changes nothing.
+    /// Skips ahead to `time` while all vCPUs are idle. Does nothing if `time` has passed.
     pub fn jump(&mut self, time: VirtTime) {
         if time > self.now() {
             self.base = time;

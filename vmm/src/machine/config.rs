@@ -1,4 +1,4 @@
-//! What a machine is made of.
+//! The configuration of a machine, and the power-on state of its devices.
 
 use std::sync::Arc;
 
@@ -26,33 +26,33 @@ use crate::ram::GuestRamError;
 use crate::tape::Tape;
 use crate::time::{TscClock, VirtTime};
 
-/// What the CMOS clock shows at power-on as long as the guest has not asked who it is.
+/// The RTC's power-on date until the guest requests its identity.
 pub(super) const IMAGE_DATE_NS: i64 = rtc::DEFAULT_EPOCH * 1_000_000_000;
 
-/// What a machine is made of.
+/// The configuration of a machine.
 #[derive(Debug, Clone)]
 pub struct MachineConfig<'a> {
-    /// The machine's name, which is part of the names of its streams of decisions.
+    /// The machine's name, which prefixes the names of its tape streams.
     pub name: String,
-    /// What executes its instructions.
+    /// The engine that executes the guest.
     pub engine: EngineKind,
-    /// Its settings.
+    /// The engine's settings.
     pub engine_options: EngineOptions,
-    /// Where the exact engine keeps compiled code. Machines that are given clones of one store share what
-    /// they have in common, which changes nothing but the time that things take.
+    /// The JIT's code store. Machines with clones of one store share compiled code, which affects
+    /// speed only.
     pub code: CodeStore,
     /// RAM in bytes.
     pub memory: u64,
     /// The number of vCPUs, 1 to 8.
     pub vcpus: u32,
-    /// The identity of the processors; its `cpus` is taken from `vcpus`.
+    /// The CPU model. Its `cpus` field is overridden by `vcpus`.
     pub model: CpuModel,
     /// Instructions per microsecond of virtual time.
     pub rate: u64,
-    /// The date at power-on without what faults do to it, in nanoseconds since 1970, UTC. The CMOS clock
-    /// shows its seconds.
+    /// The date at power-on without clock faults, in nanoseconds since 1970, UTC. The RTC shows its
+    /// whole seconds.
     pub date_ns: i64,
-    /// How far faults have moved the clock at power-on, in nanoseconds.
+    /// The offset from clock faults at power-on, in nanoseconds.
     pub moved_ns: i64,
     /// An ELF executable or a bzImage.
     pub kernel: &'a [u8],
@@ -62,27 +62,27 @@ pub struct MachineConfig<'a> {
     pub cmdline: String,
     /// Seed and overrides of all decisions.
     pub tape: Tape,
-    /// How the vCPUs take turns.
+    /// The vCPU scheduling policy.
     pub interleaving: Interleaving,
-    /// The disks, in the order of /dev/vda, /dev/vdb and so on. The machine gets copies, which share
-    /// all pages with these until they write.
+    /// The disks, in the order /dev/vda, /dev/vdb and so on. The machine uses copy-on-write clones.
     pub disks: Vec<VirtualDisk>,
     /// The Ethernet addresses of the network interfaces, in the order of eth0, eth1 and so on.
     pub nics: Vec<[u8; 6]>,
     /// Whether there is a control console, /dev/hvc0.
     pub control: bool,
-    /// Whether there is a source of random numbers, /dev/hwrng.
+    /// Whether there is an entropy device, /dev/hwrng.
     pub entropy: bool,
-    /// What the machine tells a guest that asks at the SDK's port who it is. Until it asks for anything that
-    /// only this node or life has, all that it could see of them is what the image has for all of them:
-    /// random numbers and turns of vCPUs are drawn from a tape of the image, the CMOS clock shows the default
-    /// date, and the slots of virtio devices seem to be empty. Without this, the machine knows itself from
-    /// power-on.
+    /// The node's identity: a blob that the guest reads through the SDK port.
+    ///
+    /// If it is set, everything node-specific stays hidden until the guest's first node-specific
+    /// SDK call, so that all nodes with one image boot identically. Until then, random numbers and
+    /// vCPU scheduling come from a tape derived from the image, the RTC shows the default date, and
+    /// the virtio slots read as empty. If it is `None`, nothing is hidden.
     pub identity: Option<Arc<[u8]>>,
-    /// The image, if it is known already.
+    /// The image's id, if already computed; saves hashing the kernel and initrd again.
     pub image: Option<ImageId>,
-    /// Whether something outside can still send it input, so that waiting without a timer is not
-    /// the end.
+    /// Whether input may still arrive. If so, a guest that halts without a timer is idle rather
+    /// than halted forever.
     pub external_input: bool,
 }
 
@@ -117,7 +117,7 @@ impl<'a> MachineConfig<'a> {
 }
 
 impl MachineConfig<'_> {
-    /// Whether there can be so many vCPUs.
+    /// Validates the number of vCPUs.
     pub(super) fn check_vcpus(&self) -> Result<(), MachineError> {
         let vcpus = self.vcpus;
         match (1..=VCPUS_MAX).contains(&vcpus) {
@@ -126,7 +126,7 @@ impl MachineConfig<'_> {
         }
     }
 
-    /// The disks, with faults that are decided by the machine's tape.
+    /// Clones the disks and attaches them to the machine's tape.
     pub(super) fn attached_disks(&self) -> Vec<VirtualDisk> {
         let mut disks = self.disks.clone();
         for (index, disk) in disks.iter_mut().enumerate() {
@@ -135,13 +135,13 @@ impl MachineConfig<'_> {
         disks
     }
 
-    /// The image that the machine boots without knowing more, if it does.
+    /// The image id if the machine boots with a hidden identity, otherwise `None`.
     pub(super) fn boot_image(&self) -> Option<ImageId> {
         self.identity.as_ref()?;
         Some(self.image.unwrap_or_else(|| ImageId::of(self)))
     }
 
-    /// The virtio devices: control console, source of random numbers, disks, network interfaces.
+    /// The virtio devices: control console, entropy device, disks and network interfaces.
     fn virtio_devices(&self) -> VirtioDeviceSet<'_> {
         VirtioDeviceSet {
             console: self.control,
@@ -151,7 +151,7 @@ impl MachineConfig<'_> {
         }
     }
 
-    /// The identity of its processors.
+    /// The CPU model with the vCPU count filled in.
     pub(super) fn cpu_model(&self) -> CpuModel {
         CpuModel {
             cpus: self.vcpus,
@@ -159,7 +159,7 @@ impl MachineConfig<'_> {
         }
     }
 
-    /// Where the firmware announces them.
+    /// The virtio slots to declare in the DSDT.
     pub(super) fn virtio(&self) -> Vec<VirtioSlot> {
         let count = self.virtio_devices().count();
         (0..)
@@ -169,16 +169,16 @@ impl MachineConfig<'_> {
     }
 }
 
-/// Why a machine could not be made.
+/// A failure to create a machine.
 #[derive(Debug, thiserror::Error)]
 pub enum MachineError {
-    /// The number of vCPUs is not possible.
+    /// The number of vCPUs is out of range.
     #[error("a machine has 1 to {VCPUS_MAX} vCPUs, not {vcpus}")]
     Vcpus {
-        /// The number asked for.
+        /// The requested number.
         vcpus: u32,
     },
-    /// The guest RAM could not be made.
+    /// Guest RAM could not be allocated.
     #[error(transparent)]
     Memory(#[from] GuestRamError),
     /// Kernel, initrd or command line can't be booted.
@@ -192,7 +192,7 @@ pub enum MachineError {
     Engine(#[from] EngineError),
 }
 
-/// The devices after power-on.
+/// The platform state after power-on.
 pub(super) fn power_on(config: &MachineConfig<'_>) -> PlatformState {
     let tsc = TscClock::new(config.model.tsc_khz);
     let lapic = |index| LapicState::new(index, config.model.crystal_hz, tsc);

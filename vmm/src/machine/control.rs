@@ -1,4 +1,4 @@
-//! What the world around a machine does to it.
+//! The external controls of a machine: input, output, pauses, throttling and clock faults.
 
 use super::io::{MachineInput, MachineOutput};
 use super::run_loop::Machine;
@@ -7,17 +7,17 @@ use crate::disk::VirtualDisk;
 use crate::time::VirtTime;
 
 impl Machine {
-    /// Takes what the machine gave out since the last call, in the order of the times.
+    /// Takes the outputs since the last call, in time order.
     pub fn take_outputs(&mut self) -> Vec<MachineOutput> {
         self.platform.outputs.take()
     }
 
-    /// Outputs besides console output that were dropped because too many waited to be taken.
+    /// The number of non-console outputs dropped because the buffer was full.
     pub fn outputs_dropped(&self) -> u64 {
         self.platform.outputs.dropped()
     }
 
-    /// Gives the machine an input at the present moment. One for a part that it does not have is
+    /// Delivers an input at the current time. Input for a device or vCPU that does not exist is
     /// ignored.
     pub fn input(&mut self, input: MachineInput) {
         match input {
@@ -47,27 +47,26 @@ impl Machine {
         }
     }
 
-    /// From now on, virtual time advances by a microsecond for so many instructions; zero counts
-    /// as one.
+    /// Sets the execution rate in instructions per microsecond of virtual time; zero counts as one.
     pub fn set_rate(&mut self, instructions_per_us: u64) {
         self.platform.state.clock.set_rate(instructions_per_us);
     }
 
-    /// Stands still until `moment`: time passes and nothing is executed. What becomes due in between
-    /// happens afterwards. A moment in the past changes nothing.
+    /// Advances the clock to `time` without executing, as in a pause. Deadlines in between fire
+    /// afterwards. Does nothing if `time` has passed.
     pub fn skip_to(&mut self, time: VirtTime) {
         self.platform.state.clock.jump(time);
         let now = self.now();
         self.platform.state.attention.restart_after_pause(now);
     }
 
-    /// From now on, timers of the local APICs expire `by_ns` nanoseconds late; zero ends that.
+    /// Makes the local APIC timers expire `by_ns` nanoseconds late; zero ends the delay.
     pub fn delay_timers(&mut self, by_ns: u64) {
         self.platform.state.timer_delay = by_ns;
     }
 
-    /// From now on faults have moved the date so many nanoseconds from what it would be without them, and
-    /// the CMOS clock as well. A kernel that runs looks at neither by itself.
+    /// Sets the total offset that clock faults apply to the guest's date and RTC. A running kernel
+    /// rereads neither on its own.
     pub fn set_realtime_offset(&mut self, moved_ns: i64) {
         self.platform.step(|state, effects| {
             let by = state.wall.set_offset(moved_ns);
@@ -82,7 +81,7 @@ impl Machine {
         self.platform.disks.get_mut(index)
     }
 
-    /// Ends the machine and gives back its disks. Writes under way are interrupted.
+    /// Powers off and returns the disks. In-flight writes are interrupted.
     pub fn into_disks(mut self) -> Vec<VirtualDisk> {
         self.platform.with_virtio(&mut self.ram, |virtio, env, _| {
             virtio.interrupt_disks(env.memory, env.disks);
@@ -90,8 +89,8 @@ impl Machine {
         std::mem::take(&mut self.platform.disks)
     }
 
-    /// When something happens in the machine next if it gets no input: `None` if a vCPU runs now,
-    /// the end of time if nothing is due.
+    /// The time of the next event in the absence of input: `None` if a vCPU is runnable now,
+    /// `VirtTime(u64::MAX)` if nothing is scheduled.
     pub fn next_event(&self) -> Option<VirtTime> {
         if self.has_stopped() {
             return Some(VirtTime(u64::MAX));
@@ -104,7 +103,7 @@ impl Machine {
 }
 
 impl super::platform::MachinePlatform {
-    /// A pulse on an interrupt line, unless a device asserts it.
+    /// Pulses an interrupt line, unless a device is asserting it.
     fn pulse(&mut self, line: u32) {
         if line >= ioapic::PINS || self.state.ioapic.asserted(ioapic::pin_of_line(line)) {
             return;

@@ -1,38 +1,38 @@
-//! The state hash: a digest of everything that decides what a machine does next, chained over time.
+//! The state hash: a digest of all state that affects future behavior, chained over time.
 //!
-//! RAM is hashed page by page, see [`crate::ram`].
+//! RAM is hashed incrementally by page; see [`crate::ram`].
 
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_128;
 
 use crate::time::VirtTime;
 
-/// Bytes that are gathered before they are hashed: a CPU tells its state in thousands of parts of a few
-/// bytes, and the hasher has its work with each call.
+/// The size of the buffer in front of the hasher. A CPU feeds its state in thousands of tiny
+/// pieces, and each hasher call has a fixed cost.
 const BUFFER_SIZE: usize = 4096;
 
 /// The digest of one part of a machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HashComponent {
-    /// The part: `vcpu0`, `lapic0`, `clock`, `ram`, ...
+    /// The part's name: `vcpu0`, `lapic0`, `clock`, `ram`, ...
     pub name: String,
     /// Its digest.
     pub digest: u128,
 }
 
-/// A link of the chain of state hashes.
+/// One link in the chain of state hashes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateHash {
-    /// When it was taken.
+    /// The virtual time of the hashed state.
     pub time: VirtTime,
-    /// The hash of the link before, the time and the components.
+    /// The hash of the previous link, the time and the components.
     pub chain: u128,
-    /// The parts, by which a divergence can be named.
+    /// The digests of the parts, which locate a divergence.
     pub components: Vec<HashComponent>,
 }
 
 impl StateHash {
-    /// Chains the components of a state at `time` to the link before, zero for the first.
+    /// Builds the link that follows `before`, which is zero for the first link.
     pub(crate) fn chained(before: u128, time: VirtTime, components: Vec<HashComponent>) -> Self {
         let mut hasher = XxHash3_128::new();
         hasher.write(&before.to_le_bytes());
@@ -49,7 +49,7 @@ impl StateHash {
         }
     }
 
-    /// The hash of this state alone, whatever links come before it.
+    /// The hash of this state alone, independent of earlier links.
     pub fn unchained(&self) -> u128 {
         Self::chained(0, self.time, self.components.clone()).chain
     }
@@ -75,9 +75,9 @@ impl StateHash {
     }
 }
 
-/// The digest of something serialisable, by its postcard form.
+/// Hashes the postcard encoding of `state`.
 pub(super) fn digest_of(state: &impl Serialize) -> u128 {
-    let bytes = postcard::to_allocvec(state).expect("device states have a postcard form");
+    let bytes = postcard::to_allocvec(state).expect("device state is serializable");
     XxHash3_128::oneshot(&bytes)
 }
 
@@ -104,10 +104,10 @@ pub(super) fn digest_streamed<E>(
     Ok(hasher.finish_128())
 }
 
-/// Copies `bytes` to `room`, which is as long.
+/// Copies `bytes` to `room`, which has the same length.
 #[inline]
 fn put(room: &mut [u8], bytes: &[u8]) {
-    // A copy of a length that is known here is one store.
+    // The common 8-byte case compiles to a single store.
     match (room.as_mut_array::<8>(), bytes.as_array()) {
         (Some(room), Some(bytes)) => *room = *bytes,
         _ => room.copy_from_slice(bytes),

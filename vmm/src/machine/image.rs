@@ -1,23 +1,22 @@
-//! What a machine boots, without who it is.
+//! The image id: a hash of the node-independent part of a machine's configuration.
 
 use serde::{Deserialize, Serialize};
 
 use super::config::MachineConfig;
 use crate::tape::Tape;
 
-/// Separates these hashes from any other use of the hash.
+/// BLAKE3 domain-separation strings.
 const ID_CONTEXT: &str = "chaosrun 2026 boot image: id";
 const SEED_CONTEXT: &str = "chaosrun 2026 boot image: seed of the tape";
 const KERNEL_CONTEXT: &str = "chaosrun 2026 boot image: seed of the kernel";
 
-/// The hash of everything that a machine is made of and that its name, its tape, its date, the content of its
-/// disks and its networks do not matter for. Machines that have to be told who they are, and have the same
-/// image, do the same until they ask.
+/// The hash of a machine's configuration without its name, tape, date, disk contents and MAC
+/// addresses. Machines with the same id execute identically until the guest requests its identity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ImageId([u8; 32]);
 
 impl ImageId {
-    /// The image of a configuration. It takes as long as hashing kernel and initial RAM disk.
+    /// Computes the id of `config`. The cost is dominated by hashing the kernel and the initrd.
     pub fn of(config: &MachineConfig<'_>) -> Self {
         let MachineConfig {
             memory,
@@ -28,7 +27,7 @@ impl ImageId {
             initrd,
             cmdline,
             interleaving,
-            // Who it is, which is what an image does not know.
+            // Node-specific, so not part of the image.
             name: _,
             date_ns: _,
             moved_ns: _,
@@ -37,18 +36,18 @@ impl ImageId {
             nics: _,
             identity: _,
             image: _,
-            // Counted below.
+            // Included in the device count below.
             control: _,
             entropy: _,
-            // How it is executed, which makes no difference.
+            // Execution details that do not affect results.
             engine: _,
             engine_options: _,
             code: _,
-            // Matters only to a machine that waits for ever.
+            // Matters only to a guest that halts forever.
             external_input: _,
         } = config;
         let devices = config.virtio().len() as u64;
-        // Each node of each run asks, of many megabytes.
+        // A fast hash, because this runs over many megabytes for every node of every run.
         let hash = twox_hash::XxHash3_128::oneshot;
         let parts = (
             hash(kernel),
@@ -58,17 +57,17 @@ impl ImageId {
             interleaving,
             config.cpu_model(),
         );
-        let bytes = postcard::to_allocvec(&parts).expect("an image has a postcard form");
+        let bytes = postcard::to_allocvec(&parts).expect("the image's parts are serializable");
         Self(blake3::derive_key(ID_CONTEXT, &bytes))
     }
 
-    /// The tape from which decisions come as long as the guest has not asked who it is.
+    /// The tape that is used until the guest requests its identity.
     pub(super) fn tape(&self) -> Tape {
         let [a, b, c, d, e, f, g, h, ..] = blake3::derive_key(SEED_CONTEXT, &self.0);
         Tape::new(u64::from_le_bytes([a, b, c, d, e, f, g, h]))
     }
 
-    /// What the kernel seeds its random numbers with.
+    /// The seed for the guest kernel's random number generator.
     pub(super) fn kernel_seed(&self) -> [u8; 32] {
         blake3::derive_key(KERNEL_CONTEXT, &self.0)
     }

@@ -1,5 +1,7 @@
-//! What a machine is at a moment, for people who look at it. Looking changes nothing; what they change is
-//! for machines that are put back where they were saved.
+//! Debugger access to a machine: breakpoints, watchpoints, registers and guest memory.
+//!
+//! Reads have no effect on the run. After setting breakpoints or modifying state, restore a
+//! snapshot before continuing the real run.
 
 use std::sync::Arc;
 
@@ -12,44 +14,45 @@ use crate::ram::map::{HIGH_RAM_START, LOW_RAM_MAX};
 use crate::tape::StreamState;
 use crate::time::VirtTime;
 
-/// CR0.PG: linear addresses go through page tables.
+/// CR0.PG: paging is enabled.
 const PAGING: u64 = 1 << 31;
-/// IA32_EFER.LMA: these have the form for 64 bits.
+/// IA32_EFER.LMA: long mode is active.
 const LONG_MODE: u64 = 1 << 10;
-/// How many entries of page tables are looked at in a search.
+/// The maximum number of page table entries that [`Machine::find_linear`] visits.
 const ENTRIES_MAX: u32 = 1 << 22;
-/// Of an entry: it says something.
+/// The present bit of a page table entry.
 const PRESENT: u64 = 1;
-/// Of an entry: what it leads to may be written.
+/// The writable bit of a page table entry.
 const WRITABLE: u64 = 1 << 1;
-/// Of an entry above the last level: it is the page itself.
+/// The large-page bit of an upper-level entry.
 const LARGE: u64 = 1 << 7;
-/// The physical address in an entry.
+/// The physical address bits of an entry.
 const FRAME: u64 = 0x000f_ffff_ffff_f000;
 
-/// The most times that are kept of what somebody waits for, until they are taken.
+/// The maximum number of buffered breakpoint hits.
 const HITS_MAX: usize = 1 << 16;
 
-/// Something that was waited for has happened.
+/// A hit of a breakpoint or watchpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BreakpointHit {
-    /// When.
+    /// The time of the hit.
     pub time: VirtTime,
-    /// On which vCPU.
+    /// The index of the vCPU.
     pub vcpu: u32,
-    /// The number of the data that were used; none for an instruction, which is about to be executed.
+    /// The index of the watchpoint, or `None` for a breakpoint, whose instruction has not executed
+    /// yet.
     pub data: Option<u8>,
 }
 
-/// Whether an instruction that is waited for counts: it is asked in front of it, with the state of its vCPU.
+/// A breakpoint's condition. It is evaluated before the instruction, with the state of the vCPU.
 pub type BreakpointCondition = Arc<dyn Fn(&Machine, &CpuState) -> bool + Send + Sync>;
 
-/// For what somebody waits.
+/// A set of breakpoints and watchpoints.
 #[derive(Clone, Default)]
 pub struct BreakpointSet {
-    /// Instructions and data.
+    /// The instruction and data addresses.
     pub what: WatchSet,
-    /// Which of the instructions count; none if all do.
+    /// The condition on breakpoint hits; `None` accepts all.
     pub counts: Option<BreakpointCondition>,
 }
 
@@ -69,21 +72,21 @@ impl BreakpointSet {
     }
 }
 
-/// For what somebody waits, and when it came.
+/// A machine's active breakpoints and their unreported hits.
 #[derive(Default)]
 pub(super) struct BreakpointState {
     active: Option<BreakpointSet>,
-    /// Whether it is noted if some pages are written to.
+    /// Whether [`Machine::track_page_writes`] is active.
     tracks_writes: bool,
     hits: Vec<BreakpointHit>,
 }
 
 impl Machine {
-    /// Waits for something from now on, until the machine is put back where it was saved; else the guest
-    /// would see what its debug registers are used for.
+    /// Sets breakpoints and watchpoints until the next restore. They occupy the guest's debug
+    /// registers, which the guest could notice, so restore before continuing the real run.
     ///
     /// # Errors
-    /// If the engine can't wait.
+    /// If the engine does not support breakpoints.
     pub fn watch(&mut self, breakpoints: &BreakpointSet) -> Result<(), EngineError> {
         if self
             .breakpoints
@@ -100,7 +103,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Something that is waited for has come on a vCPU.
+    /// Records a hit on `vcpu`, unless the breakpoint's condition rejects it.
     pub(super) fn record_hit(&mut self, vcpu: u32, data: Option<u8>) -> Result<(), EngineError> {
         let on = self.breakpoints.active.as_ref().filter(|_| data.is_none());
         let counts = match on.and_then(|on| on.counts.as_ref()) {
@@ -116,13 +119,13 @@ impl Machine {
         Ok(())
     }
 
-    /// Takes notice of what has come since the last time, in the order of time.
+    /// Takes the hits since the last call, in time order.
     pub fn take_hits(&mut self) -> Vec<BreakpointHit> {
         std::mem::take(&mut self.breakpoints.hits)
     }
 
-    /// Notes from now on whether a vCPU writes to the pages of these linear addresses, until the machine is
-    /// put back where it was saved. Unlike to wait for each write, that takes no time.
+    /// Starts tracking writes to the pages of these linear addresses, until the next restore.
+    /// Unlike a watchpoint, this does not slow down each write.
     pub fn track_page_writes(&mut self, addresses: &[u64]) {
         for vcpu in 0..self.engine.vcpus() {
             self.engine.glance(vcpu, addresses);
@@ -130,7 +133,8 @@ impl Machine {
         self.breakpoints.tracks_writes = true;
     }
 
-    /// Whether one may have done so since the last time.
+    /// Whether a tracked page may have been written since the last call. Always `true` without
+    /// tracking.
     pub fn take_pages_written(&mut self) -> bool {
         let vcpus = 0..self.engine.vcpus();
         let written = vcpus.filter(|vcpu| self.engine.glimpsed(*vcpu)).count() > 0;
@@ -147,8 +151,8 @@ impl Machine {
             .collect()
     }
 
-    /// How far the streams are from which turns and programs' random numbers are drawn. There are no turns to
-    /// be drawn where all are equal.
+    /// The positions of the SDK's random streams and of the scheduler's timeslice stream.
+    /// Round-robin scheduling has no such stream.
     pub fn stream_positions(&self) -> Vec<StreamState> {
         let mut drawn = self.platform.state.sdk.stream_positions();
         drawn.extend(self.scheduler.stream_position());
@@ -160,8 +164,8 @@ impl Machine {
         &self.platform.disks
     }
 
-    /// Reads what a processor in the state `by` finds from a linear address on, whatever its privilege is.
-    /// How many bytes there are before the first page that it does not have, or that is no RAM.
+    /// Reads guest memory at a linear address in the address space of `cpu`, ignoring privilege.
+    /// Returns the number of bytes read before the first page that is unmapped or outside RAM.
     pub fn read_linear(&self, cpu: &CpuState, address: u64, into: &mut [u8]) -> usize {
         let mut done = 0;
         while done < into.len() {
@@ -177,9 +181,9 @@ impl Machine {
         done
     }
 
-    /// Writes what a processor in the state `by` finds from a linear address on. How many bytes there are
-    /// before the first page that it does not have, that it may not write, since others may use it as well,
-    /// or that is no RAM.
+    /// Writes guest memory at a linear address in the address space of `cpu`. Returns the number of
+    /// bytes written before the first page that is unmapped, outside RAM or read-only (and so
+    /// possibly shared with other processes).
     pub fn write_linear(&mut self, cpu: &CpuState, address: u64, bytes: &[u8]) -> usize {
         let mut done = 0;
         while done < bytes.len() {
@@ -195,7 +199,7 @@ impl Machine {
         done
     }
 
-    /// Replaces the state of a vCPU, which is one of [`Machine::cpu_states`].
+    /// Replaces the state of a vCPU with a modified copy from [`Machine::cpu_states`].
     ///
     /// # Errors
     /// If the engine does not support the state.
@@ -203,10 +207,10 @@ impl Machine {
         self.engine.set_state(vcpu, state)
     }
 
-    /// What CR3 is while each program runs, as a processor in the state `by` knows them: the page tables
-    /// whose upper half, which is the kernel's, says the same as its own.
+    /// Finds the CR3 value of every process, by scanning RAM for root page tables whose upper
+    /// (kernel) half equals that of `cpu`.
     pub fn address_spaces(&self, cpu: &CpuState) -> Vec<u64> {
-        // That something was used is noted in each table apart.
+        // The accessed and dirty bits differ between copies of an entry.
         const USED: u64 = 0x60;
         const HALF: usize = 2048;
         let half = |table: u64, into: &mut [u8; HALF]| {
@@ -233,18 +237,17 @@ impl Machine {
             .collect()
     }
 
-    /// The first page of a program's memory that begins with these bytes, as a processor in the state `by`
-    /// sees it.
+    /// Finds the first 4 KiB user page that starts with `bytes`, in the address space of `cpu`.
     pub fn find_linear(&self, cpu: &CpuState, bytes: &[u8]) -> Option<u64> {
         if cpu.cr0 & PAGING == 0 || cpu.msrs.efer & LONG_MODE == 0 {
             return None;
         }
-        // Page tables may lead back to themselves.
+        // Bound the walk, because page tables may be cyclic.
         let mut entries = ENTRIES_MAX;
         self.find_below(cpu.cr3 & FRAME, 39, 0, bytes, &mut entries)
     }
 
-    /// The same below one table, whose entries are for addresses that differ from bit `shift` on.
+    /// Searches below one page table, which is indexed by the address bits from `shift` up.
     fn find_below(
         &self,
         table: u64,
@@ -282,14 +285,14 @@ impl Machine {
         None
     }
 
-    /// Where a linear address lies in physical memory. None if that page is not there, and where paging has
-    /// another form than that of long mode.
+    /// Translates a linear address. `None` if it is unmapped, or if paging is enabled outside long
+    /// mode.
     fn physical(&self, cpu: &CpuState, address: u64) -> Option<u64> {
         self.translate(cpu, address).map(|(physical, _)| physical)
     }
 
-    /// The same, with whether all entries on the way let the page be written (Intel SDM vol. 3, 4.5.4 and
-    /// 4.6).
+    /// Like [`Self::physical`], and also returns whether every level permits writes (Intel SDM vol.
+    /// 3, 4.5.4 and 4.6).
     fn translate(&self, cpu: &CpuState, address: u64) -> Option<(u64, bool)> {
         if cpu.cr0 & PAGING == 0 {
             return Some((address, true));

@@ -1,29 +1,29 @@
-//! What a machine gives to the world around it and takes from it.
+//! A machine's inputs and outputs, and its bounded output buffer.
 
 use serde::{Deserialize, Serialize};
 
 use crate::invariant::invariant;
 use crate::time::VirtTime;
 
-/// Outputs that are kept until somebody takes them.
+/// The maximum number of buffered outputs.
 const OUTPUTS_MAX: usize = 1 << 16;
-/// Bytes in them.
+/// The maximum buffered bytes, without console output.
 const BYTES_MAX: usize = 64 << 20;
-/// Console output that is kept, in bytes.
+/// The maximum buffered console bytes.
 const CONSOLE_MAX: usize = 16 << 20;
-/// The longest piece of console output.
+/// The maximum bytes coalesced into one console output.
 const LINE_MAX: usize = 4096;
 
-/// Something that a machine gave out.
+/// A timestamped output of a machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MachineOutput {
-    /// When, in the machine's own time; the moment of the first byte for the console.
+    /// The machine time; for console output, that of the first byte.
     pub time: VirtTime,
-    /// What.
+    /// The content.
     pub kind: MachineOutputKind,
 }
 
-/// What a machine gives out.
+/// The content of a machine's output.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MachineOutputKind {
     /// An Ethernet frame without its check sequence.
@@ -33,40 +33,41 @@ pub enum MachineOutputKind {
         /// The frame.
         bytes: Vec<u8>,
     },
-    /// Everything else, which no machine takes.
+    /// An event for the host rather than for another machine.
     Event(MachineEvent),
 }
 
-/// What a machine reports to those who watch it.
+/// An event that a machine reports to the host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MachineEvent {
     /// The payload of an SDK message.
     Sdk(Vec<u8>),
     /// Bytes that the guest wrote to its control console.
     Control(Vec<u8>),
-    /// Bytes on the serial port, split at line ends and where something else came between.
+    /// Serial port output, split at line ends and at other outputs.
     Console(Vec<u8>),
-    /// A call to the SDK port that was refused, and why.
+    /// An SDK call was rejected; the text is the reason.
     BadSdkCall(String),
-    /// A vCPU has executed with interrupts off for [`super::LOCKUP_CHECK_INTERVAL_NS`] of the machine's time and longer.
+    /// A hard lockup: a vCPU has run with interrupts disabled for at least
+    /// [`super::LOCKUP_CHECK_INTERVAL_NS`] of machine time.
     IgnoresInterrupts {
         /// The index of the vCPU.
         vcpu: u32,
         /// Its instruction pointer.
         rip: u64,
     },
-    /// A vCPU that ignored interrupts would take one.
+    /// A vCPU that was reported as locked up has enabled interrupts.
     TakesInterrupts {
         /// The index of the vCPU.
         vcpu: u32,
     },
 }
 
-/// Something that a machine takes at the present moment.
+/// An input to a machine, delivered at its current time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MachineInput {
-    /// An Ethernet frame without its check sequence arrives. It is dropped and counted if the guest
-    /// has no buffer for it.
+    /// An Ethernet frame without its check sequence. It is dropped and counted if the guest has no
+    /// buffer for it.
     Frame {
         /// The index of the network interface.
         nic: usize,
@@ -74,10 +75,10 @@ pub enum MachineInput {
         #[serde(with = "serde_bytes")]
         bytes: Vec<u8>,
     },
-    /// Bytes for the control console, which wait until the guest reads them.
+    /// Bytes for the control console, queued until the guest reads them.
     Control(#[serde(with = "serde_bytes")] Vec<u8>),
-    /// A pulse on an interrupt line: below 16 an ISA interrupt, from there on a global system
-    /// interrupt. It changes nothing while a device asserts the line.
+    /// A pulse on an interrupt line: an ISA interrupt below 16, otherwise a global system
+    /// interrupt. Ignored while a device asserts the line.
     Irq {
         /// The line.
         line: u32,
@@ -87,7 +88,7 @@ pub enum MachineInput {
         /// The index of the vCPU.
         vcpu: u32,
     },
-    /// An interrupt of the local APIC's timer although the timer has not expired.
+    /// A spurious local APIC timer interrupt.
     TimerNow {
         /// The index of the vCPU.
         vcpu: u32,
@@ -95,7 +96,7 @@ pub enum MachineInput {
 }
 
 impl MachineInput {
-    /// Whether it is an interrupt, which no device of the guest has asked for.
+    /// Whether this is an injected interrupt rather than data.
     pub fn is_interrupt(&self) -> bool {
         match self {
             Self::Irq { .. } | Self::Nmi { .. } | Self::TimerNow { .. } => true,
@@ -104,7 +105,8 @@ impl MachineInput {
     }
 }
 
-/// Outputs that nobody has taken yet. Too many are dropped and counted, which the guest can't see.
+/// The outputs that have not been taken yet. Overflow is dropped and counted, invisibly to the
+/// guest.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct OutputBuffer {
     waiting: Vec<MachineOutput>,
@@ -112,12 +114,12 @@ pub(super) struct OutputBuffer {
     console_bytes: usize,
     dropped: u64,
     console_lost: u64,
-    /// Whether each piece of console output stays by itself.
+    /// Whether coalescing of console output is disabled.
     apart: bool,
 }
 
 impl OutputBuffer {
-    /// From now on each piece of console output stays by itself, with its moment.
+    /// Stops coalescing console output, so that each write keeps its own timestamp.
     pub fn disable_coalescing(&mut self) {
         self.apart = true;
     }
@@ -133,7 +135,7 @@ impl OutputBuffer {
         self.add(MachineOutput { time, kind });
     }
 
-    /// Adds an output behind the others, which are in the order of their times.
+    /// Appends an output, which must not be older than the last one.
     fn add(&mut self, output: MachineOutput) {
         invariant!(
             self.waiting
@@ -142,14 +144,14 @@ impl OutputBuffer {
             "an output came before the last one"
         );
         self.waiting.push(output);
-        // One more is a piece of console output, to which the rest of the console is added.
+        // The extra entry is the console output that absorbs all further console bytes.
         invariant!(
             self.waiting.len() <= OUTPUTS_MAX + 1,
-            "too many outputs are kept"
+            "the output buffer exceeds its limit"
         );
     }
 
-    /// Adds console output, to the line that is there already if nothing came between.
+    /// Adds console output, extending the previous output if that is an unfinished console line.
     pub fn print(&mut self, time: VirtTime, bytes: &[u8]) {
         let room = CONSOLE_MAX.saturating_sub(self.console_bytes);
         let (kept, lost) = bytes.split_at(bytes.len().min(room));
@@ -158,7 +160,7 @@ impl OutputBuffer {
             return;
         }
         self.console_bytes += kept.len();
-        // Lines are no longer told apart once there are too many.
+        // Once the buffer is full, stop splitting at line ends.
         let full = self.waiting.len() >= OUTPUTS_MAX;
         match self.waiting.last_mut().map(|output| &mut output.kind) {
             Some(MachineOutputKind::Event(MachineEvent::Console(line)))
@@ -173,7 +175,7 @@ impl OutputBuffer {
         }
     }
 
-    /// Takes all outputs in the order of their times.
+    /// Takes all outputs, in time order.
     pub fn take(&mut self) -> Vec<MachineOutput> {
         (self.bytes, self.console_bytes) = (0, 0);
         std::mem::take(&mut self.waiting)
@@ -193,7 +195,7 @@ impl OutputBuffer {
         console
     }
 
-    /// Outputs that were dropped, without those of the console.
+    /// The number of dropped outputs, without console output.
     pub fn dropped(&self) -> u64 {
         self.dropped
     }
@@ -204,7 +206,7 @@ impl OutputBuffer {
     }
 }
 
-/// Whether `bytes` belong to the same piece of console output as `line`.
+/// Whether `bytes` should be appended to the console output `line`.
 fn continues_line(line: &[u8], bytes: &[u8]) -> bool {
     line.len() + bytes.len() <= LINE_MAX && line.last() != Some(&b'\n')
 }

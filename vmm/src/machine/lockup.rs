@@ -1,27 +1,27 @@
-//! Whether the vCPUs let interrupts in.
+//! The hard-lockup watchdog: detects a vCPU that spins with interrupts disabled.
 //!
-//! A vCPU that loops with interrupts off looks busy, and would for ever. So all vCPUs are looked at every
-//! [`LOCKUP_CHECK_INTERVAL_NS`]: one that executes with interrupts off is watched, which means that it stops as soon as
-//! it would take an interrupt; if it has not by the next look, that is reported. The looks are at multiples
-//! of that time on the machine's clock, so that it makes no difference where a run is cut.
+//! All vCPUs are checked every [`LOCKUP_CHECK_INTERVAL_NS`]. One that is running with interrupts
+//! disabled becomes *watched*: it exits as soon as it enables them. If it is still watched at the
+//! next check, a lockup is reported. Checks happen at fixed multiples of the interval on the
+//! machine's clock, so they do not depend on how a run is split into steps.
 
 use serde::{Deserialize, Serialize};
 
 use crate::time::VirtTime;
 
-/// The distance of two looks in nanoseconds of the machine's time. A vCPU has to execute with
-/// interrupts off for at least so long, and at most twice, before that is reported: a multiple of what
-/// a kernel in good health needs, even one that starts or that prints with interrupts off.
+/// The interval between lockup checks, in nanoseconds of machine time. A lockup is reported after
+/// one to two intervals, several times longer than a healthy kernel disables interrupts, even while
+/// booting or printing.
 pub const LOCKUP_CHECK_INTERVAL_NS: u64 = 1_000_000_000;
 
-/// Which vCPUs ignore interrupts.
+/// The state of the hard-lockup watchdog.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockupWatchdog {
-    /// When the next look is due.
+    /// The time of the next check.
     next: VirtTime,
-    /// The vCPUs that have not taken an interrupt since the last look, and could not.
+    /// Bitmask of the vCPUs that have had interrupts disabled since the last check.
     watched: u32,
-    /// The vCPUs of which that was reported.
+    /// Bitmask of the vCPUs that were reported as locked up.
     reported: u32,
 }
 
@@ -36,13 +36,13 @@ impl Default for LockupWatchdog {
 }
 
 impl LockupWatchdog {
-    /// When the next look is due.
+    /// The time of the next check.
     pub(super) fn next(&self) -> VirtTime {
         self.next
     }
 
-    /// A look at `now`, at which the vCPUs in `deaf` execute and would not take an interrupt. Returns
-    /// those that are to be reported.
+    /// Performs the check at `now`. `masked` is the bitmask of running vCPUs with interrupts
+    /// disabled. Returns the vCPUs to report.
     pub(super) fn check(&mut self, now: VirtTime, masked: u32) -> u32 {
         self.schedule(now);
         let lost = masked & self.watched & !self.reported;
@@ -51,12 +51,12 @@ impl LockupWatchdog {
         lost
     }
 
-    /// Whether `vcpu` has to stop as soon as it would take an interrupt.
+    /// Whether `vcpu` must exit as soon as it enables interrupts.
     pub(super) fn is_watched(&self, vcpu: u32) -> bool {
         self.watched >> vcpu & 1 != 0
     }
 
-    /// `vcpu` would take an interrupt. Returns whether it was reported that it would not.
+    /// Records that `vcpu` is interruptible. Returns whether it had been reported as locked up.
     pub(super) fn clear(&mut self, vcpu: u32) -> bool {
         let reported = self.reported >> vcpu & 1 != 0;
         self.watched &= !(1 << vcpu);
@@ -64,7 +64,7 @@ impl LockupWatchdog {
         reported
     }
 
-    /// Time passed up to `now` in which nothing was executed: patience begins anew.
+    /// Restarts the measurement after a pause that ended at `now`.
     pub(super) fn restart_after_pause(&mut self, now: VirtTime) {
         self.schedule(now);
         self.watched &= self.reported;
@@ -91,7 +91,7 @@ mod tests {
         assert_eq!(
             attention.check(at(3), 0b110),
             0b100,
-            "what was reported is not reported again"
+            "a lockup is reported only once"
         );
         assert!(attention.is_watched(1) && !attention.is_watched(0));
         assert!(attention.clear(1));

@@ -1,12 +1,12 @@
-//! A machine's determinism log.
+//! A machine's writer for its determinism log.
 
 use std::io::Write;
 
 use crate::dlog::{DlogError, DlogEvent, DlogWriter};
 use crate::time::VirtTime;
 
-/// A log that a machine writes. The first error ends it and is kept, so that a full disk does not
-/// change what the guest does.
+/// A determinism log that defers errors: the first one stops logging and is returned by `finish`,
+/// so that a full host disk cannot affect the guest.
 pub(super) struct MachineLog {
     writer: Option<DlogWriter<Box<dyn Write + Send>>>,
     error: Option<DlogError>,

@@ -1,4 +1,8 @@
-//! One machine: boot, ACPI, bus, interrupt controllers, clock and scheduler around RAM and an engine.
+//! One virtual machine: RAM, an engine, devices, a clock and a vCPU scheduler.
+//!
+//! Create a [`Machine`] from a [`MachineConfig`], drive it with [`Machine::run_until`], and
+//! exchange [`MachineInput`] and [`MachineOutput`] with it. [`Machine::save`] and
+//! [`Machine::restore`] take and restore snapshots.
 
 pub mod acpi;
 pub mod boot;

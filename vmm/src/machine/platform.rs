@@ -1,4 +1,4 @@
-//! The devices of a machine as one whole: interrupt wiring, timers, and what they want of the vCPUs.
+//! The platform: all devices of a machine, with their interrupt wiring and deadlines.
 
 use std::sync::Arc;
 
@@ -26,33 +26,33 @@ use crate::invariant::invariant;
 use crate::tape::{Stream, Tape};
 use crate::time::{TscClock, VirtTime};
 
-/// The stream of RDRAND and RDSEED until the guest has asked who it is.
+/// The stream for RDRAND and RDSEED until the guest requests its identity.
 const BOOT_RDRAND_STREAM: &str = "boot/rdrand";
 
-/// ISA interrupts, which reach the PIC as well as the I/O APIC.
+/// The number of ISA interrupt lines, which reach both the PIC and the I/O APIC.
 const ISA_LINES: u32 = 16;
 
-/// What a vCPU has to be told as soon as it does not run.
+/// The NMI, INIT and SIPI signals pending for a vCPU, applied between timeslices.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VcpuSignals {
-    /// A non-maskable interrupt waits to be delivered.
+    /// Whether an NMI is pending.
     pub nmi: bool,
-    /// The vCPU has to be reset.
+    /// Whether an INIT is pending.
     pub init: bool,
-    /// After that, the page at which the vCPU has to start.
+    /// The start page of a pending SIPI, applied after INIT.
     pub startup: Option<u8>,
 }
 
-/// How the guest ended the machine.
+/// A guest's request to stop the machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ShutdownRequest {
-    /// It switched the machine off.
+    /// Power off.
     PowerOff,
-    /// It asked for a reset.
+    /// Reset.
     Reset,
 }
 
-/// Everything of a machine besides vCPUs, RAM and scheduler that decides what happens next.
+/// The state of a machine other than vCPUs, RAM, disks and the scheduler.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlatformState {
     /// Virtual time.
@@ -69,72 +69,73 @@ pub struct PlatformState {
     pub pit: PitState,
     /// The CMOS clock.
     pub rtc: RtcState,
-    /// The date, which the CMOS clock shows too coarsely.
+    /// The guest's date, with finer resolution than the RTC.
     pub wall: RealtimeClock,
     /// The serial port.
     pub serial: SerialState,
     /// The virtio devices.
     pub virtio: VirtioState,
-    /// The port of the SDK.
+    /// The SDK port.
     pub sdk: SdkState,
     /// Reset and power-off.
     pub reset: ResetState,
-    /// What the vCPUs have to be told.
+    /// The pending signals of each vCPU.
     pub signals: Vec<VcpuSignals>,
-    /// Whether and how the guest ended the machine.
+    /// The guest's request to power off or reset, if any.
     pub shutdown: Option<ShutdownRequest>,
     /// Accesses that no device claimed.
     pub unclaimed: u64,
-    /// How much later than they should the timers of the local APICs expire, in nanoseconds.
+    /// The injected delay of the local APIC timers, in nanoseconds.
     pub timer_delay: u64,
-    /// Whether the vCPUs let interrupts in.
+    /// The hard-lockup watchdog.
     pub attention: LockupWatchdog,
-    /// When the guest last read the time stamp counter, if the engine sees that.
+    /// When the guest last read the TSC, if the engine intercepts that.
     pub tsc_read: Option<VirtTime>,
-    /// Whether the guest has asked who it is, or has known from the beginning. Before that, nothing of the
-    /// node and its life reaches it.
+    /// Whether the node's identity is visible: the guest has requested it, or it was never hidden.
     pub introduced: bool,
-    /// How many instructions were retired until then. It decides nothing.
+    /// The instructions retired before the identity request. A statistic that does not affect
+    /// behavior.
     pub introduced_at: u64,
 }
 
-/// What the machine knows when it lets a vCPU run, by which the bus decides whether to stop it.
+/// The assumptions under which the current timeslice started. The bus stops the vCPU when an access
+/// invalidates one.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TimeslicePlan {
-    /// What to add to the vCPU's instruction count to get the machine's.
+    /// The machine's instruction count minus the vCPU's, wrapping.
     pub skew: u64,
-    /// The deadline up to which the budget reaches.
+    /// The device deadline that bounds the budget.
     pub deadline: DeviceDeadline,
-    /// Whether the vCPU already stops as soon as it can be interrupted.
+    /// Whether an interrupt window is already requested.
     pub window: bool,
-    /// The vCPUs that wait for an interrupt and would take one.
+    /// Bitmask of the other vCPUs that are halted with interrupts enabled.
     pub wakeable: u32,
 }
 
-/// The stream of the virtio device's random numbers.
+/// The stream that feeds the virtio entropy device.
 pub(super) fn entropy_stream(tape: &Tape, name: &str) -> Stream {
     tape.stream(&format!("{name}/entropy"))
 }
 
-/// The state with what surrounds it while the machine runs.
+/// The platform state together with its streams, disks, log and output buffer.
 pub(super) struct MachinePlatform {
     pub state: PlatformState,
-    /// Answers of RDRAND and RDSEED.
+    /// The stream for RDRAND and RDSEED.
     pub random: Stream,
-    /// How often the time stamp counter was read, which decides nothing and is for people.
+    /// The number of TSC reads. A statistic that does not affect behavior.
     pub tsc_reads: u64,
     pub log: Option<MachineLog>,
     pub plan: TimeslicePlan,
-    /// What nobody has taken yet.
+    /// Outputs that have not been taken yet.
     pub outputs: OutputBuffer,
     pub disks: Vec<VirtualDisk>,
-    /// Random numbers of the virtio device.
+    /// The stream for the virtio entropy device.
     pub entropy: Stream,
-    /// From which programs' random numbers come.
+    /// The node's tape.
     pub tape: Tape,
-    /// From which everything comes until the guest has asked who it is, if it has to.
+    /// The tape that is used until the guest requests its identity.
     pub image_tape: Tape,
-    /// The node's description.
+    /// The node's identity blob.
     pub identity: Option<Arc<[u8]>>,
     pub(super) effects: Vec<DeviceEffect>,
 }
@@ -163,7 +164,7 @@ impl MachinePlatform {
         }
     }
 
-    /// With a description of the node for a guest that asks. Until then all comes from the image's tape.
+    /// Sets the identity blob. Until the guest requests it, RDRAND draws from `image_tape`.
     pub fn with_identity(self, identity: Arc<[u8]>, image_tape: Tape) -> Self {
         Self {
             random: image_tape.stream(BOOT_RDRAND_STREAM),
@@ -173,7 +174,8 @@ impl MachinePlatform {
         }
     }
 
-    /// The guest has asked who it is: from now on the node and its life reach it.
+    /// Reveals the node's identity: switches RDRAND to the node's stream, sets the RTC to the
+    /// node's date and shows the virtio devices.
     pub fn assign_identity(&mut self) {
         self.state.introduced = true;
         self.state.introduced_at = self.state.clock.retired();
@@ -187,7 +189,7 @@ impl MachinePlatform {
         });
     }
 
-    /// The tape from which decisions come that are about the machine.
+    /// The tape in effect: the image's until the identity request, then the node's.
     pub fn active_tape(&self) -> &Tape {
         if self.state.introduced {
             &self.tape
@@ -205,17 +207,17 @@ impl MachinePlatform {
         let retired = at.retired.wrapping_add(self.plan.skew);
         invariant!(
             retired >= self.state.clock.retired(),
-            "an access happened before the turn of its vCPU began"
+            "an access precedes the start of its vCPU's timeslice"
         );
         retired
     }
 
-    /// The moment of an access.
+    /// The virtual time of an access.
     pub fn access_time(&self, at: &BusAccess) -> VirtTime {
         self.state.clock.at(self.retired_at(at))
     }
 
-    /// Writes `event` to the log, if there is one.
+    /// Writes `event` to the determinism log, if there is one.
     pub fn log_event(&mut self, event: impl FnOnce() -> DlogEvent) {
         let clock = &self.state.clock;
         if let Some(log) = &mut self.log {
@@ -223,7 +225,7 @@ impl MachinePlatform {
         }
     }
 
-    /// The next moment at which a device has to be stepped.
+    /// The earliest deadline of any device.
     pub fn deadline(&self) -> DeviceDeadline {
         let state = &self.state;
         let lapics = state.lapics.iter().filter_map(LapicState::deadline).min();
@@ -236,7 +238,7 @@ impl MachinePlatform {
         sooner(sooner(lapics, state.virtio.deadline()), legacy)
     }
 
-    /// Steps the devices whose deadline has come. Returns the next deadline.
+    /// Fires the timers that are due and returns the next deadline.
     pub fn expire(&mut self) -> DeviceDeadline {
         let now = self.now();
         let due = match self.deadline() {
@@ -261,13 +263,13 @@ impl MachinePlatform {
         self.deadline()
     }
 
-    /// Whether `vcpu` has a maskable interrupt to take.
+    /// Whether a maskable interrupt is pending for `vcpu`.
     pub fn has_interrupt(&self, vcpu: u32) -> bool {
         let lapic = &self.state.lapics[vcpu as usize];
         lapic.extint_pending() || lapic.pending().is_some()
     }
 
-    /// Takes the vector of the interrupt that `vcpu` wants.
+    /// Acknowledges the pending interrupt of `vcpu` and returns its vector.
     pub fn acknowledge(&mut self, vcpu: u32) -> u8 {
         let lapic = &mut self.state.lapics[vcpu as usize];
         if !lapic.extint_pending() {
@@ -279,7 +281,7 @@ impl MachinePlatform {
         vector
     }
 
-    /// Whether [`Self::service`] or [`Self::serve_sdk`] has something to do.
+    /// Whether an SDK call or virtio work is pending.
     pub fn has_work(&self) -> bool {
         let virtio = &self.state.virtio;
         virtio.is_notified()
@@ -287,7 +289,7 @@ impl MachinePlatform {
             || virtio.deadline().is_some_and(|due| due <= self.now())
     }
 
-    /// Lets the virtio devices work with the guest's RAM, and carries out the effects.
+    /// Runs a virtio step with access to guest RAM, then applies its effects.
     pub fn with_virtio<T>(
         &mut self,
         memory: &mut CpuMemory,
@@ -304,7 +306,7 @@ impl MachinePlatform {
         result
     }
 
-    /// Serves the SDK call that waits. `caller` is the state of the vCPU that made it.
+    /// Serves the pending SDK call. `caller` is the state of the calling vCPU.
     pub fn serve_sdk(&mut self, caller: &CpuState, memory: &mut CpuMemory) {
         let world = sdk::SdkContext {
             tape: &self.tape,
@@ -319,7 +321,7 @@ impl MachinePlatform {
         self.apply(self.now(), self.state.clock.retired());
     }
 
-    /// Lets a device do something and carries out the effects, outside of any access.
+    /// Runs a device step outside any bus access, then applies its effects.
     pub fn step<T>(
         &mut self,
         step: impl FnOnce(&mut PlatformState, &mut Vec<DeviceEffect>) -> T,
@@ -329,8 +331,8 @@ impl MachinePlatform {
         result
     }
 
-    /// Lets a device serve an access, carries out the effects, and stops the vCPU if it has to take
-    /// notice.
+    /// Runs a device step for a bus access, applies its effects, and stops the vCPU if the run loop
+    /// must react.
     pub fn serve<T>(
         &mut self,
         at: &mut BusAccess,
@@ -347,7 +349,7 @@ impl MachinePlatform {
         result
     }
 
-    /// Whether `vcpu`, which runs by the plan, has to stop because of what it did.
+    /// Whether the last access created work for the run loop or invalidated the [`TimeslicePlan`].
     fn must_stop(&self, vcpu: u32) -> bool {
         let state = &self.state;
         let signalled = |signals: &VcpuSignals| *signals != VcpuSignals::default();
@@ -361,7 +363,7 @@ impl MachinePlatform {
             || self.has_earlier_deadline()
     }
 
-    /// Whether there is a deadline before the one that was planned for.
+    /// Whether a device deadline now precedes the planned one.
     fn has_earlier_deadline(&self) -> bool {
         match (self.deadline(), self.plan.deadline) {
             (Some(new), Some(planned)) => new < planned,
@@ -369,7 +371,7 @@ impl MachinePlatform {
         }
     }
 
-    /// Carries out effects until there are none left.
+    /// Applies the queued effects, including any that they cause.
     fn apply(&mut self, now: VirtTime, retired: u64) {
         let mut next = 0;
         while let Some(effect) = self.effects.get_mut(next) {
@@ -418,7 +420,7 @@ impl MachinePlatform {
                 MachineOutputKind::Event(MachineEvent::BadSdkCall(why.to_owned())),
             ),
             DeviceEffect::PowerOff => state.shutdown = Some(ShutdownRequest::PowerOff),
-            // A guest that asks for both at once is off.
+            // Power-off takes precedence over reset.
             DeviceEffect::Reset => state.shutdown = state.shutdown.or(Some(ShutdownRequest::Reset)),
         }
     }
@@ -431,8 +433,8 @@ impl MachinePlatform {
     }
 }
 
-/// Notes what an interrupt message demands of a vCPU besides a maskable interrupt, which its local
-/// APIC remembers.
+/// Records the NMI, INIT or SIPI that an IPI caused. Maskable interrupts stay pending in the local
+/// APIC.
 fn signal(signals: &mut VcpuSignals, accepted: IpiOutcome) {
     match accepted {
         IpiOutcome::Nmi => signals.nmi = true,
@@ -443,7 +445,7 @@ fn signal(signals: &mut VcpuSignals, accepted: IpiOutcome) {
             }
         }
         IpiOutcome::Startup(page) => signals.startup = Some(page),
-        // There is no system management mode to enter: a machine without firmware has no handler.
+        // SMIs are ignored: without firmware there is no SMM handler.
         IpiOutcome::Smi | IpiOutcome::Ignored | IpiOutcome::Interrupt | IpiOutcome::ExtInt => {}
     }
 }

@@ -1,4 +1,5 @@
-//! One machine: it lets vCPUs run in turn, delivers their interrupts and moves time.
+//! A machine's run loop: schedules vCPUs, delivers interrupts, services devices and skips idle
+//! time.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -28,7 +29,7 @@ use crate::time::VirtTime;
 /// RFLAGS.IF.
 const INTERRUPT_FLAG: u64 = 1 << 9;
 
-/// One machine.
+/// A deterministic x86-64 virtual machine.
 pub struct Machine {
     pub(super) engine: Box<dyn Engine>,
     pub(super) ram: GuestRam,
@@ -40,26 +41,27 @@ pub struct Machine {
     pub(super) code: CodeStore,
     pub(super) booted: BootLayout,
     pub(super) external_input: bool,
-    /// vCPUs that were asked to stop as soon as they can be interrupted.
+    /// Bitmask of the vCPUs with an interrupt-window request.
     pub(super) interrupt_windows: u32,
-    /// Why the machine is over, once it is.
+    /// Why the machine stopped permanently, once it has.
     pub(super) halted: Option<MachineStop>,
-    /// Whether something was put back in part only.
+    /// Whether a restore failed partway.
     pub(super) poisoned: bool,
-    /// What it boots without knowing more, if it does.
+    /// The image id, if the machine boots with a hidden identity.
     pub(super) image: Option<ImageId>,
-    /// Each jump over idle time, where that is recorded.
+    /// The log of idle jumps, while a boot snapshot is being recorded.
     pub(super) idle_jumps: Option<Vec<IdleJump>>,
-    /// Whether it stops in front of the answer when the guest asks who it is.
+    /// Whether to stop before serving the guest's identity request, to record a boot snapshot.
     pub(super) stop_at_identity_request: bool,
-    /// For what somebody waits who looks at it, and when it came.
+    /// The debugger's breakpoints and their hits.
     pub(super) breakpoints: BreakpointState,
 }
 
-/// The streams of the scheduler until the guest has asked who it is.
+/// The prefix of the scheduler's streams until the guest requests its identity.
 const BOOT_SCHED_STREAM: &str = "boot/sched";
 
-/// The seed of the kernel's random numbers: the image's, or from a stream of its own.
+/// The seed for the guest kernel's random number generator: derived from the image if the identity
+/// is hidden, otherwise drawn from the tape.
 fn boot_seed(config: &MachineConfig<'_>) -> [u8; 32] {
     if let Some(image) = config.boot_image() {
         return image.kernel_seed();
@@ -73,10 +75,10 @@ fn boot_seed(config: &MachineConfig<'_>) -> [u8; 32] {
 }
 
 impl Machine {
-    /// Makes a machine and puts its kernel into RAM; it has not executed anything yet.
+    /// Creates a machine and loads its kernel, without executing anything.
     ///
     /// # Errors
-    /// If the configuration is not possible or a file can't be booted.
+    /// If the configuration is invalid or the kernel or initrd cannot be loaded.
     pub fn new(config: &MachineConfig<'_>) -> Result<Self, MachineError> {
         config.check_vcpus()?;
         let mut ram = GuestRam::new(config.memory)?;
@@ -97,7 +99,7 @@ impl Machine {
         Ok(Self::assemble(config, engine, ram, booted))
     }
 
-    /// Puts the parts together.
+    /// Builds a machine around an existing engine and RAM.
     pub(super) fn assemble(
         config: &MachineConfig<'_>,
         engine: Box<dyn Engine>,
@@ -136,8 +138,8 @@ impl Machine {
         }
     }
 
-    /// Runs until `until` or until the machine is over. Whether a stretch of time is run through in
-    /// one call or in many makes no difference.
+    /// Runs until machine time `until`, or until the machine stops. The result does not depend on
+    /// how a period is split into calls.
     ///
     /// # Errors
     /// If the engine itself failed.
@@ -186,7 +188,7 @@ impl Machine {
         }
     }
 
-    /// The present moment.
+    /// The current machine time.
     pub fn now(&self) -> VirtTime {
         self.platform.now()
     }
@@ -196,17 +198,19 @@ impl Machine {
         self.platform.state.clock.retired()
     }
 
-    /// How many of them were retired before the guest asked who it is. None as long as it has not.
+    /// The instructions retired before the guest requested its identity; `None` until it has.
     pub fn boot_instructions(&self) -> Option<u64> {
         let state = &self.platform.state;
         state.introduced.then_some(state.introduced_at)
     }
 
-    /// Has the vCPUs take their turns by a pass of PCT from now on, whose priorities change within so many
-    /// steps, which are the atomic instructions and futex calls of programs. Zero is the first pass, which
-    /// counts them; none ends a pass.
+    /// Starts a pass of probabilistic concurrency testing (PCT), or ends it with `None`. A step is
+    /// an atomic instruction or futex call in user mode. `Some(0)` starts the first pass, which
+    /// counts the steps; `Some(k)` changes vCPU priorities at random points among the next `k`
+    /// steps.
     ///
-    /// It has no effect on a machine that boots, has one vCPU, or whose turns do not end at such steps.
+    /// Has no effect on a machine that is still booting, has one vCPU, or whose interleaving has no
+    /// preemption points.
     pub fn set_pct_pass(&mut self, steps: Option<u32>) {
         let contends = self.engine.vcpus() > 1 && self.scheduler.uses_preemption_points();
         if contends && self.platform.state.introduced {
@@ -214,18 +218,18 @@ impl Machine {
         }
     }
 
-    /// How many steps a pass has had that was begun since the machine was put back.
+    /// The number of steps in the PCT pass that was started since the last restore, or zero.
     pub fn pct_steps(&self) -> u32 {
         self.scheduler.pct_steps()
     }
 
-    /// How often the guest has read the time stamp counter since the machine was made. An engine that
-    /// can't keep RDTSC from a guest does not see that.
+    /// The number of guest TSC reads since power-on. An engine that cannot trap RDTSC does not
+    /// count them.
     pub fn tsc_reads(&self) -> u64 {
         self.platform.tsc_reads
     }
 
-    /// How often another vCPU got its turn.
+    /// The number of vCPU switches.
     pub fn switches(&self) -> u64 {
         self.scheduler.switches()
     }
@@ -235,7 +239,7 @@ impl Machine {
         self.platform.state.unclaimed
     }
 
-    /// What makes this run depend on more than the machine's inputs: see [`Engine::caveats`].
+    /// The sources of nondeterminism in this run: see [`Engine::caveats`].
     pub fn caveats(&self) -> Vec<String> {
         self.engine.caveats()
     }
@@ -254,7 +258,7 @@ impl Machine {
             cpus: self.engine.vcpus(),
             ..self.model.clone()
         };
-        // The log of written pages is the old engine's.
+        // The dirty log belongs to the old engine.
         self.engine.collect_dirty(&mut self.ram)?;
         let mut engine = engine::build(kind, &model, options, &self.code)?;
         for vcpu in 0..self.engine.vcpus() {
@@ -270,12 +274,12 @@ impl Machine {
         self.machine_model
     }
 
-    /// Where kernel and initrd were put.
+    /// The load addresses of the kernel and the initrd.
     pub fn booted(&self) -> &BootLayout {
         &self.booted
     }
 
-    /// Where the vCPUs are.
+    /// The position and activity of each vCPU.
     ///
     /// # Errors
     /// If the engine itself failed.
@@ -290,7 +294,7 @@ impl Machine {
         self.platform.outputs.take_console()
     }
 
-    /// Bytes of console output dropped because nobody took 16 MiB of it.
+    /// Bytes of console output dropped because the 16 MiB buffer was full.
     pub fn console_lost(&self) -> u64 {
         self.platform.outputs.console_lost()
     }
@@ -301,10 +305,10 @@ impl Machine {
             .step(|state, effects| state.serial.enqueue(bytes, effects))
     }
 
-    /// Starts a determinism log. A log that was being written ends, and its errors are lost.
+    /// Starts a determinism log. Any previous log is closed and its errors are discarded.
     ///
     /// # Errors
-    /// If `out` can't be written to.
+    /// If `out` cannot be written.
     pub fn start_log(&mut self, out: Box<dyn Write + Send>, title: &str) -> Result<(), DlogError> {
         self.platform.log = Some(MachineLog::new(out, title)?);
         Ok(())
@@ -318,12 +322,12 @@ impl Machine {
         self.platform.log.take().map_or(Ok(()), MachineLog::finish)
     }
 
-    /// Whether the machine has ended.
+    /// Whether the machine has stopped permanently.
     pub(super) fn has_stopped(&self) -> bool {
         self.halted.is_some()
     }
 
-    /// Whether something happens in the machine before time passes.
+    /// Whether the machine has work to do at the current time.
     pub(super) fn is_busy(&self) -> bool {
         let state = &self.platform.state;
         let signalled = |signals: &VcpuSignals| signals.init || signals.startup.is_some();
@@ -331,11 +335,11 @@ impl Machine {
             || self.runnable() != 0
             || state.shutdown.is_some()
             || state.signals.iter().any(signalled)
-            // Nothing can wake it, which ends it as soon as it is asked to run.
+            // No vCPU can be woken, so the next run stops the machine.
             || self.wakeable() == 0
     }
 
-    /// The vCPUs that execute instructions or would take an interrupt that they have.
+    /// Bitmask of the vCPUs that are running, or halted with a deliverable interrupt.
     fn runnable(&self) -> u32 {
         (0..self.engine.vcpus())
             .filter(|vcpu| self.is_runnable(*vcpu))
@@ -362,8 +366,8 @@ impl Machine {
             .fold(0, |set, vcpu| set | 1 << vcpu)
     }
 
-    /// Serves what needs RAM or registers besides a device's own state: at the moment at which it was
-    /// asked for or became due, before anything else happens. Returns whether there was anything.
+    /// Serves pending SDK calls and virtio work, which need RAM or registers and so cannot run
+    /// inside a bus access. No virtual time passes in between. Returns whether there was any work.
     pub(super) fn serve_devices(&mut self) -> Result<bool, EngineError> {
         if !self.platform.has_work() {
             return Ok(false);
@@ -377,7 +381,7 @@ impl Machine {
         Ok(true)
     }
 
-    /// Whether a guest that has not asked yet who it is asks now.
+    /// Whether the guest's first identity request is pending.
     pub(super) fn identity_requested(&self) -> Result<bool, EngineError> {
         let state = &self.platform.state;
         match state.sdk.caller() {
@@ -389,7 +393,7 @@ impl Machine {
         }
     }
 
-    /// From now on the node and its life reach the guest.
+    /// Reveals the node's identity to the guest and switches to the node's own streams.
     pub(super) fn assign_identity(&mut self) {
         self.platform.assign_identity();
         let sched_stream = format!("{}/sched", self.platform.state.sdk.node());
@@ -420,7 +424,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Lets a vCPU run for at most its turn, up to `until` and the next deadline of the devices.
+    /// Runs a vCPU for its timeslice, stopping early at `until` or at the next device deadline.
     fn run_timeslice(
         &mut self,
         timeslice: Timeslice,
@@ -452,7 +456,7 @@ impl Machine {
             window: false,
             wakeable,
         };
-        // Else it would make a difference whether a boot is executed.
+        // No coverage during the shared boot, or it would depend on whether the boot was replayed.
         self.engine.cover(vcpu, self.platform.state.introduced);
         let mut exit = self.deliver(vcpu)?;
         if exit.is_none() && self.engine.activity(vcpu) == ActivityState::Running {
@@ -464,10 +468,10 @@ impl Machine {
             );
         }
         let retired = self.engine.retired(vcpu);
-        // Time is made of these, so that it would run backwards with them.
+        // Virtual time is derived from this count and must not run backwards.
         assert!(
             retired >= before,
-            "vCPU {vcpu} took back instructions: {before} before, {retired} now"
+            "the instruction count of vCPU {vcpu} decreased from {before} to {retired}"
         );
         let ran = retired - before;
         self.platform.state.clock.advance(ran);
@@ -478,7 +482,7 @@ impl Machine {
         }
     }
 
-    /// Delivers one interrupt to `vcpu` if it has one that it takes now.
+    /// Injects one pending NMI or interrupt, if `vcpu` can take it now.
     fn deliver(&mut self, vcpu: u32) -> Result<Option<CpuExit>, EngineError> {
         if self.platform.state.signals[vcpu as usize].nmi && self.engine.nmi_acceptable(vcpu) {
             self.platform.state.signals[vcpu as usize].nmi = false;
@@ -497,8 +501,8 @@ impl Machine {
         }
     }
 
-    /// Sees to it that `vcpu` stops in time for an interrupt that it does not take yet. Returns the
-    /// budget for that.
+    /// Updates the interrupt-window request, so that `vcpu` stops when it can take a pending
+    /// interrupt. Returns the adjusted budget.
     fn prepare_interrupt_window(&mut self, vcpu: u32, budget: u64) -> u64 {
         let (wanted, interruptible) = (
             self.platform.has_interrupt(vcpu),
@@ -507,8 +511,8 @@ impl Machine {
         if interruptible {
             self.clear_lockup(vcpu);
         }
-        // One interrupt was just delivered and the next would be taken at once, or an NMI waits for
-        // the end of the one before: look again after the next instruction.
+        // Another interrupt is already deliverable, or an NMI is blocked by the previous one: check
+        // again after one instruction.
         let at_once = wanted && interruptible || self.platform.state.signals[vcpu as usize].nmi;
         let watched = self.platform.state.attention.is_watched(vcpu);
         let window = (wanted || watched) && !at_once;
@@ -520,7 +524,8 @@ impl Machine {
         if at_once { 1 } else { budget }
     }
 
-    /// Looks which vCPUs execute with interrupts off, and reports those that did so at the last look as well.
+    /// Runs the lockup watchdog's check and reports vCPUs that have had interrupts disabled since
+    /// the previous one.
     fn check_lockups(&mut self) -> Result<(), EngineError> {
         let now = self.now();
         let masked = (0..self.engine.vcpus())
@@ -536,7 +541,7 @@ impl Machine {
         Ok(())
     }
 
-    /// `vcpu` would take an interrupt now.
+    /// Tells the lockup watchdog that `vcpu` is interruptible, and reports the end of a lockup.
     fn clear_lockup(&mut self, vcpu: u32) {
         if self.platform.state.attention.clear(vcpu) {
             let kind = MachineOutputKind::Event(MachineEvent::TakesInterrupts { vcpu });
@@ -562,14 +567,15 @@ impl Machine {
         Ok(())
     }
 
-    /// No vCPU can run: time jumps to the next event.
+    /// Skips to the next deadline or `until` when no vCPU is runnable, or stops the machine if
+    /// nothing can wake it.
     fn idle(&mut self, deadline: DeviceDeadline, until: VirtTime) -> Result<(), EngineError> {
         if self.wakeable() == 0 || (deadline.is_none() && !self.external_input) {
             let vcpus = self.vcpus()?;
             self.end(MachineStop::HaltedForever { vcpus });
             return Ok(());
         }
-        // A deadline that stays where it was after its device was stepped must not stop time.
+        // Advance by at least 1 ns, so that a stuck deadline cannot freeze time.
         let from = self.now();
         let soonest = from.after(1);
         let clock = &mut self.platform.state.clock;

@@ -1,9 +1,8 @@
-//! Which vCPU runs, and for how many instructions.
+//! The vCPU scheduler: chooses which vCPU runs, and for how many instructions.
 //!
-//! The vCPUs of a machine run one at a time, in slices whose lengths are decisions of the tape. While
-//! only one vCPU can run, no slices are cut and nothing is drawn; the first slice is drawn when a
-//! second one can run. A slice is state: stopping in its midst and going on is the same as never
-//! having stopped.
+//! A machine's vCPUs run one at a time, in timeslices whose lengths are drawn from the tape. While
+//! only one vCPU is runnable, it runs without limit and nothing is drawn. The remaining slice is
+//! part of the state, so stopping and resuming in the middle of one changes nothing.
 
 mod pass;
 mod pct;
@@ -17,63 +16,64 @@ use crate::tape::{Stream, StreamState, Tape};
 use pass::{PctPass, STEPS_MAX};
 use pct::PctEpoch;
 
-/// The most vCPUs of a machine.
+/// The maximum number of vCPUs per machine.
 pub const VCPUS_MAX: u32 = 8;
 
-/// How the vCPUs of a machine take turns.
+/// The policy for scheduling a machine's vCPUs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Interleaving {
-    /// In turn, for a fixed number of instructions each.
+    /// Round-robin with a fixed timeslice.
     RoundRobin {
-        /// Instructions of a slice; at least one.
+        /// The timeslice in instructions; at least one.
         quantum: u64,
     },
-    /// The next vCPU and the length of its slice are drawn.
+    /// A random vCPU with a uniformly random timeslice.
     Random {
-        /// The fewest instructions of a slice; at least one.
+        /// The minimum timeslice in instructions; at least one.
         min: u64,
-        /// The most instructions of a slice.
+        /// The maximum timeslice in instructions.
         max: u64,
     },
-    /// What brings threads into each other's way. In some phases slices are short and end anywhere. In
-    /// others they are of all lengths, and most go on up to a [`PreemptionPoint`],
-    /// so that another vCPU goes on in front of it.
+    /// A policy that provokes races. Some phases use short slices that end anywhere. In the others,
+    /// slice lengths span all magnitudes, and most slices extend to the next [`PreemptionPoint`],
+    /// so that the switch happens just before it.
     Races {
-        /// The most instructions of a slice, and the most that it goes on.
+        /// The maximum timeslice in instructions, and the maximum extension.
         max: u64,
     },
-    /// By priorities that are drawn for an epoch, and change at fewer than `depth` points of it. Most
-    /// points are in front of a [`PreemptionPoint`].
+    /// Probabilistic concurrency testing (PCT): priorities are drawn per epoch and change at fewer
+    /// than `depth` points in it. Most change points are just before a [`PreemptionPoint`].
     Pct {
-        /// How many orderings a bug may need.
+        /// The bug depth: the number of ordering constraints that a bug may need.
         depth: u8,
-        /// The most instructions of an epoch.
+        /// The maximum length of an epoch in instructions.
         max: u64,
     },
 }
 
 impl Interleaving {
-    /// Whether slices may end in front of a [`PreemptionPoint`].
+    /// Whether slices may end at a [`PreemptionPoint`].
     pub fn uses_preemption_points(self) -> bool {
         matches!(self, Self::Races { .. } | Self::Pct { .. })
     }
 }
 
 impl Default for Interleaving {
-    /// In turn, 50,000 instructions each.
+    /// Round-robin with slices of 50,000 instructions.
     fn default() -> Self {
         Self::RoundRobin { quantum: 50_000 }
     }
 }
 
-/// What is left of the slice in which a vCPU runs.
+/// The remainder of the current timeslice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum SliceBudget {
-    /// Nobody else can run, so that the slice has no end.
+    /// Unlimited, because no other vCPU is runnable.
     Solo,
-    /// So many instructions are left.
+    /// This many instructions remain.
     Left(u64),
-    /// After so many instructions it goes on up to a contact, or for so many more.
+    /// After `left` instructions, the slice extends to the next preemption point of class `to`, for
+    /// at most `more` instructions.
     Sharp {
         left: u64,
         more: u64,
@@ -82,7 +82,8 @@ enum SliceBudget {
 }
 
 impl SliceBudget {
-    /// So many instructions, after which three of four go on up to a contact, for at most `more`.
+    /// A slice of `left` instructions. With probability 3/4 it extends to a preemption point, by at
+    /// most `more`.
     fn draw(left: u64, more: u64, draws: &mut Stream) -> Self {
         let to = match draws.below(4) {
             0 => return Self::Left(left),
@@ -93,22 +94,22 @@ impl SliceBudget {
     }
 }
 
-/// How many slices a phase of [`Interleaving::Races`] has if they are short, and if they are not. Both take
-/// about as long.
+/// The number of slices in a short and in a mixed phase of [`Interleaving::Races`]. Both phases
+/// last about equally long.
 const PHASES: [u32; 2] = [1_000, 20];
-/// The most instructions of a short slice.
+/// The maximum length of a short slice in instructions.
 const SHORT: u64 = 2_000;
 
-/// What lasts for many slices.
+/// Scheduler state that spans many slices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum SchedPhase {
-    /// So many slices of all lengths are to come.
+    /// A mixed phase with this many slices left.
     Mixed(u32),
-    /// So many short ones.
+    /// A short phase with this many slices left.
     Short(u32),
     /// An epoch of [`Interleaving::Pct`].
     Ranked(PctEpoch),
-    /// A pass, which stands in for the machine's own interleaving until it is over.
+    /// A PCT pass, which overrides the machine's interleaving until it ends.
     Stepped(PctPass),
 }
 
@@ -123,7 +124,7 @@ pub struct SchedState {
     picks: StreamState,
 }
 
-/// Chooses vCPUs.
+/// The vCPU scheduler of one machine.
 #[derive(Debug)]
 pub struct VcpuScheduler {
     interleaving: Interleaving,
@@ -133,20 +134,20 @@ pub struct VcpuScheduler {
     switches: u64,
     lengths: Stream,
     picks: Stream,
-    /// Whether a pass was begun since it was put back. It decides nothing.
+    /// Whether a PCT pass was started since the last restore. Does not affect scheduling.
     had_pass: bool,
 }
 
-/// A turn that the scheduler gives.
+/// The scheduler's decision: a vCPU and its budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timeslice {
     /// The vCPU that runs.
     pub vcpu: u32,
-    /// The most instructions that it may run before the scheduler has to be asked again.
+    /// The maximum instructions to run before asking the scheduler again.
     pub budget: u64,
-    /// In front of what its slice ends sooner.
+    /// If set, preempt the vCPU before its next instruction of this class.
     pub pauses: Option<PreemptionPoint>,
-    /// Whether another vCPU ran before.
+    /// Whether a different vCPU ran last.
     pub switched: bool,
 }
 
@@ -167,7 +168,7 @@ impl VcpuScheduler {
         }
     }
 
-    /// From now on draws from other streams, from their first decisions on.
+    /// Switches to the streams with the prefix `name`, starting at their first decisions.
     pub fn switch_streams(&mut self, tape: &Tape, name: &str) {
         [self.lengths, self.picks] = streams(tape, name);
     }
@@ -195,13 +196,13 @@ impl VcpuScheduler {
         self.had_pass = false;
     }
 
-    /// How far the lengths of slices are drawn, if they are.
+    /// The position of the timeslice stream; `None` for round-robin scheduling.
     pub fn stream_position(&self) -> Option<StreamState> {
         let random = !matches!(self.interleaving, Interleaving::RoundRobin { .. });
         random.then(|| self.lengths.state().clone())
     }
 
-    /// How often another vCPU got its turn.
+    /// The number of vCPU switches.
     pub fn switches(&self) -> u64 {
         self.switches
     }
@@ -211,7 +212,7 @@ impl VcpuScheduler {
         self.interleaving.uses_preemption_points()
     }
 
-    /// See [`Machine::set_pct_pass`](super::Machine::set_pass).
+    /// Starts or ends a PCT pass; see [`Machine::set_pct_pass`](super::Machine::set_pct_pass).
     pub fn set_pct_pass(&mut self, steps: Option<u32>) {
         let depth = match self.interleaving {
             Interleaving::Pct { depth, .. } => depth,
@@ -228,7 +229,7 @@ impl VcpuScheduler {
         }
     }
 
-    /// See [`Machine::pct_steps`](super::Machine::steps).
+    /// The steps of the last PCT pass; see [`Machine::pct_steps`](super::Machine::pct_steps).
     pub fn pct_steps(&self) -> u32 {
         match self.phase {
             SchedPhase::Stepped(pass) => pass.taken(),
@@ -241,7 +242,7 @@ impl VcpuScheduler {
         (self.phase, self.slice) = (SchedPhase::Mixed(0), SliceBudget::Solo);
     }
 
-    /// Tells a pass if the slice of the vCPU that ran last is over.
+    /// Notifies the active PCT pass if the previous slice has ended.
     fn count_step(&mut self) {
         if let SchedPhase::Stepped(pass) = &mut self.phase
             && matches!(
@@ -257,8 +258,8 @@ impl VcpuScheduler {
         }
     }
 
-    /// Gives the next turn to one of the vCPUs whose bits are set in `runnable`, or to nobody if no
-    /// bit is. Asking again without having run anything gives the same answer.
+    /// Schedules one of the vCPUs in the bitmask `runnable`, or returns `None` if it is empty.
+    /// Repeated calls give the same result until instructions are charged.
     pub fn next_timeslice(&mut self, runnable: u32) -> Option<Timeslice> {
         if runnable == 0 {
             return None;
@@ -288,13 +289,13 @@ impl VcpuScheduler {
             SliceBudget::Sharp { left: 0, more, to } => (more, Some(to)),
             SliceBudget::Left(left) | SliceBudget::Sharp { left, .. } => (left, None),
         };
-        // A vCPU that halted or waits for its start would execute what is not its program.
+        // A halted or unstarted vCPU would execute past its HLT or from a bogus address.
         assert!(
             runnable >> self.current & 1 != 0,
-            "vCPU {} can't run, but it is its turn",
+            "vCPU {} was scheduled but is not runnable",
             self.current
         );
-        invariant!(budget > 0, "a turn without instructions would stop time");
+        invariant!(budget > 0, "an empty timeslice would stop time");
         Some(Timeslice {
             vcpu: self.current,
             budget,
@@ -303,7 +304,7 @@ impl VcpuScheduler {
         })
     }
 
-    /// Tells that the current vCPU ran `instructions`.
+    /// Charges `instructions` to the current slice.
     pub fn charge(&mut self, instructions: u64) {
         match &mut self.slice {
             SliceBudget::Solo => {}
@@ -317,24 +318,25 @@ impl VcpuScheduler {
         }
     }
 
-    /// Tells that the current vCPU is where its slice ends.
+    /// Ends the current slice, because the vCPU has reached its preemption point.
     pub fn preempt(&mut self) {
         self.slice = SliceBudget::Left(0);
     }
 
-    /// Chooses among several vCPUs that can run.
+    /// Chooses among several runnable vCPUs and draws a new slice if needed.
     fn pick_vcpu(&mut self, runnable: u32) {
         let can_stay = runnable & (1 << self.current) != 0;
         match self.slice {
             SliceBudget::Left(1..) | SliceBudget::Sharp { more: 1.., .. } if can_stay => return,
-            // The slice of a vCPU that was alone is cut now that it is no longer.
+            // The vCPU is no longer alone, so it continues with a finite slice.
             SliceBudget::Solo if can_stay => {}
             _ => self.current = self.successor(runnable & !(1 << self.current)),
         }
         self.slice = self.draw_slice();
     }
 
-    /// Chooses among them by their priorities. A slice is the way to the next change of these, whoever runs.
+    /// Chooses the runnable vCPU with the highest PCT priority. Here a slice is the distance to the
+    /// next priority change, whichever vCPU runs.
     fn pick_by_priority(&mut self, runnable: u32, bounds: (u8, u64)) {
         let mut epoch = match self.phase {
             SchedPhase::Ranked(epoch) => epoch,
@@ -348,7 +350,7 @@ impl VcpuScheduler {
         self.phase = SchedPhase::Ranked(epoch);
     }
 
-    /// One of the vCPUs in `others`, which is not empty.
+    /// Picks the next vCPU from the non-empty bitmask `others`.
     fn successor(&mut self, others: u32) -> u32 {
         match self.interleaving {
             Interleaving::Random { .. } | Interleaving::Races { .. }
@@ -377,7 +379,7 @@ impl VcpuScheduler {
             }
             Interleaving::Random { min, max } => self.lengths.range(min.max(1), max.max(1)),
             Interleaving::Races { max } => return self.draw_race(max.max(1)),
-            Interleaving::Pct { .. } => unreachable!("its slices belong to an epoch"),
+            Interleaving::Pct { .. } => unreachable!("PCT draws its slices from the epoch"),
         })
     }
 
@@ -397,7 +399,7 @@ impl VcpuScheduler {
     }
 }
 
-/// Those of the lengths of slices, and of who gets the next one.
+/// The streams for slice lengths and for vCPU choices.
 fn streams(tape: &Tape, name: &str) -> [Stream; 2] {
     ["slice", "pick"].map(|what| tape.stream(&format!("{name}/{what}")))
 }
@@ -497,7 +499,10 @@ mod tests {
         let mut time = [0, 0];
         for round in 0..50_000 {
             let first = scheduler.next_timeslice(0b11).unwrap();
-            assert!(first.pauses.is_none(), "it gets past where it paused");
+            assert!(
+                first.pauses.is_none(),
+                "a vCPU first moves past its preemption point"
+            );
             time[usize::from(matches!(scheduler.phase, SchedPhase::Short(_)))] += first.budget;
             long += u64::from(first.budget > SHORT);
             scheduler.charge(first.budget);
@@ -548,7 +553,7 @@ mod tests {
             firsts |= 1 << first.vcpu;
             let second = scheduler.next_timeslice(0b1111 ^ 1 << first.vcpu).unwrap();
             scheduler.charge(1);
-            // What it executes alone does not count.
+            // Instructions that a vCPU executes alone do not count.
             scheduler.next_timeslice(1 << second.vcpu);
             scheduler.charge(1 << 30);
             let again = scheduler.next_timeslice(0b1111).unwrap();

@@ -1,4 +1,4 @@
-//! Machines in files.
+//! The serialized forms of machine snapshots and replayed boots.
 
 use std::io::{self, Read, Write};
 
@@ -21,18 +21,18 @@ use crate::ram::RamSnapshot;
 use crate::tape::StreamState;
 use crate::time::VirtTime;
 
-/// What a machine that is unpacked has to fit.
+/// The machine configuration that deserialized state is validated against.
 #[derive(Clone, Copy)]
 pub struct RestoreConstraints<'a> {
-    /// Its RAM, in pages.
+    /// The size of RAM in pages.
     pub pages: usize,
-    /// Its vCPUs.
+    /// The number of vCPUs.
     pub vcpus: usize,
-    /// Disks of the same configurations.
+    /// Disks with the expected configurations.
     pub disks: &'a [VirtualDisk],
 }
 
-/// A [`VmSnapshot`] with the numbers of its pages.
+/// A [`VmSnapshot`] with its pages replaced by references into a page store.
 #[derive(Serialize, Deserialize)]
 pub struct SerializedMachine {
     vcpus: Vec<VcpuSnapshot>,
@@ -51,7 +51,7 @@ pub struct SerializedMachine {
 }
 
 impl RestoreConstraints<'_> {
-    /// The most pages that there can be: of its RAM, and of its disks and their caches.
+    /// An upper bound on the pages in a valid snapshot: RAM, plus each disk and its cache.
     pub fn max_pages(&self) -> u64 {
         let disks = self.disks.iter().map(|disk| disk.size());
         let disks = disks.map(|size| size.div_ceil(PAGE_SIZE));
@@ -60,20 +60,21 @@ impl RestoreConstraints<'_> {
 }
 
 impl VmSnapshot {
-    /// Writes the machine. Other builds read it only if its machine model is released.
+    /// Writes the snapshot. Other builds can read it only if its machine model is released.
     ///
     /// # Errors
-    /// It can't be written.
+    /// If writing fails.
     pub fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         let mut writer = PageStoreWriter::default();
         let machine = self.pack(&mut writer);
         page_store::write(out, &machine, &writer)
     }
 
-    /// Reads a machine of this configuration, of which what it boots does not matter any more.
+    /// Reads the snapshot of a machine with this configuration. The kernel and initrd in `config`
+    /// are not used.
     ///
     /// # Errors
-    /// It is of another build or of another machine, or says something impossible.
+    /// If the snapshot is damaged, or belongs to another configuration or an incompatible build.
     pub fn read(
         input: &mut dyn Read,
         config: &MachineConfig<'_>,
@@ -89,22 +90,22 @@ impl VmSnapshot {
         machine.unpack(constraints, None, &store)
     }
 
-    /// The machine for a file.
+    /// Serializes the snapshot, adding its pages to the page store.
     pub fn pack(&self, writer: &mut PageStoreWriter) -> SerializedMachine {
         self.pack_with(self.ram.pack(writer), writer)
     }
 
-    /// The same without the pages that are still those of its [`BootSnapshot`], which are most. None if it has
-    /// executed its boot itself.
+    /// Like [`Self::pack`], but omits the RAM pages that are unchanged since the [`BootSnapshot`],
+    /// which are most. `None` if the machine executed its own boot.
     pub fn pack_changes(&self, writer: &mut PageStoreWriter) -> Option<SerializedMachine> {
         Some(self.pack_with(self.ram.pack_changes(writer)?, writer))
     }
 
     fn pack_with(&self, ram: PageList, writer: &mut PageStoreWriter) -> SerializedMachine {
-        // Every field is named, so that a new one can't be forgotten.
+        // Exhaustive destructuring: a new field fails to compile until it is handled.
         let Self {
             vcpus,
-            // Is packed already.
+            // Serialized by the caller.
             ram: _,
             platform,
             scheduler,
@@ -140,10 +141,11 @@ impl VmSnapshot {
 }
 
 impl SerializedMachine {
-    /// The machine that was packed: as a whole, or as its changes since a beginning.
+    /// Deserializes the snapshot. Pass the boot snapshot as `since` if it was written by
+    /// [`VmSnapshot::pack_changes`].
     ///
     /// # Errors
-    /// It does not fit.
+    /// If it violates the constraints.
     pub fn unpack(
         self,
         constraints: RestoreConstraints<'_>,
@@ -161,7 +163,7 @@ impl SerializedMachine {
             self.state.signals.len(),
         ];
         if lists != [constraints.vcpus; 3] || !self.vcpus.iter().all(|vcpu| vcpu.fits(ram_bytes)) {
-            return Err(SnapshotReadError::Other("a node has other processors"));
+            return Err(SnapshotReadError::Other("a node has different vCPUs"));
         }
         Ok(VmSnapshot {
             vcpus: self.vcpus,
@@ -183,7 +185,7 @@ impl SerializedMachine {
     }
 }
 
-/// A [`ReplayedBootState`] with the numbers of its disks' pages.
+/// A [`ReplayedBootState`] with its disk pages replaced by references into a page store.
 #[derive(Serialize, Deserialize)]
 pub struct SerializedReplayedBoot {
     image: ImageId,
@@ -196,7 +198,7 @@ pub struct SerializedReplayedBoot {
 }
 
 impl ReplayedBootState {
-    /// The machine for a file.
+    /// Serializes the state, adding its disk pages to the page store.
     pub fn pack(&self, writer: &mut PageStoreWriter) -> SerializedReplayedBoot {
         let Self {
             image,
@@ -220,10 +222,10 @@ impl ReplayedBootState {
 }
 
 impl SerializedReplayedBoot {
-    /// The machine that was packed.
+    /// Deserializes the state.
     ///
     /// # Errors
-    /// It had other disks.
+    /// If the disks do not match.
     pub fn unpack(
         self,
         constraints: RestoreConstraints<'_>,

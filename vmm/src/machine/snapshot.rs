@@ -1,4 +1,4 @@
-//! Saves a machine and puts it back.
+//! In-memory snapshots of a machine: save, restore, and creating a machine from a snapshot.
 
 use super::boot::BootLayout;
 use super::config::{MachineConfig, MachineError};
@@ -13,8 +13,8 @@ use crate::engine::{self, EngineError, EngineKind, VcpuSnapshot};
 use crate::ram::{GuestRam, RamSnapshot};
 use crate::tape::{StreamState, Tape};
 
-/// A machine at a moment, with everything that decides what it does next, and what nobody has taken out of it
-/// yet. It shares all pages of RAM and of disks with other moments as far as they are the same.
+/// A snapshot of a machine: all state that affects its future behavior, plus its untaken outputs.
+/// Unchanged RAM and disk pages are shared with other snapshots.
 #[derive(Clone)]
 pub struct VmSnapshot {
     pub(super) vcpus: Vec<VcpuSnapshot>,
@@ -27,7 +27,7 @@ pub struct VmSnapshot {
     pub(super) over: Option<MachineStop>,
 }
 
-/// What surrounds the vCPUs.
+/// The platform's part of a [`VmSnapshot`].
 #[derive(Clone)]
 pub(super) struct PlatformSnapshot {
     pub state: PlatformState,
@@ -39,20 +39,20 @@ pub(super) struct PlatformSnapshot {
 }
 
 impl Machine {
-    /// Saves the machine. Its cost is that of what changed since it was saved or put back last. A determinism
-    /// log is no part of it.
+    /// Takes a snapshot. The cost is proportional to the changes since the last save or restore.
+    /// The determinism log is not included.
     ///
     /// # Errors
     /// If the engine itself failed.
     pub fn save(&mut self) -> Result<VmSnapshot, EngineError> {
-        // Every field is named, so that a new one can't be forgotten.
+        // Exhaustive destructuring: a new field fails to compile until it is handled.
         let Self {
             engine,
             ram,
             platform,
             scheduler,
             chain,
-            // What it is, and where its code is.
+            // Configuration and caches.
             model: _,
             machine_model: _,
             image: _,
@@ -62,7 +62,7 @@ impl Machine {
             interrupt_windows: windows,
             halted: over,
             poisoned,
-            // Is about how it is run, and by whom.
+            // Debugger and boot-recording settings.
             breakpoints: _,
             stop_at_identity_request: _,
             idle_jumps: _,
@@ -84,8 +84,9 @@ impl Machine {
         })
     }
 
-    /// Has machines that are made of what is saved from now on share with each other what RAM holds now,
-    /// until they write. That costs once what it holds, and makes each of them cheaper; no effect on results.
+    /// Moves the current RAM contents into a shared image, which machines created from later
+    /// snapshots map copy-on-write. This copies RAM once and makes each such machine cheaper.
+    /// Results are unaffected.
     ///
     /// # Errors
     /// If the engine itself failed.
@@ -95,8 +96,8 @@ impl Machine {
         Ok(())
     }
 
-    /// How many pages of RAM were written since the machine was saved or put back last: what the next time
-    /// costs.
+    /// The number of RAM pages written since the last save or restore, which determines the cost of
+    /// the next one.
     ///
     /// # Errors
     /// If the engine itself failed.
@@ -105,15 +106,15 @@ impl Machine {
         Ok(self.ram.dirty_pages())
     }
 
-    /// Puts back what was saved of this machine, or of another one of the same configuration. Later decisions
-    /// are those of this machine's tape. Its cost is that of what differs. Code that was decoded or compiled
-    /// is kept where memory is the same. A determinism log goes on.
+    /// Restores a snapshot of this machine or of one with the same configuration. Later decisions
+    /// come from this machine's tape. The cost is proportional to the differences, and decoded or
+    /// compiled code stays valid where memory is unchanged. An open determinism log continues.
     ///
     /// # Errors
-    /// If the engine itself failed. The machine is then poisoned: it can only be dropped.
+    /// If the engine itself failed. The machine is then poisoned and can only be dropped.
     ///
     /// # Panics
-    /// If the other one has another number of vCPUs or another size of RAM.
+    /// If the snapshot has a different number of vCPUs or RAM size.
     pub fn restore(&mut self, saved: &VmSnapshot) -> Result<(), EngineError> {
         let VmSnapshot {
             vcpus,
@@ -128,7 +129,7 @@ impl Machine {
         assert_eq!(
             vcpus.len(),
             self.engine.vcpus() as usize,
-            "what is put back is of the same configuration"
+            "the snapshot has a different number of vCPUs"
         );
         self.poisoned = true;
         self.breakpoints = BreakpointState::default();
@@ -145,16 +146,16 @@ impl Machine {
         Ok(())
     }
 
-    /// What is put back into it from now on decides by another tape.
+    /// Sets the tape that takes effect at the next restore.
     pub(crate) fn set_tape(&mut self, tape: &Tape) {
         self.platform.tape.clone_from(tape);
     }
 
-    /// Makes a machine that goes on where another one of the same configuration was saved, with the decisions
-    /// of its own tape.
+    /// Creates a machine from a snapshot with the same configuration. Later decisions come from
+    /// `config.tape`.
     ///
     /// # Errors
-    /// If the configuration is not possible, or the engine failed.
+    /// If the configuration is invalid or the engine fails.
     pub fn resume(config: &MachineConfig<'_>, saved: &VmSnapshot) -> Result<Self, MachineError> {
         config.check_vcpus()?;
         let mut machine = Self::from_ram(config, &saved.ram, &saved.booted)?;
@@ -164,7 +165,8 @@ impl Machine {
 }
 
 impl Machine {
-    /// A machine whose RAM holds what was saved.
+    /// Creates a machine with the given RAM contents, reusing warm caches if possible. The caller
+    /// restores the vCPUs and the platform.
     fn from_ram(
         config: &MachineConfig<'_>,
         pages: &RamSnapshot,
@@ -195,8 +197,8 @@ impl Machine {
         Ok(())
     }
 
-    /// Makes a machine that goes on where another one with its image was saved in front of the answer to the
-    /// question who it is.
+    /// Creates a node's machine from its image's boot snapshot, which stopped just before the
+    /// identity request was served.
     pub(super) fn from_boot_snapshot(
         config: &MachineConfig<'_>,
         saved: &VmSnapshot,
@@ -206,11 +208,11 @@ impl Machine {
             ram,
             platform,
             scheduler,
-            // Nothing was hashed yet.
+            // No state hash has been taken yet.
             chain: _,
             booted,
             windows,
-            // It goes on.
+            // The machine has not stopped.
             over: _,
         } = saved;
         let mut machine = Self::from_ram(config, ram, booted)?;
@@ -224,7 +226,8 @@ impl Machine {
 }
 
 impl Drop for Machine {
-    /// Has the next machine with the same image go on with its RAM, unless it is not known what that holds.
+    /// Recycles the RAM mapping for the next machine with the same image, unless its contents are
+    /// uncertain.
     fn drop(&mut self) {
         let known = !self.poisoned && !std::thread::panicking();
         if known && self.engine.collect_dirty(&mut self.ram).is_ok() {
@@ -234,20 +237,19 @@ impl Drop for Machine {
 }
 
 impl MachinePlatform {
-    /// Goes on where a platform with the same image was saved, with what this one has of its node and its
-    /// life.
+    /// Restores the image-wide state from a boot snapshot, keeping the node-specific state.
     fn restore_boot(&mut self, saved: &PlatformSnapshot) {
         let PlatformSnapshot {
             state,
             random,
             tsc_reads,
-            // Were given out already, or have not been drawn from.
+            // The replay has emitted the outputs, and the boot uses neither entropy nor disks.
             outputs: _,
             entropy: _,
             disks: _,
         } = saved;
         let own = &self.state;
-        // Every field is named, so that it is said of a new one whose it is.
+        // No `..`: a new field must be assigned to either the image or the node.
         self.state = PlatformState {
             clock: state.clock.clone(),
             tsc: state.tsc,
@@ -266,7 +268,7 @@ impl MachinePlatform {
             tsc_read: state.tsc_read,
             introduced: state.introduced,
             introduced_at: state.introduced_at,
-            // The call is the guest's, and all else the node's.
+            // The pending call comes from the snapshot; the rest is node-specific.
             sdk: own.sdk.clone().with_pending_call_from(&state.sdk),
             wall: own.wall,
             virtio: own.virtio.clone(),
@@ -280,20 +282,20 @@ impl MachinePlatform {
             state,
             random,
             tsc_reads,
-            // Is no part of the machine.
+            // Not machine state.
             log: _,
-            // Is made for each turn.
+            // Recomputed for each timeslice.
             plan: _,
             outputs,
             disks,
             entropy,
-            // What it is.
+            // Configuration.
             tape: _,
             image_tape: _,
             identity: _,
             effects,
         } = self;
-        debug_assert!(effects.is_empty(), "a step has carried out its effects");
+        debug_assert!(effects.is_empty(), "effects are pending between steps");
         PlatformSnapshot {
             state: state.clone(),
             random: random.state().clone(),

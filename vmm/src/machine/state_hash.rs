@@ -1,4 +1,4 @@
-//! Takes the state hash of a machine.
+//! Computation of a machine's state hash from its vCPUs, devices, disks and RAM.
 
 use super::hash::{HashComponent, StateHash, digest_of, digest_streamed};
 use super::image::ImageId;
@@ -11,7 +11,7 @@ use crate::tape::StreamState;
 use crate::time::VirtTime;
 
 impl Machine {
-    /// Takes the next link of the chain of state hashes.
+    /// Computes the next link in the chain of state hashes.
     ///
     /// # Errors
     /// If the engine itself failed.
@@ -73,7 +73,7 @@ impl Machine {
     }
 }
 
-/// A machine whose guest has not asked yet who it is.
+/// The hashed state of a machine whose guest has not requested its identity yet.
 pub(super) struct BootingMachine<'a> {
     pub image: ImageId,
     pub now: VirtTime,
@@ -83,8 +83,8 @@ pub(super) struct BootingMachine<'a> {
     pub entropy: &'a StreamState,
 }
 
-/// The digests of such a machine: all that is executed follows from the image, so that only what waits for
-/// the guest to ask has to be looked at.
+/// The hash components of a booting machine. The image and the elapsed time determine its CPUs and
+/// RAM, so only the node-specific state is hashed besides.
 pub(super) fn boot_components(early: BootingMachine<'_>) -> Vec<HashComponent> {
     let BootingMachine {
         image,
@@ -107,7 +107,8 @@ pub(super) fn boot_components(early: BootingMachine<'_>) -> Vec<HashComponent> {
     parts
 }
 
-/// The digests of the devices. Every field of the state appears, or this does not compile.
+/// The digests of the devices. The destructuring is exhaustive, so a new field fails to compile
+/// until it is handled.
 fn platform_digests(state: &PlatformState) -> Vec<(String, u128)> {
     let PlatformState {
         clock,
@@ -129,7 +130,7 @@ fn platform_digests(state: &PlatformState) -> Vec<(String, u128)> {
         wall,
         tsc_read,
         introduced,
-        // Decides nothing.
+        // A statistic that does not affect behavior.
         introduced_at: _,
     } = state;
     let mut digests: Vec<(String, u128)> = lapics

@@ -1,27 +1,27 @@
-//! Why a machine stopped.
+//! The reasons for which a machine stops running.
 
 use std::fmt;
 
 use chaosrun_x86::{ActivityState, Unimplemented};
 use serde::{Deserialize, Serialize};
 
-/// Where a vCPU is when a machine can't go on.
+/// A vCPU's position and activity, for reporting a stuck machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VcpuPosition {
     /// The index of the vCPU.
     pub vcpu: u32,
-    /// What it is doing.
+    /// Its activity state.
     pub activity: ActivityState,
     /// Its instruction pointer.
     pub rip: u64,
-    /// Whether it would take a maskable interrupt.
+    /// Whether RFLAGS.IF is set.
     pub interrupts: bool,
 }
 
 /// Why [`super::Machine::run_until`] returned.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MachineStop {
-    /// The moment asked for is reached.
+    /// The requested time was reached. The machine can continue; after any other reason it cannot.
     Reached,
     /// The guest switched the machine off.
     PowerOff,
@@ -48,7 +48,7 @@ pub enum MachineStop {
 impl fmt::Display for MachineStop {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Reached => f.write_str("the moment asked for is reached"),
+            Self::Reached => f.write_str("the requested time was reached"),
             Self::PowerOff => f.write_str("the guest switched the machine off"),
             Self::Reset => f.write_str("the guest asked for a reset"),
             Self::TripleFault { vcpu, rip, cr2 } => {

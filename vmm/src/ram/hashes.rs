@@ -1,6 +1,5 @@
-//! The digest of RAM: the sum modulo 2^128 of the hashes of its pages, each seeded with the page's index. A
-//! page of zeros counts as nothing, so that RAM that was never touched needs neither to be read nor to be
-//! known.
+//! The incremental RAM digest: the sum modulo 2^128 of all page hashes, each seeded with its page
+//! index. A zero page contributes zero, so untouched RAM is never read.
 
 use twox_hash::XxHash3_128;
 
@@ -14,17 +13,17 @@ pub(super) struct PageHashes {
 impl PageHashes {
     /// The hashes of `pages` pages of zeros.
     pub fn new(pages: u64) -> Self {
-        // Zeroed by the allocator, so that the hashes of untouched pages are untouched as well.
+        // The allocator zeroes this lazily, so the entries of untouched pages use no memory.
         Self {
             pages: vec![0; pages as usize],
             sum: 0,
         }
     }
 
-    /// Page `index` now holds `bytes`. Returns its new hash if that is another than before.
+    /// Rehashes page `index`, which now holds `bytes`. Returns the new hash if it changed.
     pub fn update(&mut self, index: u64, bytes: &[u8]) -> Option<u128> {
         let slot = &mut self.pages[index as usize];
-        // Read first, so that it comes from memory together with the page.
+        // Load the old hash first, so that its cache miss overlaps with reading the page.
         let before = *slot;
         let hash = page_hash(index, bytes);
         *slot = hash;
@@ -38,7 +37,7 @@ impl PageHashes {
     }
 }
 
-/// Has the host begin to fetch a page that is hashed next. Most of its lines are in no cache.
+/// Prefetches the next page to be hashed, which is usually not in the CPU's caches.
 pub(super) fn prefetch(page: &[u8]) {
     use std::arch::x86_64::{_MM_HINT_NTA, _mm_prefetch};
     for line in page.chunks(64) {
@@ -49,7 +48,7 @@ pub(super) fn prefetch(page: &[u8]) {
 
 /// The contribution of a page to the digest of RAM.
 fn page_hash(index: u64, bytes: &[u8]) -> u128 {
-    // By lines, so that a page that is not zeroed, as most, shows it at once.
+    // Test one cache line at a time, to exit early on non-zero pages, the common case.
     let (lines, rest) = bytes.as_chunks::<64>();
     let is_zero = |line: &[u8]| line.iter().fold(0, |all, byte| all | byte) == 0;
     if lines.iter().all(|line| is_zero(line)) && is_zero(rest) {

@@ -1,5 +1,7 @@
-//! What RAM held, in a file of memory: machines that begin with it map the file and get a page of their own
-//! where they write. So beginning costs neither the size of RAM nor what it holds.
+//! Shared RAM images: sealed memfds that machines map copy-on-write.
+//!
+//! Starting a machine from an image takes constant time, regardless of the size and contents of
+//! RAM. Each image also pools the mappings of dropped machines for reuse.
 
 use std::any::Any;
 use std::fmt;
@@ -16,37 +18,39 @@ use super::page::WholePage;
 use super::pages::RamSnapshot;
 use super::{PageTracker, offset};
 
-/// The most pages that the host has found for mappings that wait to be used again, 64 MiB: a run of many
-/// scenarios has many images.
+/// The maximum private pages in an image's pooled mappings (64 MiB). A run of many scenarios has
+/// many images.
 const POOL_PAGES_MAX: usize = 1 << 14;
 
-/// The most such mappings, each of which may have megabytes of decoded code.
+/// The maximum pooled mappings per image. Each may hold megabytes of decoded code.
 const POOL_MAPPINGS_MAX: usize = 16;
 
-/// In bytes: a system call for each page would take longer than to copy it.
+/// The write buffer's size in bytes. A system call per page would cost more than the copy.
 const WRITE_BUFFER_SIZE: usize = 128 << 10;
 
-/// What an engine has learnt of a RAM, which saves the next one time and has no effect on results.
+/// An engine's caches for one RAM mapping, passed to the next engine that uses it. They affect
+/// speed only.
 pub struct WarmCaches {
-    /// What was decoded of it.
+    /// The decoded and compiled code.
     pub code: CodeCache,
-    /// The CPUs that executed that, with their large tables. Only the engine knows what they are.
+    /// The engine's CPUs, whose large tables are expensive to allocate. Only the engine knows the
+    /// type.
     pub cpus: Box<dyn Any + Send>,
 }
 
-/// A mapping of the image that nobody uses any more, and what it holds.
+/// An idle mapping of an image, with the record of its contents.
 pub(super) struct PooledMapping {
     pub mapping: MmapRegion<()>,
     pub tracker: PageTracker,
-    /// The same as processors used it, which knows where code was decoded.
+    /// The CPUs' view of the mapping, which tracks the pages that hold decoded code.
     pub memory: CpuMemory,
     pub caches: Option<WarmCaches>,
 }
 
-/// The content of a RAM, which never changes.
+/// Immutable RAM contents in a memfd.
 pub(super) struct RamImage {
     file: Arc<File>,
-    /// The same content.
+    /// The same contents as a page tree.
     pub pages: RamSnapshot,
     pub hashes: PageHashes,
     pool: Mutex<Vec<PooledMapping>>,
@@ -58,16 +62,18 @@ impl fmt::Debug for RamImage {
     }
 }
 
-/// A mapping of an image for reading.
+/// A read-only mapping of an image.
 #[derive(Debug)]
 pub struct ImageMapping(MmapRegion<()>);
 
 impl ImageMapping {
+    /// The contents of page `index`.
+    ///
     /// # Panics
-    /// If there is no such page.
+    /// If the index is out of range.
     pub fn page(&self, index: u32) -> &PageBytes {
         let at = offset(index) as usize;
-        assert!(at < self.0.size(), "an image has page {index}");
+        assert!(at < self.0.size(), "page {index} is outside the RAM image");
         // SAFETY: the page lies in the mapping, of a file that is sealed against all changes.
         unsafe { &*self.0.as_ptr().add(at).cast() }
     }
@@ -78,13 +84,13 @@ impl ImageMapping {
 pub struct RamImageBuilder {
     out: BufWriter<File>,
     count: usize,
-    /// The indices of the pages so far.
+    /// The indices of the pages added so far.
     held: Vec<u32>,
     hashes: PageHashes,
 }
 
 impl RamImageBuilder {
-    /// `count` pages of zeros.
+    /// Starts an image of `count` zero pages.
     pub fn new(count: usize) -> io::Result<Self> {
         let file = memory_file()?;
         file.set_len(count as u64 * PAGE_SIZE)?;
@@ -96,7 +102,7 @@ impl RamImageBuilder {
         })
     }
 
-    /// Adds a page that is not one of zeros, behind those that were added so far.
+    /// Adds a non-zero page. Indices must ascend.
     pub fn add(&mut self, index: u32, bytes: &PageBytes) -> io::Result<()> {
         if index != self.held.last().map_or(0, |last| last + 1) {
             self.out.seek(SeekFrom::Start(offset(index)))?;
@@ -106,7 +112,7 @@ impl RamImageBuilder {
         self.out.write_all(bytes)
     }
 
-    /// All that were added, and zeros.
+    /// Seals the image and returns its contents.
     pub fn finish(self) -> io::Result<RamSnapshot> {
         let file = Arc::new(self.out.into_inner()?);
         seal(&file)?;
@@ -125,7 +131,7 @@ impl RamImageBuilder {
 }
 
 impl RamImage {
-    /// Keeps a mapping for whoever maps the image next, as far as there is room.
+    /// Pools a mapping for the next user of this image, or drops it if the pool is full.
     pub fn return_to_pool(&self, pooled: PooledMapping) {
         let mut pool = self.pool();
         let pages = |pooled: &PooledMapping| pooled.tracker.touched.list.len();
@@ -136,7 +142,7 @@ impl RamImage {
         }
     }
 
-    /// A mapping that somebody has used, at best with code of this store.
+    /// Takes a pooled mapping, preferring one whose compiled code is in `store`.
     pub fn take_from_pool(&self, store: &CodeStore) -> Option<PooledMapping> {
         let mut pool = self.pool();
         let fits = |pooled: &PooledMapping| {
@@ -153,10 +159,10 @@ impl RamImage {
         self.pool.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Maps it. What is written to the mapping is not written to the image.
+    /// Maps the image copy-on-write.
     ///
     /// # Errors
-    /// If the host refuses the mapping.
+    /// If `mmap` fails.
     pub fn map(&self) -> Result<MmapRegion<()>, MmapRegionError> {
         map(
             &self.file,
@@ -175,21 +181,21 @@ fn map(file: &Arc<File>, pages: usize, protection: i32) -> Result<MmapRegion<()>
     )
 }
 
-/// Makes it an error of the call, and no longer the end of the process, that a file would be larger than
-/// `ulimit -f` allows. That limit is about files of memory, too, without which machines are only slower.
+/// Ignores SIGXFSZ, so that exceeding `ulimit -f` fails the call instead of killing the process.
+/// The limit also applies to memfds, without which machines still work, only more slowly.
 pub fn ignore_sigxfsz() {
-    // SAFETY: to ignore a signal installs no handler.
+    // SAFETY: `SIG_IGN` installs no handler.
     unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
 }
 
-/// A file that has no name and is not on any disk.
+/// Creates a sealable memfd.
 fn memory_file() -> io::Result<File> {
     use rustix::fs::{MemfdFlags, memfd_create};
     let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
     Ok(memfd_create("chaosrun-ram", flags)?.into())
 }
 
-/// From now on nobody can change the file, whose mappings would change as well.
+/// Makes the file immutable. A change would show through in every mapping.
 fn seal(file: &File) -> io::Result<()> {
     use rustix::fs::{SealFlags, fcntl_add_seals};
     let seals = SealFlags::WRITE | SealFlags::GROW | SealFlags::SHRINK | SealFlags::SEAL;

@@ -1,7 +1,7 @@
-//! The fixed map of a machine's physical addresses and ports.
+//! The fixed physical memory map and interrupt assignments of a machine.
 //!
-//! Nothing here depends on the host or on a machine's configuration, so that a snapshot means the
-//! same on every engine.
+//! Nothing here depends on the host or on the configuration, so a snapshot means the same on every
+//! engine.
 
 /// RAM below this address is the *low* range; the rest of the RAM starts at [`HIGH_RAM_START`].
 pub const LOW_RAM_MAX: u64 = 0xc000_0000;
@@ -14,13 +14,13 @@ pub const BOOT_GDT: u64 = 0x500;
 pub const BOOT_PARAMS: u64 = 0x7000;
 /// The identity page tables: one PML4, one PDPT and four page directories of 2 MiB pages.
 pub const BOOT_PAGE_TABLES: u64 = 0x9000;
-/// Bytes that the identity page tables take.
+/// The size of the identity page tables in bytes.
 pub const BOOT_PAGE_TABLES_SIZE: u64 = 0x6000;
 /// The `setup_data` with which the kernel seeds its random numbers.
 pub const SETUP_DATA: u64 = 0x1_0000;
 /// The kernel's command line.
 pub const CMDLINE: u64 = 0x2_0000;
-/// Room for the command line with its terminating zero.
+/// The size of the command line buffer, including the terminating zero.
 pub const CMDLINE_SIZE: u64 = 0x1_0000;
 /// The end of conventional memory; what follows up to 1 MiB is reserved.
 pub const CONVENTIONAL_END: u64 = 0x9_fc00;
@@ -28,13 +28,13 @@ pub const CONVENTIONAL_END: u64 = 0x9_fc00;
 pub const ACPI_TABLES: u64 = 0xe_0000;
 /// The end of the area for ACPI tables.
 pub const ACPI_TABLES_END: u64 = 0xf_0000;
-/// F000:FFF0, where software in real mode enters the firmware to have the machine restarted.
+/// F000:FFF0, the reset vector, to which real-mode code jumps to reboot.
 pub const FIRMWARE_ENTRY: u64 = 0xf_fff0;
-/// Where RAM starts that belongs to the kernel alone.
+/// The start of the RAM that is left entirely to the kernel.
 pub const HIGH_MEMORY: u64 = 0x10_0000;
 
-// What the machine puts into the first mebibyte lies apart: the table of descriptors, the zero page, a page
-// of stack, the page tables, the seed, the command line, and the firmware's area.
+// The structures in the first MiB must not overlap: GDT, zero page, one stack page, page tables,
+// seed, command line and firmware area.
 const _: () = {
     assert!(BOOT_GDT < BOOT_PARAMS);
     assert!(BOOT_PARAMS + 0x2000 <= BOOT_PAGE_TABLES);
@@ -50,7 +50,7 @@ const _: () = {
 pub const VIRTIO_MMIO: u64 = 0xd000_0000;
 /// The distance between virtio-mmio devices, which is also the size of each.
 pub const VIRTIO_MMIO_STRIDE: u64 = 0x1000;
-/// The most virtio-mmio devices that one machine has.
+/// The maximum number of virtio-mmio devices per machine.
 pub const VIRTIO_MMIO_MAX: u32 = 64;
 
 /// The interrupt line of the CMOS clock.

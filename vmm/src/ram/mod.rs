@@ -1,8 +1,8 @@
-//! The memory of a machine, and its map.
+//! Guest RAM: its mapping, dirty tracking, digest and copy-on-write snapshots.
 //!
-//! [`GuestRam`] is one lazily touched host mapping, which loaders, devices and processors see as
-//! [`chaosrun_x86::CpuMemory`]. Its state hash and its checkpoints both need to know what was written since they
-//! last looked; each has a list of its own, which are filled from the one of the memory.
+//! [`GuestRam`] is one lazily populated host mapping, which loaders, devices and CPUs access as
+//! [`chaosrun_x86::Memory`]. The state hash and snapshots each need the pages written since their
+//! own last use, so each has a dirty set, fed from the one in `Memory`.
 
 mod hashes;
 mod image;
@@ -19,36 +19,36 @@ pub use image::{RamImageBuilder, WarmCaches, ignore_sigxfsz};
 pub use pages::RamSnapshot;
 use vm_memory::MmapRegion;
 
-/// The least RAM of a machine, enough for the boot structures of the first mebibyte and a program.
+/// The minimum RAM size in bytes: the boot structures in the first MiB, plus a program.
 pub const RAM_MIN: u64 = 2 << 20;
-/// The most RAM of a machine.
+/// The maximum RAM size in bytes.
 pub const RAM_MAX: u64 = 1 << 40;
 
-/// Why guest RAM could not be made.
+/// A failure to allocate guest RAM.
 #[derive(Debug, thiserror::Error)]
 pub enum GuestRamError {
-    /// The size is not a multiple of 4 KiB, or outside the range that a machine can have.
+    /// The size is not a multiple of 4 KiB or is out of range.
     #[error(
-        "a machine can't have {size} bytes of RAM; use a multiple of 4 KiB from {RAM_MIN} to {RAM_MAX}"
+        "invalid RAM size of {size} bytes; use a multiple of 4 KiB from {RAM_MIN} to {RAM_MAX}"
     )]
     Size {
-        /// The size asked for in bytes.
+        /// The requested size in bytes.
         size: u64,
     },
-    /// The host has no address space for it.
+    /// The host could not map the memory.
     #[error("the host can't map {size} bytes of guest RAM: {source}")]
     Map {
-        /// The size asked for in bytes.
+        /// The requested size in bytes.
         size: u64,
-        /// What the host said.
+        /// The error from `mmap`.
         source: vm_memory::mmap::MmapRegionError,
     },
 }
 
-/// Indices of pages, each once.
+/// A set of page indices, as a bitmap plus a list.
 #[derive(Default)]
 struct PageSet {
-    /// A bit for each page that is in the list.
+    /// One bit per page.
     members: Vec<u64>,
     list: Vec<u32>,
 }
@@ -61,7 +61,7 @@ impl PageSet {
         }
     }
 
-    /// Returns whether it is new.
+    /// Adds an index and returns whether it was absent.
     fn insert(&mut self, index: u32) -> bool {
         let (word, bit) = ((index / 64) as usize, 1 << (index % 64));
         let is_new = self.members[word] & bit == 0;
@@ -72,7 +72,7 @@ impl PageSet {
         is_new
     }
 
-    /// Takes them out, in ascending order.
+    /// Empties the set and returns its indices in ascending order.
     fn take(&mut self) -> Vec<u32> {
         let mut list = std::mem::take(&mut self.list);
         for index in &list {
@@ -83,22 +83,22 @@ impl PageSet {
     }
 }
 
-/// What is known of what a mapping holds.
+/// The dirty sets, last snapshot and page hashes of a mapping.
 #[derive(Default)]
 struct PageTracker {
-    /// The pages that may hold something else than when the state hash last looked.
+    /// Pages that may have changed since the last digest.
     unhashed: PageSet,
-    /// The pages that may hold something else than `saved` has.
+    /// Pages that may differ from `saved`.
     unsaved: PageSet,
-    /// The pages that were ever written, for which the host had to find memory.
+    /// Pages that were ever written, and so occupy private host memory.
     touched: PageSet,
-    /// What was saved or put back last.
+    /// The last snapshot that was saved or restored.
     saved: RamSnapshot,
     hashes: PageHashes,
 }
 
 impl PageTracker {
-    /// A mapping that nobody has written, which holds `saved` with these hashes.
+    /// The tracker of an unwritten mapping that holds `saved`, with its page hashes.
     fn new(saved: RamSnapshot, hashes: PageHashes) -> Self {
         let pages = saved.count();
         Self {
@@ -116,19 +116,19 @@ pub struct GuestRam {
     memory: CpuMemory,
     low: u64,
     tracker: PageTracker,
-    /// Whether another RAM may go on with the mapping.
+    /// Whether to return the mapping to its image's pool on drop.
     recycle: bool,
-    /// What was learnt of it, on its way from one machine to the next.
+    /// The engine's caches, in transit from one machine to the next.
     caches: Option<WarmCaches>,
-    // `memory` points into this mapping, which is there as long as the RAM is.
+    // `memory` points into this mapping. It is `None` only during drop.
     mapping: Option<MmapRegion<()>>,
 }
 
 impl GuestRam {
-    /// Maps `size` bytes of zeroed RAM, of which nothing is resident in the host until touched.
+    /// Maps `size` bytes of zeroed RAM. Pages become resident only when touched.
     ///
     /// # Errors
-    /// If the size is impossible or the host refuses the mapping.
+    /// If the size is invalid or `mmap` fails.
     pub fn new(size: u64) -> Result<Self, GuestRamError> {
         if !size.is_multiple_of(PAGE_SIZE) || !(RAM_MIN..=RAM_MAX).contains(&size) {
             return Err(GuestRamError::Size { size });
@@ -140,12 +140,12 @@ impl GuestRam {
         Ok(Self::from_mapping(mapping, tracker))
     }
 
-    /// Makes RAM that holds what was saved of another one. It shares what that was mapped over, so that its
-    /// cost is that of what differs from there, or goes on with the mapping of one that is gone, whose code
-    /// was at best compiled into `store`.
+    /// Creates RAM from a snapshot. If the snapshot has a shared image, only the pages that differ
+    /// from it are copied. A pooled mapping is reused if there is one, preferably with code
+    /// compiled into `store`.
     ///
     /// # Errors
-    /// If the host refuses the mapping.
+    /// If `mmap` fails.
     pub fn from_pages(pages: &RamSnapshot, store: &CodeStore) -> Result<Self, GuestRamError> {
         let size = pages.count() as u64 * PAGE_SIZE;
         let mut ram = match pages.image() {
@@ -175,13 +175,13 @@ impl GuestRam {
         Ok(ram)
     }
 
-    /// The RAM in a mapping of which this is known.
+    /// Wraps a mapping whose contents `tracker` describes.
     fn from_mapping(mapping: MmapRegion<()>, tracker: PageTracker) -> Self {
         let size = mapping.size() as u64;
         let low = size.min(map::LOW_RAM_MAX);
         let high = size - low;
-        // SAFETY: the mapping is `low + high` bytes, readable and writable, and lives as long as the
-        // result, through which alone it is written.
+        // SAFETY: the mapping has `low + high` readable and writable bytes, lives as long as the
+        // result, and is written only through it.
         let memory = unsafe { CpuMemory::new(mapping.as_ptr(), low, high) };
         Self {
             memory,
@@ -193,21 +193,21 @@ impl GuestRam {
         }
     }
 
-    /// Lets another RAM over the same image go on with the mapping as soon as this one is dropped: to find
-    /// memory for thousands of pages again takes the host longer than to put back what they held. Whoever
-    /// calls this has told memory all that was written, and writes no more. What was learnt of it goes
-    /// with it.
+    /// Makes drop return the mapping and `caches` to the image's pool, because restoring thousands
+    /// of pages is faster than faulting them in again. The caller must have marked all written
+    /// pages and must not write afterwards.
     pub fn recycle_on_drop(&mut self, caches: Option<WarmCaches>) {
         self.recycle = true;
         self.caches = caches;
     }
 
-    /// What was learnt of it by a machine that is gone.
+    /// Takes the engine caches that came with a pooled mapping.
     pub fn take_warm_caches(&mut self) -> Option<WarmCaches> {
         self.caches.take()
     }
 
-    /// Takes over what memory knows to be written. An engine that knows more has told memory before.
+    /// Moves the dirty pages of `memory` into the tracker. An engine with its own dirty log must
+    /// have merged that first.
     fn collect_dirty(&mut self) {
         for index in self.memory.take_written() {
             self.tracker.unhashed.insert(index);
@@ -216,9 +216,9 @@ impl GuestRam {
         }
     }
 
-    /// The digest of all RAM. `changed` is called with the index and the hash of each page whose hash is
-    /// another one than the last time, in ascending order. Its cost is that of what was written or put back
-    /// since then.
+    /// The digest of all RAM. Calls `changed` with the index and hash of each page whose hash
+    /// changed since the last call, in ascending order. The cost is proportional to the pages
+    /// written or restored since then.
     pub fn digest(&mut self, mut changed: impl FnMut(u64, u128)) -> u128 {
         self.collect_dirty();
         let all = self.tracker.unhashed.take();
@@ -234,14 +234,14 @@ impl GuestRam {
         self.tracker.hashes.digest()
     }
 
-    /// How many pages were written since it was saved or put back last.
+    /// The number of pages written since the last save or restore.
     pub fn dirty_pages(&mut self) -> usize {
         self.collect_dirty();
         self.tracker.unsaved.list.len()
     }
 
-    /// What it holds, shared with what was saved before as far as that is the same. Its cost is that of what
-    /// was written since then.
+    /// Takes a snapshot, sharing unchanged data with the previous one. The cost is proportional to
+    /// the pages written since then.
     pub fn save(&mut self) -> RamSnapshot {
         self.collect_dirty();
         self.tracker
@@ -250,17 +250,18 @@ impl GuestRam {
         self.tracker.saved.clone()
     }
 
-    /// Has RAMs that are made of what is saved from now on share with each other what this one holds now.
+    /// Moves the current contents into a shared image, which RAM created from later snapshots maps
+    /// copy-on-write.
     pub fn share(&mut self) {
         self.save();
         self.tracker.saved.share();
     }
 
-    /// Puts back what was saved of this RAM, or of another one of its size. Its cost is that of what was
-    /// written since then, and of what is not shared with what was saved or put back last.
+    /// Restores a snapshot of any RAM of the same size. Only pages that were written since the last
+    /// save or restore, or that differ between the two snapshots, are visited.
     ///
     /// # Panics
-    /// If it was saved of a RAM of another size.
+    /// If the snapshot has a different size.
     pub fn restore(&mut self, pages: &RamSnapshot) {
         self.collect_dirty();
         let tracker = &mut self.tracker;
@@ -309,9 +310,9 @@ impl Drop for GuestRam {
         if let (Some(mapping), Some(image)) = (mapping, image) {
             self.collect_dirty();
             let mut tracker = std::mem::take(&mut self.tracker);
-            // An image must not keep itself.
+            // Break the reference cycle: the image will own this tracker.
             tracker.saved = tracker.saved.without_image();
-            // SAFETY: memory without any bytes needs no mapping.
+            // SAFETY: a zero-sized `Memory` needs no mapping.
             let none = unsafe { CpuMemory::new(std::ptr::null_mut(), 0, 0) };
             let (memory, caches) = (
                 std::mem::replace(&mut self.memory, none),
@@ -327,12 +328,13 @@ impl Drop for GuestRam {
     }
 }
 
-/// Has the host find memory for pages that are about to be compared and written, whose indices ascend. Else
-/// each would fault twice, and the second time interrupt all other threads. Linux can since 5.14.
+/// Prefaults pages, given in ascending order, that are about to be compared and written. Otherwise
+/// each would fault twice, and the second fault's TLB shootdown would interrupt all other threads.
+/// Needs Linux 5.14; errors are ignored.
 fn populate(mapping: &MmapRegion<()>, indices: &[u32]) {
     for row in indices.chunk_by(|one, next| one + 1 == *next) {
         let start = mapping.as_ptr().wrapping_add(offset(row[0]) as usize);
-        // SAFETY: the pages are in the mapping, and their content stays.
+        // SAFETY: the pages are inside the mapping, and the call does not change their contents.
         unsafe {
             libc::madvise(
                 start.cast(),
@@ -343,7 +345,7 @@ fn populate(mapping: &MmapRegion<()>, indices: &[u32]) {
     }
 }
 
-/// Where a page lies in the host mapping.
+/// The offset of a page in the host mapping.
 fn offset(index: u32) -> u64 {
     u64::from(index) * PAGE_SIZE
 }
@@ -401,7 +403,7 @@ mod tests {
         for _ in 0..300 {
             for _ in 0..stream.below(20) {
                 let at = stream.below(RAM_MIN - 8);
-                // Zeros, too, and what is there already.
+                // Includes zeros and unchanged values.
                 let byte = stream.below(3) as u8;
                 assert!(ram.write(at, &[byte; 8]));
             }
@@ -453,21 +455,21 @@ mod tests {
         write(&mut plain, &mut stream);
         let mut settled = plain.save();
         settled.share();
-        assert!(settled.image().is_some(), "the host has files of memory");
+        assert!(settled.image().is_some(), "the host supports memfds");
         let is_in_image = |index| {
             let view = settled.get(index).base.map(|bytes| bytes.as_ptr() as usize);
             view.is_none_or(|at| at.is_multiple_of(PAGE_SIZE as usize))
         };
         assert!(
             settled.held() > 10 && (0..512).all(is_in_image),
-            "its pages are not kept besides"
+            "pages are stored only in the image"
         );
         let mut rams = vec![GuestRam::from_pages(&settled, &CodeStore::default()).unwrap()];
         for round in 0..40 {
             let from = stream.below(rams.len() as u64) as usize;
             write(&mut rams[from], &mut stream);
             let saved = rams[from].save();
-            assert!(saved.image().is_some(), "what is saved knows its image");
+            assert!(saved.image().is_some(), "a snapshot refers to its image");
             let mut other = GuestRam::from_pages(&saved, &CodeStore::default()).unwrap();
             let mut copy = GuestRam::new(RAM_MIN).unwrap();
             copy.restore(&saved);
@@ -478,7 +480,7 @@ mod tests {
             }
             rams.push(other);
             if round % 3 == 0 {
-                // Whoever comes next goes on with its mapping.
+                // The next RAM reuses this mapping.
                 let mut gone = rams.swap_remove(from);
                 write(&mut gone, &mut stream);
                 gone.recycle_on_drop(None);
@@ -487,7 +489,7 @@ mod tests {
                 image.return_to_pool(
                     image
                         .take_from_pool(&CodeStore::default())
-                        .expect("it is kept"),
+                        .expect("the mapping was pooled"),
                 );
             }
         }
@@ -505,7 +507,7 @@ mod tests {
         assert!(ram.save().pack_changes(&mut writer).is_none());
         ram.share();
         let settled = ram.save();
-        // One page is changed and changed back, one is emptied, one has another line, and one is new.
+        // One page is changed and reverted, one is zeroed, one has a changed line, and one is new.
         ram.write(0, &[2; PAGE_SIZE as usize]);
         ram.save();
         ram.write(0, &[1; PAGE_SIZE as usize]);

@@ -1,5 +1,5 @@
-//! A page of RAM at a moment. What a guest changes of a page is a few lines most of the time, so that moments
-//! keep those, and share the rest.
+//! The snapshot of one RAM page. Guests usually change only a few cache lines of a page, so a
+//! snapshot stores those as a patch over a shared base page.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use chaosrun_x86::{LineBytes, PageBytes, PageContent};
 use super::image::ImageMapping;
 use crate::radix_tree::PtrEq;
 
-/// Lines of a page that are kept apart; a page with more is kept whole.
+/// The maximum changed cache lines in a patch; with more, the whole page is stored.
 const LINES_MAX: u32 = 24;
 
 /// The content of a page that is not all zeros.
@@ -19,11 +19,11 @@ pub enum PageSnapshot {
     Patched(Arc<PagePatch>),
 }
 
-/// All bytes of a page, which never change.
+/// A complete, immutable page.
 #[derive(Debug, Clone)]
 pub enum WholePage {
     Own(Arc<PageBytes>),
-    /// The one with this index of what RAMs are mapped over, which is in memory anyway.
+    /// The page with this index in a shared RAM image, which needs no extra memory.
     InImage(Arc<ImageMapping>, u32),
 }
 
@@ -38,14 +38,14 @@ impl Deref for WholePage {
     }
 }
 
-/// What another page holds, but for some lines.
+/// A base page with some cache lines replaced.
 #[derive(Debug)]
 pub struct PagePatch {
-    /// Zeros if there is none.
+    /// The base page; `None` means zeros.
     base: Option<WholePage>,
-    /// A bit for each line that is another one.
+    /// Bitmask of the replaced lines.
     patched: u64,
-    /// Those lines.
+    /// The contents of the replaced lines, in order.
     lines: Box<[LineBytes]>,
 }
 
@@ -60,8 +60,8 @@ impl PtrEq for PageSnapshot {
 }
 
 impl PageSnapshot {
-    /// What a page is now that it holds `bytes`. It shares as much as possible with what it was, and is that
-    /// again if nothing has changed.
+    /// The snapshot of a page that now holds `bytes`, or `None` if it is all zeros. Shares as much
+    /// as possible with `before`, and is pointer-equal to it if nothing changed.
     pub fn updated(before: Option<&Self>, bytes: &PageBytes) -> Option<Self> {
         let base = match before {
             Some(Self::Whole(bytes)) => Some(bytes),
@@ -83,7 +83,7 @@ impl PageSnapshot {
         }
         let own = || {
             let mut left = patched;
-            // Of a known length, so that room for them is made once.
+            // An exact-size iterator, so that `collect` allocates once.
             (0..patched.count_ones()).map(move |_| {
                 let line = left.trailing_zeros() as usize;
                 left &= left - 1;
@@ -103,7 +103,7 @@ impl PageSnapshot {
         })))
     }
 
-    /// What it holds, for a memory.
+    /// A borrowed view of the contents, for restoring into `Memory`.
     pub fn content(&self) -> PageContent<'_> {
         match self {
             Self::Whole(bytes) => PageContent {
@@ -118,7 +118,7 @@ impl PageSnapshot {
         }
     }
 
-    /// What it holds, in one piece.
+    /// The contents as one contiguous page.
     pub fn bytes(&self) -> Arc<PageBytes> {
         match self {
             Self::Whole(WholePage::Own(bytes)) => Arc::clone(bytes),
@@ -127,11 +127,11 @@ impl PageSnapshot {
     }
 }
 
-/// A copy that does not go by way of the stack, as that of `Arc::new` does.
+/// Copies a page to the heap directly; `Arc::new` would go through the stack.
 fn shared(bytes: &PageBytes) -> Arc<PageBytes> {
     Arc::<[u8]>::from(&bytes[..])
         .try_into()
-        .expect("it is as long")
+        .expect("the slice is one page long")
 }
 
 #[cfg(test)]
@@ -157,7 +157,7 @@ mod tests {
             let held = after.as_ref().map_or([0; 4096], |page| *page.bytes());
             assert!(held == bytes);
             let same = same(page.as_ref(), after.as_ref());
-            assert!(same || before != bytes, "what is equal is shared");
+            assert!(same || before != bytes, "an unchanged page is shared");
             match &after {
                 Some(PageSnapshot::Whole(_)) => wholes += 1,
                 Some(PageSnapshot::Patched(_)) => patches += 1,

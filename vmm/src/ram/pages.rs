@@ -1,4 +1,4 @@
-//! What RAM held at a moment, which shares with other moments what is the same in both.
+//! RAM snapshots: persistent page trees that share unchanged pages with each other.
 
 use std::sync::Arc;
 
@@ -10,12 +10,12 @@ use super::page::{PageSnapshot, WholePage};
 use crate::page_store::{PageList, PageStore, PageStoreWriter, SnapshotReadError};
 use crate::radix_tree::{RadixTree, same};
 
-/// The pages of a RAM, of which those of zeros are not there.
+/// The contents of guest RAM at one time. Zero pages are not stored.
 #[derive(Debug, Clone, Default)]
 pub struct RamSnapshot {
     held: RadixTree<PageSnapshot>,
     count: usize,
-    /// What new RAMs are mapped over, which held something similar.
+    /// The shared image that this snapshot descends from, which new RAM maps copy-on-write.
     image: Option<Arc<RamImage>>,
 }
 
@@ -29,8 +29,8 @@ impl RamSnapshot {
         }
     }
 
-    /// Has RAMs that begin with this content share it until they write, which costs once what it holds.
-    /// Without room for that, they copy it as before.
+    /// Moves the contents into a shared image, so that RAM created from this snapshot maps it
+    /// instead of copying it. Costs one copy. Does nothing if the host has no room.
     pub fn share(&mut self) {
         let Ok(mut draft) = RamImageBuilder::new(self.count) else {
             return;
@@ -46,14 +46,14 @@ impl RamSnapshot {
         }
     }
 
-    /// What an image holds.
+    /// The snapshot of an image's contents.
     pub(super) fn from_image(image: RamImage) -> Self {
         let pages = image.pages.clone();
         let image = Some(Arc::new(image));
         Self { image, ..pages }
     }
 
-    /// The same, without what new RAMs are mapped over.
+    /// A copy without the reference to the image.
     pub(super) fn without_image(&self) -> Self {
         Self {
             held: self.held.clone(),
@@ -62,29 +62,29 @@ impl RamSnapshot {
         }
     }
 
-    /// What new RAMs are mapped over.
+    /// The shared image, if there is one.
     pub(super) fn image(&self) -> Option<&Arc<RamImage>> {
         self.image.as_ref()
     }
 
-    /// How many pages there are, with those of zeros.
+    /// The total number of pages, including zero pages.
     pub fn count(&self) -> usize {
         self.count
     }
 
-    /// Calls `page` with the index and the bytes of each page that is not one of zeros, in ascending order.
+    /// Calls `page` with the index and bytes of each non-zero page, in ascending order.
     pub fn for_each(&self, page: &mut impl FnMut(u32, &PageBytes)) {
         self.held
             .for_each(&mut |index, held| page(index as u32, &held.bytes()));
     }
 
-    /// What a page holds.
+    /// The contents of a page.
     pub(super) fn get(&self, index: u32) -> PageContent<'_> {
         let held = self.held.get(index.into());
         held.map_or_else(PageContent::default, PageSnapshot::content)
     }
 
-    /// How many pages are not of zeros.
+    /// The number of non-zero pages.
     pub fn held(&self) -> usize {
         let mut held = 0;
         self.held.for_each(&mut |_, _| held += 1);
@@ -101,8 +101,7 @@ impl RamSnapshot {
         *self.held.entry(index.into()) = Some(PageSnapshot::Whole(bytes));
     }
 
-    /// Notes what pages of memory hold now, whose indices ascend. What did not change is shared with what it
-    /// was.
+    /// Updates the pages at the ascending `indices` from `memory`. Unchanged data stays shared.
     pub(super) fn update(&mut self, indices: &[u32], memory: &CpuMemory) {
         let all: Vec<_> = indices
             .iter()
@@ -123,7 +122,7 @@ impl RamSnapshot {
         self.held.set_all(changes);
     }
 
-    /// What it holds, for a file.
+    /// Adds all non-zero pages to a page store and returns their references.
     pub fn pack(&self, writer: &mut PageStoreWriter) -> PageList {
         let mut places = Vec::new();
         self.held
@@ -144,10 +143,10 @@ impl RamSnapshot {
         Some(PageList(places))
     }
 
-    /// The same, with the pages that were packed in their places.
+    /// Overwrites pages with the listed ones from a page store.
     ///
     /// # Errors
-    /// A page has no place, or is not there.
+    /// If an index or a page reference is invalid.
     pub fn unpack(
         mut self,
         places: &PageList,
@@ -165,13 +164,16 @@ impl RamSnapshot {
         Ok(self)
     }
 
-    /// Calls `differs` with the indices of all pages that the two do not share, in ascending order. Those
-    /// may still be equal.
+    /// Calls `differs` with the index of each page that the two snapshots do not share, in
+    /// ascending order. Such pages may still have equal contents.
     ///
     /// # Panics
-    /// If the two are of RAMs of different sizes.
+    /// If the snapshots have different sizes.
     pub fn differences(&self, other: &Self, differs: &mut impl FnMut(u32)) {
-        assert_eq!(self.count, other.count, "both are of one machine");
+        assert_eq!(
+            self.count, other.count,
+            "the RAM snapshots have different sizes"
+        );
         self.held
             .differences(&other.held, &mut |index| differs(index as u32));
     }

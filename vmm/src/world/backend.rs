@@ -1,4 +1,4 @@
-//! What the world needs of a machine, so that it can be tested with scripted ones.
+//! The interface between a world and its machines, which lets tests substitute scripted ones.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -13,117 +13,118 @@ use crate::machine::{
 use crate::tape::Tape;
 use crate::time::VirtTime;
 
-/// A machine at a moment, which only machines of the same kind can make something of.
+/// A type-erased snapshot, which only a backend of the same type can restore.
 pub(super) type BackendSnapshot = Arc<dyn Any + Send + Sync>;
 
-/// A machine in its own time, which begins at its power-on.
+/// The machine that a node runs on. Its times are machine time, which starts at power-on.
 pub(super) trait NodeBackend: Send {
-    /// The present moment.
+    /// The current machine time.
     fn now(&self) -> VirtTime;
 
-    /// Runs until `until`, or a little further if that lies within an instruction, or until the
-    /// machine is over.
+    /// Runs until `until` or until the machine stops. May overshoot by part of an instruction.
     fn run_until(&mut self, until: VirtTime) -> Result<MachineStop, EngineError>;
 
-    /// When something happens next if nothing comes from outside, the end of time for never; `None`
-    /// if a vCPU runs.
+    /// The time of the next event in the absence of input: `None` if a vCPU is runnable,
+    /// `VirtTime(u64::MAX)` if nothing is scheduled.
     fn next_event(&self) -> Option<VirtTime>;
 
-    /// Takes what it gave out since the last time, in the order of time.
+    /// Takes the outputs since the last call, in time order.
     fn take_outputs(&mut self) -> Vec<MachineOutput>;
 
-    /// Gives it something at the present moment.
+    /// Delivers an input at the current time.
     fn input(&mut self, input: MachineInput);
 
-    /// Lets time pass in which nothing executes.
+    /// Advances the clock without executing.
     fn skip_to(&mut self, time: VirtTime);
 
-    /// Sets how many instructions a microsecond has from now on.
+    /// Sets the execution rate.
     fn set_rate(&mut self, instructions_per_us: u64);
 
-    /// Lets timers expire so many nanoseconds late from now on.
+    /// Delays timer interrupts by `by_ns` nanoseconds.
     fn delay_timers(&mut self, by_ns: u64);
 
-    /// From now on faults have moved its date so many nanoseconds from what it would be without them.
+    /// Sets the total offset that clock faults apply to the guest's date.
     fn set_realtime_offset(&mut self, moved_ns: i64);
 
-    /// One of its disks.
+    /// Disk number `index`.
     fn disk_mut(&mut self, index: usize) -> Option<&mut VirtualDisk>;
 
-    /// Ends it at once and takes its disks out.
+    /// Powers off and returns the disks.
     fn into_disks(self: Box<Self>) -> Vec<VirtualDisk>;
 
-    /// Saves everything that decides what it does next, and what it gave out and nobody took.
+    /// Takes a snapshot, including the untaken outputs.
     fn save(&mut self) -> Result<BackendSnapshot, EngineError>;
 
-    /// Puts back what was saved of this machine, or of another one of its node.
+    /// Restores a snapshot from any incarnation of the same node.
     fn restore(&mut self, saved: &BackendSnapshot) -> Result<(), EngineError>;
 
-    /// The digests of everything that decides what it does next.
+    /// The components of the state hash.
     fn components(&mut self) -> Result<Vec<HashComponent>, EngineError>;
 
     /// Instructions retired since power-on.
     fn retired(&self) -> u64;
 
-    /// Those of them that follow from its image, whether its boot is executed or not.
+    /// The retired instructions that belong to the image's shared boot, whether that was executed
+    /// or replayed.
     fn boot_instructions(&self) -> u64 {
         0
     }
 
-    /// The machine as it is now, to be looked at. One whose boot is not executed is executed for that, which
-    /// whoever looks has to undo. None if there is none.
+    /// The real machine, for inspection; `None` if there is none. A replayed boot is executed
+    /// first, so the caller must restore a snapshot afterwards.
     fn inspect(&mut self) -> Option<&Machine> {
         None
     }
 
-    /// Waits for something from now on, or from when it begins to execute, until it is put back.
+    /// Sets breakpoints until the next restore. During a replayed boot, they take effect when
+    /// execution starts.
     fn watch(&mut self, _: &BreakpointSet) -> Result<(), EngineError> {
         Ok(())
     }
 
-    /// The machine, if it executes.
+    /// The real machine, or `None` during a replayed boot.
     fn machine_mut(&mut self) -> Option<&mut Machine> {
         None
     }
 
-    /// What its engine can't promise on this host.
+    /// The engine's sources of nondeterminism on this host.
     fn caveats(&self) -> Vec<String>;
 
-    /// Outputs that were lost because there were too many, and bytes of the console.
+    /// The number of outputs and of console bytes dropped because a buffer was full.
     fn dropped_output(&self) -> (u64, u64);
 }
 
-/// One time that a node is on.
+/// One power-on period of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Incarnation {
-    /// Its number, from zero.
+    /// The zero-based sequence number.
     pub number: u64,
-    /// What the node's clock shows when it begins, counted from the beginning of the first one.
+    /// The node's local time at this power-on.
     pub born: VirtTime,
-    /// How far faults have moved the node's date, in nanoseconds.
+    /// The offset from clock faults at this power-on, in nanoseconds.
     pub moved_ns: i64,
 }
 
-/// Makes the machines of a node.
+/// Creates a node's machine for each incarnation.
 pub(super) trait MachineFactory: Send {
-    /// Gets what machines with these disks begin with, unless another thread is at it.
+    /// Loads or records the boot snapshot ahead of time, unless another thread is already doing so.
     fn prepare(&self, _: &[VirtualDisk]) {}
 
-    /// The machine of a life, with these disks.
+    /// Creates the machine for an incarnation, at power-on.
     fn create(
         &self,
         incarnation: Incarnation,
         disks: Vec<VirtualDisk>,
     ) -> Result<Box<dyn NodeBackend>, MachineError>;
 
-    /// A machine that goes on where one of this node was saved, in the life in which that was.
+    /// Creates a machine from a snapshot that was taken during the given incarnation.
     fn resume(
         &self,
         incarnation: Incarnation,
         saved: &BackendSnapshot,
     ) -> Result<Box<dyn NodeBackend>, MachineError>;
 
-    /// Machines that are made or put back from now on decide by another tape.
+    /// Sets the tape for machines that are created or restored from now on.
     fn set_tape(&self, tape: &Arc<Tape>);
 
     /// Instructions per microsecond when nothing throttles the node.

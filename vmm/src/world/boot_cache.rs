@@ -1,4 +1,4 @@
-//! The beginnings of lives that are known, so that each image is booted once.
+//! The cache of boot snapshots, which lets each image boot only once.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,27 +9,27 @@ use super::code_pool::CodeStorePool;
 use crate::machine::{BootSnapshot, ImageId, MachineConfig, MachineError};
 use crate::model::MachineModel;
 
-/// The most images whose beginnings are kept in memory.
+/// The maximum number of boot snapshots in memory. The least recently used one is evicted.
 const IMAGES_MAX: usize = 16;
 
-/// Where beginnings are kept between processes. What is found there only saves time: a beginning that can't
-/// be read is executed again.
+/// Persistent storage for boot snapshots. It is only a cache: an unreadable snapshot is recorded
+/// again.
 pub trait BootFileStore: Send + Sync {
-    /// What was stored for a name, if it is there.
+    /// Loads the file `name`, if it exists.
     fn load(&self, name: &str) -> Option<Vec<u8>>;
 
-    /// There is nothing usable for a name, and what is to be stored is being made, which takes seconds.
+    /// Announces that `name` is missing or unusable and is being recorded, which takes seconds.
     fn begin(&self, name: &str);
 
-    /// Stores something. What can't be stored is not.
+    /// Stores the file `name`. Failures are ignored.
     fn store(&self, name: &str, bytes: &[u8]);
 
-    /// What was stored for a name is not usable, and why.
+    /// Reports that the stored file `name` is unusable, and why.
     fn refuse(&self, name: &str, why: &str);
 }
 
-/// The beginnings of lives. Copies are the same one. By default there are none, and each machine executes its
-/// boot; that has no effect on results.
+/// A cache of boot snapshots, keyed by image and machine model. Clones share it. The default is
+/// disabled, so that every machine executes its own boot. Results are the same either way.
 #[derive(Clone, Default)]
 pub struct BootCache(Option<Arc<BootCacheInner>>);
 
@@ -53,40 +53,40 @@ struct BootCacheInner {
     begun: AtomicU64,
 }
 
-/// What [`BootCache`] were good for so far.
+/// Usage counters of a [`BootCache`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct BootCacheStats {
-    /// Images whose beginning was executed.
+    /// Boots that were executed and recorded.
     pub executed: u64,
-    /// Images whose beginning was found in a file.
+    /// Boot snapshots loaded from files.
     pub loaded: u64,
-    /// Lives that began as others had.
+    /// Machines that started from a boot snapshot.
     pub begun: u64,
 }
 
 #[derive(Default)]
 struct BootCacheEntries {
-    /// By image, with when it was used last.
+    /// The slots, each with its last use for LRU eviction.
     entries: BTreeMap<(ImageId, MachineModel), (u64, Arc<BootCacheSlot>)>,
     uses: u64,
 }
 
-/// The place of an image's beginning.
+/// The cache entry of one image.
 #[derive(Default)]
 struct BootCacheSlot {
     /// Whether somebody has [prepared](BootCache::prepare) it, or is at it.
     is_claimed: AtomicBool,
-    /// `None` inside if the image has none.
+    /// Holds `None` if the image cannot have a boot snapshot.
     snapshot: OnceLock<Option<Arc<BootSnapshot>>>,
 }
 
 impl BootCache {
-    /// Each machine executes its boot.
+    /// A disabled cache: every machine executes its own boot.
     pub fn disabled() -> Self {
         Self::default()
     }
 
-    /// Each image is booted once; what that gives is kept in memory, and in `files`.
+    /// An enabled cache, held in memory and, if given, in `files`.
     pub fn enabled(files: Option<Box<dyn BootFileStore>>) -> Self {
         Self(Some(Arc::new(BootCacheInner {
             files,
@@ -94,8 +94,8 @@ impl BootCache {
         })))
     }
 
-    /// The beginning of a machine's life, which is executed now if nobody has yet. `None` if all machines
-    /// with this image have to execute their boots.
+    /// The boot snapshot of `image`, recorded now if necessary. `None` if the cache is disabled or
+    /// the image cannot have one.
     pub(super) fn snapshot(
         &self,
         config: &MachineConfig<'_>,
@@ -107,8 +107,8 @@ impl BootCache {
         snapshot
     }
 
-    /// Reads or executes a beginning that will be asked for, unless another thread is at it. So threads that
-    /// need the same images share the work, instead of waiting for each other at each.
+    /// Loads or records a boot snapshot ahead of use, unless another thread has claimed it. Threads
+    /// that need the same images thus split them instead of queuing for each.
     pub(super) fn prepare(&self, config: &MachineConfig<'_>, image: ImageId) {
         if let Some(inner) = &self.0
             && !inner.slot(config, image).is_claimed.swap(true, Relaxed)
@@ -117,17 +117,17 @@ impl BootCache {
         }
     }
 
-    /// These, or others that know each image once if these know none.
+    /// This cache, or a new in-memory one if this is disabled.
     pub(super) fn or_in_memory(&self) -> Self {
         Self(Some(self.0.clone().unwrap_or_default()))
     }
 
-    /// Where worlds with these boots leave their compiled code.
+    /// The pool of JIT code stores for worlds that use this cache.
     pub(super) fn code_pool(&self) -> Option<&CodeStorePool> {
         self.0.as_ref().map(|inner| &inner.code)
     }
 
-    /// What they were good for so far; nothing if each machine executes its boot.
+    /// The usage counters; all zero if the cache is disabled.
     pub fn counters(&self) -> BootCacheStats {
         let counters = |inner: &Arc<BootCacheInner>| BootCacheStats {
             executed: inner.executed.load(Relaxed),
@@ -140,7 +140,8 @@ impl BootCache {
 
 impl BootCacheInner {
     fn get(&self, config: &MachineConfig<'_>, image: ImageId) -> Option<Arc<BootSnapshot>> {
-        // Whoever comes second waits for the first. An error is found again by whoever makes the machine.
+        // Other threads block until the first has finished. An error is dropped here because it
+        // recurs when the machine is created.
         let make = || {
             self.load_or_record(config, image)
                 .unwrap_or_default()

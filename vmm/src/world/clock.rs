@@ -1,9 +1,9 @@
-//! A node's clock: how its local time follows the world's.
+//! A node's clock: the mapping between world time and the node's local time under drift.
 //!
-//! Local time is a piecewise-linear function of world time. In each piece it advances by
-//! `floor(d * (10^9 + ppb) / 10^9)` nanoseconds in `d` nanoseconds of the world. All arithmetic is on
-//! integers, so that both directions are exact and the same on every host. All that a machine sees
-//! is its local time: its oscillator runs wrong, and with it its processors and timers.
+//! Local time is a piecewise-linear function of world time. Within a piece, it advances by
+//! `floor(d * (10^9 + ppb) / 10^9)` nanoseconds in `d` nanoseconds of world time. All arithmetic is
+//! on integers, so both conversions are exact and the same on every host. A machine sees only local
+//! time, so drift affects its CPUs and timers alike, like an inaccurate oscillator.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,23 +12,23 @@ use crate::time::VirtTime;
 
 const BILLION: i64 = 1_000_000_000;
 
-/// The slowest and the fastest that a clock can be wrong, in billionths: a tenth of true time and
-/// ten times as fast. What is beyond counts as these.
+/// The range of drift in parts per billion, from a tenth of true speed to ten times it. Other
+/// values are clamped.
 pub const DRIFT_PPB: (i64, i64) = (-900_000_000, 9_000_000_000);
 
-/// A clock.
+/// A node's drifting clock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeClock {
-    /// Where the present piece begins, in both times.
+    /// The start of the current linear piece, in world time and in local time.
     world: VirtTime,
     local: VirtTime,
-    /// Nanoseconds of local time in 10^9 nanoseconds of the world.
+    /// Local nanoseconds per 10^9 world nanoseconds.
     speed: u64,
     ppb: i64,
 }
 
 impl NodeClock {
-    /// A clock that shows zero at the beginning and runs `ppb` billionths fast.
+    /// A clock that starts at zero and runs `ppb` parts per billion fast.
     pub fn new(ppb: i64) -> Self {
         let mut clock = Self {
             world: VirtTime(0),
@@ -40,17 +40,17 @@ impl NodeClock {
         clock
     }
 
-    /// How many billionths it runs fast.
+    /// The current drift in parts per billion.
     pub fn drift(&self) -> i64 {
         self.ppb
     }
 
-    /// From `now` on the clock runs `ppb` billionths fast. `now` must not lie before the last change.
+    /// Sets the drift from `now` on. `now` must not precede the last change.
     pub fn set_drift(&mut self, now: VirtTime, ppb: i64) {
-        // The clock would show again what it has shown already, and the node's time run backwards.
+        // A change in the past could make local time run backwards.
         assert!(
             self.world <= now,
-            "the clock changed at {:?} and is to change at {now:?}",
+            "the drift was last set at {:?} and cannot change earlier, at {now:?}",
             self.world
         );
         self.local = self.local_at(now);
@@ -59,11 +59,14 @@ impl NodeClock {
         self.speed = (BILLION + self.ppb) as u64;
     }
 
-    /// What the clock shows at `world`, which must not lie before the last change.
+    /// Converts world time, which must not precede the last change, to local time.
     pub fn local_at(&self, world: VirtTime) -> VirtTime {
-        invariant!(self.world <= world, "the clock ran otherwise then");
+        invariant!(
+            self.world <= world,
+            "the time precedes the last drift change"
+        );
         let passed = world.0.saturating_sub(self.world.0);
-        // Most clocks are right, and a division this wide takes a while.
+        // Fast path without drift, which avoids a 128-bit division.
         if self.ppb == 0 {
             return self.local.after(passed);
         }
@@ -71,8 +74,7 @@ impl NodeClock {
         self.local.after(u64::try_from(local).unwrap_or(u64::MAX))
     }
 
-    /// The first moment of the world, not before the last change, at which the clock shows `local`
-    /// or more.
+    /// The earliest world time, not before the last change, at which the clock has reached `local`.
     pub fn world_at(&self, local: VirtTime) -> VirtTime {
         let passed = local.0.saturating_sub(self.local.0);
         if self.ppb == 0 {
@@ -162,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "is to change at")]
+    #[should_panic(expected = "cannot change earlier")]
     fn a_clock_never_changes_in_its_past() {
         let mut clock = NodeClock::new(0);
         clock.set_drift(VirtTime(10), 5);

@@ -1,29 +1,30 @@
-//! Compiled code that a world leaves to the next one, which mostly runs the same guests. It has no effect on
-//! results.
+//! A pool of JIT code stores, so that a world reuses the code compiled by earlier ones, which
+//! usually ran the same guests. It affects speed only.
 
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use chaosrun_x86::CodeStore;
 
-/// Worlds that run side by side each have their own code, so that they need not wait for each other, as
-/// long as they are no more than these: memory for code has an end.
+/// Concurrent worlds get separate stores, to avoid lock contention, until there are this many.
+/// Beyond that they share, because code memory is limited.
 const STORES_MAX: usize = 8;
 
-/// The code of worlds that there are or were.
+/// The code stores of current and dropped worlds.
 #[derive(Default)]
 pub(super) struct CodeStorePool(Mutex<Vec<Arc<CodeStore>>>);
 
-/// Where the exact engine keeps the compiled code of a world.
+/// A world's handle on a JIT code store.
 #[derive(Default)]
 pub(super) struct CodeLease {
     store: CodeStore,
-    /// The same among [`CodeStorePool`], which counts who uses it.
+    /// The store's entry in the [`CodeStorePool`], whose reference count is the number of users.
     _lent: Option<Arc<CodeStore>>,
 }
 
 impl CodeLease {
-    /// Code that is made as that of `new` is: that of the world `beside` it, one of `stores`, or else `new`.
+    /// Leases a store with the same coverage and preemption settings as `new`: the `parent` world's
+    /// if it matches, else one from the pool, else `new` itself.
     pub fn acquire(
         new: CodeStore,
         parent: Option<&CodeStore>,

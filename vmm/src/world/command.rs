@@ -1,117 +1,118 @@
-//! What the runner can do to a world, always at the present moment.
+//! The commands by which a caller injects faults and input into a world.
 
 use super::fabric::{Chance, LinkFault};
 use crate::disk::DiskFault;
 use crate::machine::MachineInput;
 
-/// Something to be done now. What concerns a node that there is not, or a node in a state in which
-/// it makes no sense, does nothing.
+/// An action that takes effect at the world's current time. A command for an unknown node, or one
+/// that does not apply in the node's state, does nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WorldCommand {
-    /// A node stops at once: RAM is lost, and so is what its disks had not made durable.
+    /// Kills a node immediately. RAM and unflushed disk writes are lost.
     Kill {
-        /// The node.
+        /// The node's index.
         node: usize,
     },
-    /// A node loses power: as [`WorldCommand::Kill`], and what was not durable is torn in part. For a node
-    /// that is already down only the disks change.
+    /// Like [`WorldCommand::Kill`], but unflushed writes may be torn instead of lost. For a node
+    /// that is already down, only the disks change.
     PowerLoss {
-        /// The node.
+        /// The node's index.
         node: usize,
-        /// How many of the writes are kept in part.
+        /// The probability that an unflushed write is partly persisted.
         torn: Chance,
     },
-    /// A node that is down is switched on; one that is not is reset, so that RAM is lost, but not
-    /// what its disks had taken.
+    /// Powers a node on, or resets it if it is on. A reset loses RAM but keeps the disks' write
+    /// caches.
     Start {
-        /// The node.
+        /// The node's index.
         node: usize,
     },
-    /// A node stands still. Time passes for it, but nothing executes, and what comes for it waits.
+    /// Pauses a node. Its clock advances, but it executes nothing and its input is queued.
     Pause {
-        /// The node.
+        /// The node's index.
         node: usize,
     },
     /// Ends a pause.
     Resume {
-        /// The node.
+        /// The node's index.
         node: usize,
     },
-    /// A node computes at `num / den` of its speed, also after a restart; `1 / 1` ends it.
+    /// Runs a node at `num / den` of its normal speed, across restarts; `1 / 1` ends that.
     Throttle {
-        /// The node.
+        /// The node's index.
         node: usize,
         /// Numerator.
         num: u64,
         /// Denominator.
         den: u64,
     },
-    /// A node's clock, and everything in it, runs so many billionths fast from now on.
+    /// Sets the drift of a node's clock, which drives its CPUs and timers.
     Drift {
-        /// The node.
+        /// The node's index.
         node: usize,
-        /// Billionths; 0 ends it.
+        /// Parts per billion; 0 ends the drift.
         ppb: i64,
     },
-    /// Faults have moved a node's date so far from what it would be without them, which is also true after a
-    /// restart. The kernel of a machine that is on has to be told: it does not look at the date by itself.
+    /// Sets the total offset of a node's date, across restarts. A running kernel does not reread
+    /// the date, so the caller must also notify the guest.
     MoveWall {
-        /// The node.
+        /// The node's index.
         node: usize,
-        /// Nanoseconds; 0 ends it.
+        /// The offset in nanoseconds; 0 removes it.
         moved_ns: i64,
     },
-    /// Something comes to a machine from outside.
+    /// Delivers an input to a node's machine.
     Input {
-        /// The node.
+        /// The node's index.
         node: usize,
-        /// What.
+        /// The input.
         input: MachineInput,
     },
     /// Bytes for a machine's control console.
     Control {
-        /// The node.
+        /// The node's index.
         node: usize,
         /// The bytes.
         bytes: Vec<u8>,
     },
-    /// Timer interrupts come late, also after a restart.
+    /// Delays a node's local APIC timer interrupts, across restarts.
     DelayTimers {
-        /// The node.
+        /// The node's index.
         node: usize,
-        /// By so many nanoseconds; 0 ends it.
+        /// The delay in nanoseconds; 0 ends it.
         by_ns: u64,
     },
-    /// Arms a fault of a disk.
+    /// Arms a disk fault.
     ArmDisk {
-        /// The node.
+        /// The node's index.
         node: usize,
         /// The index of the disk.
         disk: usize,
-        /// The number by which it is disarmed.
+        /// The id for disarming the fault.
         id: u64,
         /// The fault.
         fault: DiskFault,
     },
-    /// Ends a fault of a disk.
+    /// Disarms a disk fault.
     DisarmDisk {
-        /// The node.
+        /// The node's index.
         node: usize,
         /// The index of the disk.
         disk: usize,
-        /// Its number.
+        /// The fault's id.
         id: u64,
     },
-    /// Arms a fault of a network.
+    /// Arms a link fault.
     ArmLink {
-        /// The number by which it is disarmed, which no other armed fault of a network may have.
+        /// The id for disarming the fault. It must be unique among the armed link faults of all
+        /// networks.
         id: u64,
         /// The fault.
         fault: LinkFault,
     },
-    /// Ends a fault of a network.
+    /// Disarms a link fault.
     DisarmLink {
-        /// Its number.
+        /// The fault's id.
         id: u64,
     },
 }

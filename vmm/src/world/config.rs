@@ -1,4 +1,4 @@
-//! What a world is made of.
+//! The configuration of a world and its nodes.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::engine::{EngineKind, EngineOptions};
 use crate::machine::{Interleaving, MachineConfig};
 use crate::tape::Tape;
 
-/// A node's network card.
+/// A node's network interface.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NicConfig {
     /// The index of the network.
@@ -24,14 +24,13 @@ pub struct NicConfig {
     pub mac: MacAddress,
 }
 
-/// A node: everything that is needed to make its machine, again and again.
+/// The configuration of a node, from which its machine is created at each power-on.
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
-    /// Its name, which is part of the names of its streams of decisions. From the second life on,
-    /// those of its machine begin with `NAME#2`, `NAME#3` and so on, so that a node does not repeat
-    /// after a restart what it did before.
+    /// The node's name, which prefixes its tape streams. After a restart, the machine's streams use
+    /// `NAME#2`, `NAME#3` and so on, so that the node does not repeat its earlier random choices.
     pub name: String,
-    /// What executes its instructions.
+    /// The engine that executes the guest.
     pub engine: EngineKind,
     /// The engine's settings.
     pub engine_options: EngineOptions,
@@ -45,35 +44,37 @@ pub struct NodeConfig {
     pub memory: u64,
     /// The number of vCPUs, 1 to 8.
     pub vcpus: u32,
-    /// The identity of the processors.
+    /// The CPU model.
     pub model: CpuModel,
-    /// How the vCPUs take turns.
+    /// The vCPU scheduling policy.
     pub interleaving: Interleaving,
     /// Instructions per microsecond of the node's time.
     pub rate: u64,
-    /// What a true CMOS clock shows when the world begins, in Unix seconds.
+    /// The true date at world time zero, in Unix seconds.
     pub epoch: i64,
-    /// How far the node's date is ahead of that, in nanoseconds. CMOS clocks show whole seconds, so that the
-    /// kernel sees a fraction only when a program, which has asked at the SDK's port, sets its clock.
+    /// How far the node's date is ahead of `epoch`, in nanoseconds. The RTC has whole seconds, so
+    /// the kernel sees a fraction only after a guest program reads the date through the SDK port
+    /// and sets the clock.
     pub skew_ns: i64,
-    /// How many billionths the node's clock runs fast.
+    /// The clock's drift in parts per billion.
     pub drift_ppb: i64,
-    /// Its disks when the world begins, in the order of /dev/vda, /dev/vdb and so on.
+    /// The initial disks, in the order /dev/vda, /dev/vdb and so on.
     pub disks: Vec<VirtualDisk>,
-    /// Its network cards, in the order of eth0, eth1 and so on.
+    /// The network interfaces, in the order eth0, eth1 and so on.
     pub nics: Vec<NicConfig>,
     /// Whether there is a control console, /dev/hvc0.
     pub control: bool,
-    /// Whether there is a source of random numbers, /dev/hwrng.
+    /// Whether there is an entropy device, /dev/hwrng.
     pub entropy: bool,
-    /// What the machine tells a guest that asks who it is; see [`MachineConfig::identity`].
+    /// The identity blob that the guest reads through the SDK port; see
+    /// [`MachineConfig::identity`].
     pub identity: Option<Arc<[u8]>>,
-    /// Numbers of the host's processors that execute it; none for any. No effect on results.
+    /// The host CPUs to run the node on; empty for any. Does not affect results.
     pub pin: Vec<u32>,
 }
 
 impl NodeConfig {
-    /// A node with the defaults of a machine, without disks, cards and other devices.
+    /// A node with the default machine settings and no virtio devices.
     pub fn new(name: &str, kernel: Arc<[u8]>) -> Self {
         let defaults = MachineConfig::new(&[]);
         Self {
@@ -101,39 +102,40 @@ impl NodeConfig {
     }
 }
 
-/// A world.
+/// The configuration of a world.
 pub struct WorldConfig {
     /// Seed and overrides of all decisions.
     pub tape: Tape,
-    /// The nodes, in the order in which what they do at one moment is merged.
+    /// The nodes. Their order breaks ties between simultaneous outputs.
     pub nodes: Vec<NodeConfig>,
     /// The networks.
     pub networks: Vec<NetworkConfig>,
-    /// Which boots are known; no effect on results.
+    /// The cache of boot snapshots. Does not affect results.
     pub boots: BootCache,
-    /// How many nodes run at once; no effect on results.
+    /// The number of threads that run nodes. Does not affect results.
     pub jobs: usize,
 }
 
 impl WorldConfig {
-    /// Of what coverage is noted, which is the same for machines that share code.
+    /// The widest coverage setting of any node, since all nodes share compiled code.
     fn coverage_scope(&self) -> CoverageScope {
         let each = self.nodes.iter().map(|node| node.engine_options.coverage);
         each.max().unwrap_or_default()
     }
 
-    /// Whether any node pauses in front of atomic instructions, which the code of all is made for then.
+    /// Whether any node's scheduler uses preemption points, in which case the shared code must
+    /// support them.
     fn uses_preemption_points(&self) -> bool {
         let mut nodes = self.nodes.iter();
         nodes.any(|node| node.interleaving.uses_preemption_points())
     }
 
-    /// A place for compiled code, in which there is what the world `beside` it has, if that can be shared.
+    /// Leases a JIT code store, sharing that of the `parent` world if it is compatible.
     pub(super) fn lease_code(&self, parent: Option<&CodeStore>) -> CodeLease {
         CodeLease::acquire(self.new_code(), parent, self.boots.code_pool())
     }
 
-    /// One in which there is nothing.
+    /// Creates an empty code store with this world's settings.
     pub(super) fn new_code(&self) -> CodeStore {
         CodeStore::new(self.coverage_scope(), self.uses_preemption_points())
     }

@@ -1,8 +1,8 @@
-//! Runs nodes through a window, several at once if there are threads for it.
+//! The dispatcher that runs a world's nodes through one window, in parallel on a [`ThreadPool`]
+//! when that pays off.
 //!
-//! What a node does in a window depends on nothing outside of it, so that it makes no difference
-//! which thread runs it and when. Whether it is worth waking other threads is estimated from what
-//! the nodes did before; the estimate has no effect on results.
+//! Within a window, nodes are independent, so it does not matter which thread runs one, or when.
+//! The number of workers to wake is estimated from the previous window, which affects speed only.
 
 use std::panic;
 use std::sync::Arc;
@@ -17,58 +17,58 @@ use crate::machine::{MachineInput, MachineOutput, MachineStop};
 use crate::panic_context::PanicContext;
 use crate::time::VirtTime;
 
-/// Instructions that others have to be expected to run before a thread is woken for them: about as
-/// many as run while a thread wakes up.
+/// The expected instructions that justify waking a worker: about as many as run in the time that a
+/// wake-up takes.
 const WAKE_THRESHOLD: u64 = 20_000;
 
-/// The same if a thread looks for work anyhow: about as many as run while a node's state moves from the
-/// caches of one core to those of another.
+/// The expected instructions that justify using a worker that is already spinning: about as many as
+/// run while a node's state moves between two cores' caches.
 const HANDOFF_THRESHOLD: u64 = 5_000;
 
-/// A node that has to run.
+/// The work of one node in one window.
 pub(super) struct WindowJob {
-    /// Its index.
+    /// The node's index.
     pub node: usize,
-    /// Its machine.
+    /// The node's machine.
     pub backend: Box<dyn NodeBackend>,
-    /// What comes to it, each at a moment of the machine, in order.
+    /// The inputs with their machine times, in order.
     pub inputs: Vec<(VirtTime, MachineInput)>,
-    /// The machine's moment at which the window ends.
+    /// The end of the window in machine time.
     pub until: VirtTime,
-    /// About how many instructions it will run.
+    /// The estimated number of instructions.
     pub weight: u64,
-    /// The host's processors that it is to run on; none for any.
+    /// The host CPUs to run on; empty for any.
     pub pin: Arc<[u32]>,
-    /// Who ran it last.
+    /// The thread that ran the node last.
     pub worker: WorkerId,
 }
 
-/// A node that has run.
+/// The result of a [`WindowJob`].
 pub(super) struct WindowResult {
-    /// Its index.
+    /// The node's index.
     pub node: usize,
-    /// Its machine.
+    /// The node's machine.
     pub backend: Box<dyn NodeBackend>,
-    /// What it gave out.
+    /// The machine's outputs.
     pub outputs: Vec<MachineOutput>,
-    /// How many of the inputs it took.
+    /// The number of inputs delivered before the machine stopped.
     pub taken: usize,
-    /// How many instructions it ran.
+    /// The number of instructions executed.
     pub ran: u64,
-    /// Who ran it.
+    /// The thread that ran the job.
     pub worker: WorkerId,
-    /// Whether it reached the end.
+    /// Why the machine returned.
     pub stop: Result<MachineStop, EngineError>,
 }
 
 impl WindowJob {
-    /// Runs it.
+    /// Runs the machine to the end of the window, delivering each input at its time.
     pub fn run(mut self) -> WindowResult {
-        // The host allowed it when the world was made. Where that is no longer so, the node runs
-        // elsewhere, which has no effect on results.
+        // The affinity was validated when the world was created. If it fails now, the node runs
+        // unpinned, which does not affect results.
         let _bound = AffinityGuard::new(&self.pin).ok();
         let _context = PanicContext::new((self.node, self.until), |(node, until)| {
-            format!("node {node}, in the window until {until:?} of its time")
+            format!("node {node}, in the window that ends at machine time {until:?}")
         });
         let before = self.backend.retired();
         let mut taken = 0;
@@ -78,7 +78,7 @@ impl WindowJob {
             if !matches!(stop, Ok(MachineStop::Reached)) {
                 break;
             }
-            // An input that comes too soon comes at another instruction than on another host.
+            // An early input would arrive at a host-dependent instruction.
             assert!(
                 self.backend.now() >= time,
                 "node {} has not reached {time:?}",
@@ -102,15 +102,15 @@ impl WindowJob {
     }
 }
 
-/// The crew of a world, and the threads that it has of its own.
+/// Runs a world's nodes on a thread pool, either a shared one or one with threads of its own.
 pub(super) struct NodeDispatcher {
     pool: ThreadPool,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl NodeDispatcher {
-    /// A pool with which `jobs` nodes run at once. Threads that the host does not give are done
-    /// without.
+    /// Creates a private pool, so that `jobs` nodes run at once, counting the caller's thread.
+    /// Threads that fail to spawn are omitted.
     pub fn new(jobs: usize) -> Self {
         let pool = ThreadPool::default();
         let spawn = |number| {
@@ -124,19 +124,19 @@ impl NodeDispatcher {
         Self { pool, threads }
     }
 
-    /// A pool with the threads of a crew.
+    /// Uses a shared pool.
     pub fn with_pool(pool: ThreadPool) -> Self {
         let threads = Vec::new();
         Self { pool, threads }
     }
 
-    /// Runs all `jobs` and returns them in the order of the nodes.
+    /// Runs all `jobs` and returns their results in node order.
     pub fn run(&self, mut jobs: Vec<WindowJob>) -> Vec<WindowResult> {
         let helpers = self.helpers(&jobs);
         if helpers == 0 {
             return jobs.into_iter().map(WindowJob::run).collect();
         }
-        // Long ones first, so that no thread waits for a long one that was begun last.
+        // Longest first, so that the window does not wait for a long job that started last.
         jobs.sort_by_key(|job| std::cmp::Reverse(job.weight));
         let jobs = jobs.into_iter().map(|job| (job.worker, job)).collect();
         let results = self.pool.run(jobs, helpers, WindowJob::run).into_iter();
@@ -149,7 +149,8 @@ impl NodeDispatcher {
         done
     }
 
-    /// Does something with all nodes, several at once if there are threads for it. It is worth that.
+    /// Applies `work` to all nodes, in parallel if there are workers. Meant for work that is always
+    /// worth a wake-up.
     pub fn for_each_node<R: Send + 'static>(
         &self,
         nodes: Vec<WorldNode>,
@@ -177,12 +178,12 @@ impl NodeDispatcher {
             .collect()
     }
 
-    /// Whether there are no threads that could help.
+    /// Whether the pool has no workers.
     fn is_single_threaded(&self) -> bool {
         self.threads.is_empty() && self.pool.workers() == 0
     }
 
-    /// How many others are to help: as many as are expected to save more than they cost.
+    /// The number of workers that are expected to save more time than they cost.
     fn helpers(&self, jobs: &[WindowJob]) -> usize {
         if jobs.len() < 2 || self.is_single_threaded() {
             return 0;
@@ -199,7 +200,7 @@ impl NodeDispatcher {
     }
 }
 
-/// A panic on another thread is one here.
+/// Resumes a worker's panic on this thread.
 fn propagate_panic<R>(result: thread::Result<R>) -> R {
     result.unwrap_or_else(|cause| panic::resume_unwind(cause))
 }
@@ -210,7 +211,7 @@ impl Drop for NodeDispatcher {
             self.pool.shut_down();
         }
         for thread in self.threads.drain(..) {
-            // A panic in a job was caught; there is nothing to tell.
+            // Panics in jobs are caught and propagated, so there is no error to report.
             let _ = thread.join();
         }
     }

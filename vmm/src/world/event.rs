@@ -1,34 +1,34 @@
-//! What happened in a world, for those who watch it.
+//! The events that a world reports to its caller.
 
 use serde::{Deserialize, Serialize};
 
 use crate::machine::{MachineEvent, MachineStop};
 use crate::time::VirtTime;
 
-/// Something that happened.
+/// A timestamped event in a world.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorldEvent {
-    /// When, in world time.
+    /// The world time.
     pub time: VirtTime,
     /// The index of the node.
     pub node: Option<usize>,
-    /// What.
+    /// The content.
     pub kind: WorldEventKind,
 }
 
-/// What happened.
+/// The content of a [`WorldEvent`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WorldEventKind {
-    /// The node's machine gave something out that is not for another machine.
+    /// An event from the node's machine, such as console output or an SDK message.
     Machine(MachineEvent),
-    /// The machine ended by itself. It is down until it is started again.
+    /// The machine stopped by itself. The node is down until it is started again.
     Stopped(MachineStop),
-    /// The machine was switched on, for the first time or again.
+    /// The node was powered on or reset.
     Started,
     /// Its disks have writes that a loss of power would take. That is told only on
     /// [request](super::World::report_unflushed).
     Unflushed {
-        /// How many bytes.
+        /// The number of unflushed bytes.
         bytes: u64,
     },
 }

@@ -1,4 +1,5 @@
-//! Real machines as the bodies of nodes.
+//! The production [`MachineFactory`]: derives each incarnation's machine from a node's
+//! configuration.
 
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
@@ -16,26 +17,27 @@ use crate::time::VirtTime;
 
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
 
-/// A node's configuration and the tape, from which its machines are made.
+/// Creates a node's machines from its configuration and the current tape.
 pub(super) struct VmFactory {
     config: NodeConfig,
-    /// Worlds that branch take another one.
+    /// Replaced when the world branches.
     tape: RwLock<Arc<Tape>>,
     code: CodeStore,
     pub(super) boots: BootCache,
-    /// What its machines boot, once that is known.
+    /// The node's image id, computed on first use.
     pub(super) image: OnceLock<ImageId>,
 }
 
 impl NodeConfig {
-    /// The node as the parts of a world see it. `code` is where it shares compiled code.
+    /// Converts the configuration to a blueprint. `code` is the world's JIT code store.
     pub(super) fn blueprint(
         mut self,
         tape: &Arc<Tape>,
         code: &CodeStore,
         boots: &BootCache,
     ) -> NodeBlueprint {
-        // Code that is shared counts for all, so that a node that is left out counts where nobody looks.
+        // Shared code counts coverage for all its users, so a node that is excluded from coverage
+        // gets separate counters that are never read.
         let code = match self.engine_options.coverage == code.covered() {
             true => code.clone(),
             false => code.with_separate_coverage(),
@@ -50,8 +52,7 @@ impl NodeConfig {
         }
     }
 
-    /// The date when the node's clock shows `local`, without what faults do to it, in nanoseconds since
-    /// 1970.
+    /// The date at local time `local` without clock faults, in nanoseconds since 1970.
     fn date_at(&self, local: VirtTime) -> i64 {
         let nanos = i128::from(self.epoch) * NANOS_PER_SECOND
             + i128::from(self.skew_ns)
@@ -61,7 +62,7 @@ impl NodeConfig {
 }
 
 impl VmFactory {
-    /// That of a node.
+    /// Creates the factory for a node.
     pub(super) fn new(
         config: NodeConfig,
         tape: &Arc<Tape>,
@@ -77,12 +78,13 @@ impl VmFactory {
         })
     }
 
-    /// The tape by which machines decide that are made or put back now.
+    /// The tape for machines that are created or restored now.
     pub(super) fn tape(&self) -> Arc<Tape> {
         Arc::clone(&self.tape.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// The configuration of the machine at the beginning of a life, with all of its disks.
+    /// The machine configuration at power-on. `disks` must be complete, because their number is
+    /// part of the image id.
     pub(super) fn power_on_config(
         &self,
         incarnation: Incarnation,
@@ -95,7 +97,8 @@ impl VmFactory {
         machine
     }
 
-    /// The configuration of the machine of a life in which somebody else has the disks.
+    /// The machine configuration without computing the image id. `disks` may be empty if a snapshot
+    /// provides them.
     pub(super) fn machine_config(
         &self,
         incarnation: Incarnation,
@@ -127,7 +130,7 @@ impl VmFactory {
             entropy: config.entropy,
             identity: config.identity.clone(),
             image: self.image.get().copied(),
-            // Interrupts can come from outside at any time, whatever devices there are.
+            // Faults can inject interrupts at any time, whatever the devices.
             external_input: true,
             ..MachineConfig::new(&config.kernel)
         }

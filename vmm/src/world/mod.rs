@@ -1,10 +1,9 @@
-//! The running cluster: nodes, networks and clocks in lockstep, and everything that can go wrong
-//! with them.
+//! A simulated cluster: nodes, networks and clocks that advance in lockstep, with fault injection.
 //!
-//! A [`World`] is driven from outside: [`World::step`] runs one window, [`World::take_events`] tells
-//! what happened, [`World::command`] does something at the present moment. What happens is a function
-//! of the configuration, the tape and the commands with their moments; neither the number of threads
-//! nor where steps end has any effect on it.
+//! The caller drives a [`World`]: [`World::step`] runs one window of virtual time,
+//! [`World::take_events`] returns what happened, and [`World::command`] injects a fault or an
+//! input. The result is a function of the configuration, the tape and the timed commands. It
+//! depends neither on the number of threads nor on where steps end.
 
 mod backend;
 mod boot_cache;
@@ -60,15 +59,15 @@ use fabric::{Fabric, FabricMember, FrameArrival};
 use node::WorldNode;
 use window::{NodeEmission, PendingEmission};
 
-/// Why a world could not be made or could not go on as it was.
+/// A failure to create or run a world.
 #[derive(Debug, thiserror::Error)]
 pub enum WorldError {
-    /// A node's machine could not be made.
+    /// A node's machine could not be created.
     #[error("node `{node}`: {source}")]
     Machine {
         /// The node's name.
         node: String,
-        /// Why.
+        /// The cause.
         source: MachineError,
     },
     /// An engine failed.
@@ -76,28 +75,28 @@ pub enum WorldError {
     Engine {
         /// The node's name.
         node: String,
-        /// Why.
+        /// The cause.
         source: EngineError,
     },
-    /// A node is on a network that there is not.
-    #[error("node `{node}` is on network number {network}, but there are only {count}")]
+    /// A node refers to a network that does not exist.
+    #[error("node `{node}` refers to network index {network}, but there are only {count} networks")]
     NoNetwork {
         /// The node's name.
         node: String,
-        /// The number of the network.
+        /// The invalid index.
         network: usize,
-        /// How many there are.
+        /// The number of networks.
         count: usize,
     },
-    /// A node is to be bound to a processor that the host does not have or does not give.
-    #[error("node `{node}` cannot be bound to processor {} of this host", source.cpu)]
+    /// A node is pinned to a host CPU that is missing or not allowed.
+    #[error("cannot pin node `{node}` to host CPU {}", source.cpu)]
     Pin {
         /// The node's name.
         node: String,
-        /// The processor, and what the operating system says.
+        /// The CPU and the operating system's error.
         source: AffinityError,
     },
-    /// A name is given twice, so that streams of decisions could not be told apart.
+    /// Two nodes or networks have the same name, so their tape streams would collide.
     #[error("there are two {what} called `{name}`")]
     Twice {
         /// `nodes` or `networks`.
@@ -105,13 +104,13 @@ pub enum WorldError {
         /// The name.
         name: String,
     },
-    /// A checkpoint was to be put back, and a part of it was not.
-    #[error("a checkpoint was put back in part only, and the world can't be used any more")]
+    /// A restore failed partway.
+    #[error("the world is unusable after a failed snapshot restore")]
     Poisoned,
 }
 
-/// What happened on all networks and nodes.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+/// The counters of all networks and nodes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, serde::Deserialize)]
 pub struct WorldCounters {
     /// The networks.
     pub networks: Vec<NetworkCounters>,
@@ -119,7 +118,7 @@ pub struct WorldCounters {
     pub nodes: Vec<NodeCounters>,
 }
 
-/// A node before it is switched on, as the parts of a world see it.
+/// The inputs for building a node, independent of the backend type.
 struct NodeBlueprint {
     name: String,
     nics: Vec<usize>,
@@ -129,44 +128,45 @@ struct NodeBlueprint {
     factory: Box<dyn MachineFactory>,
 }
 
-/// The running cluster.
+/// A running cluster of nodes and networks.
 pub struct World {
     now: VirtTime,
     nodes: Vec<WorldNode>,
     fabric: Fabric,
     tape: Arc<Tape>,
     dispatcher: NodeDispatcher,
-    /// Where the exact engine keeps compiled code.
+    /// The JIT code store that all nodes share.
     code: CodeLease,
-    /// What nodes gave out at or behind the present moment.
+    /// Node outputs that are timestamped at or after `now`, and so have not been merged yet.
     pending: Vec<PendingEmission>,
-    /// How many things nodes gave out so far.
+    /// The number of node outputs so far, used as a sequence number.
     emitted: u64,
     events: Vec<WorldEvent>,
     chain: u128,
-    /// Whether nodes were switched on or off since `reach` was found.
+    /// Whether a node's power state may have changed since `lookahead` was computed.
     lifecycle_changed: bool,
-    /// For each node how soon a frame from it can be at another one that runs.
+    /// For each node, the minimum latency to any other running node.
     lookahead: Vec<Option<u64>>,
-    /// When each node can do something by itself, as of the beginning of the present window.
+    /// For each node, the time of its next activity without input, as of the start of the current
+    /// window.
     earliest: Vec<Option<VirtTime>>,
-    /// The frames that nodes get in the present window.
+    /// For each node, the frames that it receives in the current window.
     arriving: Vec<Vec<FrameArrival>>,
-    /// Whether a checkpoint was put back in part only.
+    /// Whether a restore failed partway.
     poisoned: bool,
 }
 
 impl World {
-    /// Makes a world and switches all nodes on, at time zero.
+    /// Creates a world and powers all nodes on at time zero.
     ///
     /// # Errors
-    /// If the configuration is not possible or a machine can't be made.
+    /// If the configuration is invalid or a machine cannot be created.
     pub fn new(config: WorldConfig) -> Result<Self, WorldError> {
         let dispatcher = NodeDispatcher::new(config.jobs);
         Self::powered_on(config, dispatcher)
     }
 
-    /// As [`World::new`], with the threads of a crew instead of `config.jobs`.
+    /// Like [`World::new`], but uses a shared thread pool and ignores `config.jobs`.
     ///
     /// # Errors
     /// As [`World::new`].
@@ -181,7 +181,7 @@ impl World {
         Ok(world)
     }
 
-    /// A world whose nodes are all off, with compiled code in `code`.
+    /// Creates a world with all nodes off.
     fn powered_off(
         config: WorldConfig,
         dispatcher: NodeDispatcher,
@@ -254,28 +254,27 @@ impl World {
         })
     }
 
-    /// The present moment.
+    /// The current world time.
     pub fn now(&self) -> VirtTime {
         self.now
     }
 
-    /// How many nodes run at once from now on; no effect on results.
+    /// Sets the number of threads that run nodes. Does not affect results.
     pub fn set_jobs(&mut self, jobs: usize) {
         self.dispatcher = NodeDispatcher::new(jobs);
     }
 
-    /// Has the threads of a crew help from now on, which other worlds may have, too; no effect on results.
+    /// Switches to a thread pool that other worlds may share. Does not affect results.
     pub fn set_thread_pool(&mut self, pool: &ThreadPool) {
         self.dispatcher = NodeDispatcher::with_pool(pool.clone());
     }
 
-    /// Takes what happened before the present moment and was not taken yet, in the order of time,
-    /// node and what came first.
+    /// Takes the events that precede the current time, ordered by time, node and sequence.
     pub fn take_events(&mut self) -> Vec<WorldEvent> {
         std::mem::take(&mut self.events)
     }
 
-    /// Adds an event at the present moment for each node whose disks have writes that are not flushed.
+    /// Emits a [`WorldEventKind::Unflushed`] event for each node whose disks have unflushed writes.
     pub fn report_unflushed(&mut self) {
         for (index, node) in self.nodes.iter_mut().enumerate() {
             let disks = (0..).map_while(|disk| Some(node.disk_mut(disk)?.unflushed()));
@@ -289,12 +288,12 @@ impl World {
         }
     }
 
-    /// What a node is doing.
+    /// A node's power state; `None` if the index is out of range.
     pub fn status(&self, node: usize) -> Option<PowerState> {
         self.nodes.get(node).map(WorldNode::status)
     }
 
-    /// What the engines of the nodes can't promise on this host, or could not, with the node.
+    /// The sources of nondeterminism of all current and past machines, each with its node's index.
     pub fn caveats(&self) -> Vec<(usize, String)> {
         let bodies = self.nodes.iter().enumerate();
         let of = |(index, node): (usize, &WorldNode)| {
@@ -304,8 +303,8 @@ impl World {
         bodies.flat_map(of).collect()
     }
 
-    /// What a node's clock shows now, in nanoseconds since the world began; with drift it is not the
-    /// same as [`World::now`], and it goes on while the node is down.
+    /// A node's local time since the start of the world. It differs from [`World::now`] under
+    /// drift, and keeps advancing while the node is down.
     pub fn local_time(&self, node: usize) -> Option<VirtTime> {
         let node = self.nodes.get(node)?;
         Some(node.state.clock.local_at(self.now))
@@ -316,8 +315,8 @@ impl World {
         self.nodes.iter().map(WorldNode::retired).sum()
     }
 
-    /// Those of them that have to be executed: all but the beginnings that follow from images. It is the same
-    /// with [`BootCache::disabled`], which executes those, too.
+    /// The retired instructions outside the shared boots. The value is the same with
+    /// [`BootCache::disabled`], although the boots are then executed too.
     pub fn executed(&self) -> u64 {
         self.retired()
             - self
@@ -327,7 +326,7 @@ impl World {
                 .sum::<u64>()
     }
 
-    /// Begins a pass of PCT on all machines that can have one, or ends theirs: see [`Machine::set_pct_pass`].
+    /// Starts or ends a PCT pass on every machine that supports one: see [`Machine::set_pct_pass`].
     pub fn set_pct_pass(&mut self, steps: Option<u32>) {
         for node in 0..self.nodes.len() {
             if let Some(machine) = self.machine_mut(node) {
@@ -336,22 +335,22 @@ impl World {
         }
     }
 
-    /// The most steps that a machine has taken in the pass that was begun last.
+    /// The largest number of steps that any machine took in the latest PCT pass.
     pub fn pct_steps(&mut self) -> u32 {
         let steps =
             (0..self.nodes.len()).filter_map(|node| Some(self.machine_mut(node)?.pct_steps()));
         steps.max().unwrap_or(0)
     }
 
-    /// The ways that the nodes' code went since the last time, ascending, as far as
-    /// [`EngineOptions::coverage`](crate::engine::EngineOptions::coverage) says. What is executed since the
-    /// world was made or put back decides them, and nothing else.
+    /// Takes the coverage edges hit since the last call, in ascending order;
+    /// [`EngineOptions::coverage`](crate::engine::EngineOptions::coverage) selects the code. They
+    /// depend only on what was executed since the world was created or restored.
     pub fn take_coverage(&mut self) -> Vec<EdgeHit> {
         self.code.take_coverage()
     }
 
-    /// Looks at the machine of a node as it is now; none if the node is down. A machine whose boot is known,
-    /// and is not executed, is executed for that: go back to a [`WorldSnapshot`] before the world goes on.
+    /// Passes a node's machine to a closure for reading; `None` if the node is down. A replayed
+    /// boot is executed first, so restore a [`WorldSnapshot`] before continuing the run.
     ///
     /// # Errors
     /// If an engine failed.
@@ -364,7 +363,8 @@ impl World {
         Ok(body.and_then(|body| body.inspect()).map(look))
     }
 
-    /// What a node runs on, as it is now; none if the node is down, or there is none.
+    /// A node's backend, caught up to the current time; `None` if the node is down or does not
+    /// exist.
     fn current_backend(
         &mut self,
         node: usize,
@@ -377,8 +377,8 @@ impl World {
         Ok(self.nodes[node].backend.as_mut())
     }
 
-    /// Changes the machine of a node as it is now; none if the node is down or boots. Whoever does that goes
-    /// back to a [`WorldSnapshot`] before the world goes on as a run.
+    /// Passes a node's machine to a closure for modification; `None` if the node is down or
+    /// replaying its boot. Restore a [`WorldSnapshot`] before continuing the real run.
     ///
     /// # Errors
     /// If an engine failed.
@@ -391,12 +391,11 @@ impl World {
         Ok(body.and_then(|body| body.machine_mut()).map(alter))
     }
 
-    /// Has a node wait for instructions and data from now on, until the world is put back to a
-    /// [`WorldSnapshot`]. To be said again before each step, since a node that starts knows nothing of it. Of a
-    /// boot that is known, nothing is waited for.
+    /// Sets breakpoints on a node until the next restore. Call it before each step, because a
+    /// restarted node has none. A replayed boot never hits them.
     ///
     /// # Errors
-    /// If its engine can't wait.
+    /// If the node's engine does not support breakpoints.
     pub fn watch(&mut self, node: usize, breakpoints: &BreakpointSet) -> Result<(), WorldError> {
         let Some(node) = self.nodes.get_mut(node) else {
             return Ok(());
@@ -409,26 +408,27 @@ impl World {
         })
     }
 
-    /// Notes from now on whether a node writes to the pages of these linear addresses, until the world is put
-    /// back to a [`WorldSnapshot`].
+    /// Starts tracking a node's writes to the pages of these linear addresses, until the next
+    /// restore.
     pub fn track_page_writes(&mut self, node: usize, addresses: &[u64]) {
         if let Some(machine) = self.machine_mut(node) {
             machine.track_page_writes(addresses);
         }
     }
 
-    /// Whether a node may have done so since the last time. One that starts knows nothing of it.
+    /// Whether a node may have written a tracked page since the last call. Tracking does not
+    /// survive a restart, and the result is then `true`.
     pub fn take_pages_written(&mut self, node: usize) -> bool {
         self.machine_mut(node)
             .is_none_or(Machine::take_pages_written)
     }
 
-    /// The machine of a node, if it is one that executes.
+    /// A node's machine, unless the node is down or replaying its boot.
     fn machine_mut(&mut self, node: usize) -> Option<&mut Machine> {
         self.nodes.get_mut(node)?.backend.as_mut()?.machine_mut()
     }
 
-    /// Takes notice of what came of what a node waits for, in the order of time, which is the world's.
+    /// Takes a node's breakpoint hits in order, with their times converted to world time.
     pub fn take_hits(&mut self, node: usize) -> Vec<BreakpointHit> {
         let Some(node) = self.nodes.get_mut(node) else {
             return Vec::new();
@@ -442,20 +442,20 @@ impl World {
         hits.into_iter().map(in_world).collect()
     }
 
-    /// How far the streams are from which a node's programs and the turns of its processors are drawn. A node
-    /// that is off or boots has none.
+    /// The positions of a node's SDK and scheduler streams. Empty if the node is down or replaying
+    /// its boot.
     pub fn stream_positions(&mut self, node: usize) -> Vec<StreamState> {
         self.machine_mut(node)
             .map(|machine| machine.stream_positions())
             .unwrap_or_default()
     }
 
-    /// The frames that travel, in the order in which they arrive.
+    /// The in-flight frames, in order of arrival.
     pub fn frames_in_flight(&self) -> Vec<InFlightInfo> {
         self.fabric.frames_in_flight()
     }
 
-    /// What happened so far on all networks and nodes.
+    /// The counters of all networks and nodes.
     pub fn counters(&mut self) -> WorldCounters {
         WorldCounters {
             networks: self.fabric.counters(),
@@ -463,19 +463,19 @@ impl World {
         }
     }
 
-    /// Has all that was captured so far written to where it is written to, and returns for each network that
-    /// has a capture the first error so far.
+    /// Flushes the packet captures. Returns each captured network's name and its first error so
+    /// far.
     pub fn flush_captures(&mut self) -> Vec<(String, Result<(), &std::io::Error>)> {
         self.fabric.flush_captures()
     }
 
-    /// Ends the captures of all networks that have one, and returns what became of each.
+    /// Closes the packet captures. Returns each captured network's name and result.
     pub fn finish_captures(&mut self) -> Vec<(String, std::io::Result<()>)> {
         self.fabric.finish_captures()
     }
 
-    /// Takes the next link of the chain of state hashes: over all nodes, all that waits or travels,
-    /// all links and the positions of all streams of decisions.
+    /// Computes the next link in the chain of state hashes. It covers all nodes, links, pending and
+    /// in-flight frames, and stream positions.
     ///
     /// # Errors
     /// If an engine failed.
@@ -505,7 +505,7 @@ impl World {
         Ok(hash)
     }
 
-    /// The digest of the frames that nodes sent at or behind the present moment.
+    /// The digest of the frames that have been sent but not merged yet.
     fn pending_digest(&self) -> u128 {
         let mut frames: Vec<_> = self
             .pending
@@ -517,16 +517,16 @@ impl World {
                 NodeEmission::Event(_) => None,
             })
             .collect();
-        // What a node sends at one moment is already in its order.
+        // The sort is stable, which preserves the order of one node's simultaneous frames.
         frames.sort_by_key(|frame| (frame.0, frame.1));
         digest_of(&frames)
     }
 
-    /// Does something at the present moment.
+    /// Executes a command at the current time.
     ///
     /// # Errors
-    /// If a machine can't be made or its engine failed; nothing has changed then, except that the
-    /// node may be down.
+    /// If a machine cannot be created or its engine fails. The node may then be down; nothing else
+    /// has changed.
     pub fn command(&mut self, command: WorldCommand) -> Result<(), WorldError> {
         self.check_not_poisoned()?;
         match command {
@@ -591,7 +591,7 @@ impl World {
         Ok(())
     }
 
-    /// Switches all nodes on, at time zero.
+    /// Powers all nodes on at time zero.
     fn start_all(&mut self) -> Result<(), WorldError> {
         self.for_each_node(|node| node.factory.prepare(&node.disks));
         let results = self.for_each_node(|node| node.start(VirtTime(0)));
@@ -601,7 +601,7 @@ impl World {
         Ok(())
     }
 
-    /// Does something with all nodes, and returns what came of it in their order.
+    /// Applies `work` to all nodes, possibly in parallel, and returns the results in node order.
     fn for_each_node<R: Send + 'static>(&mut self, work: fn(&mut WorldNode) -> R) -> Vec<R> {
         let nodes = std::mem::take(&mut self.nodes);
         let count = nodes.len();
@@ -615,13 +615,13 @@ impl World {
         results
     }
 
-    /// Switches a node on.
+    /// Powers a node on, or resets it.
     fn start(&mut self, index: usize) -> Result<(), WorldError> {
         let result = self.nodes[index].start(self.now);
         self.started(index, result)
     }
 
-    /// A node was switched on, or could not be.
+    /// Emits the `Started` event, or converts the error of a failed start.
     fn started(
         &mut self,
         index: usize,
@@ -637,7 +637,7 @@ impl World {
         Ok(())
     }
 
-    /// Lets a node that was left out of the last windows, because it had nothing to do, run up to now.
+    /// Advances an idle node, which recent windows skipped, to the current time.
     fn catch_up(&mut self, index: usize) -> Result<(), WorldError> {
         if self.nodes[index].status() != PowerState::Running {
             return Ok(());
@@ -666,8 +666,8 @@ fn check_names<'a>(
     Ok(())
 }
 
-/// The digest of something serialisable, by its postcard form.
+/// Hashes the postcard encoding of `state`.
 fn digest_of(state: &impl Serialize) -> u128 {
-    let bytes = postcard::to_allocvec(state).expect("the parts of a world have a postcard form");
+    let bytes = postcard::to_allocvec(state).expect("world state is serializable");
     XxHash3_128::oneshot(&bytes)
 }

@@ -1,4 +1,4 @@
-//! A node: a machine that can be switched off and on, its disks, and its clock.
+//! A node of a world: its power state, clock and disks, and the machine of its current incarnation.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,83 +15,83 @@ use crate::machine::{HashComponent, MachineError, MachineInput};
 use crate::tape::{Stream, Tape};
 use crate::time::VirtTime;
 
-/// The most inputs that wait for a node that stands still, and the most bytes in them: about what
-/// the queue of a virtual network card holds.
+/// The limits on the inputs queued for a paused node, by count and by bytes: about the size of a
+/// virtual NIC's queue.
 const QUEUED_INPUTS_MAX: usize = 1000;
 const QUEUED_BYTES_MAX: usize = 1 << 20;
 
-/// What a node is doing.
+/// The power state of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PowerState {
-    /// It is on.
+    /// On and executing.
     Running,
-    /// It is on and stands still.
+    /// On but paused.
     Paused,
-    /// It is off, or its machine ended by itself.
+    /// Off, or its machine has stopped by itself.
     Down,
 }
 
-/// What a node did and what was done to it.
+/// The counters of a node, across all its incarnations.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeCounters {
     /// The node's name.
     pub name: String,
-    /// How often it was switched on or reset.
+    /// Power-ons and resets.
     pub starts: u64,
-    /// How often it was killed or lost power.
+    /// Kills and power losses.
     pub kills: u64,
-    /// How often it was paused.
+    /// Pauses.
     pub pauses: u64,
-    /// How often its machine ended by itself.
+    /// Times that the machine stopped by itself.
     pub stops: u64,
-    /// Instructions retired in all its lives.
+    /// Retired instructions.
     pub retired: u64,
-    /// Outputs, such as frames and SDK messages, that were lost because there were too many.
+    /// Outputs, such as frames and SDK messages, dropped because the buffer was full.
     pub outputs_lost: u64,
-    /// Bytes of the console that were lost because there were too many.
+    /// Console bytes dropped because the buffer was full.
     pub console_lost: u64,
-    /// Inputs that were lost because too many waited for it while it stood still.
+    /// Inputs dropped because the queue was full during a pause.
     pub inputs_lost: u64,
-    /// Its disks.
+    /// The counters of its disks.
     pub disks: Vec<DiskCounters>,
 }
 
-/// What a node is at a moment, besides its machine, its disks and its decisions.
+/// The state of a node other than its machine, disks and streams.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct WorldNodeState {
     pub clock: NodeClock,
     pub status: PowerState,
-    /// How often it was switched on.
+    /// The number of power-ons so far.
     pub life: u64,
-    /// What the clock showed then.
+    /// The local time at the last power-on.
     pub born: VirtTime,
-    /// How far faults have moved the date, in nanoseconds.
+    /// The offset from clock faults, in nanoseconds.
     pub moved_ns: i64,
     pub throttle: (u64, u64),
     pub timer_delay_ns: u64,
     pub held: Vec<MachineInput>,
     pub held_bytes: usize,
-    /// What the engines of machines that are no more could not promise.
+    /// The engine caveats of earlier incarnations.
     pub caveats: BTreeSet<String>,
     /// What those were [spared](NodeBackend::spared).
     pub spared: u64,
     pub counters: NodeCounters,
 }
 
-/// A node.
+/// A node of a world.
 pub(super) struct WorldNode {
     pub name: String,
     pub state: WorldNodeState,
     pub(super) factory: Box<dyn MachineFactory>,
     pub(super) backend: Option<Box<dyn NodeBackend>>,
-    /// The disks while there is no machine that has them.
+    /// The disks while the node is down. Otherwise its machine owns them.
     pub(super) disks: Vec<VirtualDisk>,
     pub(super) power: Stream,
-    /// Instructions that it ran in its last window.
+    /// The instructions that it ran in its last window, as an estimate for the next.
     pub weight: u64,
-    /// Which thread had it last.
+    /// The thread that ran it last.
     pub worker: WorkerId,
-    /// The host's processors that execute it; none for any.
+    /// The host CPUs to run it on; empty for any.
     pub pin: Arc<[u32]>,
 }
 
@@ -138,12 +138,12 @@ impl WorldNode {
         self.state.status
     }
 
-    /// The machine, if it is on, also if it stands still.
+    /// The machine, if the node is running or paused.
     pub fn backend(&self) -> Option<&dyn NodeBackend> {
         self.backend.as_deref()
     }
 
-    /// The machine's own moment at `world`.
+    /// Converts world time to machine time, which starts at the last power-on.
     pub fn machine_time(&self, world: VirtTime) -> VirtTime {
         VirtTime(
             self.state
@@ -154,13 +154,13 @@ impl WorldNode {
         )
     }
 
-    /// The first moment of the world at which the machine's own is `moment`.
+    /// Converts machine time to the earliest corresponding world time.
     pub fn world_time(&self, time: VirtTime) -> VirtTime {
         self.state.clock.world_at(self.state.born.after(time.0))
     }
 
-    /// The earliest moment of the world at which the machine can do something by itself, or `None` if
-    /// it does not run. It is in the past if the machine was not asked to run up to now.
+    /// The earliest world time at which the machine can act without input, or `None` if it is not
+    /// running. It is in the past if the machine lags behind the world.
     pub fn earliest(&self) -> Option<VirtTime> {
         let body = self
             .backend()
@@ -168,7 +168,7 @@ impl WorldNode {
         Some(self.world_time(body.next_event().unwrap_or_else(|| body.now())))
     }
 
-    /// Switches it on at `now`, or resets it.
+    /// Powers the node on at `now`, or resets it.
     pub fn start(&mut self, now: VirtTime) -> Result<(), MachineError> {
         self.power_off();
         self.state.born = self.state.clock.local_at(now);
@@ -181,7 +181,7 @@ impl WorldNode {
         self.disks.clear();
         self.state.life += 1;
         self.state.counters.starts += 1;
-        // What is as at power-on is left alone, because a change means that the boot has to be executed.
+        // Skip default settings, because applying any setting ends the boot replay.
         if self.state.timer_delay_ns != 0 {
             body.delay_timers(self.state.timer_delay_ns);
         }
@@ -193,7 +193,7 @@ impl WorldNode {
         Ok(())
     }
 
-    /// The power fails: what is not durable is lost or, in part, torn.
+    /// Cuts the power. Unflushed writes are lost, or torn with probability `torn`.
     pub fn power_loss(&mut self, torn: Chance) {
         self.state.counters.kills += u64::from(self.state.status != PowerState::Down);
         self.power_off();
@@ -202,13 +202,13 @@ impl WorldNode {
         }
     }
 
-    /// The machine ended by itself.
+    /// Handles a machine that stopped by itself.
     pub fn stopped(&mut self) {
         self.state.counters.stops += 1;
         self.power_off();
     }
 
-    /// Switches the machine off and keeps its disks as they are.
+    /// Drops the machine, keeping its counters and its disks with their caches intact.
     fn power_off(&mut self) {
         self.state.status = PowerState::Down;
         self.state.held.clear();
@@ -225,7 +225,7 @@ impl WorldNode {
         }
     }
 
-    /// Stands still from now on. The machine has to have run up to now.
+    /// Pauses the node. Its machine must have caught up to the current time.
     pub fn pause(&mut self) {
         if self.state.status == PowerState::Running {
             self.state.status = PowerState::Paused;
@@ -233,7 +233,7 @@ impl WorldNode {
         }
     }
 
-    /// Goes on at `now`, with what has come in the meantime.
+    /// Resumes a paused node at `now` and delivers its queued inputs.
     pub fn resume(&mut self, now: VirtTime) {
         if self.state.status != PowerState::Paused {
             return;
@@ -249,10 +249,10 @@ impl WorldNode {
         }
     }
 
-    /// Computes at a part of its speed from now on.
+    /// Sets the speed to `num / den` of normal.
     pub fn throttle(&mut self, num: u64, den: u64) {
         self.state.throttle = if num == 0 || den == 0 {
-            // No speed at all is a pause, which this is not.
+            // Zero would be a pause, so use the slowest possible rate instead.
             (1, u64::MAX)
         } else {
             (num, den)
@@ -269,7 +269,7 @@ impl WorldNode {
         }
     }
 
-    /// Timers come late from now on.
+    /// Delays timer interrupts by `by_ns` nanoseconds.
     pub fn delay_timers(&mut self, by_ns: u64) {
         self.state.timer_delay_ns = by_ns;
         if let Some(body) = &mut self.backend {
@@ -277,8 +277,8 @@ impl WorldNode {
         }
     }
 
-    /// From now on faults have moved the date so many nanoseconds from what it would be without them, also
-    /// while the node is down.
+    /// Sets the total offset that clock faults apply to the date. It persists while the node is
+    /// down.
     pub fn set_realtime_offset(&mut self, moved_ns: i64) {
         self.state.moved_ns = moved_ns;
         if let Some(body) = &mut self.backend {
@@ -286,7 +286,7 @@ impl WorldNode {
         }
     }
 
-    /// Gives the machine `input`, now or when it goes on. Returns whether it takes it.
+    /// Delivers `input`, or queues it during a pause. Returns `false` if it is dropped.
     pub fn input(&mut self, input: MachineInput) -> bool {
         match (self.state.status, &mut self.backend) {
             (PowerState::Running, Some(body)) => {
@@ -295,8 +295,8 @@ impl WorldNode {
             }
             (PowerState::Paused, Some(_)) => {
                 let bytes = input_size(&input);
-                // Commands come from the runner, one or two for a fault, so that they are few; and a fault
-                // whose end got lost would go on.
+                // Control input is never dropped: there are only one or two messages per fault, and
+                // losing the one that ends a fault would leave it active.
                 let fits = matches!(input, MachineInput::Control(_))
                     || self.state.held.len() < QUEUED_INPUTS_MAX
                         && self.state.held_bytes + bytes <= QUEUED_BYTES_MAX;
@@ -312,7 +312,7 @@ impl WorldNode {
         }
     }
 
-    /// One of the disks, in the machine or not.
+    /// Disk number `index`, whether the node is on or off.
     pub fn disk_mut(&mut self, index: usize) -> Option<&mut VirtualDisk> {
         match &mut self.backend {
             Some(body) => body.disk_mut(index),
@@ -320,14 +320,14 @@ impl WorldNode {
         }
     }
 
-    /// Takes the machine out to run it.
+    /// Takes the machine out of the node, to run it on another thread.
     pub fn take_backend(&mut self) -> Option<Box<dyn NodeBackend>> {
         self.backend.take()
     }
 
-    /// Puts the machine back.
+    /// Returns the machine after [`Self::take_backend`].
     pub fn return_backend(&mut self, body: Box<dyn NodeBackend>) {
-        // One of the two would be lost, with its disks.
+        // Otherwise one machine and its disks would be dropped silently.
         assert!(
             self.backend.is_none(),
             "node {} has two machines",
@@ -336,13 +336,13 @@ impl WorldNode {
         self.backend = Some(body);
     }
 
-    /// What the engines of all its machines can't promise.
+    /// The engine caveats of all incarnations.
     pub fn caveats(&self) -> BTreeSet<String> {
         let now = self.backend().map_or(Vec::new(), |body| body.caveats());
         self.state.caveats.iter().cloned().chain(now).collect()
     }
 
-    /// What happened so far.
+    /// The node's counters, including the current machine's.
     pub fn counters(&mut self) -> NodeCounters {
         let mut counters = self.state.counters.clone();
         if let Some(body) = self.backend() {
@@ -356,24 +356,24 @@ impl WorldNode {
         counters
     }
 
-    /// Instructions retired in all lives.
+    /// The instructions retired in all incarnations.
     pub fn retired(&self) -> u64 {
         self.state.counters.retired + self.backend().map_or(0, |body| body.retired())
     }
 
-    /// Those of them that follow from its image.
+    /// The retired instructions that belong to shared boots.
     pub fn boot_instructions(&self) -> u64 {
         self.state.spared + self.backend().map_or(0, |body| body.boot_instructions())
     }
 
-    /// The digests of everything that decides what the node does next. The machine has to have run up
-    /// to now, unless it stands still.
+    /// The node's components of the state hash. Unless the node is paused, its machine must have
+    /// caught up to the current time.
     pub fn components(
         &mut self,
         digest: fn(&[u8]) -> u128,
     ) -> Result<Vec<HashComponent>, EngineError> {
-        // All fields are named here, so that a new one can't be forgotten, and each counter is hashed by
-        // itself.
+        // Exhaustive destructuring: a new field fails to compile until it is handled. Counters are
+        // hashed separately, not summed.
         let WorldNodeState {
             clock,
             status,
@@ -383,9 +383,9 @@ impl WorldNode {
             throttle,
             timer_delay_ns,
             held,
-            // Follows from what is held.
+            // Derived from `held`.
             held_bytes: _,
-            // Say something of the host.
+            // Statistics about how the host ran the node.
             caveats: _,
             spared: _,
             counters:
@@ -394,15 +394,14 @@ impl WorldNode {
                     pauses,
                     stops,
                     inputs_lost,
-                    // The name stands in front of every part; `life` counts the starts.
+                    // The name prefixes every component, and `life` equals the number of starts.
                     name: _,
                     starts: _,
-                    // Sums over all machines, which decide nothing; the present one hashes its own part of
-                    // them.
+                    // Totals that do not affect behavior. The current machine hashes its own state.
                     retired: _,
                     outputs_lost: _,
                     console_lost: _,
-                    // Each disk has a part of its own.
+                    // Each disk is a separate component.
                     disks: _,
                 },
         } = &self.state;
@@ -418,7 +417,7 @@ impl WorldNode {
             self.power.state(),
             (kills, pauses, stops, inputs_lost),
         );
-        let bytes = postcard::to_allocvec(&own).expect("this state has a postcard form");
+        let bytes = postcard::to_allocvec(&own).expect("node state is serializable");
         let mut parts = vec![HashComponent {
             name: "life".to_owned(),
             digest: digest(&bytes),
@@ -444,7 +443,7 @@ impl WorldNode {
     }
 }
 
-/// About how much memory an input takes.
+/// The approximate memory use of an input in bytes.
 fn input_size(input: &MachineInput) -> usize {
     match input {
         MachineInput::Frame { bytes, .. } | MachineInput::Control(bytes) => bytes.len(),

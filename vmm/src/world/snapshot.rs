@@ -1,4 +1,4 @@
-//! Checkpoints: a world at a moment, to go back to or to go on from more than once.
+//! In-memory snapshots of a world: save, restore, branch and fork.
 
 mod file;
 
@@ -18,19 +18,19 @@ use crate::machine::MachineError;
 use crate::tape::{StreamState, Tape};
 use crate::time::VirtTime;
 
-/// A world at a moment. Copies are the same one, and cheap. Pages of RAM and of disks are shared with other
-/// checkpoints as far as they are the same.
+/// A snapshot of a world. Cloning is cheap, and unchanged RAM and disk pages are shared with other
+/// snapshots.
 #[derive(Clone)]
 pub struct WorldSnapshot(Arc<WorldSnapshotData>);
 
 impl WorldSnapshot {
-    /// The moment.
+    /// The world time of the snapshot.
     pub fn time(&self) -> VirtTime {
         self.0.now
     }
 }
 
-/// All of a world that has to be saved besides its configuration and the tape.
+/// All world state other than the configuration and the tape.
 struct WorldSnapshotData {
     now: VirtTime,
     nodes: Vec<NodeSnapshot>,
@@ -39,11 +39,11 @@ struct WorldSnapshotData {
     emitted: u64,
     events: Vec<WorldEvent>,
     chain: u128,
-    /// Where compiled code is, which is no state: forks begin with it.
+    /// The JIT's code store, for forks to share. A cache, not state.
     code: Option<CodeStore>,
 }
 
-/// A node at a moment.
+/// The snapshot of one node.
 struct NodeSnapshot {
     state: WorldNodeState,
     backend: Option<BackendSnapshot>,
@@ -52,14 +52,14 @@ struct NodeSnapshot {
 }
 
 impl World {
-    /// Saves the world, with everything that decides what happens next and the events that nobody has taken.
-    /// It goes on as if nothing had happened. Captures of networks are no part of it.
+    /// Takes a snapshot of all state, including untaken events but not packet captures. The run is
+    /// unaffected.
     ///
     /// # Errors
-    /// If an engine failed, or the world is poisoned.
+    /// If an engine failed or the world is poisoned.
     pub fn snapshot(&mut self) -> Result<WorldSnapshot, WorldError> {
         self.check_not_poisoned()?;
-        // Every field is named, so that a new one can't be forgotten.
+        // Exhaustive destructuring: a new field fails to compile until it is handled.
         let Self {
             now,
             nodes,
@@ -71,11 +71,11 @@ impl World {
             emitted,
             events,
             chain,
-            // Follow from the others.
+            // Derived from the other fields.
             lifecycle_changed: _,
             lookahead: _,
             earliest: _,
-            // Only in the middle of a step.
+            // Empty between steps.
             arriving: _,
             poisoned: _,
         } = self;
@@ -98,14 +98,16 @@ impl World {
         Ok(WorldSnapshot(Arc::new(saved)))
     }
 
-    /// Goes back, or forward, to a checkpoint of this world or of a fork of it. Later decisions are those of
-    /// this world's tape. Captures of networks go on. Its cost is that of what differs.
+    /// Restores an earlier or later snapshot of this world or of a fork. Later decisions come from
+    /// this world's tape, and packet captures continue. The cost is proportional to the
+    /// differences.
     ///
     /// # Errors
-    /// If a machine can't be made or its engine failed. The world is then poisoned: it can only be dropped.
+    /// If a machine cannot be created or its engine fails. The world is then poisoned and can only
+    /// be dropped.
     ///
     /// # Panics
-    /// If the checkpoint is of a world of another configuration.
+    /// If the snapshot belongs to a different configuration.
     pub fn restore(&mut self, snapshot: &WorldSnapshot) -> Result<(), WorldError> {
         self.check_not_poisoned()?;
         let WorldSnapshotData {
@@ -121,7 +123,7 @@ impl World {
         assert_eq!(
             nodes.len(),
             self.nodes.len(),
-            "a checkpoint is of a world with the same nodes"
+            "the snapshot has a different number of nodes"
         );
         self.poisoned = true;
         for (node, saved) in self.nodes.iter_mut().zip(nodes) {
@@ -142,8 +144,8 @@ impl World {
         Ok(())
     }
 
-    /// As [`World::restore`], and from there on decides by another tape: another branch of what may happen.
-    /// The world keeps its machine model, whichever the tape names.
+    /// Like [`World::restore`], but continues with `tape`, to explore a different future. The world
+    /// keeps its machine model, whichever the tape names.
     ///
     /// # Errors
     /// As [`World::restore`].
@@ -158,12 +160,11 @@ impl World {
         self.restore(snapshot)
     }
 
-    /// Makes another world that goes on from a checkpoint, with the decisions of its own tape. `config` is
-    /// otherwise that of the world which the checkpoint is of. The two share compiled code, and may run on
-    /// different threads.
+    /// Creates a new world from a snapshot. `config` must match the original world's, except for
+    /// the tape. The two worlds share compiled code and may run on different threads.
     ///
     /// # Errors
-    /// If the configuration is not possible or a machine can't be made.
+    /// If the configuration is invalid or a machine cannot be created.
     ///
     /// # Panics
     /// As [`World::restore`].
@@ -175,7 +176,7 @@ impl World {
         Ok(world)
     }
 
-    /// Refuses a world of which only a part was put back.
+    /// Fails if an earlier restore failed partway.
     pub(super) fn check_not_poisoned(&self) -> Result<(), WorldError> {
         if self.poisoned {
             return Err(WorldError::Poisoned);
@@ -191,11 +192,11 @@ impl WorldNode {
             backend: body,
             disks,
             power,
-            // What it is.
+            // Configuration.
             name: _,
             factory: _,
             pin: _,
-            // Estimates, which have no effect on results.
+            // Load-balancing hints, which do not affect results.
             weight: _,
             worker: _,
         } = self;
@@ -215,14 +216,14 @@ impl WorldNode {
             power,
         } = saved;
         self.backend = match (self.backend.take(), body) {
-            // A machine can be put back into any life of its node.
+            // A backend can be restored to any incarnation of its node.
             (Some(mut body), Some(saved)) => {
                 body.restore(saved)?;
                 Some(body)
             }
             (None, Some(saved)) => {
                 let incarnation = Incarnation {
-                    // The first one is number zero.
+                    // `state.life` counts power-ons, while incarnations are numbered from zero.
                     number: state.life - 1,
                     born: state.born,
                     moved_ns: state.moved_ns,

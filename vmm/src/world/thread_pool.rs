@@ -1,12 +1,11 @@
-//! Threads that help worlds with work on many nodes.
+//! A thread pool that several worlds can share.
 //!
-//! Worlds that run beside each other share a crew, so that a thread which has nothing to do in one helps in
-//! another, and no more threads are busy than there are supposed to be. A world always does the work on
-//! its own thread as well and needs no help: a helper that comes late finds nothing left to do.
+//! Idle workers take nodes from any world, so concurrent worlds together keep to one thread budget.
+//! A world's own thread always works on its batch too, so it never depends on the pool: a late
+//! worker just finds nothing left.
 //!
-//! What belongs to a node lies in the caches of the core that had it last, and in the part of the allocator's
-//! memory that is its thread's. So a thread that looks for work prefers the nodes that it had before, and
-//! takes others when none of those is left.
+//! A node's data stays in the CPU caches and allocator arena of the thread that ran it last.
+//! Workers therefore prefer the nodes that they ran before.
 
 use std::collections::VecDeque;
 use std::panic::{self, AssertUnwindSafe};
@@ -14,66 +13,67 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, Thread};
 
-/// How often a thread looks for work, or for the end of another thread's work, before it goes to sleep: the
-/// least if it has lately looked in vain, and at most for about ten microseconds. A thread that sleeps
-/// takes longer than that to wake up, and windows often follow each other sooner.
+/// The range of spin iterations before a waiting thread sleeps. The count shrinks after fruitless
+/// spins, and the maximum takes about 10 µs. Waking a thread takes longer than that, and the next
+/// window often starts sooner.
 const SPINS_MIN: u32 = 32;
 const SPINS_MAX: u32 = 512;
 
-/// How many things a thread looks through for one that it had before.
+/// How many queued items a worker scans for one that it ran before.
 const LOOK_AHEAD: usize = 64;
 
-/// Threads that help whichever world has something to do. Copies are the same crew.
+/// A pool of threads that run nodes for any number of worlds. The caller provides the threads, each
+/// of which calls [`Self::run_worker`]. Clones share the pool.
 #[derive(Clone, Default)]
 pub struct ThreadPool(Arc<ThreadPoolInner>);
 
 #[derive(Default)]
 struct ThreadPoolInner {
     queue: Mutex<WorkQueue>,
-    /// There is work, or it is over.
+    /// Signaled on a new batch and on shutdown.
     work: Condvar,
-    /// How many batches were begun; looked at without the lock.
+    /// Incremented on each new batch and on shutdown. Spinning workers read it without the lock.
     generation: AtomicUsize,
-    /// How many threads serve.
+    /// The current number of workers.
     workers: AtomicUsize,
-    /// How many ever did.
+    /// The number of worker ids assigned so far.
     next_id: AtomicUsize,
-    /// How many of them look for work at the moment and need not be woken.
+    /// The number of workers that are spinning and so need no wake-up.
     spinning: AtomicUsize,
 }
 
 #[derive(Default)]
 struct WorkQueue {
-    /// What worlds want to have done.
+    /// The batches that worlds have published.
     batches: Vec<Arc<dyn SharedBatch>>,
-    /// How many threads sleep.
+    /// The number of sleeping workers.
     asleep: usize,
     shut_down: bool,
 }
 
-/// Which of the threads that help a world had a node last: 0 is the world's own, and each thread that
-/// serves a crew has a number of its own.
+/// The id of a thread: 0 for a world's own thread, and a unique positive number for each pool
+/// worker.
 pub(super) type WorkerId = usize;
 
-/// The lane of a world's own thread.
+/// The id of a world's own thread.
 const OWNER: WorkerId = 0;
 
-/// What the crew sees of a batch.
+/// A type-erased [`WorkBatch`], as workers see it.
 trait SharedBatch: Send + Sync {
-    /// Whether something is left to begin.
+    /// Whether any item has not been started.
     fn has_work(&self) -> bool;
-    /// Works until nothing is left to begin.
+    /// Runs items until all have been started.
     fn help(&self, worker: WorkerId);
 }
 
-/// Things with which something is to be done.
+/// A list of inputs and the function to apply to each.
 struct WorkBatch<T, R> {
     items: Mutex<VecDeque<WorkItem<T>>>,
     work: fn(T) -> R,
     done: Mutex<Vec<(usize, WorkerId, thread::Result<R>)>>,
-    /// How many things are not done yet.
+    /// The number of unfinished items.
     remaining: AtomicUsize,
-    /// The world's own thread, which waits for the last.
+    /// The world's thread, which is unparked when the last item finishes.
     owner: Thread,
 }
 
@@ -83,21 +83,21 @@ struct WorkItem<T> {
     input: T,
 }
 
-/// Nothing that panics holds a lock, so that none is ever poisoned in a way that matters.
+/// Locks a mutex, ignoring poisoning: no code that can panic runs under these locks.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl std::fmt::Debug for ThreadPool {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Crew")
+        f.debug_struct("ThreadPool")
             .field("serving", &self.workers())
             .finish_non_exhaustive()
     }
 }
 
 impl ThreadPool {
-    /// Has the calling thread help until the crew is dismissed.
+    /// Runs the calling thread as a worker until [`Self::shut_down`].
     pub fn run_worker(&self) {
         let shared = &*self.0;
         shared.workers.fetch_add(1, Ordering::Relaxed);
@@ -114,7 +114,7 @@ impl ThreadPool {
         shared.workers.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Sends all threads that serve away as soon as nothing is left to do.
+    /// Makes all workers return once no work is left.
     pub fn shut_down(&self) {
         let mut queue = lock(&self.0.queue);
         queue.shut_down = true;
@@ -122,19 +122,19 @@ impl ThreadPool {
         self.0.work.notify_all();
     }
 
-    /// How many threads serve.
+    /// The current number of workers.
     pub fn workers(&self) -> usize {
         self.0.workers.load(Ordering::Relaxed)
     }
 
-    /// Whether a thread looks for work at this moment, so that having it help costs little.
+    /// Whether a worker is spinning, and so can take work without a wake-up.
     pub(super) fn has_spinning_worker(&self) -> bool {
         self.0.spinning.load(Ordering::Relaxed) > 0
     }
 
-    /// Does `work` with all `things`, beginning with the first, each of which comes with the lane that had it
-    /// last. Besides the calling thread, `helpers` may help. Results are in the order of the things, each
-    /// with the lane that had it now, or with why there is none.
+    /// Applies `work` to all inputs, starting from the first, on the calling thread and by waking
+    /// up to `helpers` workers. Each input comes with the id of the thread that ran it last.
+    /// Returns, in input order, the thread that ran each one and its result or panic.
     pub(super) fn run<T: Send + 'static, R: Send + 'static>(
         &self,
         inputs: Vec<(WorkerId, T)>,
@@ -160,7 +160,7 @@ impl ThreadPool {
         self.0.withdraw(&shared);
         batch.wait();
         let mut done = std::mem::take(&mut *lock(&batch.done));
-        assert_eq!(done.len(), count, "not all that was begun is done");
+        assert_eq!(done.len(), count, "a batch lost an item");
         done.sort_by_key(|(number, ..)| *number);
         done.into_iter()
             .map(|(_, worker, result)| (worker, result))
@@ -168,7 +168,7 @@ impl ThreadPool {
     }
 }
 
-/// What there is to do.
+/// The result of a worker's search for work.
 enum NextWork {
     Batch(Arc<dyn SharedBatch>),
     Nothing,
@@ -186,7 +186,7 @@ impl ThreadPoolInner {
         }
     }
 
-    /// Waits until something was begun after `seen`: looks for that a while, and then sleeps.
+    /// Waits until the generation differs from `seen`: spins adaptively, then sleeps.
     fn wait_for_work(&self, seen: usize, spins: &mut u32) {
         self.spinning.fetch_add(1, Ordering::Relaxed);
         let came = (0..*spins).any(|_| {
@@ -210,11 +210,11 @@ impl ThreadPoolInner {
         }
     }
 
-    /// Shows a batch to the crew, of which `wanted` threads could help.
+    /// Publishes a batch and wakes enough sleepers to have `wanted` workers on it.
     fn publish(&self, batch: &Arc<dyn SharedBatch>, wanted: usize) {
         let mut queue = lock(&self.queue);
         queue.batches.push(Arc::clone(batch));
-        // Under the lock, so that nobody falls asleep in between.
+        // Increment under the lock, so that no worker misses the wake-up.
         self.generation.fetch_add(1, Ordering::Release);
         let spinning = self.spinning.load(Ordering::Relaxed);
         for _ in 0..wanted.saturating_sub(spinning).min(queue.asleep) {
@@ -222,7 +222,7 @@ impl ThreadPoolInner {
         }
     }
 
-    /// Takes a batch back of which nothing is left to begin.
+    /// Removes a batch whose items have all been started.
     fn withdraw(&self, batch: &Arc<dyn SharedBatch>) {
         lock(&self.queue)
             .batches
@@ -247,7 +247,7 @@ impl<T: Send, R: Send> SharedBatch for WorkBatch<T, R> {
 }
 
 impl<T, R> WorkBatch<T, R> {
-    /// What the thread of `lane` begins next: the first thing that it had before, or else the first of all.
+    /// Takes the first item that this worker ran last time, or else the first item.
     fn take(&self, worker: WorkerId) -> Option<WorkItem<T>> {
         let mut items = lock(&self.items);
         let before = items
@@ -257,7 +257,7 @@ impl<T, R> WorkBatch<T, R> {
         items.remove(before.unwrap_or(0))
     }
 
-    /// Waits, on the owner's thread, until all is done.
+    /// Blocks the owner's thread until all items have finished.
     fn wait(&self) {
         let is_over = || self.remaining.load(Ordering::Acquire) == 0;
         let soon = (0..SPINS_MAX).any(|_| {

@@ -1,4 +1,5 @@
-//! A machine in one of its node's lives, whose beginning it need not execute.
+//! The production [`NodeBackend`]: a machine that replays its image's boot snapshot until it has to
+//! execute.
 
 mod serialized;
 
@@ -16,31 +17,31 @@ use crate::machine::{
 };
 use crate::time::VirtTime;
 
-/// A machine in a life.
+/// A node's machine for one incarnation.
 pub(super) struct VmBackend {
     factory: Arc<VmFactory>,
     incarnation: Incarnation,
-    /// Whether something from outside has changed what it executes before its guest asked who it is, so that
-    /// its beginning does not follow from its image.
+    /// Whether an external event changed execution before the identity request, so that the boot no
+    /// longer matches the boot snapshot.
     diverged: bool,
-    /// What it waits for as soon as it executes.
+    /// Breakpoints to set once the real machine exists.
     breakpoints: Option<BreakpointSet>,
     stage: VmStage,
 }
 
-/// How far it is.
+/// The current representation of the machine.
 enum VmStage {
-    /// It does what is known.
+    /// Replaying the boot snapshot.
     Replaying(Box<ReplayedBoot>),
-    /// It executes.
+    /// Executing.
     Machine(Box<Machine>),
-    /// It could not be made, which whoever runs it next is told.
+    /// Creating the machine failed. The next run returns the error.
     Failed(EngineError),
 }
 
-/// What is saved of it.
+/// The snapshot of a [`VmBackend`].
 struct VmBackendSnapshot {
-    /// What the node's machines boot, so that a fork need not find it out again.
+    /// The node's image id, so that a fork need not hash the image again.
     image: Option<ImageId>,
     incarnation: Incarnation,
     diverged: bool,
@@ -52,7 +53,7 @@ enum VmStageSnapshot {
     Machine(Box<VmSnapshot>),
 }
 
-/// Making a machine failed in the middle of a life.
+/// Converts a failure to create the machine partway through an incarnation.
 fn engine_error(error: MachineError) -> EngineError {
     match error {
         MachineError::Engine(error) => error,
@@ -85,7 +86,7 @@ impl VmBackend {
         })
     }
 
-    /// A machine that goes on where one of its node was saved.
+    /// Creates a machine from a snapshot of the same node.
     pub fn resume(
         factory: &Arc<VmFactory>,
         incarnation: Incarnation,
@@ -110,7 +111,7 @@ impl VmBackend {
             stage,
         } = saved
             .downcast_ref()
-            .expect("what is put back into a machine was saved of one");
+            .expect("the snapshot was taken of a `VmBackend`");
         if let Some(image) = image {
             self.factory.image.get_or_init(|| *image);
         }
@@ -135,8 +136,8 @@ impl VmBackend {
         Ok(())
     }
 
-    /// The machine, which has to execute from now on although its beginning is known. None if it could not be
-    /// made.
+    /// Leaves the replay because of an event that changes execution, and returns the real machine.
+    /// `None` if it cannot be created.
     fn diverge(&mut self) -> Option<&mut Machine> {
         self.diverged |= self
             .machine_mut()
@@ -145,7 +146,8 @@ impl VmBackend {
         self.materialize(ReplayedBoot::execute)
     }
 
-    /// The machine, which `make` makes if it has only begun. None if it could not be made.
+    /// Returns the real machine, creating it with `make` if the boot is being replayed. `None` if
+    /// that fails.
     fn materialize(
         &mut self,
         make: impl FnOnce(ReplayedBoot, &MachineConfig<'_>) -> Result<Machine, MachineError>,
@@ -193,7 +195,7 @@ impl NodeBackend for VmBackend {
         match &mut self.stage {
             VmStage::Machine(machine) => machine.run_until(until),
             VmStage::Failed(error) => Err(error.clone()),
-            VmStage::Replaying(_) => unreachable!("the machine was made or has failed"),
+            VmStage::Replaying(_) => unreachable!("`materialize` ends the replay"),
         }
     }
 
@@ -201,7 +203,7 @@ impl NodeBackend for VmBackend {
         match &self.stage {
             VmStage::Replaying(replay) => replay.next_event(),
             VmStage::Machine(machine) => machine.next_event(),
-            // Whoever runs it is told.
+            // Appear runnable, so that `run_until` reports the error.
             VmStage::Failed(_) => None,
         }
     }
@@ -229,7 +231,7 @@ impl NodeBackend for VmBackend {
     }
 
     fn skip_to(&mut self, time: VirtTime) {
-        // Standing still for no time changes nothing.
+        // A pause of zero length must not end the replay.
         if time > self.now()
             && let Some(machine) = self.diverge()
         {
@@ -341,7 +343,7 @@ impl NodeBackend for VmBackend {
     fn caveats(&self) -> Vec<String> {
         match &self.stage {
             VmStage::Machine(machine) => machine.caveats(),
-            // Only the exact engine begins so, which can promise everything.
+            // Only the exact engine replays boots, and it has no caveats.
             VmStage::Replaying(_) | VmStage::Failed(_) => Vec::new(),
         }
     }
@@ -349,7 +351,7 @@ impl NodeBackend for VmBackend {
     fn dropped_output(&self) -> (u64, u64) {
         match &self.stage {
             VmStage::Machine(machine) => (machine.outputs_dropped(), machine.console_lost()),
-            // A record with losses would have lost as much in each life; its outputs are taken in time.
+            // Recording drains outputs before the buffer overflows, so a replay drops none.
             VmStage::Replaying(_) | VmStage::Failed(_) => (0, 0),
         }
     }

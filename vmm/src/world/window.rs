@@ -1,10 +1,11 @@
-//! Lockstep: how far nodes may run without hearing of each other, and what happens at the end.
+//! Conservative parallel simulation: nodes advance in windows that the minimum link latency (the
+//! lookahead) bounds.
 //!
-//! No frame can arrive before its sender has sent it and the link's latency has passed. So all nodes
-//! can run, each by itself, up to the least moment at which a frame could arrive that none of them
-//! has sent yet. Then what they gave out is merged in the order of time, node and number, and frames
-//! go through the fabric in that order. Where windows end makes no difference to the result: a frame
-//! that a node sent at or behind the end, within its last instruction, waits for the next window.
+//! No frame can arrive earlier than its send time plus the link's latency. All nodes can therefore
+//! run independently up to the earliest time at which a frame that has not been sent yet could
+//! arrive. Their outputs are then merged by time, node and sequence number, and frames enter the
+//! fabric in that order. Window boundaries do not affect the result: a frame sent at or after the
+//! end of a window, during its last instruction, waits for the next one.
 
 use std::sync::Arc;
 
@@ -19,10 +20,11 @@ use crate::invariant::invariant;
 use crate::machine::{MachineInput, MachineOutput, MachineOutputKind, MachineStop};
 use crate::time::VirtTime;
 
-/// The longest that any node runs at once, in nanoseconds, even if no frame can reach it.
+/// The maximum time in nanoseconds that a node runs in one window, even if its frames can reach no
+/// other node.
 pub const WINDOW_MAX_NS: u64 = 10_000_000;
 
-/// Something that a node gave out and that has not been merged yet, by world time, node and number.
+/// A node's output that awaits merging, with its sort key: world time, node and sequence number.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct PendingEmission {
     pub time: VirtTime,
@@ -31,7 +33,7 @@ pub(super) struct PendingEmission {
     pub what: NodeEmission,
 }
 
-/// What a node gave out.
+/// A frame or an event from a node.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum NodeEmission {
     Frame { nic: usize, bytes: Vec<u8> },
@@ -39,28 +41,31 @@ pub(super) enum NodeEmission {
 }
 
 impl World {
-    /// Runs all nodes up to the end of one window, at most to `until`. World time is then at its end.
+    /// Runs all nodes through one window, which ends no later than `until`, and advances world time
+    /// to its end.
     ///
     /// # Errors
-    /// If an engine failed; that node is then down, and the others have run. The world can go on.
+    /// If an engine failed. That node is then down, the others have run, and the world remains
+    /// usable.
     pub fn step(&mut self, until: VirtTime) -> Result<(), WorldError> {
         self.check_not_poisoned()?;
         if until <= self.now {
             return Ok(());
         }
         let end = self.window_end(until);
-        // A window of no length would be the same one for ever.
+        // An empty window would never make progress.
         assert!(
             self.now < end && end <= until,
-            "a window from {:?} to {end:?}, within {until:?}",
+            "invalid window from {:?} to {end:?} with limit {until:?}",
             self.now
         );
         let jobs = self.prepare(end);
-        // Code can only settle while none is executed, which hardly ever happens once several threads run.
+        // The JIT can apply pending patches only while no thread executes its code, which is rare
+        // within a parallel window.
         self.code.flush_patches();
         let done = match self.code.covered() {
             CoverageScope::Nothing | CoverageScope::Told => self.dispatcher.run(jobs),
-            // All count in one place, where threads would lose each other's counts.
+            // Coverage counters are shared and not atomic, so run on one thread.
             _ => jobs.into_iter().map(WindowJob::run).collect(),
         };
         let mut result = Ok(());
@@ -103,7 +108,7 @@ impl World {
         end
     }
 
-    /// Finds for each node how soon a frame from it can be at another node that runs.
+    /// Recomputes each node's lookahead if a power state may have changed.
     fn update_lookahead(&mut self) {
         if !self.lifecycle_changed {
             return;
@@ -116,8 +121,8 @@ impl World {
             .collect();
     }
 
-    /// Hands out the frames that arrive before `end`, which is the [`Self::window_end`], and collects the
-    /// nodes that have something to do until then.
+    /// Distributes the frames that arrive before `end`, the [`Self::window_end`], and returns jobs
+    /// for the nodes that have work until then.
     fn prepare(&mut self, end: VirtTime) -> Vec<WindowJob> {
         let mut jobs = Vec::new();
         for index in 0..self.nodes.len() {
@@ -134,8 +139,8 @@ impl World {
         jobs
     }
 
-    /// Frames that were sent in the window that just ended, and have arrived in it as well, go to nodes
-    /// that did not run: for those no window is kept short.
+    /// Delivers frames that were sent and arrived within the last window. That happens only for
+    /// paused and down nodes, which do not bound the lookahead.
     fn deliver_to_stopped_nodes(&mut self) {
         for index in 0..self.nodes.len() {
             let runs = self.nodes[index].status() == PowerState::Running;
@@ -151,7 +156,7 @@ impl World {
         }
     }
 
-    /// Frames come to a node that stands still or is down.
+    /// Queues frames for a paused node, or drops them if it is down.
     fn deliver_to_stopped_node(&mut self, index: usize, arrivals: Vec<FrameArrival>) {
         for FrameArrival { nic, frame, .. } in arrivals {
             let bytes = frame.bytes.0.to_vec();
@@ -160,7 +165,7 @@ impl World {
         }
     }
 
-    /// Takes the machine of a node out to run up to `end`.
+    /// Takes a node's machine and builds its job for running until `end`.
     pub(super) fn job(
         &mut self,
         index: usize,
@@ -168,8 +173,8 @@ impl World {
         end: VirtTime,
     ) -> Option<WindowJob> {
         let node = &mut self.nodes[index];
-        // The node has run up to now. A frame from before would come late by however long the window before
-        // happened to be, and the run would depend on where windows end.
+        // A frame from the past would be delayed by the length of the previous window, making the
+        // run depend on window boundaries.
         for FrameArrival { time, .. } in &arrivals {
             assert!(
                 *time >= self.now,
@@ -198,7 +203,7 @@ impl World {
         Some(job)
     }
 
-    /// Puts the machine of a node that has run back and keeps what it gave out.
+    /// Returns a machine to its node after a job, and queues its outputs for merging.
     pub(super) fn finish_job(&mut self, done: WindowResult) -> Result<(), WorldError> {
         let WindowResult {
             node: index,
@@ -243,7 +248,7 @@ impl World {
         self.lifecycle_changed = true;
     }
 
-    /// Keeps an output until it is merged.
+    /// Converts an output to world time and queues it for merging.
     fn queue_output(&mut self, index: usize, output: MachineOutput) {
         let time = self.nodes[index].world_time(output.time);
         let what = match output.kind {
@@ -253,8 +258,8 @@ impl World {
         self.push(index, time, what);
     }
 
-    /// Adds something that happens at `time`, or now if that has passed: a clock that was changed
-    /// within an instruction may put the instruction's end before the change.
+    /// Queues an emission at `time`, or now if that has passed. A drift change in the middle of an
+    /// instruction can map that instruction's end to before the change.
     pub(super) fn push(&mut self, node: usize, time: VirtTime, what: NodeEmission) {
         self.emitted += 1;
         self.pending.push(PendingEmission {
@@ -265,7 +270,7 @@ impl World {
         });
     }
 
-    /// Sends the frames and tells the events that happened before now, in their order.
+    /// Sends the frames and publishes the events that precede the current time, in order.
     fn merge(&mut self) {
         self.pending
             .sort_by_key(|pending| (pending.time, pending.node, pending.number));

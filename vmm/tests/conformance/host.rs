@@ -1,5 +1,5 @@
-//! What this host's KVM does otherwise than a processor, as `chaosrun doctor` finds it out. The suite is
-//! expected to print exactly that.
+//! Known deviations of a host's KVM from real hardware, detected with the `chaosrun doctor` probes.
+//! They adjust the suite's expected output.
 
 use std::io::Write;
 use std::sync::OnceLock;
@@ -7,8 +7,8 @@ use std::sync::OnceLock;
 use chaosrun_vmm::engine::EngineKind;
 use chaosrun_vmm::engine::doctor::{self, ProbeGrade};
 
-/// The lines of the suite that a measurement changes: the probe, what it then measures, the beginning of the
-/// line, and its end.
+/// The output lines that a probe can change: the probe's name, a text in its measurement, the start
+/// of the line, and its replacement ending.
 const QUIRKS: [(&str, &str, &str, &str); 1] = [(
     "addresses",
     "LSTAR",
@@ -16,13 +16,13 @@ const QUIRKS: [(&str, &str, &str, &str); 1] = [(
     ": no exception",
 )];
 
-/// The console that the suite has, of which `exact` is the exact engine's and `engine` says which engine runs
-/// after so many marks.
+/// The expected console output. `exact` is the exact engine's, and `engine` gives the engine in use
+/// after each number of marks.
 pub fn console(exact: &str, engine: impl Fn(usize) -> EngineKind) -> String {
     with(quirks(), exact, engine)
 }
 
-/// A line of the suite, by its beginning, and how it ends on this host's KVM.
+/// The start of an output line, and its ending on this host's KVM.
 type HostQuirk = (&'static str, &'static str);
 
 fn with(quirks: &[HostQuirk], exact: &str, engine: impl Fn(usize) -> EngineKind) -> String {
@@ -43,7 +43,7 @@ fn with(quirks: &[HostQuirk], exact: &str, engine: impl Fn(usize) -> EngineKind)
     console
 }
 
-/// The lines that are others on this host, found out once.
+/// This host's quirks, probed once.
 fn quirks() -> &'static [HostQuirk] {
     static FOUND: OnceLock<Vec<HostQuirk>> = OnceLock::new();
     FOUND.get_or_init(|| {
@@ -71,7 +71,7 @@ fn quirks() -> &'static [HostQuirk] {
     })
 }
 
-/// The make of this host's processor, as it says itself.
+/// The host CPU's vendor string.
 fn vendor() -> String {
     let leaf = std::arch::x86_64::__cpuid(0);
     let bytes = [leaf.ebx, leaf.edx, leaf.ecx]

@@ -1,5 +1,5 @@
-//! The conformance suite of guests/bare on both engines. On a host without KVM, what needs it says so
-//! and checks nothing.
+//! Runs the conformance suite in guests/bare on both engines. Tests that need KVM skip, with a
+//! notice, on hosts without it.
 
 mod host;
 mod suite;
@@ -11,11 +11,11 @@ use suite::{SuiteMark, has, run, run_with};
 /// How often each engine runs the suite.
 const RUNS: usize = 10;
 
-/// The digests of the devices: everything but processors, RAM, and what an engine's notion of progress
-/// decides: the scheduler, the clock, and when it is looked whether processors let interrupts in.
+/// The device digests. Excludes vCPUs, RAM and everything that depends on how an engine counts
+/// progress: the scheduler, the clock and the lockup watchdog.
 fn devices(mark: &SuiteMark) -> Vec<&HashComponent> {
     let of_engine = |name: &str| {
-        // The wall clock notes when the counter was last read, which KVM does not tell.
+        // KVM does not report TSC reads, so clock-related state differs.
         let of_progress = matches!(name, "scheduler" | "clock" | "attention" | "wall");
         name.starts_with("vcpu") || name == "ram" || of_progress
     };
@@ -73,7 +73,7 @@ fn both_engines_print_the_same_and_have_the_same_devices_at_every_mark() {
         assert_eq!(left.name, right.name);
         assert_eq!(devices(left), devices(right), "at the mark `{}`", left.name);
     }
-    // Not because nothing is compared: what an engine decides does differ.
+    // Sanity check that the runs really used different engines.
     assert_ne!(exact.retired, kvm.retired);
 }
 

@@ -1,4 +1,5 @@
-//! Builds guests/bare, runs it on an engine, and notes the machine's state at every mark.
+//! The harness that builds guests/bare, runs it on an engine and hashes the machine's state at
+//! every mark.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -9,11 +10,11 @@ use chaosrun_vmm::engine::{EngineError, EngineKind, EngineOptions};
 use chaosrun_vmm::machine::{Machine, MachineConfig, MachineError, MachineStop, StateHash};
 use chaosrun_vmm::time::VirtTime;
 
-/// The machine is looked at this often, in nanoseconds of virtual time.
+/// The polling interval in nanoseconds of virtual time.
 pub const STEP: u64 = 10_000_000;
-/// The suite takes a few seconds of virtual time, for it waits for the CMOS clock.
+/// The time limit. The suite takes a few virtual seconds, because it waits for the RTC.
 const END: u64 = 30_000_000_000;
-/// What the suite counts on.
+/// The number of vCPUs that the suite expects.
 const VCPUS: u32 = 4;
 
 /// The suite's executable.
@@ -53,7 +54,7 @@ pub struct SuiteMark {
     pub hash: StateHash,
 }
 
-/// What came of a run.
+/// The result of one run of the suite.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SuiteOutcome {
     pub console: String,
@@ -74,7 +75,7 @@ pub fn machine(engine: EngineKind) -> Result<Machine, MachineError> {
     })
 }
 
-/// Whether this host has the engine; if not, says why.
+/// Whether this host can run the engine. Prints a skip notice if not.
 pub fn has(engine: EngineKind) -> bool {
     match machine(engine) {
         Err(MachineError::Engine(EngineError::Unavailable { why, .. })) => {
@@ -88,8 +89,8 @@ pub fn has(engine: EngineKind) -> bool {
     }
 }
 
-/// Says past the harness, which shows nothing of tests that pass, that a test checks nothing and why.
-/// Where `CHAOSRUN_REQUIRE_KVM` is set, that is a failure.
+/// Prints a skip notice directly to stderr, because the harness hides the output of passing tests.
+/// Fails instead if `CHAOSRUN_REQUIRE_KVM` is set.
 fn not_checked(why: &str) {
     let required = std::env::var_os("CHAOSRUN_REQUIRE_KVM").is_some();
     assert!(!required, "KVM is required here: {why}");
@@ -103,8 +104,8 @@ pub fn run(engine: EngineKind) -> SuiteOutcome {
     run_with(engine, |_, _| {})
 }
 
-/// Runs the suite to its end, and has `at_mark` do something to the machine at each mark, after its
-/// state was noted. `at_mark` is told the number of the mark.
+/// Runs the suite to its end. At each mark, hashes the state and then calls `at_mark` with the
+/// machine and the mark's number.
 pub fn run_with(engine: EngineKind, mut at_mark: impl FnMut(&mut Machine, usize)) -> SuiteOutcome {
     let mut machine = machine(engine).unwrap();
     let mut console = String::new();

@@ -1,8 +1,8 @@
 //! The I/O APIC: 24 pins (Intel 82093AA, with the EOI register of version 0x20).
 //!
-//! A level here is logical: a device asserts its line, whatever voltage that is. The polarity bit
-//! of an entry is kept for the guest and changes nothing, because the tables that this machine
-//! gives to the guest describe the polarity of each line as it is.
+//! Levels are logical: a line is asserted or not, regardless of voltage. The polarity bit of a
+//! redirection entry is stored but has no effect, because the ACPI tables describe each line's true
+//! polarity.
 
 use serde::{Deserialize, Serialize};
 
@@ -26,7 +26,7 @@ const SELECT: u32 = 0x00;
 const WINDOW: u32 = 0x10;
 const EOI: u32 = 0x40;
 
-/// Indices of the registers behind the window.
+/// Indices of the registers that are accessed through the window register.
 const INDEX_ID: u8 = 0x00;
 const INDEX_VERSION: u8 = 0x01;
 const INDEX_ARBITRATION: u8 = 0x02;
@@ -46,7 +46,7 @@ const WRITABLE: u64 = 0xff00_0000_0001_afff;
 const MODE_FIXED: u8 = 0;
 const MODE_LOWEST_PRIORITY: u8 = 1;
 
-/// The pin of an interrupt line: ISA interrupt 0 arrives at pin 2, as the MADT has to tell.
+/// Maps an interrupt line to its pin. ISA interrupt 0 is wired to pin 2, as the MADT declares.
 pub const fn pin_of_line(line: u32) -> u32 {
     if line == 0 { 2 } else { line }
 }
@@ -111,13 +111,14 @@ impl IoapicState {
                 let writable = WRITABLE & 0xffff_ffff << shift;
                 let entry = &mut self.redirection[pin];
                 *entry = *entry & !writable | u64::from(value) << shift & writable;
-                // An edge-triggered entry doesn't wait for an EOI. Guests change the trigger mode
-                // to and fro to get rid of a remote IRR.
+                // An edge-triggered entry does not wait for an EOI. Guests toggle the trigger mode
+                // to clear a stuck remote IRR.
                 if *entry & LEVEL == 0 {
                     *entry &= !REMOTE_IRR;
                 }
                 self.service_level(pin, effects);
-                // An edge-triggered entry that waits for an EOI, which never comes, would be dead.
+                // An edge-triggered entry never gets an EOI, so a set remote IRR would block it
+                // forever.
                 let entry = self.redirection[pin];
                 invariant!(
                     entry & REMOTE_IRR == 0 || entry & LEVEL != 0,
@@ -155,8 +156,8 @@ impl IoapicState {
         pin < PINS && self.levels >> pin & 1 != 0
     }
 
-    /// A local APIC finished the level-triggered interrupt `vector`. A line that is still asserted
-    /// asks again.
+    /// Handles a local APIC's EOI for the level-triggered `vector`. A line that is still asserted
+    /// interrupts again.
     pub fn eoi(&mut self, vector: u8, effects: &mut Vec<DeviceEffect>) {
         for pin in 0..PINS as usize {
             let entry = self.redirection[pin];
@@ -186,7 +187,7 @@ fn entry_of(index: u8) -> (usize, u32) {
     (usize::from(register / 2), u32::from(register % 2) * 32)
 }
 
-/// The message that an entry sends.
+/// Builds the interrupt message for a redirection entry.
 fn message(entry: u64) -> DeviceEffect {
     let mode = (entry >> 8 & 7) as u8;
     let logical = entry & LOGICAL != 0;

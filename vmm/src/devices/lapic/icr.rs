@@ -3,7 +3,8 @@
 use super::*;
 
 impl LapicState {
-    /// Sends the message that `command` describes, in the ICR's layout of the present mode.
+    /// Sends the IPI that `command` describes. `command` has the ICR layout of the current mode
+    /// (xAPIC or x2APIC).
     pub(super) fn send(&mut self, command: u64, effects: &mut Vec<DeviceEffect>) {
         let vector = command as u8;
         let mode = (command >> 8 & 7) as u8;

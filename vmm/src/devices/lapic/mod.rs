@@ -1,8 +1,8 @@
 //! The local APIC of one CPU (Intel SDM vol. 3, chapter 11).
 //!
-//! There is one [`LapicState`] per CPU. Messages between them and from the IOAPIC are
-//! [`DeviceEffect::Ipi`]; [`deliver`] takes such a message to all of them. What a CPU has to look at is
-//! [`LapicState::extint_pending`] first and [`LapicState::pending`] then.
+//! There is one [`LapicState`] per CPU. IPIs and I/O APIC messages are [`DeviceEffect::Ipi`]
+//! effects, which [`deliver`] offers to all local APICs. To find a CPU's next interrupt, check
+//! [`LapicState::extint_pending`] first and then [`LapicState::pending`].
 
 use serde::{Deserialize, Serialize};
 
@@ -66,22 +66,23 @@ const MODE_INIT: u8 = 5;
 const MODE_STARTUP: u8 = 6;
 const MODE_EXTINT: u8 = 7;
 
-/// What became of an interrupt message at one local APIC.
+/// The result of offering an interrupt message to one local APIC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IpiOutcome {
-    /// It was not for this APIC, or this APIC does not take it.
+    /// The message is for another APIC, or this one does not accept it.
     Ignored,
     /// A maskable interrupt is now requested: see [`LapicState::pending`].
     Interrupt,
-    /// The CPU has to ask the PIC for a vector: see [`LapicState::extint_pending`].
+    /// The CPU must fetch a vector from the PIC: see [`LapicState::extint_pending`].
     ExtInt,
     /// The CPU has to take a non-maskable interrupt.
     Nmi,
     /// The CPU has to enter system management mode.
     Smi,
-    /// The CPU has to be reset. The APIC itself already is.
+    /// The CPU must be reset. The APIC has already reset itself.
     Init,
-    /// The CPU, if it waits for that, has to start in real mode at this page of low memory.
+    /// If the CPU is waiting for a start-up IPI, it must start in real mode at this page of low
+    /// memory.
     Startup(u8),
 }
 
@@ -101,7 +102,8 @@ pub struct LapicState {
     in_service: VectorSet,
     trigger_mode: VectorSet,
     requested: VectorSet,
-    /// Errors that a write to ESR makes visible, and those that are.
+    /// Errors accumulated since the last write to ESR; `errors_shown` is the value that ESR reads
+    /// as.
     errors: u32,
     errors_shown: u32,
     command: u64,
@@ -109,14 +111,14 @@ pub struct LapicState {
     timer: LapicTimer,
     /// The levels of LINT0 and LINT1.
     lint: [bool; 2],
-    /// An ExtINT message came in over the bus.
+    /// Whether an ExtINT message is latched.
     extint: bool,
 }
 
-/// Delivers `ipi` to those of `lapics` (in CPU order) that it is for.
+/// Delivers `ipi` to its destinations among `lapics`, which are in CPU order.
 ///
-/// Returns the indices of the CPUs and what they have to do, in CPU order, without those that
-/// ignore it. A lowest-priority message goes to the matching CPU with the lowest index.
+/// Returns the index and the outcome of each CPU that accepted it, in CPU order. A lowest-priority
+/// message goes to the matching CPU with the lowest index.
 pub fn deliver(lapics: &mut [LapicState], ipi: &Ipi) -> Vec<(usize, IpiOutcome)> {
     let limit = if ipi.mode == MODE_LOWEST_PRIORITY {
         1
@@ -195,14 +197,14 @@ impl LapicState {
         self.task_priority = ((value & 15) as u8) << 4;
     }
 
-    /// Tells the timer that the CPU's time stamp counter now follows another clock.
+    /// Replaces the TSC that drives TSC-deadline mode, after the guest has adjusted it.
     pub fn set_tsc(&mut self, tsc: TscClock, now: VirtTime) {
         self.expire(now);
         self.timer.set_tsc(tsc, now);
     }
 
-    /// The moment at which [`Self::expire`] wants to be called. There is none while the timer's
-    /// interrupt is masked, because then it makes no difference whether it has expired.
+    /// When [`Self::expire`] must be called next. `None` while the timer's interrupt is masked,
+    /// because expiry then has no effect.
     pub fn deadline(&self) -> DeviceDeadline {
         let entry = self.local_vectors[LVT_TIMER];
         if entry & LVT_MASKED != 0 {
@@ -211,13 +213,15 @@ impl LapicState {
         self.timer.deadline(LapicTimerMode::of_lvt(entry))
     }
 
-    /// Lets the timer expire if it has to at `now`; calling it early or late is harmless.
+    /// Advances the timer to `now` and requests its interrupt if it expired. Safe to call early or
+    /// late.
     pub fn expire(&mut self, now: VirtTime) {
         let entry = self.local_vectors[LVT_TIMER];
         if self.timer.advance(LapicTimerMode::of_lvt(entry), now) && entry & LVT_MASKED == 0 {
             self.request(entry as u8, false);
         }
-        // Else the machine would step it again and again and never come to execute anything.
+        // Otherwise the run loop would service this deadline forever without executing
+        // instructions.
         invariant!(
             now.0 == u64::MAX || self.deadline().is_none_or(|due| due > now),
             "the timer has expired and is still due"
@@ -260,14 +264,14 @@ impl LapicState {
         self.index >> 4 << 16 | 1 << (self.index & 15)
     }
 
-    /// Whether `ipi` is for this APIC and the APIC is enabled as far as the message needs it. A
-    /// software-disabled APIC still takes NMI, SMI, INIT and start-up (SDM vol. 3, 11.4.7.2).
+    /// Whether `ipi` targets this APIC and the APIC is enabled for its delivery mode. A
+    /// software-disabled APIC still accepts NMI, SMI, INIT and start-up (SDM vol. 3, 11.4.7.2).
     fn accepts(&self, ipi: &Ipi) -> bool {
         let maskable = matches!(ipi.mode, MODE_FIXED | MODE_LOWEST_PRIORITY | MODE_EXTINT);
         self.is_enabled() && (self.spurious & SVR_ENABLE != 0 || !maskable) && self.matches(ipi)
     }
 
-    /// Takes `ipi` if it is for this APIC. Use [`deliver`], which arbitrates lowest-priority
+    /// Accepts `ipi` if it targets this APIC. Prefer [`deliver`], which arbitrates lowest-priority
     /// messages.
     pub fn accept(&mut self, ipi: &Ipi) -> IpiOutcome {
         if !self.accepts(ipi) {
@@ -299,7 +303,7 @@ impl LapicState {
         let entry = if self.is_enabled() {
             self.local_vectors[LVT_LINT0 + pin]
         } else {
-            // Without the APIC the pins are the processor's INTR and NMI (SDM vol. 3, 11.4.3).
+            // With the APIC disabled, the pins are the CPU's INTR and NMI (SDM vol. 3, 11.4.3).
             u32::from([MODE_EXTINT, MODE_NMI][pin]) << 8
         };
         if !rising || entry & LVT_MASKED != 0 {
@@ -331,8 +335,8 @@ impl LapicState {
         self.request(entry as u8, true)
     }
 
-    /// Whether the CPU has to ask the PIC for a vector as soon as interrupts are enabled. It goes
-    /// before [`Self::pending`].
+    /// Whether the CPU must fetch a vector from the PIC once interrupts are enabled. Takes
+    /// precedence over [`Self::pending`].
     pub fn extint_pending(&self) -> bool {
         if !self.is_enabled() {
             return self.lint[0];
@@ -344,7 +348,7 @@ impl LapicState {
         self.extint || passes(0) || passes(1)
     }
 
-    /// Tells that the CPU has asked the PIC for a vector.
+    /// Records that the CPU has fetched a vector from the PIC.
     pub fn acknowledge_extint(&mut self) {
         self.extint = false;
     }
@@ -355,8 +359,8 @@ impl LapicState {
         (vector >> 4 > self.processor_priority() >> 4).then_some(vector)
     }
 
-    /// The CPU takes the interrupt of [`Self::pending`], which is in service from now on. Without
-    /// one, the result is the spurious vector (SDM vol. 3, 11.9).
+    /// Moves the [`Self::pending`] interrupt into service and returns its vector, or the spurious
+    /// vector if none is pending (SDM vol. 3, 11.9).
     pub fn acknowledge(&mut self) -> u8 {
         let Some(vector) = self.pending() else {
             return self.spurious as u8;
@@ -365,7 +369,7 @@ impl LapicState {
         self.in_service.insert(vector);
         invariant!(
             vector >= FIRST_LEGAL_VECTOR && self.pending().is_none(),
-            "vector {vector} is in service, and yet another may be taken"
+            "vector {vector} is in service, but is illegal or does not block the next one"
         );
         vector
     }
@@ -380,7 +384,7 @@ impl LapicState {
         }
     }
 
-    /// Whether IA32_APIC_BASE has the APIC on, in whichever mode.
+    /// Whether IA32_APIC_BASE enables the APIC, in either mode.
     pub fn is_enabled(&self) -> bool {
         self.base & BASE_ENABLE != 0
     }
@@ -403,14 +407,14 @@ impl LapicState {
         IpiOutcome::Interrupt
     }
 
-    /// Notes an error and requests the error interrupt (SDM vol. 3, 11.5.3).
+    /// Records an error in ESR and requests the error interrupt (SDM vol. 3, 11.5.3).
     fn record_error(&mut self, error: u32) -> IpiOutcome {
         self.errors |= error;
         let entry = self.local_vectors[LVT_ERROR];
         if entry & LVT_MASKED != 0 {
             return IpiOutcome::Ignored;
         }
-        // An illegal vector of the error interrupt itself must not report itself for ever.
+        // An illegal vector in the error LVT entry must not recurse.
         if (entry as u8) < FIRST_LEGAL_VECTOR {
             self.errors |= ESR_RECEIVE_ILLEGAL_VECTOR;
             return IpiOutcome::Ignored;
@@ -418,7 +422,7 @@ impl LapicState {
         self.request(entry as u8, false)
     }
 
-    /// The end of the highest interrupt in service (SDM vol. 3, 11.8.5).
+    /// Handles an EOI: retires the highest interrupt in service (SDM vol. 3, 11.8.5).
     fn end_of_interrupt(&mut self, effects: &mut Vec<DeviceEffect>) {
         let Some(vector) = self.in_service.highest() else {
             return;

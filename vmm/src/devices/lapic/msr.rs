@@ -17,8 +17,8 @@ const SELF_IPI: u32 = 0x3f0;
 /// The bits of IA32_APIC_BASE that are not reserved: flags and a page that the processor can address.
 const BASE_VALID: u64 = ((1 << PHYSICAL_BITS) - PAGE_SIZE) | BASE_ENABLE | BASE_X2APIC | BASE_BSP;
 
-/// The reserved bits of ICR in x2APIC mode. The delivery status, bit 12, no longer exists but is
-/// not refused.
+/// The reserved bits of ICR in x2APIC mode. Bit 12, the delivery status, does not exist in this
+/// mode but is tolerated.
 const COMMAND_RESERVED: u64 = 0xfff3_2000;
 
 /// The bits of each LVT entry that are not reserved in x2APIC mode, read-only ones included.
@@ -71,7 +71,7 @@ impl LapicState {
                     == LapicTimerMode::TscDeadline
                 {
                     self.timer.arm_tsc(value, now);
-                    // A deadline of the past expires at once.
+                    // A deadline in the past expires immediately.
                     self.expire(now);
                 }
                 true
@@ -83,7 +83,8 @@ impl LapicState {
         }
     }
 
-    /// Moves between the modes, of which only some follow others (SDM vol. 3, figure 11-27).
+    /// Writes IA32_APIC_BASE. Returns `false` for reserved bits and illegal mode transitions (SDM
+    /// vol. 3, figure 11-27).
     fn write_base(&mut self, value: u64) -> bool {
         const MODES: u64 = BASE_ENABLE | BASE_X2APIC;
         const DISABLED: u64 = 0;
@@ -94,7 +95,7 @@ impl LapicState {
         }
         match (self.base & MODES, value & MODES) {
             (DISABLED, X2APIC) | (X2APIC, XAPIC) | (_, BASE_X2APIC) => return false,
-            // What was in the APIC is lost when it goes off.
+            // Disabling the APIC discards its state.
             (_, DISABLED) => self.init(),
             (XAPIC, X2APIC) => self.command &= 0xffff_ffff,
             _ => {}

@@ -37,8 +37,8 @@ const LVT_WRITABLE: [u32; 7] = [
 ];
 
 impl LapicState {
-    /// Reads the 32-bit register at `offset` of the register page. For a smaller access, shift.
-    /// What is not a register reads as zero, which is an error for the error status register.
+    /// Reads the 32-bit register at `offset` of the register page; the caller shifts for narrower
+    /// accesses. An offset without a register reads as zero and sets an error in ESR.
     pub fn read(&mut self, offset: u32, now: VirtTime) -> u32 {
         self.expire(now);
         match offset {
@@ -70,7 +70,7 @@ impl LapicState {
     ) {
         self.expire(now);
         match offset {
-            // The ID is the one that the MADT tells; like on recent processors it can't be changed.
+            // The ID must match the MADT. It is read-only, as on recent CPUs.
             ID => {}
             LDR => self.logical_id = (value >> 24) as u8,
             DFR => self.model = (value >> 28) as u8,
@@ -91,8 +91,8 @@ impl LapicState {
         }
     }
 
-    /// Reads a register that is the same in both modes, or `None` if `offset` is none of them. The
-    /// timer is at `now`.
+    /// Reads a register that is the same in xAPIC and x2APIC mode, or returns `None` if `offset` is
+    /// not one. The timer must have been advanced to `now`.
     pub(super) fn read_common(&self, offset: u32, now: VirtTime) -> Option<u32> {
         if offset & 0xf != 0 {
             return None;
@@ -115,8 +115,8 @@ impl LapicState {
         })
     }
 
-    /// Writes a register that is the same in both modes. Returns `false` if `offset` is none of
-    /// them. The timer is at `now`.
+    /// Writes a register that is the same in xAPIC and x2APIC mode, or returns `false` if `offset`
+    /// is not one. The timer must have been advanced to `now`.
     pub(super) fn write_common(
         &mut self,
         offset: u32,

@@ -7,13 +7,13 @@ use crate::time::{TscClock, VirtTime};
 
 const NANOS_PER_SECOND: u128 = 1_000_000_000;
 
-/// What the timer does when it expires, bits 17 and 18 of its LVT entry.
+/// The timer mode: bits 17 and 18 of its LVT entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LapicTimerMode {
     OneShot,
     Periodic,
     TscDeadline,
-    /// The fourth encoding, with which the timer does nothing.
+    /// The reserved encoding, in which the timer does nothing.
     Reserved,
 }
 
@@ -32,8 +32,8 @@ impl LapicTimerMode {
     }
 }
 
-/// A count in progress. It is kept as its start and not as a remainder, so that periods don't
-/// drift when a tick is not a whole number of nanoseconds.
+/// A running countdown. It stores its start time rather than the remaining count, so that periods
+/// do not drift when a tick is not a whole number of nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Countdown {
     origin: VirtTime,
@@ -65,7 +65,7 @@ impl LapicTimer {
         }
     }
 
-    /// Back to the state after power-up, with the same clocks.
+    /// Restores the power-up state, keeping the clock sources.
     pub(super) fn reset(&mut self) {
         *self = Self::new(self.crystal_hz, self.tsc);
     }
@@ -82,7 +82,7 @@ impl LapicTimer {
         self.tsc_deadline
     }
 
-    /// The current count, right after [`Self::advance`] to the same moment.
+    /// The current count. Call [`Self::advance`] with the same `now` first.
     pub(super) fn current(&self, mode: LapicTimerMode, now: VirtTime) -> u32 {
         match self.count {
             Some(count) if mode.counts() => {
@@ -105,7 +105,7 @@ impl LapicTimer {
         });
     }
 
-    /// Writes the divide configuration. The rest of a running count goes on at the new rate.
+    /// Writes the divide configuration. A running count continues at the new rate.
     pub(super) fn set_divide(&mut self, mode: LapicTimerMode, divide: u32, now: VirtTime) {
         let left = self.current(mode, now);
         self.divide = divide & 0b1011;
@@ -117,7 +117,7 @@ impl LapicTimer {
         }
     }
 
-    /// Arms the timer for the moment at which the TSC reaches `deadline`; zero disarms it.
+    /// Arms the timer to expire when the TSC reaches `deadline`; zero disarms it.
     pub(super) fn arm_tsc(&mut self, deadline: u64, now: VirtTime) {
         self.tsc_deadline = deadline;
         self.tsc_expiry = if deadline == 0 {
@@ -132,7 +132,7 @@ impl LapicTimer {
         self.arm_tsc(self.tsc_deadline, now);
     }
 
-    /// Changes between TSC-deadline mode and another one disarm the timer.
+    /// Disarms the timer on a switch to or from TSC-deadline mode.
     pub(super) fn change_mode(&mut self, from: LapicTimerMode, to: LapicTimerMode) {
         if from.counts() != to.counts() {
             self.count = None;
@@ -154,7 +154,7 @@ impl LapicTimer {
             .map(VirtTime)
     }
 
-    /// Takes the timer to `now` and returns whether it expired on the way, once or more often.
+    /// Advances the timer to `now` and returns whether it expired at least once.
     pub(super) fn advance(&mut self, mode: LapicTimerMode, now: VirtTime) -> bool {
         match mode {
             LapicTimerMode::TscDeadline => {

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A set of the 256 vectors, in the layout of the eight registers that show it.
+/// A 256-bit set of vectors, laid out like the eight 32-bit registers that expose it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct VectorSet([u32; 8]);
 
@@ -25,7 +25,7 @@ impl VectorSet {
         Some((word as u8) << 5 | (31 - self.0[word].leading_zeros() as u8))
     }
 
-    /// The register that shows vectors `32 * index` and up.
+    /// The register that holds vectors `32 * index` and up.
     pub(super) fn word(&self, index: u32) -> u32 {
         self.0[(index & 7) as usize]
     }

@@ -1,11 +1,11 @@
-//! One 8259A.
+//! A single 8259A chip of the PIC pair.
 
 use serde::{Deserialize, Serialize};
 
 use super::CASCADE;
 use crate::invariant::invariant;
 
-/// The initialisation command word that the controller waits for.
+/// The initialization command word that the chip expects next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum InitStep {
     Nothing,
@@ -24,7 +24,7 @@ pub(super) struct PicChip {
     /// The vector of input 0.
     base: u8,
     waiting: InitStep,
-    /// The initialisation in progress has no ICW3, and has an ICW4.
+    /// Options from ICW1: `single` skips ICW3, and `wants_icw4` announces ICW4.
     single: bool,
     wants_icw4: bool,
     auto_eoi: bool,
@@ -88,7 +88,8 @@ impl PicChip {
         };
     }
 
-    /// The cascade input follows the other controller, whose output falls with each acknowledge.
+    /// Sets the cascade input. It is level-sensitive, because the slave's output falls on each
+    /// acknowledge.
     pub(super) fn set_cascade(&mut self, input: u8, asserted: bool) {
         let bit = 1 << input;
         self.requests = if asserted {
@@ -98,7 +99,7 @@ impl PicChip {
         };
     }
 
-    /// The input to be served next, if its priority is above that of those in service.
+    /// The input to serve next, if it outranks all inputs in service.
     pub(super) fn requested(&self, has_cascade: bool) -> Option<u8> {
         let mut serving = self.in_service;
         if self.special_mask {
@@ -128,7 +129,8 @@ impl PicChip {
 
     /// Acknowledges the input to be served next.
     pub(super) fn acknowledge(&mut self) -> Option<u8> {
-        // The special fully nested mode is one of the first controller, the only one with that bit.
+        // Only the master has the special fully nested bit, so passing `true` is harmless for the
+        // slave.
         let input = self.requested(true)?;
         let bit = 1 << input;
         if self.level_triggered & bit == 0 {
@@ -187,12 +189,12 @@ impl PicChip {
         }
     }
 
-    /// ICW1. The edge/level choice in it is replaced by the edge/level control registers.
+    /// Handles ICW1. Its edge/level bit is ignored in favor of the edge/level control registers.
     fn write_icw1(&mut self, value: u8) {
         *self = Self {
             levels: self.levels,
             level_triggered: self.level_triggered,
-            // The edge detectors are cleared; only a level can still request.
+            // This clears the edge detectors; only level-triggered inputs remain requested.
             requests: self.levels & self.level_triggered,
             mask: 0,
             base: self.base,
@@ -203,7 +205,7 @@ impl PicChip {
         };
     }
 
-    /// OCW3.
+    /// Handles OCW3: poll, register selection and special mask mode.
     fn write_ocw3(&mut self, value: u8) {
         self.poll = value & 4 != 0;
         if value & 2 != 0 {
@@ -214,7 +216,7 @@ impl PicChip {
         }
     }
 
-    /// OCW2.
+    /// Handles OCW2: EOI and priority rotation.
     fn write_ocw2(&mut self, value: u8) {
         let input = value & 7;
         match value >> 5 {

@@ -9,7 +9,7 @@ mod chip;
 #[cfg(test)]
 mod tests;
 
-/// The input of the first controller that the second one is wired to.
+/// The master's input to which the slave is wired.
 const CASCADE: u8 = 2;
 
 /// The inputs that can be level-triggered: not the timer, the keyboard, the cascade, the clock and
@@ -83,8 +83,8 @@ impl PicState {
         self.output
     }
 
-    /// The CPU acknowledges an interrupt and gets its vector; the spurious one (input 7) if none is
-    /// requested any more.
+    /// Acknowledges an interrupt and returns its vector, or the spurious vector (input 7) if none
+    /// is requested any longer.
     pub fn acknowledge(&mut self, effects: &mut Vec<DeviceEffect>) -> u8 {
         let first = self.chips[0].acknowledge();
         let vector = if first == Some(CASCADE) {
@@ -97,7 +97,7 @@ impl PicState {
         vector
     }
 
-    /// Lets the second controller's output reach the first one, and that one's the CPU.
+    /// Propagates the slave's output to the master, and the master's to the CPU.
     fn update(&mut self, effects: &mut Vec<DeviceEffect>) {
         let second = self.chips[1].requested(false).is_some();
         self.chips[0].set_cascade(CASCADE, second);

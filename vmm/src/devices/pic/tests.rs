@@ -1,6 +1,6 @@
 use super::*;
 
-/// The pair as Linux programs it: vectors 0x30 and up, automatic nothing, all inputs unmasked.
+/// The pair as Linux programs it: vectors from 0x30, no automatic EOI, all inputs unmasked.
 fn programmed() -> PicState {
     let mut pic = PicState::new();
     initialise(&mut pic, 0x01);

@@ -1,13 +1,13 @@
-//! One counter of the 8254. Moments are counts of its ticks since power-on.
+//! One counter of the 8254. Times in this module are PIT ticks since power-on.
 
 use serde::{Deserialize, Serialize};
 
 use crate::invariant::invariant;
 
-/// Whether a counter counts. A count that is written is loaded by the following tick.
+/// Whether a counter is running. A written count is loaded on the following tick.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum CounterPhase {
-    /// No count was written yet, or only half of it, or a trigger is missing.
+    /// Waiting for a complete count or for a gate trigger.
     Idle,
     /// The gate stopped the count this many ticks after it was loaded.
     Stopped(u64),
@@ -21,11 +21,11 @@ pub(super) struct PitChannel {
     control: u8,
     /// The count that was loaded, 1 to 65536.
     reload: u32,
-    /// A count that takes the place of `reload` at the end of the period.
+    /// A new count that replaces `reload` at the end of the current period.
     pending: Option<u32>,
     phase: CounterPhase,
     gate: bool,
-    /// Whether the output rose at the end of a count that happens only once.
+    /// Whether a one-shot count has finished and raised the output.
     done: bool,
     /// The low byte of a two-byte count, while its high byte is missing.
     low_byte: Option<u8>,
@@ -38,7 +38,7 @@ pub(super) struct PitChannel {
 impl PitChannel {
     pub(super) fn new(gate: bool) -> Self {
         Self {
-            // Both bytes, mode 3, binary: how firmware uses a channel.
+            // Low then high byte, mode 3, binary: as firmware programs a channel.
             control: 0x36,
             reload: 0x1_0000,
             pending: None,
@@ -52,7 +52,7 @@ impl PitChannel {
         }
     }
 
-    /// The mode, 0 to 5: of the three bits, the first is ignored for modes 2 and 3.
+    /// The mode, 0 to 5. The top bit of the field is ignored for modes 2 and 3.
     fn mode(&self) -> u8 {
         match self.control >> 1 & 7 {
             6 => 2,
@@ -78,12 +78,12 @@ impl PitChannel {
         matches!(self.mode(), 1 | 5)
     }
 
-    /// How much a counter counts before it wraps round.
+    /// The count at which the counter wraps.
     fn modulus(&self) -> u32 {
         if self.is_bcd() { 10_000 } else { 0x1_0000 }
     }
 
-    /// A control word that is no latch command.
+    /// Writes a control word other than a latch command.
     pub(super) fn set_control(&mut self, control: u8) {
         *self = Self {
             control,
@@ -110,7 +110,7 @@ impl PitChannel {
         self.load(self.decode(count), tick);
     }
 
-    /// A new count is complete.
+    /// Loads a completely written count.
     fn load(&mut self, count: u32, tick: u64) {
         self.advance(tick);
         if matches!(self.phase, CounterPhase::Counting(_))
@@ -156,8 +156,8 @@ impl PitChannel {
         };
     }
 
-    /// Takes the counter to `tick`. Returns whether the output rose at the end of a count on the
-    /// way, once or more often.
+    /// Advances the counter to `tick`. Returns whether the output rose at a terminal count at least
+    /// once.
     pub(super) fn advance(&mut self, tick: u64) -> bool {
         let Some(rise) = self.next_rise().filter(|rise| *rise <= tick) else {
             return false;
@@ -169,7 +169,8 @@ impl PitChannel {
         } else {
             self.done = true;
         }
-        // Else the machine would step it again and again and never come to execute anything.
+        // Otherwise the run loop would service this deadline forever without executing
+        // instructions.
         invariant!(
             self.next_rise().is_none_or(|rise| rise > tick),
             "the counter has expired and is still due"
@@ -210,8 +211,8 @@ impl PitChannel {
         self.advanced_to(tick).output_now(tick)
     }
 
-    /// This channel as it is at `tick`. Reading must not take the edge away from
-    /// [`Self::advance`], which makes the interrupt.
+    /// A copy of this channel advanced to `tick`. Reads use it so that they do not consume the edge
+    /// from which [`Self::advance`] raises the interrupt.
     fn advanced_to(&self, tick: u64) -> Self {
         let mut present = self.clone();
         present.advance(tick);
@@ -224,7 +225,7 @@ impl PitChannel {
         match self.mode() {
             0 => elapsed.is_some_and(|elapsed| elapsed >= reload),
             1 => elapsed.is_none_or(|elapsed| elapsed >= reload),
-            // The gate makes the output high at once.
+            // A low gate forces the output high.
             2 | 3 if !self.gate => true,
             2 => elapsed.is_none_or(|elapsed| elapsed + 1 != self.period()),
             3 => elapsed.is_none_or(|elapsed| elapsed < self.period().div_ceil(2)),
@@ -232,13 +233,13 @@ impl PitChannel {
         }
     }
 
-    /// The counting element.
+    /// The value of the counting element at `tick`.
     fn count_now(&self, tick: u64) -> u16 {
         let elapsed = self.elapsed(tick).unwrap_or(0);
         let value = match self.mode() {
             2 => self.period() - elapsed.min(self.period() - 1),
             3 => {
-                // It counts down by two, twice a period, from an even number.
+                // Mode 3 counts down by two from an even number, twice per period.
                 let half = self.period().div_ceil(2);
                 let position = if elapsed < half {
                     elapsed
@@ -264,7 +265,7 @@ impl PitChannel {
     pub(super) fn latch_status(&mut self, tick: u64) {
         if self.latched_status.is_none() {
             let present = self.advanced_to(tick);
-            // The null count flag: what was written is not yet what counts.
+            // The null count flag: the written count has not been loaded yet.
             let null = present.pending.is_some() || present.elapsed(tick).is_none();
             let output = present.output_now(tick);
             self.latched_status = Some(u8::from(output) << 7 | u8::from(null) << 6 | self.control);
@@ -302,7 +303,7 @@ impl PitChannel {
         }
     }
 
-    /// The number that a written count means; zero stands for the largest.
+    /// Decodes a written count; zero means the maximum.
     fn decode(&self, count: u16) -> u32 {
         let value = if self.is_bcd() {
             (0..4).rev().fold(0, |value, digit| {
@@ -311,14 +312,14 @@ impl PitChannel {
         } else {
             count.into()
         };
-        // Digits above nine are no BCD; they are taken modulo what the counter can hold.
+        // Digits above nine are invalid BCD; the value is reduced modulo the counter's range.
         match value % self.modulus() {
             0 => self.modulus(),
             value => value,
         }
     }
 
-    /// What the counter shows for a number below [`Self::modulus`].
+    /// Encodes a value below [`Self::modulus`] as binary or BCD.
     fn encode(&self, value: u32) -> u16 {
         if !self.is_bcd() {
             return value as u16;

@@ -1,8 +1,8 @@
-//! The 8254 interval timer and the system control port 0x61.
+//! The 8254 interval timer (PIT) and the system control port 0x61.
 //!
-//! Channel 0 is wired to ISA interrupt 0, channel 2 to the speaker and to port 0x61; channel 1
-//! refreshed the memory of the first PCs and is only there to be read. Counters are never
-//! stepped: what they show and when they expire is computed from virtual time.
+//! Channel 0 drives ISA interrupt 0, and channel 2 the speaker and a bit of port 0x61. Channel 1,
+//! once the DRAM refresh timer, drives nothing. Counters do not tick: their values and deadlines
+//! are computed from virtual time.
 
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +23,7 @@ pub const IRQ: u32 = 0;
 const CONTROL: u16 = 0x43;
 const SYSTEM_CONTROL: u16 = 0x61;
 
-/// The channels by their use.
+/// Channel indices.
 const TIMER: usize = 0;
 const SPEAKER: usize = 2;
 
@@ -128,16 +128,16 @@ impl PitState {
         }
     }
 
-    /// The moment at which [`Self::expire`] wants to be called.
+    /// When [`Self::expire`] must be called next.
     pub fn deadline(&self) -> DeviceDeadline {
         time_of(self.channels[TIMER].next_rise()?)
     }
 
-    /// Lets the output of channel 0 (ISA interrupt 0) follow the time.
+    /// Advances channel 0 to `now` and updates ISA interrupt 0.
     ///
-    /// The line rises when the output does at the end of a count, and falls just before the next
-    /// rise or when the channel is programmed anew. That the output is also high at the start of
-    /// some modes makes no interrupt.
+    /// The line rises with the output at a terminal count, and falls just before the next rise or
+    /// when the channel is reprogrammed. Some modes start with the output high; that does not
+    /// interrupt.
     pub fn expire(&mut self, now: VirtTime, effects: &mut Vec<DeviceEffect>) {
         if self.channels[TIMER].advance(tick_at(now)) {
             self.set_line(false, effects);
@@ -162,7 +162,7 @@ fn tick_at(now: VirtTime) -> u64 {
     (u128::from(now.0) * u128::from(FREQUENCY) / NANOS_PER_SECOND) as u64
 }
 
-/// The first moment at which [`tick_at`] is `tick`.
+/// The earliest time at which [`tick_at`] returns `tick`.
 fn time_of(tick: u64) -> DeviceDeadline {
     let nanos = (u128::from(tick) * NANOS_PER_SECOND).div_ceil(u128::from(FREQUENCY));
     u64::try_from(nanos).ok().map(VirtTime)

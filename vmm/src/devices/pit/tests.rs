@@ -1,6 +1,6 @@
 use super::*;
 
-/// A moment in the middle of tick `tick`.
+/// A time in the middle of `tick`.
 fn at(tick: u64) -> VirtTime {
     VirtTime(time_of(tick).unwrap().0 + 400)
 }
@@ -109,7 +109,7 @@ fn software_strobe_interrupts_once_a_tick_after_terminal_count() {
     program(&mut pit, 0, 4, 100, 5);
     assert_eq!(expiries(&mut pit, 1), [107]);
     assert_eq!(pit.deadline(), None);
-    // A new count alone starts it again.
+    // Writing a new count restarts it.
     write_count(&mut pit, 0, 50, 200);
     assert_eq!(expiries(&mut pit, 1), [252]);
 }

@@ -1,4 +1,4 @@
-//! The ways to reset and to switch off the machine, and the ports that only debuggers look at.
+//! Reset and power-off registers, and the debug ports (which ignore writes).
 
 use serde::{Deserialize, Serialize};
 
@@ -29,9 +29,9 @@ const KEYBOARD_COMMAND: u16 = 0x64;
 /// The keyboard controller's command that pulses the processor's reset pin.
 const PULSE_RESET: u8 = 0xfe;
 
-/// What the keyboard controller's status reads as. There is no controller behind the reset line:
-/// its output buffer seems full for ever, so that a driver that empties it soon gives up, but the
-/// input buffer is always free, so that no guest waits before a reset.
+/// The keyboard controller's status. Only its reset line is emulated. The output buffer always
+/// reads as full, so a probing driver soon gives up; the input buffer always reads as empty, so a
+/// guest does not wait before a reset.
 const KEYBOARD_STATUS: u8 = 0xfd;
 
 /// The reset control register of PC chip sets.
@@ -55,7 +55,7 @@ pub struct ResetState {
 }
 
 impl ResetState {
-    /// The logic after power-on.
+    /// The state after power-on.
     pub fn new() -> Self {
         Self::default()
     }
@@ -82,7 +82,7 @@ impl ResetState {
             KEYBOARD_COMMAND => KEYBOARD_STATUS,
             RESET_CONTROL => self.control,
             SLEEP_CONTROL_PORT => self.sleep_control,
-            // The machine never wakes up from a sleep, so that WAK_STS is never set.
+            // The machine never wakes from sleep, so WAK_STS is never set.
             SLEEP_STATUS_PORT => 0,
             RESET_PORT => 0,
             _ => FLOATING,

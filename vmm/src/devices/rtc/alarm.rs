@@ -1,20 +1,20 @@
-//! When the alarm of the clock comes.
+//! Computes the next match of the RTC's alarm registers.
 
 use super::*;
 
-/// From this value on an alarm register matches everything.
+/// Alarm register values from this one up are wildcards.
 const ANY: u8 = 0xc0;
 
 impl RtcState {
-    /// The first moment after `seconds` (Unix seconds) at which the alarm registers match, if they
-    /// hold times that exist.
+    /// The first time after `seconds` (Unix seconds) that matches the alarm registers, or `None` if
+    /// they hold an invalid time.
     pub(super) fn alarm_after(&self, seconds: i64) -> Option<i64> {
         let hour = self.alarm(HOUR_ALARM, 23)?;
         let minute = self.alarm(MINUTE_ALARM, 59)?;
         let second = self.alarm(SECOND_ALARM, 59)?;
         let mut time = seconds.checked_add(1)?;
-        // Each step ends an hour, a minute or a second that does not match, the longest one first,
-        // so that a day takes at most 24 + 2 * (60 + 60) of them.
+        // Each step skips the rest of a non-matching hour, minute or second, largest unit first, so
+        // a day takes at most 24 + 2 * (60 + 60) steps.
         for _ in 0..300 {
             let of_day = time.rem_euclid(86_400);
             let differs = |wanted: Option<u8>, shown: i64| {
@@ -33,7 +33,7 @@ impl RtcState {
         None
     }
 
-    /// An alarm register: `Some(None)` matches everything, `None` nothing.
+    /// Decodes an alarm register: `Some(None)` is a wildcard, and `None` never matches.
     fn alarm(&self, index: u8, max: u8) -> Option<Option<u8>> {
         let raw = self.get(index);
         if raw >= ANY {

@@ -4,17 +4,17 @@ use serde::{Deserialize, Serialize};
 
 const SECONDS_PER_DAY: i64 = 86_400;
 
-/// 400 years have this many days.
+/// Days in a 400-year Gregorian cycle.
 const DAYS_PER_CYCLE: i64 = 146_097;
 
 /// Days from 1 March of the year 0 to 1 January 1970.
 const UNIX_EPOCH_DAY: i64 = 719_468;
 
-/// Earlier and later moments than these years' are not shown.
+/// The representable range, years 0 to 9999, in Unix seconds.
 const MAX_SECONDS: i64 = 253_402_300_799;
 const MIN_SECONDS: i64 = -62_167_219_200;
 
-/// A moment as a clock shows it.
+/// A calendar date and time of day.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CalendarDate {
     /// 0 to 9999.
@@ -29,7 +29,7 @@ pub(super) struct CalendarDate {
 }
 
 impl CalendarDate {
-    /// The date of a moment in Unix seconds, or the first or last one that can be shown.
+    /// Converts Unix seconds, clamped to the representable range.
     pub(super) fn of_unix(seconds: i64) -> Self {
         let seconds = seconds.clamp(MIN_SECONDS, MAX_SECONDS);
         let of_day = seconds.rem_euclid(SECONDS_PER_DAY);
@@ -44,7 +44,8 @@ impl CalendarDate {
         rest -= four_years * 1_461;
         let year = (rest / 365).min(3);
         rest -= year * 365;
-        // From March on, five months have 153 days, in an order that this division follows.
+        // From March on, every five months have 153 days, in a pattern that this division
+        // reproduces.
         let month = (5 * rest + 2) / 153;
         let day = rest - (153 * month + 2) / 5 + 1;
         let year = 400 * cycle + 100 * century + 4 * four_years + year;
@@ -58,7 +59,7 @@ impl CalendarDate {
         }
     }
 
-    /// The Unix seconds of this date. A day that the month does not have is one of the next month.
+    /// Converts to Unix seconds. A day beyond the end of the month overflows into the next month.
     pub(super) fn to_unix(self) -> i64 {
         let (year, month) = match self.month {
             month @ 3.. => (self.year, i64::from(month) - 3),

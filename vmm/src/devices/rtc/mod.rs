@@ -1,7 +1,7 @@
-//! The MC146818 real-time clock and its 128 bytes of CMOS RAM.
+//! The MC146818 real-time clock (RTC) and its 128 bytes of CMOS RAM.
 //!
-//! The clock is never stepped: what it shows is computed from virtual time. Interrupt flags are
-//! brought up to date when the guest looks at it, and at the deadlines of enabled interrupts.
+//! The clock does not tick: its value is computed from virtual time. Interrupt flags are updated on
+//! guest accesses and at the deadlines of enabled interrupts.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,10 +17,10 @@ mod tests;
 
 use registers::*;
 
-/// The moment of power-on unless configured otherwise, 2024-01-01T00:00:00Z, in Unix seconds.
+/// The default power-on date, 2024-01-01T00:00:00Z, in Unix seconds.
 pub const DEFAULT_EPOCH: i64 = 1_704_067_200;
 
-/// The index of the century register, which the FADT has to tell.
+/// The index of the century register, as declared in the FADT.
 pub const CENTURY: u8 = 0x32;
 
 /// The ISA interrupt.
@@ -41,14 +41,14 @@ const TIME_BASE: i128 = 32_768;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RtcState {
     index: u8,
-    /// The CMOS RAM, whose first bytes are the registers that are not computed: alarm and control.
+    /// The CMOS RAM. Its first bytes hold the stored (not computed) registers: alarm and control.
     ram: [[u8; 32]; 4],
     /// The clock shows `base` at `anchor` nanoseconds, which may be before power-on.
     base: i64,
     anchor: i64,
-    /// What the clock shows while it stands still.
+    /// The frozen date while the clock is stopped.
     held: Option<CalendarDate>,
-    /// The moment up to which the interrupt flags are known.
+    /// The time up to which the interrupt flags are current.
     known: VirtTime,
     /// The level of the interrupt line.
     line: bool,
@@ -72,8 +72,8 @@ impl RtcState {
         clock
     }
 
-    /// A clock that shows the second of `nanos` (since 1970, UTC) at power-on, and the next one when that
-    /// begins.
+    /// A clock that starts at `nanos` (since 1970, UTC). The fraction of a second determines the
+    /// first update.
     pub fn at(nanos: i64) -> Self {
         Self {
             anchor: -nanos.rem_euclid(NANOS_PER_SECOND),
@@ -81,13 +81,13 @@ impl RtcState {
         }
     }
 
-    /// The clock jumps by so many nanoseconds, at which no alarm rings that lies between. One that is just
-    /// being set, and so stands still, shows what it is set to.
+    /// Steps the clock by `by` nanoseconds without firing the alarms in between. A clock that the
+    /// guest has stopped to set it keeps the date being set.
     pub fn shift(&mut self, by: i64, now: VirtTime, effects: &mut Vec<DeviceEffect>) {
         self.expire(now, effects);
         self.base = self.base.saturating_add(by.div_euclid(NANOS_PER_SECOND));
         self.anchor = self.anchor.saturating_sub(by.rem_euclid(NANOS_PER_SECOND));
-        // Many small jumps must not add up to an anchor that is far away.
+        // Normalize, so that many small steps do not accumulate in the anchor.
         self.base = self
             .base
             .saturating_sub(self.anchor.div_euclid(NANOS_PER_SECOND) + 1);
@@ -110,8 +110,8 @@ impl RtcState {
         value
     }
 
-    /// Writes a port. The bit of port 0x70 that masks NMIs has no effect, because no NMI comes from
-    /// the places that it would mask.
+    /// Writes a port. The NMI mask bit of port 0x70 has no effect, because none of the NMI sources
+    /// that it masks exists.
     pub fn write(&mut self, port: u16, value: u8, now: VirtTime, effects: &mut Vec<DeviceEffect>) {
         match port {
             0x70 => self.index = value & 0x7f,
@@ -124,8 +124,7 @@ impl RtcState {
         }
     }
 
-    /// The moment at which [`Self::expire`] wants to be called. There is none while the line is
-    /// asserted, because nothing can assert it more.
+    /// When [`Self::expire`] must be called next. `None` while the line is already asserted.
     pub fn deadline(&self) -> DeviceDeadline {
         let enabled = self.get(B) & FLAGS;
         if enabled == 0 || self.line {
@@ -141,7 +140,8 @@ impl RtcState {
             .min()
     }
 
-    /// Lets alarms and periodic and update interrupts (ISA interrupt 8) happen up to `now`.
+    /// Sets the alarm, periodic and update flags that are due by `now`, and updates ISA interrupt
+    /// 8.
     pub fn expire(&mut self, now: VirtTime, effects: &mut Vec<DeviceEffect>) {
         let happened = |next: DeviceDeadline| next.is_some_and(|time| time <= now);
         let mut flags = 0;
@@ -150,7 +150,7 @@ impl RtcState {
         }
         if happened(self.next_update()) {
             flags |= FLAG_UPDATE;
-            // An alarm comes only with an update, and is more work to find.
+            // An alarm coincides with an update and is more expensive to compute.
             if happened(self.next_alarm()) {
                 flags |= FLAG_ALARM;
             }
@@ -160,7 +160,7 @@ impl RtcState {
         self.update_line(effects);
     }
 
-    /// Makes the interrupt request flag and the line follow the flags and their enables.
+    /// Recomputes the interrupt request flag and the line from the flags and their enable bits.
     fn update_line(&mut self, effects: &mut Vec<DeviceEffect>) {
         let flags = self.get(C) & FLAGS;
         let line = flags & self.get(B) != 0;
@@ -181,13 +181,13 @@ impl RtcState {
             .saturating_sub(self.anchor)
     }
 
-    /// What the clock would show at `now` in Unix seconds if nothing held it.
+    /// The clock's value at `now` in Unix seconds, ignoring any hold.
     fn seconds(&self, now: VirtTime) -> i64 {
         self.base
             .saturating_add(self.since_anchor(now).div_euclid(NANOS_PER_SECOND))
     }
 
-    /// The moment at which the clock shows `seconds`.
+    /// The virtual time at which the clock reaches `seconds`.
     fn time_of(&self, seconds: i64) -> DeviceDeadline {
         let nanos = (i128::from(seconds) - i128::from(self.base)) * i128::from(NANOS_PER_SECOND);
         u64::try_from(nanos + i128::from(self.anchor))
@@ -213,7 +213,7 @@ impl RtcState {
         let ticks: i128 = match self.get(A) & A_RATE {
             _ if self.is_divider_reset() => return None,
             0 => return None,
-            // The two fastest rates stand for others, because they are used with another crystal.
+            // With a 32,768 Hz crystal, rates 1 and 2 alias rates 8 and 9.
             rate @ 1..=2 => 1 << (rate + 6),
             rate => 1 << (rate - 1),
         };

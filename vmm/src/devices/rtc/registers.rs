@@ -1,4 +1,4 @@
-//! The registers of the clock.
+//! The RTC's registers: their layout and their BCD, binary and twelve-hour encodings.
 
 use super::*;
 
@@ -38,7 +38,7 @@ pub(super) const C_REQUEST: u8 = 0x80;
 /// Register D: the battery is good.
 pub(super) const D_VALID: u8 = 0x80;
 
-/// The afternoon in a register of the twelve-hour mode.
+/// The PM bit of an hour register in twelve-hour mode.
 const PM: u8 = 0x80;
 
 impl RtcState {
@@ -85,8 +85,8 @@ impl RtcState {
         self.held.is_none() && into_second >= NANOS_PER_SECOND - UPDATE_NOTICE_NANOS
     }
 
-    /// Values that a clock can't show become the nearest one that it can. The day of the week
-    /// follows from the date and can't be set.
+    /// Writes a register, clamping out-of-range values. The day of the week is derived from the
+    /// date and cannot be set.
     pub(super) fn write_register(&mut self, index: u8, value: u8, now: VirtTime) {
         let mut date = self.date(now);
         let decoded = self.decode(value);
@@ -128,14 +128,14 @@ impl RtcState {
 
     fn write_b(&mut self, value: u8, now: VirtTime) {
         let date = self.date(now);
-        // Setting the clock stops its updates, and with them the wish to hear of them.
+        // Setting the SET bit clears the update interrupt enable.
         let forbidden = if value & B_SET != 0 { FLAG_UPDATE } else { 0 };
         self.set(B, value & !forbidden);
         self.hold_or_run(date, now);
     }
 
-    /// Holds the clock at `date` while it is being set or its divider is in reset, and lets it run
-    /// on from there otherwise.
+    /// Stops the clock at `date` while the SET bit or the divider reset is active, and otherwise
+    /// resumes it from there.
     fn hold_or_run(&mut self, date: CalendarDate, now: VirtTime) {
         let hold = self.get(B) & B_SET != 0 || self.is_divider_reset();
         if hold {
@@ -153,7 +153,7 @@ impl RtcState {
         }
     }
 
-    /// The number in a register; what is no BCD is out of every range.
+    /// Decodes a register. Invalid BCD gives `u8::MAX`, which is out of range for every field.
     pub(super) fn decode(&self, raw: u8) -> u8 {
         if self.get(B) & B_BINARY != 0 {
             return raw;

@@ -28,8 +28,8 @@ fn line(asserted: bool) -> [DeviceEffect; 1] {
     [DeviceEffect::Irq { line: 8, asserted }]
 }
 
-/// Steps the clock to its deadline, at which the line must rise, and acknowledges. Returns the
-/// moment and register C.
+/// Advances to the deadline, checks that the line rises, and acknowledges. Returns the time and
+/// register C.
 fn interrupt(clock: &mut RtcState) -> (u64, u8) {
     let time = clock.deadline().expect("no deadline");
     let mut effects = Vec::new();
@@ -253,7 +253,7 @@ fn flags_rise_without_interrupt_while_disabled() {
     assert_eq!(read(&mut clock, C, seconds(5)), 0);
     // The alarm registers of a new clock name midnight.
     assert_eq!(read(&mut clock, C, seconds(86_400)), FLAGS);
-    // A flag that is up already interrupts as soon as it is enabled.
+    // A flag that is already set interrupts as soon as it is enabled.
     assert_eq!(
         write(&mut clock, B, B_24_HOURS | FLAG_UPDATE, seconds(86_407)),
         line(true)

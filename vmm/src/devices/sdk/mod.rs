@@ -1,7 +1,8 @@
-//! The port through which programs in a guest call the machine.
+//! The SDK port: the hypercall interface for guest programs.
 //!
-//! A call is one OUT; see [`chaosrun_protocol::port`] for the block that it points to. The access only
-//! notes the call, and the machine serves it before anything else is executed.
+//! A call is one OUT instruction with RDI pointing to a call block; [`chaosrun_protocol::port`]
+//! defines the block. The port write only records the call. The machine serves it before the next
+//! instruction.
 
 mod paging;
 mod realtime;
@@ -31,33 +32,33 @@ const RDI: usize = 7;
 /// The state of the port.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SdkState {
-    /// The node's name, with which the names of its streams start.
+    /// The node's name, which prefixes its stream names.
     node: String,
-    /// The call that waits to be served: the vCPU that made it and what it wrote.
+    /// The pending call: the calling vCPU and the value that it wrote.
     waiting: Option<(u32, u32)>,
-    /// The next decision of each stream that programs have drawn from.
+    /// The position of each stream that guest programs have drawn from.
     streams: BTreeMap<String, u64>,
 }
 
-/// What the port answers with besides its own state.
+/// The machine state that SDK calls read.
 #[derive(Debug, Clone, Copy)]
 pub struct SdkContext<'a> {
-    /// Where random numbers come from.
+    /// The source of random numbers.
     pub tape: &'a Tape,
-    /// The date.
+    /// The guest's real-time clock.
     pub wall: &'a RealtimeClock,
-    /// When the guest last read the time stamp counter, if the engine sees that.
+    /// When the guest last read the TSC, if the engine intercepts that.
     pub tsc_read: Option<VirtTime>,
-    /// The node's description, if the machine has one.
+    /// The node's identity blob, if it has one.
     pub identity: Option<&'a [u8]>,
-    /// The present moment.
+    /// The current virtual time.
     pub now: VirtTime,
 }
 
-/// What a call is answered with.
+/// The result of a successful call.
 struct SdkReply {
     reply: u64,
-    /// What takes the place of the payload, from its beginning on.
+    /// Bytes that overwrite the start of the call's payload.
     payload: Vec<u8>,
 }
 
@@ -71,7 +72,7 @@ impl SdkReply {
 }
 
 impl SdkState {
-    /// The port of a node.
+    /// Creates the port for the node named `node`.
     pub fn new(node: &str) -> Self {
         Self {
             node: node.to_owned(),
@@ -85,7 +86,7 @@ impl SdkState {
         &self.node
     }
 
-    /// With the call that waits at another port, of which it is a copy otherwise.
+    /// Takes over the pending call of `other`.
     pub fn with_pending_call_from(mut self, other: &Self) -> Self {
         self.waiting = other.waiting;
         self
@@ -96,20 +97,21 @@ impl SdkState {
         port >= PORT && port < PORT + PORT_COUNT
     }
 
-    /// vCPU `vcpu` writes to a port. Only a write of 32 bits to the first port is a call.
+    /// Handles a port write by `vcpu`. Only a 32-bit write to the first port is a call.
     pub fn write(&mut self, vcpu: u32, port: u16, size: u8, value: u32) {
         if port == PORT && size == 4 {
-            // One instruction that writes repeatedly makes one call.
+            // A `REP OUTS` counts as one call.
             self.waiting.get_or_insert((vcpu, value));
         }
     }
 
-    /// The vCPU whose call waits to be served.
+    /// The vCPU with a pending call.
     pub fn caller(&self) -> Option<u32> {
         self.waiting.map(|(vcpu, _)| vcpu)
     }
 
-    /// Whether the call that waits can be answered only by a machine that knows which node it is.
+    /// Whether the pending call depends on the node's identity, which ends the shared part of the
+    /// boot.
     pub fn needs_identity(&self, caller: &CpuState, memory: &CpuMemory) -> bool {
         let header = AddressSpaceView::of(caller).and_then(|view| {
             let mut header = [0; HEADER_SIZE];
@@ -120,7 +122,7 @@ impl SdkState {
         self.waiting.is_some() && op.is_some_and(|(op, _)| op.needs_identity())
     }
 
-    /// Serves the call that waits. `caller` is the state of the vCPU that made it.
+    /// Serves the pending call. `caller` is the state of the calling vCPU.
     pub fn serve(
         &mut self,
         caller: &CpuState,
@@ -144,8 +146,8 @@ impl SdkState {
         effects.push(DeviceEffect::BadSdkCall(refused));
     }
 
-    /// Reads a block, does what it says and writes the answer. Nothing happens if a page of it is
-    /// not mapped: the program will call again.
+    /// Reads the call block, executes the call and writes the reply. If a page of the block is
+    /// unmapped, nothing happens, and the program retries.
     fn call(
         &mut self,
         view: &AddressSpaceView,
@@ -157,7 +159,7 @@ impl SdkState {
         let mut header = [0; HEADER_SIZE];
         view.read(memory, block, &mut header)?;
         let header = Header::from_bytes(&header);
-        // Both have to be writable before anything happens.
+        // Check that the status and the reply are writable before causing any effect.
         let status = |offset: usize| block.wrapping_add(offset as u64);
         view.translate(memory, status(STATUS_OFFSET), true)?;
         view.translate(memory, status(REPLY_OFFSET), true)?;
@@ -183,7 +185,7 @@ impl SdkState {
         Ok(checked.map(drop))
     }
 
-    /// Does what is asked. Returns the reply.
+    /// Executes one operation.
     fn dispatch(
         &mut self,
         op: Op,
@@ -213,7 +215,7 @@ impl SdkState {
         }
     }
 
-    /// How far the streams of random numbers are.
+    /// The positions of the random streams that guest programs have used.
     pub fn stream_positions(&self) -> Vec<StreamState> {
         let streams = self.streams.iter();
         let state = |(name, next): (&String, &u64)| StreamState {
@@ -223,7 +225,8 @@ impl SdkState {
         streams.map(state).collect()
     }
 
-    /// The next number of a stream.
+    /// Draws from the stream `name`. Beyond `MAX_STREAMS` names, all new ones share a single
+    /// stream.
     fn random(&mut self, name: &str, tape: &Tape) -> u64 {
         let full = format!("{}/sdk/{name}", self.node);
         let known = self.streams.contains_key(&full) || self.streams.len() < MAX_STREAMS;
@@ -235,16 +238,17 @@ impl SdkState {
         let next = self.streams.entry(name.clone()).or_insert(0);
         let state = StreamState { name, next: *next };
         *next += 1;
-        // One more is the stream that all further names share.
+        // The extra entry is the shared overflow stream.
         invariant!(
             self.streams.len() <= MAX_STREAMS + 1,
-            "a guest made the machine remember too many streams"
+            "the guest created more streams than the limit allows"
         );
         tape.resume(&state).any()
     }
 }
 
-/// The part of a node's description from an offset on that fits where the offset was.
+/// Returns the chunk of the identity blob that starts at the offset given in `payload`, at most as
+/// long as `payload`.
 fn identity_chunk(all: &[u8], payload: &[u8]) -> Result<SdkReply, &'static str> {
     let offset: [u8; OFFSET_SIZE] = *payload.first_chunk().ok_or("there is no offset")?;
     let offset = usize::try_from(u64::from_le_bytes(offset)).unwrap_or(usize::MAX);

@@ -1,4 +1,4 @@
-//! Guest-virtual memory as a vCPU sees it in long mode (Intel SDM vol. 3, 4.5).
+//! A long-mode page table walker for SDK call blocks (Intel SDM vol. 3, 4.5).
 
 use chaosrun_x86::{CpuMemory, CpuState};
 
@@ -14,20 +14,20 @@ const EFER_LONG_MODE_ACTIVE: u64 = 1 << 10;
 /// The index of CS.
 const CS: usize = 1;
 
-/// The page tables of a vCPU and its right to use them.
+/// A vCPU's address space and privilege level.
 pub(super) struct AddressSpaceView {
     root: u64,
     levels: u32,
-    /// Whether the vCPU may only touch pages of programs.
+    /// Whether the vCPU is in user mode and so limited to user pages.
     user: bool,
 }
 
-/// A page that is not there, or not for this caller.
+/// The page is unmapped, or the caller lacks permission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct NotMapped;
 
 impl AddressSpaceView {
-    /// The view of a vCPU, unless it is not in long mode.
+    /// The vCPU's address space, or `None` if it is not in long mode.
     pub fn of(state: &CpuState) -> Option<Self> {
         let long = state.cr0 & CR0_PAGING != 0 && state.msrs.efer & EFER_LONG_MODE_ACTIVE != 0;
         long.then_some(Self {
@@ -94,7 +94,7 @@ impl AddressSpaceView {
         }
     }
 
-    /// The physical address of a virtual one.
+    /// Translates a virtual address to a physical one.
     pub fn translate(
         &self,
         memory: &CpuMemory,

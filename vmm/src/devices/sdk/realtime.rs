@@ -1,26 +1,26 @@
-//! What a machine's wall clock ought to show.
+//! The guest's real-time clock, with nanosecond resolution.
 //!
-//! The CMOS clock has whole seconds, and a kernel that boots takes the second as if it began at that
-//! moment. So the machine knows the date to the nanosecond besides, and programs ask for it at the SDK's
-//! port: the first program of a guest before it starts another one, and when it is told that a fault
-//! has moved the clock.
+//! The RTC has whole seconds only, and a booting kernel assumes that the second has just begun. The
+//! machine therefore also tracks the exact date, and guest init reads it through the SDK port: once
+//! before it starts any program, and again whenever a fault moves the clock.
 
 use serde::{Deserialize, Serialize};
 
 use crate::time::VirtTime;
 
-/// The date of a machine, in nanoseconds since 1970, UTC. What does not fit in 64 bits, which is before
-/// 1678 or after 2261, counts as the nearest that does.
+/// A machine's date in nanoseconds since 1970, UTC. It saturates at the limits of `i64`, the years
+/// 1678 and 2261.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RealtimeClock {
-    /// The date at power-on as it would be without faults.
+    /// The date at power-on, without faults.
     start_ns: i64,
-    /// How far faults have moved it since.
+    /// The total offset that clock faults have applied.
     offset_ns: i64,
 }
 
 impl RealtimeClock {
-    /// A clock that shows `start_ns + moved_ns` at power-on, of which faults are to blame for `moved_ns`.
+    /// A clock that reads `start_ns + moved_ns` at power-on, where `moved_ns` is the offset from
+    /// clock faults.
     pub fn new(start_ns: i64, moved_ns: i64) -> Self {
         Self {
             start_ns,
@@ -28,19 +28,19 @@ impl RealtimeClock {
         }
     }
 
-    /// The date at the machine's moment `now`.
+    /// The date at machine time `now`.
     pub fn at(&self, now: VirtTime) -> i64 {
         let passed = i64::try_from(now.0).unwrap_or(i64::MAX);
         let moved = self.start_ns.saturating_add(self.offset_ns);
         moved.saturating_add(passed)
     }
 
-    /// How far faults have moved it.
+    /// The total offset from clock faults, in nanoseconds.
     pub fn offset_ns(&self) -> i64 {
         self.offset_ns
     }
 
-    /// From now on faults have moved it so far. Returns by how much it jumps.
+    /// Sets the total offset from clock faults. Returns the resulting step in nanoseconds.
     pub fn set_offset(&mut self, moved_ns: i64) -> i64 {
         let by = moved_ns.saturating_sub(self.offset_ns);
         self.offset_ns = moved_ns;

@@ -1,4 +1,4 @@
-//! Tests of the SDK port with page tables made by hand.
+//! Tests of the SDK port with hand-built page tables.
 
 use chaosrun_protocol::port::STATUS_NONE;
 
@@ -14,7 +14,7 @@ const ALL: u64 = PRESENT | WRITABLE | USER;
 /// Page tables.
 const ROOT: u64 = 0x1000;
 const TABLES: [u64; 3] = [0x2000, 0x3000, 0x4000];
-/// Where programs see their block, and the two pages behind it in the wrong order.
+/// The call block's virtual address, and the two physical pages that back it, in reverse order.
 const BLOCK: u64 = 0x7fff_0000_0000;
 const FIRST: u64 = 0x9000;
 const SECOND: u64 = 0x8000;
@@ -23,12 +23,12 @@ fn put(ram: &mut GuestRam, table: u64, index: u64, entry: u64) {
     assert!(ram.write(table + 8 * index, &entry.to_le_bytes()));
 }
 
-/// The indices of an address, from the root's on.
+/// The page table indices of an address, starting at the root.
 fn indices(address: u64) -> [u64; 4] {
     [39, 30, 21, 12].map(|shift| address >> shift & 511)
 }
 
-/// RAM in which the two pages are mapped with these rights.
+/// RAM that maps the two pages with the given permissions.
 fn mapped(rights: u64) -> GuestRam {
     let mut ram = GuestRam::new(4 << 20).unwrap();
     let [root, first, second, third] = indices(BLOCK);
@@ -74,7 +74,7 @@ impl SdkFixture {
         }
     }
 
-    /// Calls and returns the header behind `gpa` afterwards.
+    /// Makes a call and returns the resulting header at `gpa`.
     fn call(&mut self, caller: &CpuState, gpa: u64) -> Header {
         self.sdk.write(0, PORT, 4, 0);
         assert_eq!(self.sdk.caller(), Some(0));
@@ -138,7 +138,7 @@ fn pages_that_the_caller_may_not_touch_stay_as_they_are() {
         assert_eq!(header, Header::new(Op::Hello, 0), "{rights} {address:#x}");
         assert_eq!(fixture.effects, []);
     }
-    // The kernel itself may use its own pages.
+    // The kernel may use supervisor pages.
     let mut fixture = SdkFixture::new(mapped(PRESENT | WRITABLE));
     fixture.block(Header::new(Op::Hello, 0), &[]);
     let mut kernel = program(BLOCK);
@@ -276,7 +276,7 @@ fn random_numbers_are_those_of_the_named_stream() {
     for name in 0..254 {
         draw(format!("name{name}").as_bytes());
     }
-    // No room for more names: they share a stream, and the known ones go on.
+    // The stream limit is reached: new names share a stream, and existing streams continue.
     let mut shared = tape.stream("n1/sdk");
     assert_eq!(draw(b"more"), (STATUS_DONE, shared.any()));
     assert_eq!(draw(b"yet more"), (STATUS_DONE, shared.any()));
@@ -301,7 +301,8 @@ fn date_is_returned_for_now_and_for_the_last_tsc_read() {
     assert_eq!(ask(&mut fixture, Op::Date, b"x").0, STATUS_REFUSED);
 }
 
-/// Asks for the description from `offset` on with room for `room` bytes: the header afterwards, and the room.
+/// Reads the identity from `offset` into a buffer of `room` bytes. Returns the header and the
+/// buffer.
 fn ask(fixture: &mut SdkFixture, offset: u64, room: usize) -> (Header, Vec<u8>) {
     let mut payload = vec![0xee; room];
     payload[..8].copy_from_slice(&offset.to_le_bytes());
@@ -334,7 +335,7 @@ fn identity_is_read_in_chunks_across_pages() {
         let rest = &TEXT[offset as usize..];
         let part = rest.len().min(room);
         assert_eq!(message[..part], rest[..part], "{offset} {room}");
-        // The offset is left where nothing takes its place.
+        // The rest of the buffer, including the offset, is unchanged.
         let mut before = vec![0xee; room];
         before[..8].copy_from_slice(&offset.to_le_bytes());
         assert_eq!(message[part..], before[part..], "{offset} {room}");
@@ -351,7 +352,7 @@ fn a_description_is_written_whole_or_not_at_all() {
     let mut fixture = SdkFixture::new(mapped(ALL));
     fixture.identity = Some(&[7; 6000]);
     fixture.block(Header::new(Op::Node, 6000), &[0; 6000]);
-    // The second page can be read, and not be written.
+    // The second page is read-only.
     let [.., third] = indices(BLOCK);
     put(
         &mut fixture.ram,
@@ -381,7 +382,7 @@ fn only_node_specific_calls_need_an_identity() {
         fixture.block(Header::new(op, 8), &[0; 8]);
         let needs =
             |fixture: &SdkFixture| fixture.sdk.needs_identity(&program(BLOCK), &fixture.ram);
-        assert!(!needs(&fixture), "nobody calls yet");
+        assert!(!needs(&fixture), "no call is pending yet");
         fixture.sdk.write(0, PORT, 4, 0);
         assert_eq!(needs(&fixture), expected, "{op:?}");
         fixture.call(&program(BLOCK), FIRST);

@@ -1,9 +1,9 @@
 //! The first serial port (COM1): a 16550A.
 //!
-//! The registers are those of [`vm_superio::Serial`], which lives only for the time of an access:
-//! what stays is [`SerialState`]. That model triggers an interrupt as an event; here it is a level,
-//! which stays up while an enabled condition holds, and a condition that a read of the
-//! identification register did not report is not lost.
+//! Register behavior comes from [`vm_superio::Serial`], which is rebuilt from [`SerialState`] for
+//! each access. That model signals interrupts as events. Here the interrupt is a level that stays
+//! high while an enabled condition holds, and reading the identification register clears only the
+//! condition that it reports.
 
 use std::convert::Infallible;
 
@@ -83,7 +83,7 @@ impl SerialState {
         let mut value = 0;
         self.step(|uart| value = uart.read(offset), effects);
         if offset == IDENTIFICATION && both == RECEIVED | TRANSMITTED {
-            // Only the first of two conditions is reported, and only what is reported is cleared.
+            // With two conditions pending, only the higher-priority one is reported and cleared.
             value &= !TRANSMITTED;
             self.interrupt_identification |= TRANSMITTED;
             self.update(effects);
@@ -91,7 +91,7 @@ impl SerialState {
         value
     }
 
-    /// Writes a port. A byte that goes out is an [`DeviceEffect::Console`].
+    /// Writes a port. A transmitted byte becomes a [`DeviceEffect::Console`].
     pub fn write(&mut self, port: u16, value: u8, effects: &mut Vec<DeviceEffect>) {
         let offset = (port & 7) as u8;
         if offset == FIFO_CONTROL && value & FIFO_CLEAR_RECEIVED != 0 {
@@ -106,8 +106,8 @@ impl SerialState {
         );
     }
 
-    /// Puts `bytes` into the receive FIFO and returns how many of them fit. In loopback mode the
-    /// port is cut off from the line, and none does.
+    /// Puts `bytes` into the receive FIFO and returns how many fit. In loopback mode the port is
+    /// disconnected and accepts none.
     pub fn enqueue(&mut self, bytes: &[u8], effects: &mut Vec<DeviceEffect>) -> usize {
         let mut count = 0;
         self.step(
@@ -117,14 +117,13 @@ impl SerialState {
         count
     }
 
-    /// Lets `access` happen to the registers, and brings the interrupt line and the console up to
-    /// date.
+    /// Applies `access` to the registers, then emits console output and updates the interrupt line.
     fn step(
         &mut self,
         access: impl FnOnce(&mut Serial<NoopTrigger, NoEvents, Vec<u8>>),
         effects: &mut Vec<DeviceEffect>,
     ) {
-        // A FIFO of more than its size can only come from a snapshot that was tampered with.
+        // Only a tampered snapshot can have an oversized FIFO.
         self.received.truncate(FIFO_SIZE);
         let Ok(mut uart) = Serial::from_state(&self.to_uart(), NoopTrigger, NoEvents, Vec::new())
         else {
@@ -139,7 +138,7 @@ impl SerialState {
         self.update(effects);
     }
 
-    /// Makes the identification register and the interrupt line agree with the conditions.
+    /// Recomputes the identification register and the interrupt line from the pending conditions.
     fn update(&mut self, effects: &mut Vec<DeviceEffect>) {
         let mut conditions = self.interrupt_identification & TRANSMITTED;
         if self.interrupt_enable & ENABLE_TRANSMITTED == 0 {

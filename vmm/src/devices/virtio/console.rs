@@ -1,5 +1,4 @@
-//! The control console (virtio 1.2, 5.3): one port, through which the world outside talks to the
-//! guest's init.
+//! The control console (virtio 1.2, 5.3): a single-port channel between the host and guest init.
 
 use std::collections::VecDeque;
 
@@ -13,17 +12,17 @@ use crate::invariant::invariant;
 
 const RECEIVE: usize = 0;
 const TRANSMIT: usize = 1;
-/// Bytes that wait for the guest at most.
+/// The maximum bytes queued for the guest.
 const WAITING_MAX: usize = 1 << 20;
-/// Bytes taken from one request at most.
+/// The maximum bytes read from one transmit request.
 const REQUEST_MAX: u64 = 1 << 20;
 
-/// The registers after reset.
+/// The transport after reset.
 pub(super) fn transport() -> MmioTransport {
     MmioTransport::new(ID_CONSOLE, 0, 2)
 }
 
-/// The state behind the registers.
+/// The state of the control console.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConsoleState {
     waiting: VecDeque<u8>,
@@ -31,12 +30,12 @@ pub struct ConsoleState {
 }
 
 impl ConsoleState {
-    /// Bytes from outside that were dropped because too many waited.
+    /// The number of host bytes dropped because the queue was full.
     pub fn dropped(&self) -> u64 {
         self.dropped
     }
 
-    /// Bytes arrive, which wait until the guest has buffers.
+    /// Queues bytes from the host until the guest provides buffers.
     pub fn receive(&mut self, bytes: &[u8]) {
         let room = WAITING_MAX.saturating_sub(self.waiting.len());
         let (kept, lost) = bytes.split_at(bytes.len().min(room));
@@ -44,14 +43,14 @@ impl ConsoleState {
         self.dropped += lost.len() as u64;
         invariant!(
             self.waiting.len() <= WAITING_MAX,
-            "too many bytes wait for the guest"
+            "the control console's queue exceeds its limit"
         );
     }
 
-    /// Moves bytes both ways.
+    /// Processes the transmit and receive queues.
     ///
     /// # Errors
-    /// If a queue makes no sense.
+    /// If a queue is malformed.
     pub(super) fn service(
         &mut self,
         transport: &mut MmioTransport,

@@ -1,21 +1,21 @@
-//! The source of random numbers (virtio 1.2, 5.4). They are decisions of the tape.
+//! The virtio entropy device (virtio 1.2, 5.4). Its bytes are drawn from the tape.
 
 use super::mmio::MmioTransport;
 use super::queue::{VirtqueueError, scatter, total_len};
 use super::{ID_ENTROPY, VirtioContext};
 
-/// The most bytes that one request gets.
+/// The maximum bytes returned per request.
 const REQUEST_MAX: u64 = 4096;
 
-/// The registers after reset.
+/// The transport after reset.
 pub(super) fn transport() -> MmioTransport {
     MmioTransport::new(ID_ENTROPY, 0, 1)
 }
 
-/// Fills all buffers that wait.
+/// Fills all available buffers.
 ///
 /// # Errors
-/// If the queue makes no sense.
+/// If the queue is malformed.
 pub(super) fn service(
     transport: &mut MmioTransport,
     env: &mut VirtioContext<'_>,

@@ -1,4 +1,4 @@
-//! The registers of a virtio device in memory (virtio 1.2, 4.2), the modern interface only.
+//! The virtio-mmio transport (virtio 1.2, 4.2), without the legacy interface.
 
 use chaosrun_x86::CpuMemory;
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,7 @@ const VERSION: u32 = 2;
 /// "CRUN", since no vendor is registered for MMIO.
 const VENDOR: u32 = 0x4e55_5243;
 
-/// What the register at `offset` shows where no device is: a placeholder without a function (4.2.3.1.1).
+/// Reads the register at `offset` of a placeholder slot, which has device ID 0 (4.2.3.1.1).
 pub fn read_placeholder(offset: u64) -> u32 {
     match offset {
         0x000 => MAGIC,
@@ -36,21 +36,21 @@ const FAILED: u32 = 128;
 const USED_BUFFER: u32 = 1;
 const CONFIG_CHANGE: u32 = 2;
 
-/// Where a device's own registers start.
+/// The offset of the device-specific configuration space.
 pub const CONFIG: u64 = 0x100;
 
-/// What a write to a register means to the device behind it.
+/// The action that a register write requires of the device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MmioWriteAction {
-    /// Nothing.
+    /// No action.
     Nothing,
-    /// The driver has work for it.
+    /// Process the queues.
     Work,
-    /// It has to forget everything.
+    /// Reset the device.
     Reset,
 }
 
-/// The state of a device's registers.
+/// The transport registers and queues of one device.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MmioTransport {
     device: u32,
@@ -63,12 +63,12 @@ pub struct MmioTransport {
     status: u32,
     interrupt: u32,
     generation: u32,
-    /// The queues that the driver has notified since they were last looked at, one bit each.
+    /// Bitmask of the queues that the driver has notified since they were last serviced.
     notified: u32,
 }
 
 impl MmioTransport {
-    /// The registers of a device with this ID after reset.
+    /// The transport after reset, for the virtio device ID `device`.
     pub fn new(device: u32, features: u64, queues: usize) -> Self {
         Self {
             device,
@@ -100,7 +100,7 @@ impl MmioTransport {
         self.interrupt != 0
     }
 
-    /// Whether the driver lets the device work.
+    /// Whether the driver has activated the device and it has not failed.
     pub fn is_live(&self) -> bool {
         self.status & (DRIVER_OK | NEEDS_RESET | FAILED) == DRIVER_OK
     }
@@ -116,15 +116,15 @@ impl MmioTransport {
         if self.is_live() { notified } else { 0 }
     }
 
-    /// Queue `index`.
+    /// The queue with this index.
     pub fn queue(&mut self, index: usize) -> &mut Virtqueue {
         &mut self.queues[index]
     }
 
-    /// Takes the next request of queue `index`.
+    /// Pops the next available chain of queue `index`.
     ///
     /// # Errors
-    /// If the queue makes no sense.
+    /// If the queue is malformed.
     pub fn pop(
         &mut self,
         memory: &CpuMemory,
@@ -133,10 +133,11 @@ impl MmioTransport {
         self.queues[index].pop(memory)
     }
 
-    /// Gives a request of queue `index` back, with an interrupt if the driver wants one.
+    /// Adds a chain to the used ring of queue `index`, and interrupts unless the driver suppresses
+    /// that.
     ///
     /// # Errors
-    /// If the queue makes no sense.
+    /// If the queue is malformed.
     pub fn push(
         &mut self,
         memory: &mut CpuMemory,
@@ -150,7 +151,8 @@ impl MmioTransport {
         Ok(())
     }
 
-    /// The driver broke the rules: nothing happens any more until it resets the device.
+    /// Sets DEVICE_NEEDS_RESET after a protocol violation. The device stops until the driver resets
+    /// it.
     pub fn set_needs_reset(&mut self) {
         self.status |= NEEDS_RESET;
         self.interrupt |= CONFIG_CHANGE;
@@ -169,7 +171,7 @@ impl MmioTransport {
             0x044 => queue.map_or(0, |queue| queue.ready.into()),
             0x060 => self.interrupt,
             0x070 => self.status,
-            // There is no shared memory, which a length of all ones tells (4.2.2.1).
+            // A length of all ones means that there is no shared memory region (4.2.2.1).
             0x0b0..=0x0bc => u32::MAX,
             0x0fc => self.generation,
             _ => 0,
@@ -222,7 +224,7 @@ impl MmioTransport {
             "the driver has features that the device did not offer"
         );
         if self.is_live() && !was_live {
-            // What the driver put into the queues before counts from here on.
+            // Process any buffers that the driver queued before DRIVER_OK.
             self.notified = (1 << self.queues.len()) - 1;
             return MmioWriteAction::Work;
         }
@@ -238,7 +240,7 @@ impl MmioTransport {
             queue.ready = value & 1 != 0 && queue.is_valid();
             return;
         }
-        // A queue in use stays as it is.
+        // A ready queue cannot be reconfigured.
         if queue.ready {
             return;
         }

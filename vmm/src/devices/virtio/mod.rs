@@ -1,8 +1,8 @@
-//! The virtio devices of a machine (virtio 1.2), each behind registers in memory.
+//! The virtio devices (virtio 1.2) on the MMIO transport: console, entropy, block and network.
 //!
-//! A register access has no RAM at hand: a notification is only noted, and the machine calls
-//! [`VirtioState::service`] at the same virtual moment, before anything else is executed. So a
-//! device's work happens in one place, whether it was asked for by the guest, by time or from outside.
+//! A register access cannot reach guest RAM, so a queue notification only sets a flag. The machine
+//! then calls [`VirtioState::service`] at the same virtual time, before the next instruction.
+//! Notifications and request completions are both handled there.
 
 pub mod block;
 pub mod console;
@@ -34,25 +34,25 @@ const ID_BLOCK: u32 = 2;
 const ID_CONSOLE: u32 = 3;
 const ID_ENTROPY: u32 = 4;
 
-/// The interrupt lines that the devices share in turn.
+/// The number of interrupt lines, which devices share round-robin.
 pub const LINES: u32 = 8;
 
 /// The IOAPIC has a pin for each of the lines.
 const _: () = assert!(VIRTIO_GSI + LINES <= super::ioapic::PINS);
 
-/// What a device works with besides its own state.
+/// The machine resources that virtio devices use.
 pub struct VirtioContext<'a> {
-    /// The present moment.
+    /// The current virtual time.
     pub now: VirtTime,
     /// The guest's RAM.
     pub memory: &'a mut CpuMemory,
     /// The disks of the machine.
     pub disks: &'a mut [VirtualDisk],
-    /// The stream of the random numbers that the guest gets.
+    /// The stream that feeds the entropy device.
     pub entropy: &'a mut Stream,
 }
 
-/// What lies behind the registers.
+/// The device-specific state of a slot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 enum VirtioDevice {
     Console(ConsoleState),
@@ -61,7 +61,7 @@ enum VirtioDevice {
     Net(NetState),
 }
 
-/// One device.
+/// One device with its transport.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct VirtioDeviceSlot {
     transport: MmioTransport,
@@ -74,25 +74,25 @@ pub struct VirtioState {
     slots: Vec<VirtioDeviceSlot>,
     /// Levels of the shared interrupt lines, one bit each.
     lines: u8,
-    /// Whether all slots seem to be empty.
+    /// Whether all slots read as empty, as they do until the guest requests its identity.
     hidden: bool,
 }
 
-/// What makes up [`VirtioState`].
+/// The virtio devices that a machine has.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct VirtioDeviceSet<'a> {
     /// Whether there is a control console.
     pub console: bool,
-    /// Whether there is a source of random numbers.
+    /// Whether there is an entropy device.
     pub entropy: bool,
     /// The disks.
     pub disks: &'a [VirtualDisk],
-    /// The addresses of the network interfaces.
+    /// The MAC addresses of the network interfaces.
     pub nics: &'a [[u8; 6]],
 }
 
 impl VirtioDeviceSet<'_> {
-    /// How many devices that makes.
+    /// The total number of devices.
     pub fn count(&self) -> usize {
         let singles = usize::from(self.console) + usize::from(self.entropy);
         singles + self.disks.len() + self.nics.len()
@@ -105,7 +105,7 @@ impl VirtioState {
         Self::for_model(parts, MachineModel::V1)
     }
 
-    /// The devices after reset: console, source of random numbers, disks, network interfaces.
+    /// The devices after reset, in slot order: console, entropy, disks, network interfaces.
     pub fn for_model(parts: &VirtioDeviceSet<'_>, model: MachineModel) -> Self {
         let mut slots = Vec::with_capacity(parts.count());
         let mut add = |transport, device| slots.push(VirtioDeviceSlot { transport, device });
@@ -135,7 +135,8 @@ impl VirtioState {
         }
     }
 
-    /// From now on all slots seem to be empty, or no longer. Only for devices after reset.
+    /// Makes all slots read as empty, or reveals them. Valid only while the devices are in their
+    /// reset state.
     pub fn set_hidden(&mut self, hidden: bool) {
         self.hidden = hidden;
     }
@@ -150,7 +151,7 @@ impl VirtioState {
         self.slots.is_empty()
     }
 
-    /// Network interfaces in their order.
+    /// The network interfaces, in slot order.
     pub fn nics(&self) -> impl Iterator<Item = &NetState> {
         self.slots.iter().filter_map(|slot| match &slot.device {
             VirtioDevice::Net(net) => Some(net),
@@ -158,7 +159,7 @@ impl VirtioState {
         })
     }
 
-    /// Whether a device was asked to work, so that [`Self::service`] has to be called now.
+    /// Whether a queue was notified, so that [`Self::service`] must be called now.
     pub fn is_notified(&self) -> bool {
         self.slots.iter().any(|slot| slot.transport.is_notified())
     }
@@ -229,7 +230,7 @@ impl VirtioState {
         self.update_lines(effects);
     }
 
-    /// Lets the devices do what they were asked for and what is due.
+    /// Processes notified queues and completes due requests.
     pub fn service(&mut self, env: &mut VirtioContext<'_>, effects: &mut Vec<DeviceEffect>) {
         for slot in &mut self.slots {
             slot.try_or_fail_device(|slot| slot.service(env, effects));
@@ -237,7 +238,7 @@ impl VirtioState {
         self.update_lines(effects);
     }
 
-    /// A frame arrives at network interface `nic`.
+    /// Delivers a frame to network interface `nic`.
     pub fn receive_frame(
         &mut self,
         nic: usize,
@@ -255,7 +256,7 @@ impl VirtioState {
         self.update_lines(effects);
     }
 
-    /// Bytes arrive at the control console.
+    /// Delivers host bytes to the control console.
     pub fn receive_control(
         &mut self,
         bytes: &[u8],
@@ -271,7 +272,7 @@ impl VirtioState {
         self.update_lines(effects);
     }
 
-    /// A frame arrives at a network interface that has no driver yet.
+    /// Counts a dropped frame for a network interface that has no driver yet.
     pub fn drop_frame(&mut self, nic: usize) {
         let mut nets = self
             .slots
@@ -285,7 +286,7 @@ impl VirtioState {
         }
     }
 
-    /// Bytes arrive at a control console that has no driver yet.
+    /// Queues bytes for a control console that has no driver yet.
     pub fn queue_control(&mut self, bytes: &[u8]) {
         for slot in &mut self.slots {
             if let VirtioDevice::Console(console) = &mut slot.device {
@@ -294,7 +295,7 @@ impl VirtioState {
         }
     }
 
-    /// The machine ends: tells the disks of the writes that were under way.
+    /// Passes all in-flight writes to their disks as interrupted, at power-off.
     pub fn interrupt_disks(&mut self, memory: &CpuMemory, disks: &mut [VirtualDisk]) {
         for slot in &mut self.slots {
             if let VirtioDevice::Block(block) = &mut slot.device {
@@ -320,7 +321,7 @@ impl VirtioState {
 }
 
 impl VirtioDeviceSlot {
-    /// Lets the device work; it breaks down if the driver broke the rules.
+    /// Runs `work`, and marks the device as needing a reset if the driver violated the protocol.
     fn try_or_fail_device(&mut self, work: impl FnOnce(&mut Self) -> Result<(), VirtqueueError>) {
         if work(self).is_err() {
             self.transport.set_needs_reset();
@@ -330,7 +331,7 @@ impl VirtioDeviceSlot {
         }
     }
 
-    /// What is due, and then what was asked for.
+    /// Processes notified queues, then completes due block requests.
     fn service(
         &mut self,
         env: &mut VirtioContext<'_>,
@@ -350,7 +351,7 @@ impl VirtioDeviceSlot {
         Ok(())
     }
 
-    /// Looks through the queues.
+    /// Processes the queues of a live device.
     fn process_queues(
         &mut self,
         env: &mut VirtioContext<'_>,
@@ -368,7 +369,7 @@ impl VirtioDeviceSlot {
         }
     }
 
-    /// A byte of the configuration space; there are none behind its end.
+    /// Reads a byte of the configuration space; zero beyond its end.
     fn config(&self, at: usize) -> u8 {
         let byte = match &self.device {
             VirtioDevice::Block(block) => block.config(&self.transport).get(at).copied(),

@@ -1,6 +1,7 @@
-//! A network interface (virtio 1.2, 5.1). Frames go out and come in as they are on the wire, but for one
-//! offload that real interfaces have, too: the checksum of a packet that the guest sends is computed
-//! here if the guest asks, so that it neither computes it nor copies the packet into one piece for that.
+//! The virtio network device (virtio 1.2, 5.1).
+//!
+//! The only offload is the transmit checksum, which saves the guest from computing it and from
+//! linearizing the packet. Otherwise frames pass through unchanged.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,22 +18,22 @@ const FEATURE_MAC: u64 = 1 << 5;
 const FEATURE_MERGE_BUFFERS: u64 = 1 << 15;
 const FEATURE_STATUS: u64 = 1 << 16;
 
-/// The header in front of each frame (5.1.6).
+/// The size of the `virtio_net_hdr` that precedes each frame (5.1.6).
 const HEADER: usize = 12;
-/// The flag in its first byte that asks for a checksum.
+/// The header flag that requests a checksum.
 const NEEDS_CHECKSUM: u8 = 1 << 0;
-/// Where in it the offset in the frame is from which on the checksum is computed.
+/// The header offset of `csum_start`.
 const CHECKSUM_START: usize = 6;
-/// Where in it the offset from there is at which the checksum is put.
+/// The header offset of `csum_offset`.
 const CHECKSUM_OFFSET: usize = 8;
-/// Where in it the number of buffers is that a received frame takes.
+/// The header offset of `num_buffers`.
 const BUFFERS: usize = 10;
-/// An Ethernet header.
+/// The smallest frame: an Ethernet header.
 const FRAME_MIN: u64 = 14;
-/// An Ethernet header with a VLAN tag and the largest IP packet.
+/// The largest frame: an Ethernet header, a VLAN tag and the largest IP packet.
 const FRAME_MAX: u64 = 18 + 65_535;
 
-/// The registers after reset.
+/// The transport after reset.
 pub(super) fn transport() -> MmioTransport {
     MmioTransport::new(
         ID_NET,
@@ -41,20 +42,20 @@ pub(super) fn transport() -> MmioTransport {
     )
 }
 
-/// What a network interface has seen.
+/// Frame counters of a network interface.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NicCounters {
     /// Frames that the guest sent.
     pub sent: u64,
-    /// Frames that the guest sent and that can't be: too short, too long, or with a checksum outside.
+    /// Invalid frames from the guest: too short, too long, or with a checksum offset out of range.
     pub malformed: u64,
-    /// Frames that the guest got.
+    /// Frames delivered to the guest.
     pub received: u64,
     /// Frames that arrived while the guest had no buffers for them.
     pub dropped: u64,
 }
 
-/// The state behind the registers.
+/// The state of a virtio network device.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetState {
     nic: usize,
@@ -63,7 +64,7 @@ pub struct NetState {
 }
 
 impl NetState {
-    /// Network interface number `nic`.
+    /// Creates network interface number `nic`.
     pub fn new(nic: usize, mac: [u8; 6]) -> Self {
         Self {
             nic,
@@ -72,21 +73,21 @@ impl NetState {
         }
     }
 
-    /// What it has seen.
+    /// The frame counters.
     pub fn counters(&self) -> &NicCounters {
         &self.counters
     }
 
-    /// The bytes of the configuration space: address and status, which is "link up".
+    /// The configuration space: the MAC address and the status, which is always "link up".
     pub(super) fn config(&self) -> [u8; 8] {
         let [a, b, c, d, e, f] = self.mac;
         [a, b, c, d, e, f, 1, 0]
     }
 
-    /// Sends all frames that wait.
+    /// Transmits all queued frames.
     ///
     /// # Errors
-    /// If a queue makes no sense.
+    /// If the queue is malformed.
     pub(super) fn service(
         &mut self,
         transport: &mut MmioTransport,
@@ -107,15 +108,15 @@ impl NetState {
         Ok(())
     }
 
-    /// A frame arrives that the guest can't take.
+    /// Counts a frame that the guest could not receive.
     pub(super) fn count_drop(&mut self) {
         self.counters.dropped += 1;
     }
 
-    /// A frame arrives. It is dropped if the guest has no buffers for it.
+    /// Delivers a frame, or drops it if the guest has no buffers for it.
     ///
     /// # Errors
-    /// If a queue makes no sense.
+    /// If the queue is malformed.
     pub(super) fn receive(
         &mut self,
         transport: &mut MmioTransport,
@@ -144,14 +145,19 @@ impl NetState {
             rest = &rest[written as usize..];
             transport.push(env.memory, RECEIVE, head, written)?;
         }
-        // The buffers were taken because it fits; half a frame would be another one to the guest.
-        assert!(rest.is_empty(), "{} bytes of a frame are left", rest.len());
+        // `take_buffers` guarantees enough room. A truncated frame would silently corrupt guest
+        // data.
+        assert!(
+            rest.is_empty(),
+            "{} bytes of a frame did not fit its buffers",
+            rest.len()
+        );
         Ok(())
     }
 }
 
-/// The frame that the guest sends in these buffers, or none if it can't be one. Whether the driver may ask
-/// for checksums is in `checksums`.
+/// Reads a transmitted frame from its buffers, or returns `None` if it is invalid. `checksums` says
+/// whether checksum offload was negotiated.
 fn read_frame(
     env: &VirtioContext<'_>,
     readable: &[BufferSegment],
@@ -172,8 +178,8 @@ fn read_frame(
     Ok(Some(frame))
 }
 
-/// Puts the Internet checksum (RFC 1071) of what the frame has from `start` on at `offset` from there, where
-/// the driver left that of the pseudo header. Returns `false` if the frame is too short for that.
+/// Computes the Internet checksum (RFC 1071) of `frame[start..]` and stores it at `start + offset`,
+/// where the driver left the pseudo-header sum. Returns `false` if the frame is too short.
 fn complete_checksum(frame: &mut [u8], start: usize, offset: usize) -> bool {
     let Some(packet) = frame.get_mut(start..) else {
         return false;
@@ -189,7 +195,7 @@ fn complete_checksum(frame: &mut [u8], start: usize, offset: usize) -> bool {
     while sum > 0xffff {
         sum = (sum & 0xffff) + (sum >> 16);
     }
-    // The other zero, for UDP takes zero as having no checksum (RFC 768).
+    // Use the one's complement negative zero, because UDP treats zero as "no checksum" (RFC 768).
     let checksum = match !(sum as u16) {
         0 => 0xffff,
         other => other,
@@ -198,10 +204,11 @@ fn complete_checksum(frame: &mut [u8], start: usize, offset: usize) -> bool {
     true
 }
 
-/// Buffers of the driver, each with the head of its chain.
+/// Receive buffers, each with the head index of its chain.
 type ReceiveBuffers = Vec<(u16, Vec<BufferSegment>)>;
 
-/// Takes buffers for `len` bytes, several if the driver can merge them, or none if there are too few.
+/// Pops receive buffers for `len` bytes (several if mergeable buffers were negotiated). Pops
+/// nothing if there are too few.
 fn take_buffers(
     transport: &mut MmioTransport,
     env: &VirtioContext<'_>,
@@ -225,7 +232,7 @@ fn take_buffers(
             return Ok(None);
         };
         room += total_len(&chain.writable);
-        // The header has to fit into the first one, as the driver reads it there.
+        // The driver expects the whole header in the first buffer.
         if buffers.is_empty() && room < HEADER as u64 {
             return Err(VirtqueueError);
         }

@@ -1,7 +1,7 @@
-//! The split virtqueue, the device's side (virtio 1.2, 2.7).
+//! The device side of a split virtqueue (virtio 1.2, 2.7).
 //!
-//! Everything in a queue is the guest's, which may be wrong about it or hostile: each walk is bounded
-//! by the size of the queue, every buffer is checked to be RAM, and what makes no sense is [`VirtqueueError`].
+//! All queue contents are guest-controlled and untrusted. Every chain walk is bounded by the queue
+//! size, every buffer is checked to lie in RAM, and anything malformed is a [`VirtqueueError`].
 
 use chaosrun_x86::CpuMemory;
 use serde::{Deserialize, Serialize};
@@ -17,12 +17,12 @@ const FLAG_WRITE: u16 = 2;
 const FLAG_INDIRECT: u16 = 4;
 const AVAIL_NO_INTERRUPT: u16 = 1;
 
-/// The guest broke the rules, so that the device needs a reset (virtio 1.2, 2.1.2).
+/// The driver violated the virtio protocol, so the device needs a reset (virtio 1.2, 2.1.2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the driver broke the rules of virtio")]
+#[error("the guest driver violated the virtio protocol")]
 pub struct VirtqueueError;
 
-/// A piece of RAM.
+/// A contiguous buffer in guest RAM.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BufferSegment {
     /// Its guest-physical address.
@@ -31,18 +31,18 @@ pub struct BufferSegment {
     pub len: u32,
 }
 
-/// A request of the driver: buffers to read from and buffers to write to.
+/// A descriptor chain: the buffers of one request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DescriptorChain {
-    /// The index of its first descriptor, by which it is given back.
+    /// The index of the first descriptor, which identifies the chain in the used ring.
     pub head: u16,
-    /// What the driver filled.
+    /// The device-readable buffers.
     pub readable: Vec<BufferSegment>,
-    /// What the device fills.
+    /// The device-writable buffers.
     pub writable: Vec<BufferSegment>,
 }
 
-/// A virtqueue as the driver configured it, and how far the device got.
+/// A virtqueue's configuration and the device's ring positions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Virtqueue {
     /// The number of entries.
@@ -74,7 +74,7 @@ struct VirtqDescriptor {
 }
 
 impl Virtqueue {
-    /// Whether the driver's settings make a queue.
+    /// Whether the size and alignments that the driver configured are valid.
     pub fn is_valid(&self) -> bool {
         self.size.is_power_of_two()
             && self.size <= SIZE_MAX
@@ -83,10 +83,10 @@ impl Virtqueue {
             && self.used.is_multiple_of(4)
     }
 
-    /// Takes the next request, if there is one.
+    /// Pops the next available chain, if any.
     ///
     /// # Errors
-    /// If the queue makes no sense.
+    /// If the queue is malformed.
     pub fn pop(&mut self, memory: &CpuMemory) -> Result<Option<DescriptorChain>, VirtqueueError> {
         if !self.ready || !self.is_valid() {
             return Ok(None);
@@ -103,11 +103,11 @@ impl Virtqueue {
         self.walk(memory, head).map(Some)
     }
 
-    /// Gives back a request into whose buffers `written` bytes were written. Returns whether the
-    /// driver wants an interrupt for it.
+    /// Adds a chain to the used ring with `written` bytes written. Returns whether the driver wants
+    /// an interrupt.
     ///
     /// # Errors
-    /// If the used ring is not in RAM.
+    /// If the used ring is outside RAM.
     pub fn push(
         &mut self,
         memory: &mut CpuMemory,
@@ -128,16 +128,16 @@ impl Virtqueue {
         Ok(flags & AVAIL_NO_INTERRUPT == 0)
     }
 
-    /// How many requests were taken, by which [`Self::rewind`] gives some of them back untouched.
+    /// The position in the available ring, for [`Self::rewind`].
     pub fn position(&self) -> u16 {
         self.next_available
     }
 
-    /// Puts back the requests taken since [`Self::position`] was asked.
+    /// Undoes the pops since [`Self::position`] returned `taken`.
     pub fn rewind(&mut self, taken: u16) {
         invariant!(
             self.next_available.wrapping_sub(taken) <= SIZE_MAX,
-            "more requests are put back than a queue holds"
+            "rewound by more entries than a queue holds"
         );
         self.next_available = taken;
     }
@@ -153,7 +153,8 @@ impl Virtqueue {
             count: self.size.into(),
         };
         let (mut index, mut indirect) = (head, false);
-        // A chain is never longer than the queue (2.7.5.3.1), so that one with a loop ends here.
+        // A chain is never longer than the queue (2.7.5.3.1), so this bound also breaks descriptor
+        // loops.
         for _ in 0..=self.size {
             let descriptor = table.get(memory, index)?;
             if descriptor.flags & FLAG_INDIRECT != 0 {
@@ -166,7 +167,7 @@ impl Virtqueue {
             }
             chain.add(memory, &descriptor)?;
             if descriptor.flags & FLAG_NEXT == 0 {
-                // What is longer has a loop, which never ends, so that it does not come here.
+                // A longer chain contains a loop and never reaches a last descriptor.
                 invariant!(
                     chain.readable.len() + chain.writable.len() <= usize::from(self.size),
                     "a chain is longer than its queue"
@@ -237,7 +238,7 @@ impl DescriptorChain {
             gpa, len, flags, ..
         } = *descriptor;
         let write = flags & FLAG_WRITE != 0;
-        // The driver puts all it fills in front of what the device fills (2.7.4.2).
+        // Readable descriptors must precede writable ones (2.7.4.2).
         if !write && !self.writable.is_empty() {
             return Err(VirtqueueError);
         }
@@ -257,12 +258,12 @@ impl DescriptorChain {
     }
 }
 
-/// The bytes that segments have.
+/// The total length of `segments` in bytes.
 pub fn total_len(segments: &[BufferSegment]) -> u64 {
     segments.iter().map(|segment| u64::from(segment.len)).sum()
 }
 
-/// The segments without their first `skip` bytes and without what follows `len` bytes from there.
+/// The part of `segments` that starts at byte `skip` and is at most `len` bytes long.
 pub fn subrange(segments: &[BufferSegment], skip: u64, len: u64) -> Vec<BufferSegment> {
     let (mut skip, mut left) = (skip, len);
     let mut parts = Vec::new();
@@ -281,10 +282,10 @@ pub fn subrange(segments: &[BufferSegment], skip: u64, len: u64) -> Vec<BufferSe
     parts
 }
 
-/// The first bytes of the segments, at most `most`.
+/// Reads up to `most` bytes from the start of `segments`.
 ///
 /// # Errors
-/// If a segment is not RAM.
+/// If a segment is outside RAM.
 pub fn gather(
     memory: &CpuMemory,
     segments: &[BufferSegment],
@@ -318,7 +319,7 @@ pub fn scatter(
     Ok(done as u32)
 }
 
-/// Whether all of `len` bytes at `gpa` are RAM, in one piece.
+/// Whether the `len` bytes at `gpa` are contiguous RAM.
 fn is_ram(memory: &CpuMemory, gpa: u64, len: u32) -> bool {
     let last = u64::from(len.max(1)) - 1;
     let end = gpa.checked_add(last).and_then(|end| memory.offset(end));

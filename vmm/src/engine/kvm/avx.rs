@@ -1,4 +1,5 @@
-//! Tests of AVX2 on request. On a host without KVM or without AVX2 they say so and check nothing.
+//! Tests of optional AVX2 on the KVM engine. They skip, with a notice, on hosts without KVM or
+//! AVX2.
 
 use chaosrun_x86::{CodeStore, CpuExit, CpuModel, CpuState, SegmentRegister};
 
@@ -8,7 +9,7 @@ use crate::ram::GuestRam;
 
 const CODE: u64 = 0x10_0000;
 const DATA: u64 = 0x20_0000;
-/// Not RAM: what is written there leaves the guest.
+/// An address outside RAM, so that a store causes an MMIO exit.
 const ELSEWHERE: u64 = 0x60_0000;
 
 /// An engine with AVX2, if this host has one.
@@ -62,7 +63,7 @@ fn halves(lanes: [u32; 8]) -> [[u64; 2]; 2] {
     [[word(0), word(2)], [word(4), word(6)]]
 }
 
-/// User mode at the code, with YMM1 and YMM2 set.
+/// A user-mode entry state with YMM1 and YMM2 set.
 fn entry(reset: CpuState) -> CpuState {
     let mut state = reset;
     let flat = |selector, access| SegmentRegister {
@@ -118,7 +119,7 @@ fn user_mode_adds_whole_ymm_registers_and_a_restored_vcpu_goes_on() {
     let bytes: Vec<u8> = sum.iter().flat_map(|worker| worker.to_le_bytes()).collect();
     assert_eq!(stored[..], bytes[..]);
 
-    let mut second = engine().expect("there was one");
+    let mut second = engine().expect("the first engine was created");
     second.set_state(0, &middle).unwrap();
     assert_eq!(second.state(0).unwrap(), middle);
     assert_eq!(digest(second.as_ref()), digest(first.as_ref()));

@@ -1,5 +1,5 @@
-//! CPUID on this engine: the identity of the exact engine's processor without what the host's
-//! processor would answer on its own, checked against what the host has.
+//! CPUID for the KVM engine: the exact engine's CPU model, minus the features that would expose the
+//! host, checked against the host's capabilities.
 
 use chaosrun_x86::CpuModel;
 use kvm_bindings::{
@@ -9,7 +9,7 @@ use kvm_ioctls::{Kvm, VcpuFd};
 
 use super::host::KvmHostError;
 
-/// The leaves of the identity, with the number of subleaves where they matter.
+/// The CPUID leaves to install, each with its number of subleaves (0 if it is not indexed).
 const LEAVES: [(u32, u32); 26] = [
     (0, 0),
     (1, 0),
@@ -39,17 +39,18 @@ const LEAVES: [(u32, u32); 26] = [
     (0x8000_0008, 0),
 ];
 
-/// Leaf 1, ECX: the TSC-deadline timer, which counts by a time stamp counter that is not ours here.
+/// Leaf 1, ECX: the TSC-deadline timer. Hidden, because the guest's TSC is the host's on this
+/// engine.
 const TSC_DEADLINE: u32 = 1 << 24;
 /// Leaf 8000_0001, EDX: RDTSCP.
 const RDTSCP: u32 = 1 << 27;
 /// Leaf 7, EBX and ECX: ADX and SHA, which many hosts with AVX2 lack, and RDPID, which goes with RDTSCP.
 const NOT_OF_ALL_HOSTS: [u32; 2] = [1 << 19 | 1 << 29, 1 << 22];
 
-/// Names of bits of a register.
+/// Bit positions in a CPUID register with their names.
 type FeatureBits = &'static [(u32, &'static str)];
 
-/// What no guest can do without, of leaf 1, EDX, and of leaf 8000_0001, EDX.
+/// Features that every guest needs: leaf 1, EDX. The next table is for leaf 8000_0001, EDX.
 const NEEDED: FeatureBits = &[
     (0, "FPU"),
     (6, "PAE"),
@@ -60,8 +61,8 @@ const NEEDED: FeatureBits = &[
     (26, "SSE2"),
 ];
 const NEEDED_EXTENDED: FeatureBits = &[(11, "SYSCALL"), (20, "NX"), (29, "long mode")];
-/// What the guest's processor has besides, of leaf 1, ECX. A host may fail to vouch for these and
-/// execute them all the same, in user mode at least.
+/// Further features that the guest sees in leaf 1, ECX. A host may not report these and still
+/// execute them, at least in user mode.
 const ADVERTISED: FeatureBits = &[
     (0, "SSE3"),
     (9, "SSSE3"),
@@ -87,7 +88,7 @@ fn leaf(model: &CpuModel, id: u32, function: u32, index: u32) -> [u32; 4] {
     registers
 }
 
-/// All leaves of the processor with APIC ID `id`.
+/// All leaves of the vCPU with APIC ID `id`.
 fn table(model: &CpuModel, id: u32) -> Vec<kvm_cpuid_entry2> {
     LEAVES
         .into_iter()
@@ -114,15 +115,15 @@ fn table(model: &CpuModel, id: u32) -> Vec<kvm_cpuid_entry2> {
         .collect()
 }
 
-/// Gives a vCPU its identity.
+/// Installs a vCPU's CPUID table.
 pub(super) fn install(fd: &VcpuFd, model: &CpuModel, id: u32) -> Result<(), KvmHostError> {
     let entries = table(model, id);
     let list = CpuId::from_entries(&entries).expect("forty leaves fit in a list");
     fd.set_cpuid2(&list)
-        .map_err(KvmHostError::call("give a vCPU its CPUID"))
+        .map_err(KvmHostError::call("set a vCPU's CPUID"))
 }
 
-/// What KVM says about the host's processor.
+/// The feature leaves from `KVM_GET_SUPPORTED_CPUID`.
 struct SupportedCpuid {
     basic: kvm_cpuid_entry2,
     extended: kvm_cpuid_entry2,
@@ -132,7 +133,7 @@ impl SupportedCpuid {
     fn of(kvm: &Kvm) -> Result<Self, KvmHostError> {
         let supported = kvm
             .get_supported_cpuid(KVM_MAX_CPUID_ENTRIES)
-            .map_err(KvmHostError::call("tell what CPUID it supports"))?;
+            .map_err(KvmHostError::call("report its supported CPUID"))?;
         let find = |function| {
             let entries = supported.as_slice();
             let entry = entries.iter().find(|entry| entry.function == function);
@@ -151,10 +152,10 @@ fn lacking(register: u32, bits: FeatureBits) -> impl Iterator<Item = &'static st
         .map(|(_, name)| *name)
 }
 
-/// Checks that the host has what no guest can do without.
+/// Checks that the host has the features that every guest needs.
 ///
 /// # Errors
-/// If it has not.
+/// If one is missing.
 pub(super) fn check_host(kvm: &Kvm) -> Result<(), KvmHostError> {
     let SupportedCpuid { basic, extended } = SupportedCpuid::of(kvm)?;
     let missing: Vec<&str> = lacking(basic.edx, NEEDED)
@@ -169,10 +170,10 @@ pub(super) fn check_host(kvm: &Kvm) -> Result<(), KvmHostError> {
     }
 }
 
-/// What the guest's processor promises and the host does not vouch for.
+/// The features that the guest's CPUID advertises but KVM does not report as supported.
 ///
 /// # Errors
-/// If KVM does not tell.
+/// If `KVM_GET_SUPPORTED_CPUID` fails.
 pub(super) fn unadvertised_features(kvm: &Kvm) -> Result<Vec<&'static str>, KvmHostError> {
     Ok(lacking(SupportedCpuid::of(kvm)?.basic.ecx, ADVERTISED).collect())
 }

@@ -1,58 +1,57 @@
-//! KVM's exits, taken out of the shared page, and their answers, put back there.
+//! Decoding of KVM exits from the shared `kvm_run` page, and writing the replies back.
 
 use kvm_bindings::{KVM_EXIT_INTERNAL_ERROR, KVM_INTERNAL_ERROR_EMULATION, kvm_run};
 use kvm_ioctls::{VcpuExit, VcpuFd};
 
-/// The most bytes of one access to memory.
+/// The maximum size of an MMIO access in bytes.
 const MMIO_MAX: usize = 8;
 
-/// Why KVM returned, with everything that the answer needs.
+/// A decoded exit from `KVM_RUN`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum KvmExit {
     /// `count` reads of a port, `size` bytes each.
     PortRead { port: u16, size: u8, count: u32 },
     /// Writes to a port, `size` bytes each.
     PortWrite { port: u16, size: u8, bytes: Vec<u8> },
-    /// A read of what is not RAM.
+    /// An MMIO read.
     MemoryRead { gpa: u64, size: u8 },
-    /// A write to what is not RAM.
+    /// An MMIO write.
     MemoryWrite { gpa: u64, size: u8, value: u64 },
-    /// RDMSR of a register that is not KVM's.
+    /// RDMSR of a register that KVM does not handle.
     MsrRead { index: u32 },
-    /// WRMSR of such a register.
+    /// WRMSR of a register that KVM does not handle.
     MsrWrite { index: u32, value: u64 },
     /// HLT.
     Halt,
-    /// Interrupts can be taken now.
+    /// The interrupt window opened.
     Window,
     /// The task priority was lowered.
     Priority,
     /// A triple fault.
     Shutdown,
-    /// The kernel was interrupted; the guest did nothing.
+    /// A signal interrupted `KVM_RUN`; the guest caused no exit.
     Interrupted,
-    /// KVM can't go on with the guest.
+    /// KVM cannot continue running the guest.
     Failed(KvmFailure),
 }
 
-/// Why KVM can't go on.
+/// A fatal KVM exit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum KvmFailure {
-    /// It had to emulate an instruction and doesn't know how. The bytes may be missing.
+    /// KVM failed to emulate an instruction. The instruction bytes may be missing.
     Emulation(Vec<u8>),
     /// Another internal error.
     Internal { suberror: u32, data: Vec<u64> },
-    /// The processor refused to enter the guest.
+    /// VM entry failed.
     Entry { reason: u64 },
-    /// An exit that does not happen on machines like ours.
+    /// An exit reason that this machine configuration should never produce.
     Unexpected(String),
     /// KVM_RUN itself failed.
     Call(String),
 }
 
 impl KvmFailure {
-    /// The failure in words, with the place in the guest: its instruction pointer and the bytes there,
-    /// as far as they could be read.
+    /// Describes the failure, with the guest's RIP and any readable code bytes at that address.
     pub(super) fn describe(&self, rip: u64, code: &[u8]) -> String {
         let place = match code {
             [] => format!("{rip:#x}"),
@@ -60,41 +59,41 @@ impl KvmFailure {
         };
         match self {
             Self::Emulation(bytes) => {
-                // KVM tells the instruction itself, which may be no longer what is in memory.
+                // Prefer the bytes that KVM reports; memory may have changed since.
                 let code = if bytes.is_empty() { code } else { bytes };
                 format!(
-                    "this host's KVM can't execute the instruction {code:02x?} at {rip:#x} outside of \
-                     user mode; `chaosrun doctor` tells what it can"
+                    "this host's KVM can't emulate the instruction {code:02x?} at {rip:#x} \
+                     in kernel mode; run `chaosrun doctor` for details"
                 )
             }
             Self::Internal { suberror, data } => {
-                format!("KVM's internal error {suberror} at {place}, with {data:x?}")
+                format!("KVM internal error {suberror} at {place}, data {data:x?}")
             }
             Self::Entry { reason } => {
-                format!("the processor refuses to enter the guest at {place}: reason {reason:#x}")
+                format!("VM entry failed at {place}: reason {reason:#x}")
             }
-            Self::Unexpected(what) => format!("KVM left the guest at {place} for {what}"),
+            Self::Unexpected(what) => format!("unexpected KVM exit at {place}: {what}"),
             Self::Call(why) => format!("KVM_RUN failed at {place}: {why}"),
         }
     }
 }
 
-/// The kinds of exits that are counted and charged.
+/// The classes of exits, for counting and for charging virtual time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum KvmExitClass {
     /// A port was read or written.
     Port,
-    /// Memory that is not RAM was read or written.
+    /// An MMIO access.
     Memory,
     /// A model-specific register was read or written.
     Msr,
-    /// HLT, a window, the task priority.
+    /// HLT, an interrupt window, a task priority change or a shutdown.
     Other,
 }
 
 impl KvmExitClass {
-    /// What such an exit costs in units of progress: instructions that the guest is taken to have
-    /// executed since the exit before. A constant, for nothing that can be counted lies behind it.
+    /// The number of instructions charged for such an exit. It is a constant, because the real
+    /// count is not available.
     pub(super) fn cost(self) -> u64 {
         match self {
             Self::Port | Self::Memory | Self::Msr => 1000,
@@ -104,7 +103,7 @@ impl KvmExitClass {
 }
 
 impl KvmExit {
-    /// What kind of exit this is; `None` if the guest did nothing.
+    /// The class of this exit; `None` if the guest did not cause it.
     pub(super) fn kind(&self) -> Option<KvmExitClass> {
         Some(match self {
             Self::PortRead { .. } | Self::PortWrite { .. } => KvmExitClass::Port,
@@ -115,7 +114,7 @@ impl KvmExit {
         })
     }
 
-    /// Whether the instruction is finished only by the next entry into the guest.
+    /// Whether the exiting instruction completes only on the next VM entry.
     pub(super) fn is_unfinished(&self) -> bool {
         matches!(
             self.kind(),
@@ -132,7 +131,7 @@ fn from_le_bytes(bytes: &[u8]) -> u64 {
         .fold(0, |value, byte| value << 8 | u64::from(*byte))
 }
 
-/// Enters the guest and tells why KVM returned.
+/// Calls `KVM_RUN` and decodes the exit.
 pub(super) fn enter(fd: &mut VcpuFd) -> KvmExit {
     let left = match fd.run() {
         Ok(VcpuExit::IoIn(port, data)) => {
@@ -165,7 +164,7 @@ pub(super) fn enter(fd: &mut VcpuFd) -> KvmExit {
     }
 }
 
-/// An exit that is no port access; `None` for an internal error.
+/// Decodes an exit other than port I/O; `None` for an internal error.
 fn simple(exit: VcpuExit<'_>) -> Option<KvmExit> {
     Some(match exit {
         VcpuExit::MmioRead(gpa, data) if data.len() <= MMIO_MAX => KvmExit::MemoryRead {
@@ -195,7 +194,7 @@ fn simple(exit: VcpuExit<'_>) -> Option<KvmExit> {
     })
 }
 
-/// What an internal error is about.
+/// Decodes a `KVM_EXIT_INTERNAL_ERROR`.
 fn internal(fd: &mut VcpuFd) -> KvmFailure {
     let run = fd.get_kvm_run();
     if run.exit_reason != KVM_EXIT_INTERNAL_ERROR {
@@ -226,11 +225,11 @@ fn internal(fd: &mut VcpuFd) -> KvmFailure {
     KvmFailure::Emulation(bytes)
 }
 
-/// Answers a read of a port with `bytes`.
+/// Completes a port read with `bytes`. `mapping` is the size of the `kvm_run` mapping.
 pub(super) fn answer_port(fd: &mut VcpuFd, bytes: &[u8], mapping: usize) {
     let run: *mut kvm_run = fd.get_kvm_run();
-    // SAFETY: only called for a port access that KVM left the guest for, which is when this field is
-    // filled in. The bounds are checked against the size of the mapping that `run` starts.
+    // SAFETY: this is called only after KVM_EXIT_IO, for which KVM fills this field in. The range
+    // is checked against the size of the mapping that starts at `run`.
     unsafe {
         let offset = (*run).__bindgen_anon_1.io.data_offset as usize;
         if offset
@@ -243,12 +242,12 @@ pub(super) fn answer_port(fd: &mut VcpuFd, bytes: &[u8], mapping: usize) {
     }
 }
 
-/// Answers a read of memory. Only for such an exit: KVM reads this part of the page for no other.
+/// Completes an MMIO read. Call it only after such an exit.
 pub(super) fn answer_memory(fd: &mut VcpuFd, value: u64) {
     fd.get_kvm_run().__bindgen_anon_1.mmio.data = value.to_le_bytes();
 }
 
-/// Answers an access to a model-specific register: `None` raises #GP(0). Only for such an exit.
+/// Completes an MSR access; `None` raises #GP(0). Call it only after such an exit.
 pub(super) fn answer_msr(fd: &mut VcpuFd, value: Option<u64>) {
     let run = fd.get_kvm_run();
     run.__bindgen_anon_1.msr.error = u8::from(value.is_none());

@@ -7,16 +7,16 @@ use kvm_bindings::kvm_xsave;
 const LEGACY: usize = 512;
 /// Where the XSAVE header starts; its first word tells which components are not in their initial state.
 const HEADER: usize = LEGACY;
-/// The first register of the x87 stack, and the distance of registers.
+/// The offset of the first x87 stack register.
 const ST0: usize = 32;
-/// XMM0.
+/// The offset of XMM0.
 const XMM0: usize = 160;
 const SLOT: usize = 16;
-/// The upper half of YMM0, behind the header, and the bit of its component. Linux keeps the standard
-/// layout for KVM's users, in which this component has the same place on all processors.
+/// The offset of the upper half of YMM0, after the header. KVM's API uses the standard
+/// (uncompacted) layout, in which this offset is the same on all CPUs.
 const YMM0_HIGH: usize = 576;
 const AVX: u64 = 1 << 2;
-/// FSW.ES, an exception that waits to be taken.
+/// FSW.ES: an x87 exception is pending.
 const ERROR_SUMMARY: u16 = 1 << 7;
 
 fn bytes<const N: usize>(region: &[u8], at: usize) -> [u8; N] {
@@ -48,7 +48,7 @@ fn tag_of(register: &F80) -> u16 {
     }
 }
 
-/// Takes the x87, SSE and AVX registers out of `xsave`.
+/// Copies the x87, SSE and AVX registers from `xsave` to `state`.
 pub(super) fn load(xsave: &kvm_xsave, state: &mut CpuState) {
     let words = xsave.region;
     let region: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
@@ -77,8 +77,8 @@ pub(super) fn load(xsave: &kvm_xsave, state: &mut CpuState) {
         };
         x87.tag |= tag << (2 * physical);
     }
-    // AMD's processors keep these only while an exception waits, Intel's always; so that the state
-    // does not depend on that, they count only then.
+    // AMD CPUs save these fields only while an exception is pending, Intel CPUs always. Use AMD's
+    // rule, so that the state does not depend on the vendor.
     if status & ERROR_SUMMARY != 0 {
         x87.opcode = u16_at(&region, 6) & 0x7ff;
         x87.ip = u64_at(&region, 8);
@@ -99,7 +99,8 @@ pub(super) fn load(xsave: &kvm_xsave, state: &mut CpuState) {
     }
 }
 
-/// Lays the x87, SSE and AVX registers out; every other component is in its initial state.
+/// Builds an XSAVE area from the x87, SSE and AVX registers; all other components are in their
+/// initial state.
 pub(super) fn store(state: &CpuState) -> kvm_xsave {
     let mut region = [0u8; 4096];
     let x87 = &state.x87;
@@ -126,7 +127,7 @@ pub(super) fn store(state: &CpuState) -> kvm_xsave {
         put(XMM0 + index * SLOT, &xmm[0].to_le_bytes());
         put(XMM0 + index * SLOT + 8, &xmm[1].to_le_bytes());
     }
-    // x87 and SSE; hosts without AVX know its component only as absent.
+    // x87 and SSE. Set the AVX bit only when needed, because hosts without AVX reject it.
     let mut components = 3;
     if state.ymm_high != [[0; 2]; 16] {
         components |= AVX;

@@ -1,4 +1,4 @@
-//! The host's KVM: opening it, and what it must have at least.
+//! Opening `/dev/kvm`, checking its capabilities and creating a VM.
 
 use std::ffi::CString;
 use std::os::unix::ffi::OsStrExt;
@@ -11,40 +11,40 @@ use kvm_ioctls::{Cap, Kvm, MsrExitReason, VmFd};
 
 use super::msr;
 
-/// Where the kernel offers KVM.
+/// The path of the KVM device.
 pub(crate) const DEVICE: &str = "/dev/kvm";
 
-/// Why this host's KVM can't be used.
+/// The reason that this host's KVM is unusable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KvmHostError {
-    /// There is no device.
-    #[error("there is no {path}: the processor or the kernel offers no virtualisation here")]
+    /// The device does not exist.
+    #[error("{path} does not exist: the CPU or the kernel offers no virtualization on this host")]
     Missing {
         /// The device's path.
         path: String,
     },
-    /// The device may not be opened.
-    #[error("{path} may not be opened: {why}; being a member of the group `kvm` usually helps")]
+    /// Permission to open the device is denied.
+    #[error("cannot open {path}: {why}; add your user to the group `kvm`")]
     Permission {
         /// The device's path.
         path: String,
-        /// What the operating system says.
+        /// The operating system's error message.
         why: String,
     },
     /// The device can't be opened for another reason.
-    #[error("{path} can't be opened: {why}")]
+    #[error("cannot open {path}: {why}")]
     Open {
         /// The device's path.
         path: String,
-        /// What the operating system says.
+        /// The operating system's error message.
         why: String,
     },
-    /// What is there is not KVM, or not the KVM of the last twenty years.
-    #[error("{path} does not speak KVM's interface {KVM_API_VERSION} but {version}")]
+    /// The device is not KVM, or has an unsupported API version.
+    #[error("{path} reports KVM API version {version}, expected {KVM_API_VERSION}")]
     Version {
         /// The device's path.
         path: String,
-        /// What it says.
+        /// The reported API version.
         version: i32,
     },
     /// The host's kernel is too old.
@@ -53,24 +53,24 @@ pub enum KvmHostError {
         /// The names of the missing capabilities.
         what: String,
     },
-    /// The host's processor lacks what the fixed identity of the guest's processor promises.
-    #[error("this host's processor or KVM lacks {what}, which the guest's processor has")]
+    /// The host lacks a CPU feature that the guest's CPU model includes.
+    #[error("this host's CPU or KVM lacks {what}, which the guest's CPU model requires")]
     Processor {
         /// The names of the missing features.
         what: String,
     },
-    /// A call failed that should not.
-    #[error("KVM refuses to {what}: {why}")]
+    /// A KVM call failed unexpectedly.
+    #[error("KVM failed to {what}: {why}")]
     Call {
-        /// What was to be done.
+        /// The attempted action, as a verb phrase.
         what: &'static str,
-        /// What the operating system says.
+        /// The operating system's error message.
         why: String,
     },
 }
 
 impl KvmHostError {
-    /// A call that failed.
+    /// Returns a `map_err` adapter for a failed attempt to do `what`.
     pub(super) fn call(what: &'static str) -> impl FnOnce(kvm_ioctls::Error) -> Self {
         move |error| Self::Call {
             what,
@@ -79,12 +79,12 @@ impl KvmHostError {
     }
 }
 
-/// An error of the operating system in words.
+/// The message for an errno.
 pub(super) fn errno_message(error: kvm_ioctls::Error) -> String {
     std::io::Error::from_raw_os_error(error.errno()).to_string()
 }
 
-/// The capabilities without which a machine can't run, with their names in the kernel's documentation.
+/// The required capabilities, with their names in the kernel's documentation.
 const NEEDED: [(Cap, &str); 7] = [
     (Cap::UserMemory, "KVM_CAP_USER_MEMORY"),
     (Cap::ImmediateExit, "KVM_CAP_IMMEDIATE_EXIT"),
@@ -95,16 +95,16 @@ const NEEDED: [(Cap, &str); 7] = [
     (Cap::MpState, "KVM_CAP_MP_STATE"),
 ];
 
-/// The same, for capabilities that have no name in kvm-ioctls.
+/// Required capabilities that kvm-ioctls has no constant for.
 const NEEDED_RAW: [(u32, &str); 2] = [
     (KVM_CAP_X86_USER_SPACE_MSR, "KVM_CAP_X86_USER_SPACE_MSR"),
     (KVM_CAP_X86_MSR_FILTER, "KVM_CAP_X86_MSR_FILTER"),
 ];
 
-/// Opens the device at `path` and checks that it is a KVM that will do.
+/// Opens the KVM device at `path` and checks its API version and capabilities.
 ///
 /// # Errors
-/// If it is not.
+/// If it cannot be opened or a check fails.
 pub(crate) fn open(path: &Path) -> Result<Kvm, KvmHostError> {
     let named = || path.display().to_string();
     let c_path = CString::new(path.as_os_str().as_bytes())
@@ -121,7 +121,7 @@ pub(crate) fn open(path: &Path) -> Result<Kvm, KvmHostError> {
     Ok(kvm)
 }
 
-/// Why the device at `path` could not be opened.
+/// Classifies a failure to open the device at `path`.
 fn open_error(path: String, error: kvm_ioctls::Error) -> KvmHostError {
     let why = errno_message(error);
     match error.errno() {
@@ -131,7 +131,7 @@ fn open_error(path: String, error: kvm_ioctls::Error) -> KvmHostError {
     }
 }
 
-/// Checks that a KVM has all that is needed; `has` is asked for one capability after the other.
+/// Checks all required capabilities with `has`, and reports every missing one.
 fn check_capabilities(has: impl Fn(u32) -> bool) -> Result<(), KvmHostError> {
     let needed = NEEDED
         .iter()
@@ -148,26 +148,26 @@ fn check_capabilities(has: impl Fn(u32) -> bool) -> Result<(), KvmHostError> {
     Err(KvmHostError::Lacks { what })
 }
 
-/// How often a call is made again that signals interrupt.
+/// The maximum number of retries after `EINTR`.
 const TRIES: u32 = 10_000;
 
-/// A virtual machine without vCPUs and RAM. There is no interrupt controller and no timer of the
-/// kernel's in it, and only the model-specific registers in [`msr::NATIVE`] are left to the processor.
+/// Creates a VM without vCPUs or RAM. It has no in-kernel interrupt controller or timer, and KVM
+/// handles only the MSRs in [`msr::NATIVE`].
 ///
 /// # Errors
-/// If KVM refuses.
+/// If a KVM call fails.
 pub(crate) fn create_vm(kvm: &Kvm) -> Result<VmFd, KvmHostError> {
     let interrupted = |made: &Result<VmFd, _>| {
         let error: Option<&kvm_ioctls::Error> = made.as_ref().err();
         error.is_some_and(|error| error.errno() == libc::EINTR)
     };
-    // A signal that comes meanwhile ends the call, which has then done nothing.
+    // A signal aborts the call without side effects, so retry.
     let mut tries = (0..TRIES).map(|_| kvm.create_vm());
     let made = tries.find(|made| !interrupted(made));
     let made = made.unwrap_or_else(|| kvm.create_vm());
     let vm = made.map_err(KvmHostError::call("create a virtual machine"))?;
-    // Needed by Intel's processors without unrestricted guests, harmless elsewhere: three pages that
-    // no guest's RAM reaches.
+    // Intel CPUs without unrestricted guest mode need these pages, which lie outside guest RAM.
+    // Harmless elsewhere.
     let _ = vm.set_tss_address(0xfffb_d000);
     let _ = vm.set_identity_map_address(0xfffb_c000);
     let reasons = MsrExitReason::Inval | MsrExitReason::Unknown | MsrExitReason::Filter;
@@ -176,9 +176,8 @@ pub(crate) fn create_vm(kvm: &Kvm) -> Result<VmFd, KvmHostError> {
         ..Default::default()
     };
     exits.args[0] = reasons.bits().into();
-    vm.enable_cap(&exits).map_err(KvmHostError::call(
-        "hand over accesses to model-specific registers",
-    ))?;
+    vm.enable_cap(&exits)
+        .map_err(KvmHostError::call("enable user-space MSR exits"))?;
     msr::install_filter(&vm)?;
     Ok(vm)
 }

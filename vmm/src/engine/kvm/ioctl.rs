@@ -1,4 +1,4 @@
-//! The calls that kvm-ioctls lacks.
+//! KVM ioctls that the kvm-ioctls crate does not wrap.
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
@@ -10,11 +10,11 @@ use rustix::ioctl::{Opcode, Setter, ioctl, opcode};
 const KVM_INTERRUPT: Opcode = opcode::write::<kvm_interrupt>(KVMIO as u8, 0x86);
 const KVM_SET_DEVICE_ATTR: Opcode = opcode::write::<kvm_device_attr>(KVMIO as u8, 0xe1);
 
-/// Queues an interrupt on a vCPU whose interrupt controller is not in the kernel. The caller has seen
-/// that the vCPU can take it.
+/// Queues an interrupt on a vCPU without an in-kernel irqchip. The caller must have checked that
+/// the vCPU is interruptible.
 ///
 /// # Errors
-/// If KVM refuses.
+/// If the ioctl fails.
 pub(super) fn interrupt(fd: &VcpuFd, vector: u8) -> io::Result<()> {
     let interrupt = kvm_interrupt { irq: vector.into() };
     // SAFETY: the structure is the one that this call takes, and the call only reads it.
@@ -23,10 +23,10 @@ pub(super) fn interrupt(fd: &VcpuFd, vector: u8) -> io::Result<()> {
     Ok(unsafe { ioctl(borrowed(fd), call) }?)
 }
 
-/// Sets what KVM adds to the host's time stamp counter for a vCPU (`KVM_VCPU_TSC_OFFSET`).
+/// Sets a vCPU's offset from the host's TSC (`KVM_VCPU_TSC_OFFSET`).
 ///
 /// # Errors
-/// If KVM refuses or does not know how.
+/// If the ioctl fails or is unsupported.
 pub(super) fn set_clock_offset(fd: &VcpuFd, offset: u64) -> io::Result<()> {
     // Group 0 and attribute 0 are KVM_VCPU_TSC_CTRL and KVM_VCPU_TSC_OFFSET.
     let attribute = kvm_device_attr {
@@ -39,7 +39,7 @@ pub(super) fn set_clock_offset(fd: &VcpuFd, offset: u64) -> io::Result<()> {
     Ok(unsafe { ioctl(borrowed(fd), call) }?)
 }
 
-/// A vCPU's descriptor for one call.
+/// Borrows a vCPU's file descriptor.
 fn borrowed(fd: &VcpuFd) -> BorrowedFd<'_> {
     // SAFETY: the descriptor is open for as long as the vCPU is borrowed.
     unsafe { BorrowedFd::borrow_raw(fd.as_raw_fd()) }

@@ -1,8 +1,9 @@
-//! Gets a thread out of the guest after some time, so that a guest that never exits is noticed.
+//! A watchdog that kicks a thread out of `KVM_RUN` periodically, to detect a guest that never
+//! exits.
 //!
-//! Nothing here decides what a guest sees: the timer's only effect is a look at how long the guest has
-//! been away. Time is counted as processor time of the thread, so that a busy host does not make a
-//! guest look stuck; a vCPU that hangs asleep is noticed by the time on the clock, ten times as long.
+//! The timer does not affect the guest: it only triggers a check of how long the guest has run
+//! without an exit. That time is the thread's CPU time, so a busy host does not cause false alarms.
+//! A vCPU that hangs while asleep is caught by a wall-clock limit ten times as long.
 
 use std::cell::Cell;
 use std::ptr::null_mut;
@@ -12,7 +13,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use super::host::KvmHostError;
 
-/// Nanoseconds between two looks.
+/// The maximum interval between two kicks, in nanoseconds.
 const TICK: i64 = 50_000_000;
 
 thread_local! {
@@ -26,19 +27,19 @@ fn signal() -> libc::c_int {
     libc::SIGRTMIN() + 5
 }
 
-/// Makes the next entry into the guest return at once, which covers the moment between the last look
-/// at the clock and that entry. A signal inside of the guest interrupts it by itself.
+/// Makes the next `KVM_RUN` return immediately. This covers a signal that arrives just before VM
+/// entry; one that arrives in guest mode forces an exit by itself.
 extern "C" fn on_signal(_: libc::c_int) {
     let exit = EXIT.get();
     if !exit.is_null() {
-        // SAFETY: `ExitWatchdog` sets the pointer to a mapped byte for as long as the vCPU is borrowed, and
-        // the handler runs on the same thread.
+        // SAFETY: `ExitWatchdog` sets the pointer to a mapped byte for as long as the vCPU is
+        // borrowed, and the handler runs on the same thread.
         unsafe { exit.write_volatile(1) };
     }
 }
 
-/// The timer of one thread. It is libc's: rustix has neither handlers of signals nor timers that send them
-/// to a thread.
+/// A per-thread POSIX timer. It uses libc, because rustix has neither signal handlers nor
+/// thread-directed timers.
 struct KickTimer(Option<libc::timer_t>);
 
 impl KickTimer {
@@ -48,7 +49,7 @@ impl KickTimer {
         unsafe {
             let mut action: libc::sigaction = std::mem::zeroed();
             action.sa_sigaction = on_signal as *const () as usize;
-            // Other system calls of the thread go on by themselves; KVM_RUN returns in any case.
+            // Restart the thread's other system calls; KVM_RUN returns regardless.
             action.sa_flags = libc::SA_RESTART;
             if libc::sigaction(signal(), &action, null_mut()) != 0 {
                 return Self(None);
@@ -95,7 +96,7 @@ fn nanos(clock: ClockId) -> u64 {
     now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
 }
 
-/// A moment on the host's clocks.
+/// A reading of the thread's CPU clock and the host's monotonic clock.
 #[derive(Debug, Clone, Copy)]
 struct HostTimestamp {
     cpu_ns: u64,
@@ -111,19 +112,19 @@ impl HostTimestamp {
     }
 }
 
-/// Interrupts the guest of one vCPU now and then for as long as it lives.
+/// Kicks one vCPU periodically until dropped, and measures how long it runs without an exit.
 pub(super) struct ExitWatchdog {
     timeout_ns: u64,
-    /// When the guest was first found not to have exited since the last time that it did.
+    /// The time of the first kick since the guest's last exit.
     running_since: Option<HostTimestamp>,
 }
 
 impl ExitWatchdog {
-    /// Starts to watch. `exit` is the vCPU's `immediate_exit` and must stay mapped as long as the result
-    /// lives; a guest may be away for `patience_ms` milliseconds.
+    /// Starts the watchdog with a limit of `timeout_ms`. `exit` is the vCPU's `immediate_exit`
+    /// byte, which must stay mapped until the watchdog is dropped.
     ///
     /// # Errors
-    /// If the host has no timer for it.
+    /// If the host cannot create a timer.
     pub(super) fn start(exit: *mut u8, timeout_ms: u64) -> Result<Self, KvmHostError> {
         let timeout_ns = timeout_ms.saturating_mul(1_000_000);
         let tick = i64::try_from(timeout_ns / 2)
@@ -138,19 +139,19 @@ impl ExitWatchdog {
         } else {
             EXIT.set(null_mut());
             Err(KvmHostError::Call {
-                what: "have a timer",
+                what: "start the watchdog timer",
                 why: std::io::Error::last_os_error().to_string(),
             })
         }
     }
 
-    /// The guest exited by itself.
+    /// Records an exit that the guest caused.
     pub(super) fn exited(&mut self) {
         self.running_since = None;
     }
 
-    /// The guest was interrupted. Returns for how many milliseconds it has been away if that is too
-    /// long.
+    /// Records a kick. If the limit is exceeded, returns the milliseconds since the guest's last
+    /// exit.
     pub(super) fn interrupted(&mut self) -> Option<u64> {
         let now = HostTimestamp::now();
         let since = *self.running_since.get_or_insert(now);

@@ -1,11 +1,11 @@
-//! The KVM engine: the host's processor executes the guest, and everything else is the machine's.
+//! The KVM engine: the host CPU executes the guest, while all devices stay in user space. It has
+//! not been tested with Linux guests.
 //!
-//! No interrupt controller, timer or clock of the host's kernel is used. What the guest does to a
-//! device, a model-specific register that is not a plain one, or the interrupt controllers, leaves the
-//! guest. These exits are all that can be counted, so that progress is made of them: each one counts
-//! as a fixed number of instructions by its kind, and a budget ends at the first exit at or behind it.
-//! Interrupts are delivered at exits. A guest that does not exit is stopped by one of the host's timers,
-//! which is not a function of its inputs and is therefore reported instead of hidden.
+//! It uses no in-kernel interrupt controller, timer or clock, so every access to a device, an
+//! emulated MSR or an interrupt controller exits. Exits are the only countable events, so they
+//! drive virtual time: each is charged a fixed number of instructions by class, and a budget ends
+//! at the first exit that reaches it. Interrupts are delivered at exits. A guest that never exits
+//! is stopped by a host timer, which is nondeterministic and is reported as such.
 
 #[cfg(test)]
 mod avx;
@@ -39,7 +39,7 @@ const NAME: &str = "kvm";
 
 /// The vCPUs of one machine on the host's KVM.
 pub(super) struct KvmEngine {
-    // Dropped in this order: the vCPUs before the machine that they belong to.
+    // Field order is drop order: the vCPUs must be dropped before their VM.
     vcpus: Vec<KvmVcpu>,
     vm: VmFd,
     slots: ram::KvmMemorySlots,
@@ -47,10 +47,10 @@ pub(super) struct KvmEngine {
 }
 
 impl KvmEngine {
-    /// Makes the vCPUs of a machine.
+    /// Creates a VM and its vCPUs.
     ///
     /// # Errors
-    /// If this host's KVM can't.
+    /// If this host's KVM is unusable.
     pub(super) fn new(model: &CpuModel, options: &EngineOptions) -> Result<Self, EngineError> {
         let unavailable = |why: host::KvmHostError| EngineError::Unavailable {
             engine: NAME,
@@ -84,7 +84,7 @@ impl KvmEngine {
     }
 }
 
-/// An error of the host's while it served `vcpu`.
+/// Returns a `map_err` adapter for a host failure on `vcpu`.
 fn host_error(vcpu: u32) -> impl FnOnce(String) -> EngineError {
     move |what| EngineError::Host {
         engine: NAME,
@@ -177,7 +177,7 @@ impl Engine for KvmEngine {
 
     fn hash_into(&self, vcpu: u32, sink: &mut dyn FnMut(&[u8])) -> Result<(), EngineError> {
         let state = self.state(vcpu)?;
-        let bytes = postcard::to_allocvec(&state).expect("a CPU's state has a postcard form");
+        let bytes = postcard::to_allocvec(&state).expect("CPU state is serializable");
         sink(&bytes);
         Ok(())
     }

@@ -1,9 +1,8 @@
-//! Model-specific registers: which ones the host's processor has, and which ones are ours.
+//! The split of MSRs between KVM and the machine.
 //!
-//! Everything that is not in [`NATIVE`] leaves the guest: the time stamp counter and its adjustment,
-//! the local APIC, memory types, microcode, identification. There is no way to have the x2APIC's
-//! registers filtered, but without a local APIC in the kernel their accesses fail, and failed ones
-//! leave the guest as well.
+//! Every MSR outside [`NATIVE`] exits to user space: the TSC and its adjustment, the local APIC,
+//! MTRRs, microcode and identification. KVM cannot filter the x2APIC range, but without an
+//! in-kernel APIC those accesses fail, and failed accesses exit too.
 
 use chaosrun_x86::Msrs;
 use kvm_bindings::{Msrs as MsrList, kvm_msr_entry};
@@ -22,8 +21,8 @@ const CSTAR: u32 = 0xc000_0083;
 const FMASK: u32 = 0xc000_0084;
 const KERNEL_GS_BASE: u32 = 0xc000_0102;
 
-/// The registers that KVM keeps and that a snapshot reads from it. EFER, FS.base and GS.base are
-/// KVM's, too, but come with the special registers.
+/// The MSRs that KVM handles and that a snapshot reads from it. KVM also handles EFER, FS.base and
+/// GS.base, which are part of `kvm_sregs`.
 pub(super) const NATIVE: [u32; 9] = [
     SYSENTER_CS,
     SYSENTER_ESP,
@@ -36,10 +35,10 @@ pub(super) const NATIVE: [u32; 9] = [
     KERNEL_GS_BASE,
 ];
 
-/// The IA32_TSC_DEADLINE register, which a processor without that timer mode does not have.
+/// IA32_TSC_DEADLINE, which must fault because this engine hides the TSC-deadline timer.
 pub(super) const TSC_DEADLINE: u32 = 0x6e0;
 
-/// Has every access to a register that is not KVM's leave the guest.
+/// Installs a filter that makes every non-native MSR access exit.
 pub(super) fn install_filter(vm: &VmFd) -> Result<(), KvmHostError> {
     let both = MsrFilterRangeFlags::READ | MsrFilterRangeFlags::WRITE;
     let range = |base, msr_count, bitmap| MsrFilterRange {
@@ -56,10 +55,10 @@ pub(super) fn install_filter(vm: &VmFd) -> Result<(), KvmHostError> {
         range(0xc000_0100, 3, &[0b111]),
     ];
     vm.set_msr_filter(MsrFilterDefaultAction::DENY, &allowed)
-        .map_err(KvmHostError::call("filter model-specific registers"))
+        .map_err(KvmHostError::call("install the MSR filter"))
 }
 
-/// Whether a register is KVM's, so that an access leaves the guest only if KVM refuses it.
+/// Whether KVM handles this MSR, so that an access exits only if KVM rejects it.
 pub(super) fn is_native(index: u32) -> bool {
     matches!(
         index,
@@ -67,7 +66,7 @@ pub(super) fn is_native(index: u32) -> bool {
     )
 }
 
-/// The place of a register of [`NATIVE`].
+/// The field of `msrs` for a register in [`NATIVE`].
 fn field(msrs: &mut Msrs, index: u32) -> Option<&mut u64> {
     Some(match index {
         SYSENTER_CS => &mut msrs.sysenter_cs,
@@ -87,7 +86,7 @@ fn list(entries: &[kvm_msr_entry]) -> MsrList {
     MsrList::from_entries(entries).expect("ten registers fit in a list")
 }
 
-/// Reads KVM's registers into `msrs` and leaves the others as they are.
+/// Reads the native MSRs into `msrs`, leaving the other fields unchanged.
 pub(super) fn load(fd: &VcpuFd, msrs: &mut Msrs) -> Result<(), String> {
     let mut list = list(&NATIVE.map(|index| kvm_msr_entry {
         index,
@@ -95,7 +94,7 @@ pub(super) fn load(fd: &VcpuFd, msrs: &mut Msrs) -> Result<(), String> {
     }));
     let count = fd.get_msrs(&mut list).map_err(super::host::errno_message)?;
     if count != NATIVE.len() {
-        return Err(format!("KVM can't read register {:#x}", NATIVE[count]));
+        return Err(format!("KVM can't read MSR {:#x}", NATIVE[count]));
     }
     for entry in list.as_slice() {
         if let Some(place) = field(msrs, entry.index) {
@@ -105,7 +104,7 @@ pub(super) fn load(fd: &VcpuFd, msrs: &mut Msrs) -> Result<(), String> {
     Ok(())
 }
 
-/// Gives KVM's registers the values in `msrs`.
+/// Writes the native MSRs from `msrs`.
 pub(super) fn store(fd: &VcpuFd, msrs: &Msrs) -> Result<(), String> {
     let mut msrs = msrs.clone();
     let list = list(&NATIVE.map(|index| kvm_msr_entry {
@@ -115,7 +114,7 @@ pub(super) fn store(fd: &VcpuFd, msrs: &Msrs) -> Result<(), String> {
     }));
     let count = fd.set_msrs(&list).map_err(super::host::errno_message)?;
     if count != NATIVE.len() {
-        return Err(format!("KVM can't write register {:#x}", NATIVE[count]));
+        return Err(format!("KVM can't write MSR {:#x}", NATIVE[count]));
     }
     Ok(())
 }

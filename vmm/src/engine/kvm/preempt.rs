@@ -1,20 +1,20 @@
-//! The place of exact preemption: stopping a guest that does not exit at a point ahead that was chosen.
+//! The extension point for exact preemption: stopping a guest that does not exit at a chosen
+//! instruction. Not implemented.
 //!
-//! It would be a counter of retired branches that overflows some way before the point, and single steps
-//! for the rest. `chaosrun doctor` probes both. No code here does it yet, because no host with such a
-//! counter was at hand to test it on; without it the watch stops such a guest, and the run says so.
+//! An implementation would, like rr, program a retired-branch counter to overflow shortly before
+//! the target and single-step the rest. `chaosrun doctor` probes for both. Without it, the watchdog
+//! stops such a guest, and the run is reported as nondeterministic.
 
-/// Stops the guest of a thread at an exact point.
+/// A mechanism that stops a guest at an exact instruction.
 pub(super) trait ExactPreemption: Send {
-    /// Prepares to interrupt the guest when it has made `units` more of progress. Returns whether that
-    /// is possible.
+    /// Arms an interrupt after `units` more progress. Returns whether that is supported.
     fn arm(&mut self, units: u64) -> bool;
 
-    /// Whether the guest, which was just interrupted, stands at the point.
+    /// Whether the guest, just interrupted, is at the target.
     fn arrived(&mut self) -> bool;
 }
 
-/// For hosts without a counter, which are all hosts as yet.
+/// The only production implementation, which never preempts.
 pub(super) struct NoPreemption;
 
 impl ExactPreemption for NoPreemption {
@@ -31,7 +31,7 @@ impl ExactPreemption for NoPreemption {
 pub(super) mod tests {
     use super::*;
 
-    /// Takes any interruption for the point.
+    /// Treats any interruption as reaching the target.
     pub(in crate::engine::kvm) struct PreemptAnywhere {
         armed: bool,
     }

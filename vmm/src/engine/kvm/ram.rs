@@ -1,4 +1,4 @@
-//! Guest RAM as KVM has it: one slot for each range, with the dirty log on.
+//! KVM memory slots: one per range of guest RAM, with dirty logging enabled.
 
 use chaosrun_x86::{CpuMemory, PAGE_SIZE};
 use kvm_bindings::{KVM_MEM_LOG_DIRTY_PAGES, kvm_userspace_memory_region};
@@ -9,14 +9,14 @@ use super::host::KvmHostError;
 /// A range of guest RAM: guest-physical address, host address and size.
 type HostRange = (u64, u64, u64);
 
-/// The slots that KVM knows.
+/// The memory slots registered with KVM.
 #[derive(Debug, Default)]
 pub(super) struct KvmMemorySlots {
     ranges: Vec<HostRange>,
 }
 
 impl KvmMemorySlots {
-    /// Tells KVM of `memory`, unless it is what KVM knows already.
+    /// Registers the ranges of `memory` with KVM, unless they are already registered.
     pub(super) fn sync(&mut self, vm: &VmFd, memory: &CpuMemory) -> Result<(), KvmHostError> {
         let same = memory
             .host_ranges()
@@ -45,7 +45,7 @@ impl KvmMemorySlots {
         for (slot, &(gpa, _, size)) in self.ranges.iter().enumerate() {
             let log = vm
                 .get_dirty_log(slot as u32, size as usize)
-                .map_err(KvmHostError::call("give the log of written pages"))?;
+                .map_err(KvmHostError::call("read the dirty page log"))?;
             for (word, mut bits) in log.into_iter().enumerate() {
                 while bits != 0 {
                     let page = word as u64 * 64 + u64::from(bits.trailing_zeros());
@@ -66,7 +66,7 @@ fn set(vm: &VmFd, slot: usize, (gpa, host, size): HostRange) -> Result<(), KvmHo
         memory_size: size,
         userspace_addr: host,
     };
-    // SAFETY: the range comes from a `CpuMemory`, whose mapping lives as long as it does. vCPUs touch it
-    // only inside of `Engine::run`, which has the same `CpuMemory` lent and calls `follow` before.
+    // SAFETY: the range comes from a `Memory`, whose mapping lives as long as it does. vCPUs access
+    // it only inside `Engine::run`, which borrows the same `Memory` and calls `sync` first.
     unsafe { vm.set_user_memory_region(region) }.map_err(KvmHostError::call("map the guest's RAM"))
 }

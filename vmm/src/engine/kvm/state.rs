@@ -1,8 +1,7 @@
-//! The state of a vCPU between KVM's structures and [`CpuState`].
+//! Conversion between KVM's vCPU structures and [`CpuState`].
 //!
-//! KVM keeps the general and special registers, x87, SSE and AVX, the debug registers and a few
-//! model-specific registers. What it does not keep (progress, what the vCPU is doing, the other
-//! model-specific registers) is the engine's.
+//! KVM holds the general and special registers, x87, SSE and AVX state, the debug registers and a
+//! few MSRs. The engine holds the rest: progress, activity state and the other MSRs.
 
 use chaosrun_x86::{CpuState, SegmentRegister, TableRegister};
 use kvm_bindings::{
@@ -14,7 +13,8 @@ use kvm_ioctls::VcpuFd;
 
 use super::{fpu, host::errno_message, msr};
 
-/// What KVM's own idea of IA32_APIC_BASE is, which only tells it that there is a local APIC.
+/// The IA32_APIC_BASE given to KVM, only so that it assumes a local APIC. The machine emulates the
+/// real one.
 const APIC_BASE: u64 = 0xfee0_0800;
 /// The interrupt shadows of [`CpuState::interrupt_shadow`].
 const AFTER_STI: u8 = 1;
@@ -183,15 +183,15 @@ fn store_sregs(state: &CpuState, boots: bool) -> kvm_sregs {
     }
 }
 
-/// Reads everything that KVM keeps of a vCPU into `state` and leaves the rest of it as it is.
+/// Reads KVM's part of the vCPU state into `state`, leaving the rest unchanged.
 ///
 /// # Errors
-/// If KVM does not tell, or is about to deliver an exception or interrupt that a [`CpuState`] has no
-/// place for.
+/// If an ioctl fails, or an exception or interrupt is being injected, which a [`CpuState`] cannot
+/// represent.
 pub(super) fn load(fd: &VcpuFd, state: &mut CpuState) -> Result<(), String> {
     let events = fd.get_vcpu_events().map_err(errno_message)?;
     if is_busy(&events) {
-        return Err("an exception or interrupt is half delivered".to_owned());
+        return Err("an exception or interrupt is being injected".to_owned());
     }
     load_regs(&fd.get_regs().map_err(errno_message)?, state);
     load_sregs(&fd.get_sregs().map_err(errno_message)?, state);
@@ -214,13 +214,13 @@ pub(super) fn load(fd: &VcpuFd, state: &mut CpuState) -> Result<(), String> {
     Ok(())
 }
 
-/// Gives KVM everything of `state` that it keeps. `boots` is whether this is the first processor.
+/// Writes KVM's part of `state`. `boots` says whether this is the bootstrap processor.
 ///
 /// # Errors
-/// If KVM refuses the state.
+/// If KVM rejects the state.
 pub(super) fn store(fd: &VcpuFd, state: &CpuState, boots: bool) -> Result<(), String> {
     if state.pending_breakpoints != 0 {
-        return Err("KVM has no place for breakpoints that wait behind a MOV SS".to_owned());
+        return Err("KVM can't represent breakpoints that are pending after MOV SS".to_owned());
     }
     fd.set_sregs(&store_sregs(state, boots))
         .map_err(errno_message)?;
@@ -249,7 +249,8 @@ pub(super) fn store(fd: &VcpuFd, state: &CpuState, boots: bool) -> Result<(), St
     fd.set_vcpu_events(&events(state)).map_err(errno_message)
 }
 
-/// No event under way, with the shadows and the blocking of `state`.
+/// A `kvm_vcpu_events` with no pending event and with the interrupt shadow and NMI blocking of
+/// `state`.
 fn events(state: &CpuState) -> kvm_vcpu_events {
     let mut events = kvm_vcpu_events {
         flags: KVM_VCPUEVENT_VALID_SHADOW | KVM_VCPUEVENT_VALID_NMI_PENDING,
@@ -268,7 +269,7 @@ fn events(state: &CpuState) -> kvm_vcpu_events {
     events
 }
 
-/// Whether an event is on its way into the guest.
+/// Whether an exception, interrupt or NMI is pending or being injected.
 pub(super) fn is_busy(events: &kvm_vcpu_events) -> bool {
     let kvm_vcpu_events {
         exception,

@@ -1,4 +1,4 @@
-//! What tests of this engine need: whether there is a KVM, and vCPUs without a machine around them.
+//! Test helpers for the KVM engine, and tests of vCPUs without a machine.
 
 use std::io::Write;
 use std::path::Path;
@@ -21,8 +21,8 @@ pub(crate) fn has_kvm() -> bool {
     }
 }
 
-/// Says past the harness, which shows nothing of tests that pass, that a test checks nothing and why.
-/// Where `CHAOSRUN_REQUIRE_KVM` is set, that is a failure.
+/// Prints a skip notice directly to stderr, because the harness hides the output of passing tests.
+/// Fails instead if `CHAOSRUN_REQUIRE_KVM` is set.
 pub(super) fn not_checked(why: &str) {
     let required = std::env::var_os("CHAOSRUN_REQUIRE_KVM").is_some();
     assert!(!required, "KVM is required here: {why}");
@@ -43,7 +43,7 @@ fn exact_preemption_stops_at_the_budget() {
     let mut engine = KvmEngine::new(&CpuModel::default(), &options).unwrap();
     engine.vcpus[0].preemption = Box::new(PreemptAnywhere::new());
     let mut ram = GuestRam::new(4 << 20).unwrap();
-    // jmp . at F000:FFF0, where a processor starts; its upper part is out of the way.
+    // `jmp .` at the reset vector F000:FFF0, with the CS base moved into RAM.
     let mut state = engine.state(0).unwrap();
     (state.segments[1].selector, state.segments[1].base) = (0xf000, 0xf_0000);
     engine.set_state(0, &state).unwrap();
@@ -52,7 +52,7 @@ fn exact_preemption_stops_at_the_budget() {
     assert_eq!((exit, engine.retired(0)), (CpuExit::Budget, 12_345));
 }
 
-/// A machine with nothing in it.
+/// A bus without devices.
 pub(super) struct NoBus;
 
 impl Bus for NoBus {

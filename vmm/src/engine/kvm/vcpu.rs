@@ -1,4 +1,4 @@
-//! One vCPU: enters the guest, serves its exits, and keeps what KVM does not.
+//! One KVM vCPU: its run loop, its exit handling, and the state that KVM does not hold.
 
 use chaosrun_x86::{
     ActivityState, Bus, BusAccess, Cpu, CpuExit, CpuMemory, CpuModel, CpuState, MsrAccess,
@@ -16,47 +16,47 @@ use crate::engine::{EngineError, EngineOptions};
 const CODE_BYTES: u64 = 15;
 const PAGE_BYTES: u64 = 4096;
 
-/// Exits by kind.
+/// Exit statistics of a vCPU.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct KvmExitCounters {
-    /// How often the guest left for each [`KvmExitClass`].
+    /// The number of exits of each [`KvmExitClass`].
     pub exits: [u64; 4],
-    /// How often the guest had to be stopped at a moment that is not a function of its inputs.
+    /// How often the watchdog stopped the guest at a nondeterministic point.
     pub late_stops: u64,
 }
 
-/// One vCPU.
+/// A KVM vCPU.
 pub(super) struct KvmVcpu {
     id: u32,
     fd: VcpuFd,
-    /// The size of the page that KVM shares, with what follows it.
+    /// The size of the `kvm_run` mapping in bytes.
     mapping: usize,
-    /// Whether KVM leaves the guest exactly when interrupts become acceptable.
+    /// Whether this host's interrupt-window exits are exact.
     exact_windows: bool,
-    /// What KVM does not keep; its own registers are only up to date in `load`ed copies.
+    /// The state that KVM does not hold. KVM's own registers are stale here; use [`Self::state`].
     shadow: CpuState,
-    /// The exact engine's processor, which knows what registers and resets do.
+    /// A software CPU that emulates MSR accesses, INIT and SIPI.
     model: Cpu,
     activity: ActivityState,
     progress: u64,
     interruptible: bool,
     window: bool,
-    /// The task priority that the guest was entered with.
+    /// The task priority (CR8) at the last VM entry.
     priority: u64,
     pub(super) preemption: Box<dyn ExactPreemption>,
     pub(super) counters: KvmExitCounters,
 }
 
-/// What came of one exit.
+/// The result of handling one exit.
 struct ExitOutcome {
-    /// The run is over with this.
+    /// The exit to return to the machine, if any.
     exit: Option<CpuExit>,
-    /// The bus wants the vCPU to stop.
+    /// Whether a device asked the vCPU to stop.
     stop: bool,
 }
 
 impl KvmVcpu {
-    /// Makes vCPU `id` as it is after power-on.
+    /// Creates vCPU `id` in its power-on state.
     pub(super) fn new(
         kvm: &Kvm,
         vm: &VmFd,
@@ -69,7 +69,7 @@ impl KvmVcpu {
             .map_err(KvmHostError::call("create a vCPU"))?;
         let mapping = kvm
             .get_vcpu_mmap_size()
-            .map_err(KvmHostError::call("tell the size of its shared page"))?;
+            .map_err(KvmHostError::call("report the size of `kvm_run`"))?;
         cpuid::install(&fd, model, id)?;
         let mut cpu = Cpu::new(id, model.clone());
         if id > 0 {
@@ -92,7 +92,7 @@ impl KvmVcpu {
             counters: KvmExitCounters::default(),
         };
         vcpu.store(&kept).map_err(|why| KvmHostError::Call {
-            what: "take a vCPU's state after power-on",
+            what: "set a vCPU's power-on state",
             why,
         })?;
         Ok(vcpu)
@@ -140,12 +140,12 @@ impl KvmVcpu {
         Ok(())
     }
 
-    /// INIT.
+    /// Handles an INIT IPI.
     pub(super) fn init(&mut self) -> Result<(), String> {
         self.change(Cpu::init)
     }
 
-    /// A start-up IPI.
+    /// Handles a start-up IPI.
     pub(super) fn sipi(&mut self, vector: u8) -> Result<(), String> {
         if self.activity != ActivityState::WaitForSipi {
             return Ok(());
@@ -153,13 +153,13 @@ impl KvmVcpu {
         self.change(|cpu| cpu.sipi(vector))
     }
 
-    /// Has the exact engine's processor change the state.
+    /// Applies `change` to the vCPU's state by running it on the software CPU.
     fn change(&mut self, change: impl FnOnce(&mut Cpu)) -> Result<(), String> {
         let before = self.state()?;
         self.model.set_state(&before);
         change(&mut self.model);
         let mut state = self.model.state();
-        // It has no place for these, and neither INIT nor a start-up IPI changes them.
+        // The software CPU may not hold these, and neither INIT nor SIPI changes them.
         state.ymm_high = before.ymm_high;
         self.store(&state)
     }
@@ -185,8 +185,8 @@ impl KvmVcpu {
         }
     }
 
-    /// Runs until an exit that the machine has to handle, or until the first exit at or behind
-    /// `budget` units of progress.
+    /// Runs until an exit that the machine must handle, or until the first exit that uses up
+    /// `budget`.
     pub(super) fn run(
         &mut self,
         memory: &mut CpuMemory,
@@ -209,8 +209,8 @@ impl KvmVcpu {
                 self.interruptible = run.if_flag != 0 && run.ready_for_interrupt_injection != 0;
                 return Ok(exit);
             }
-            // The instruction ended in an exception that KVM is about to deliver, and that a saved state
-            // has no place for. On to the next exit, behind the delivery.
+            // The instruction raised an exception that KVM has yet to inject, and a snapshot cannot
+            // represent that. Run on to the next exit.
             end = self.progress;
         }
     }
@@ -252,7 +252,7 @@ impl KvmVcpu {
         }
     }
 
-    /// Tells KVM what it has to know at each entry.
+    /// Writes the task priority and the interrupt-window request before a VM entry.
     fn prepare(&mut self, bus: &mut dyn Bus) {
         let priority = bus.read_cr8(&mut self.access());
         let window = self.window && self.exact_windows;
@@ -270,7 +270,8 @@ impl KvmVcpu {
         }
     }
 
-    /// The guest has been away for too long.
+    /// Handles a guest that exceeded the watchdog's limit: fails, or charges the host time if
+    /// nondeterminism is allowed.
     fn handle_timeout(
         &mut self,
         end: u64,
@@ -291,7 +292,7 @@ impl KvmVcpu {
         Ok(CpuExit::Budget)
     }
 
-    /// Finishes the instruction that the guest was left in, without executing another one.
+    /// Completes the instruction that caused the last exit, without executing another.
     fn finish(&mut self, memory: &mut CpuMemory, bus: &mut dyn Bus) -> Result<(), EngineError> {
         loop {
             self.prepare(bus);
@@ -301,11 +302,9 @@ impl KvmVcpu {
             if left == KvmExit::Interrupted {
                 return Ok(());
             }
-            // An access that KVM splits leaves the guest once for each part.
+            // A split access exits once for each part.
             if !left.is_unfinished() {
-                return Err(
-                    self.host_error(format!("KVM ran on although it was told not to: {left:?}"))
-                );
+                return Err(self.host_error(format!("KVM ignored `immediate_exit`: {left:?}")));
             }
             self.serve(left, memory, bus)?;
         }
@@ -319,7 +318,7 @@ impl KvmVcpu {
         Ok(state::is_busy(&events))
     }
 
-    /// Serves one exit and charges it.
+    /// Handles one exit and charges its cost to virtual time.
     fn serve(
         &mut self,
         left: KvmExit,
@@ -388,12 +387,13 @@ impl KvmVcpu {
         })
     }
 
-    /// Has the exact engine's processor access a register that is not KVM's.
+    /// Emulates an access to a non-native MSR on the software CPU.
     fn msr(&mut self, index: u32, access: impl FnOnce(&mut Cpu) -> MsrAccess) -> MsrAccess {
         self.shadow.retired = self.progress;
         self.model.set_state(&self.shadow);
         if msr::is_native(index) || index == msr::TSC_DEADLINE {
-            // KVM's own registers leave the guest only if KVM refuses the value.
+            // Both raise #GP: a native MSR exits only if KVM rejected the value, and TSC-deadline
+            // is hidden.
             return MsrAccess {
                 value: None,
                 stop: false,
@@ -402,7 +402,7 @@ impl KvmVcpu {
         access(&mut self.model)
     }
 
-    /// Tells the local APIC of a task priority that the guest changed by CR8 since it was entered.
+    /// Forwards a guest change of CR8 to the local APIC.
     fn sync_task_priority(&mut self, bus: &mut dyn Bus, access: &mut BusAccess) {
         let priority = self.fd.get_kvm_run().cr8;
         if priority != self.priority {
@@ -419,7 +419,7 @@ impl KvmVcpu {
         }
     }
 
-    /// The instruction pointer, and the bytes there as far as they are in one page of RAM.
+    /// The guest's RIP and the code bytes there, up to the end of the page.
     fn rip_and_code(&self, memory: &CpuMemory) -> (u64, Vec<u8>) {
         let (Ok(regs), Ok(sregs)) = (self.fd.get_regs(), self.fd.get_sregs()) else {
             return (0, Vec::new());
@@ -438,7 +438,7 @@ impl KvmVcpu {
     }
 }
 
-/// Whether the bus takes an access of this size as a whole.
+/// Whether the bus accepts an access of this size; others are split into bytes.
 fn is_plain(size: u8) -> bool {
     matches!(size, 1 | 2 | 4 | 8)
 }
@@ -466,5 +466,5 @@ fn write_memory(bus: &mut dyn Bus, access: &mut BusAccess, gpa: u64, size: u8, v
 
 const _: () = assert!(
     KvmExitClass::Other as usize == 3,
-    "`Counters` has a place for every kind"
+    "`KvmExitCounters::exits` has an entry for every class"
 );

@@ -1,4 +1,5 @@
-//! The DSDT: the devices that a guest can't find by itself, as AML (ACPI 6.5, chapters 6 and 20).
+//! The DSDT: AML descriptions of the devices that a guest cannot discover by probing (ACPI 6.5,
+//! chapters 6 and 20).
 
 use acpi_tables::aml::{
     Device, EISAName, IO, Interrupt, Memory32Fixed, Name, Package, ResourceTemplate, Scope,
@@ -13,15 +14,15 @@ use crate::ram::map;
 /// The length of a table header.
 const HEADER: u32 = 36;
 const REVISION: u8 = 6;
-/// The interrupts that virtio devices share.
+/// The number of interrupts that virtio devices share.
 const VIRTIO_GSIS: u32 = 8;
 /// The first of the two ports of the CMOS clock.
 const RTC_PORT: u16 = 0x70;
 
-/// A virtio-mmio device that the firmware announces.
+/// A virtio-mmio slot that the DSDT declares.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VirtioSlot {
-    /// Its index, from zero, which decides its address and interrupt.
+    /// The zero-based index, which determines the address and the interrupt.
     pub index: u32,
 }
 
@@ -98,7 +99,7 @@ fn clock() -> Vec<u8> {
 }
 
 fn virtio_device(slot: VirtioSlot) -> Vec<u8> {
-    // `map` keeps these below 4 GiB.
+    // The memory map places these below 4 GiB.
     let (base, size) = (slot.address() as u32, map::VIRTIO_MMIO_STRIDE as u32);
     bytes_of(&Scope::new(
         "_SB_".into(),

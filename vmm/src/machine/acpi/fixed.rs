@@ -26,7 +26,7 @@ const ENTRY_LAPIC_NMI: u8 = 4;
 const PCAT_COMPATIBLE: u32 = 1;
 /// The vCPU can be used.
 const ENABLED: u32 = 1;
-/// All processors, where a processor's UID is asked for.
+/// The processor UID that means "all processors".
 const EVERY_PROCESSOR: u8 = 0xff;
 
 /// One byte of I/O space.

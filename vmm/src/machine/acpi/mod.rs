@@ -1,7 +1,7 @@
-//! The ACPI tables that tell a guest what the machine has: RSDP, XSDT, FADT, MADT and DSDT.
+//! The ACPI tables that describe the machine to the guest: RSDP, XSDT, FADT, MADT and DSDT.
 //!
-//! The machine is *hardware-reduced* (ACPI 6.5, 4.1): it has no ACPI hardware registers but the sleep
-//! and reset registers, so that power-off and reset are single port writes.
+//! The machine is *hardware-reduced* (ACPI 6.5, 4.1): its only ACPI registers are those for sleep
+//! and reset, so power-off and reset are single port writes.
 
 mod dsdt;
 mod fixed;
@@ -16,27 +16,27 @@ use acpi_tables::xsdt::XSDT;
 use crate::ram::GuestRam;
 use crate::ram::map;
 
-/// Who made the tables.
+/// The OEM fields of every table header.
 const OEM_ID: [u8; 6] = *b"CHAOSR";
 const OEM_TABLE: [u8; 8] = *b"CHAOSRUN";
 const OEM_REVISION: u32 = 1;
 /// Tables start at a multiple of this many bytes; the RSDP has to (ACPI 6.5, 5.2.5.1).
 const ALIGNMENT: usize = 16;
 
-/// Why the tables could not be made.
+/// A failure to build the ACPI tables.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AcpiError {
-    /// They do not fit where firmware keeps them.
-    #[error("the ACPI tables take {size} bytes, but there is room for {room} only")]
+    /// The tables do not fit in the firmware area.
+    #[error("the ACPI tables take {size} bytes, but only {room} are available")]
     TooLarge {
         /// Their size in bytes.
         size: usize,
-        /// The room in bytes.
+        /// The size of the area in bytes.
         room: usize,
     },
-    /// A virtio device has no place in the memory map.
+    /// A virtio slot is outside the memory map.
     #[error(
-        "a machine has at most {} virtio devices, so there is no device number {index}",
+        "virtio device index {index} is out of range: a machine has at most {} virtio devices",
         map::VIRTIO_MMIO_MAX
     )]
     VirtioIndex {
@@ -48,7 +48,7 @@ pub enum AcpiError {
 /// Writes the tables to RAM and returns the physical address of the RSDP.
 ///
 /// # Errors
-/// If they do not fit or a virtio device has no place.
+/// If they do not fit, or there are too many virtio devices.
 pub(super) fn install(
     ram: &mut GuestRam,
     vcpus: u32,
@@ -71,7 +71,7 @@ pub(super) fn install(
     Ok(map::ACPI_TABLES)
 }
 
-/// All tables as they lie at [`map::ACPI_TABLES`].
+/// The memory image of all tables, to be placed at [`map::ACPI_TABLES`].
 fn tables(vcpus: u32, virtio: &[VirtioSlot]) -> Vec<u8> {
     let mut area = vec![0; Rsdp::len()];
     let dsdt = append(&mut area, &dsdt::dsdt(virtio));
@@ -116,7 +116,7 @@ mod tests {
         bytes.iter().fold(0, |sum, byte| sum.wrapping_add(*byte))
     }
 
-    /// The table at physical address `at`, whose length and checksum are right.
+    /// Returns the table at physical address `at`, after verifying its checksum.
     fn table(area: &[u8], at: u64) -> &[u8] {
         let from = (at - map::ACPI_TABLES) as usize;
         let table = &area[from..from + u32_at(area, from + 4) as usize];
@@ -129,7 +129,7 @@ mod tests {
         table
     }
 
-    /// Finds FADT and MADT from the RSDP on, as a guest does.
+    /// Follows the RSDP to the FADT, MADT and DSDT, as a guest does.
     fn walk(area: &[u8]) -> (Vec<u8>, Vec<u8>, Vec<u8>) {
         assert_eq!(&area[..8], b"RSD PTR ");
         assert_eq!((sum(&area[..20]), sum(&area[..36])), (0, 0));

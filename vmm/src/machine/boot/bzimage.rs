@@ -1,4 +1,4 @@
-//! Reads a bzImage: its setup header and the compressed kernel inside (Linux,
+//! The bzImage parser: extracts the setup header and the compressed kernel (Linux,
 //! Documentation/arch/x86/boot.rst).
 
 use linux_loader::loader::bootparam::setup_header;
@@ -10,46 +10,46 @@ const HEADER_AT: usize = 0x1f1;
 pub(super) const HEADER_MAGIC: u32 = 0x5372_6448;
 /// The magic number at 0x1fe.
 pub(super) const BOOT_FLAG: u16 = 0xaa55;
-/// The first protocol version that tells where the payload is and how long it is.
+/// The first boot protocol version with the payload's offset and length.
 const VERSION_WITH_PAYLOAD: u16 = 0x0208;
 /// LOADED_HIGH: the protected-mode code goes to 1 MiB, which makes it a bzImage.
 pub(super) const LOADED_HIGH: u8 = 1;
 const SECTOR: usize = 512;
 
-/// Why a bzImage can't be booted.
+/// An invalid bzImage.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BzImageError {
-    /// The file ends before something that its header promises.
+    /// The file is shorter than its header requires.
     #[error("the bzImage is truncated: it has {have} bytes, but its {what} needs {need}")]
     Truncated {
-        /// What is missing.
+        /// The missing part.
         what: &'static str,
-        /// The size of the file that would hold it.
+        /// The required file size in bytes.
         need: u64,
-        /// The size of the file.
+        /// The actual file size in bytes.
         have: u64,
     },
-    /// The magic numbers are not there.
+    /// The magic numbers are missing.
     #[error("the file is neither an ELF executable nor a bzImage")]
     Magic,
     /// A field of the setup header makes the kernel unbootable.
-    #[error("the bzImage's setup header is not usable: {what}")]
+    #[error("unusable bzImage setup header: {what}")]
     Header {
-        /// What is wrong.
+        /// A description of the problem.
         what: String,
     },
 }
 
-/// A bzImage, taken apart.
+/// A parsed bzImage.
 #[derive(Debug)]
 pub struct BzImage<'a> {
-    /// The setup header, from which the zero page's is made.
+    /// The setup header, which is copied into the zero page.
     pub header: setup_header,
     /// The compressed kernel.
     pub payload: &'a [u8],
 }
 
-/// Takes `image` apart.
+/// Parses `image`.
 ///
 /// # Errors
 /// If it is not a bzImage or is damaged.
@@ -84,8 +84,8 @@ pub fn parse(image: &[u8]) -> Result<BzImage<'_>, BzImageError> {
     }
     need(image, "payload", start + length)?;
     let payload = &image[start as usize..(start + length) as usize];
-    // What follows the end of the header that this kernel knows belongs to its code (boot.rst: the
-    // end is at 0x202 plus the byte at 0x201).
+    // Bytes past the end of this kernel's header are code, so zero them (boot.rst: the header ends
+    // at 0x202 plus the byte at 0x201).
     let end = 0x202 + usize::from(image[0x201]);
     let known = end.saturating_sub(HEADER_AT).min(size);
     header.as_mut_slice()[known..].fill(0);
@@ -105,7 +105,7 @@ fn need(image: &[u8], what: &'static str, need: u64) -> Result<(), BzImageError>
 pub(in crate::machine) mod tests {
     use super::*;
 
-    /// A bzImage with one setup sector and `payload` behind 16 bytes of code.
+    /// A bzImage with one setup sector, 16 bytes of code and then `payload`.
     pub(in crate::machine) fn image(payload: &[u8]) -> Vec<u8> {
         let mut image = vec![0; 2 * SECTOR];
         let header = setup_header {

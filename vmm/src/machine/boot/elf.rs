@@ -1,10 +1,9 @@
-//! Loads a 64-bit ELF kernel at its physical addresses.
+//! The ELF loader: places a 64-bit kernel at its physical addresses.
 //!
-//! linux-loader has a loader of ELF files too, which is not used: it looks neither at the class nor at
-//! the type nor at the machine of a file; it keeps to itself where segments are, so that nobody could
-//! check that they leave the boot structures alone and that the entry point is in one of them; and it
-//! reads the notes of a file, which is input that nobody here needs. What comes from linux-loader are
-//! the structures of the boot protocol.
+//! linux-loader's ELF loader is not used. It checks neither class, type nor machine. It does not
+//! expose segment addresses, so callers cannot check that the segments avoid the boot structures
+//! and contain the entry point. It also parses notes, which is unneeded untrusted input. Only the
+//! boot protocol's structures come from that crate.
 
 use std::ops::Range;
 
@@ -20,23 +19,23 @@ const TYPE_EXECUTABLE: u16 = 2;
 const MACHINE_X86_64: u16 = 62;
 const SEGMENT_LOAD: u32 = 1;
 
-/// Why an ELF file can't be booted.
+/// An ELF file that cannot be booted.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ElfError {
-    /// The file ends before something that its headers promise.
+    /// The file is shorter than its headers require.
     #[error("the ELF file is truncated: it has {have} bytes, but its {what} needs {need}")]
     Truncated {
-        /// What is missing.
+        /// The missing part.
         what: &'static str,
-        /// The size of the file that would hold it.
+        /// The required file size in bytes.
         need: u64,
-        /// The size of the file.
+        /// The actual file size in bytes.
         have: u64,
     },
-    /// The file is not a fixed-address program for this processor.
+    /// The file is not a fixed-address x86-64 executable.
     #[error("the ELF file is not a static 64-bit x86-64 executable: {what}")]
     WrongKind {
-        /// What is wrong.
+        /// A description of the problem.
         what: String,
     },
     /// There is nothing to load.
@@ -58,11 +57,11 @@ pub enum ElfError {
         index: usize,
         /// The first physical address of the segment.
         start: u64,
-        /// The physical address behind the segment.
+        /// The physical end address of the segment, exclusive.
         end: u64,
-        /// Where RAM for kernels starts.
+        /// The start of the RAM that is available to kernels.
         low_start: u64,
-        /// Where it ends.
+        /// The end of that RAM.
         low_end: u64,
     },
     /// The entry point is not in a segment.
@@ -86,7 +85,7 @@ pub struct LoadedKernel {
 struct ElfSegment<'a> {
     index: usize,
     physical: Range<u64>,
-    /// What is in the file for its beginning. The rest is zero, as fresh RAM is.
+    /// The file-backed prefix. The rest is zero, like fresh RAM.
     bytes: &'a [u8],
 }
 
@@ -165,7 +164,7 @@ fn segments(image: &[u8]) -> Result<Vec<ElfSegment<'_>>, ElfError> {
     let table = u64_at(image, 32);
     let count = usize::from(u16_at(image, 56));
     if table < HEADER_SIZE as u64 {
-        let what = format!("its program headers start at byte {table}, inside of the header");
+        let what = format!("its program headers start at byte {table}, inside the ELF header");
         return Err(ElfError::WrongKind { what });
     }
     let size = (count * PROGRAM_HEADER_SIZE) as u64;
@@ -188,7 +187,7 @@ fn segments(image: &[u8]) -> Result<Vec<ElfSegment<'_>>, ElfError> {
         segments.push(ElfSegment {
             index,
             physical: physical..end,
-            // `need` has seen that the range lies in the file, so that neither sum overflows.
+            // `need` has checked that the range lies in the file, so the sum cannot overflow.
             bytes: &image[offset as usize..(offset + in_file) as usize],
         });
     }

@@ -1,5 +1,5 @@
-//! The processor state and tables with which a kernel is entered at its 64-bit entry point
-//! (Linux, Documentation/arch/x86/boot.rst, "64-bit boot protocol").
+//! The CPU state, GDT and page tables for a kernel's 64-bit entry point (Linux,
+//! Documentation/arch/x86/boot.rst, "64-bit boot protocol").
 
 use chaosrun_x86::{CpuState, SegmentRegister, TableRegister};
 
@@ -27,12 +27,12 @@ const LARGE_PAGE: u64 = 2 << 20;
 const ENTRIES: u64 = 512;
 const PRESENT_WRITABLE: u64 = 3;
 const PAGE_IS_LARGE: u64 = 1 << 7;
-/// Page directories, each of which maps a gibibyte.
+/// The number of page directories, each of which maps 1 GiB.
 const DIRECTORIES: u64 = 4;
 
-/// All the firmware that there is, for [`map::FIRMWARE_ENTRY`]: it pulses the reset line of the
-/// keyboard controller. A Linux that can call EFI takes no other way to restart a machine with
-/// hardware-reduced ACPI, once it found that there is no EFI to call.
+/// The machine's entire firmware, placed at [`map::FIRMWARE_ENTRY`]: it pulses the keyboard
+/// controller's reset line. With hardware-reduced ACPI and no EFI, an EFI-capable Linux reboots
+/// only by jumping to the firmware.
 ///
 /// `mov al, 0xfe; out 0x64, al; hlt; jmp` to the `hlt`, in 16-bit code.
 pub(super) const FIRMWARE: [u8; 7] = [0xb0, 0xfe, 0xe6, 0x64, 0xf4, 0xeb, 0xfd];
@@ -116,13 +116,13 @@ pub(super) fn page_tables() -> Vec<u8> {
         .collect()
 }
 
-/// Turns `reset`, the state after power-on, into that in which `entry` is called.
+/// Turns the power-on state `reset` into the state for entering the kernel at `entry`.
 pub(super) fn enter(reset: CpuState, entry: u64) -> CpuState {
     let mut state = reset;
     let [code, data, task] = segments();
     state.gpr = [0; 16];
     state.gpr[RSI] = map::BOOT_PARAMS;
-    // A small stack behind the zero page for programs that don't set up one of their own.
+    // A small stack above the zero page, for bare-metal guests that do not set up their own.
     state.gpr[RSP] = map::BOOT_PARAMS + 2 * PAGE - 16;
     state.rip = entry;
     state.rflags = RFLAGS_RESERVED;

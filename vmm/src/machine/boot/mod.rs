@@ -1,9 +1,9 @@
-//! Puts a kernel, its initrd and its boot parameters into guest RAM, by the 64-bit boot protocol of
-//! Linux.
+//! The boot loader: places a kernel, initrd and boot parameters in guest RAM, following Linux's
+//! 64-bit boot protocol.
 //!
-//! An ELF executable is loaded as it is, so that programs without an operating system boot the same
-//! way. Of a bzImage the compressed ELF kernel inside is unpacked on the host and loaded; the
-//! decompressor in front of it never runs, so neither does kernel address randomisation.
+//! An ELF executable is loaded directly, so bare-metal programs boot the same way. For a bzImage,
+//! the embedded ELF kernel is decompressed on the host. The kernel's own decompressor never runs,
+//! so there is no KASLR.
 
 pub mod bzimage;
 pub mod elf;
@@ -25,7 +25,7 @@ pub use unpack::DecompressError;
 use crate::ram::GuestRam;
 use crate::ram::map;
 
-/// Why a machine can't be booted.
+/// A failure to load a kernel, initrd or command line.
 #[derive(Debug, thiserror::Error)]
 pub enum BootError {
     /// The kernel is an ELF file, or contains one, that can't be loaded.
@@ -34,18 +34,18 @@ pub enum BootError {
     /// The kernel is not a usable bzImage.
     #[error(transparent)]
     BzImage(#[from] BzImageError),
-    /// The compressed kernel inside a bzImage can't be unpacked.
+    /// The kernel inside a bzImage cannot be decompressed.
     #[error(transparent)]
     Unpack(#[from] DecompressError),
     /// The initrd does not fit between the kernel and the end of usable RAM.
     #[error(
-        "the initrd has {size} bytes, but only {room} bytes of RAM are free behind the kernel; \
-         give the machine more memory"
+        "the initrd has {size} bytes, but only {room} bytes of RAM are free above the \
+         kernel; give the machine more memory"
     )]
     InitrdTooLarge {
         /// The size of the initrd in bytes.
         size: u64,
-        /// The bytes that there are for it.
+        /// The available space in bytes.
         room: u64,
     },
     /// The command line is longer than the kernel takes.
@@ -53,7 +53,7 @@ pub enum BootError {
     CmdlineTooLong {
         /// The length of the command line in bytes.
         size: usize,
-        /// The longest that is possible.
+        /// The maximum length in bytes.
         max: usize,
     },
     /// The command line contains a zero byte, which would end it.
@@ -70,7 +70,7 @@ pub enum BootError {
     },
 }
 
-/// What to boot.
+/// The inputs of the boot loader.
 #[derive(Debug, Clone, Copy)]
 pub struct BootSource<'a> {
     /// An ELF executable or a bzImage.
@@ -81,12 +81,12 @@ pub struct BootSource<'a> {
     pub cmdline: &'a str,
     /// The physical address of the RSDP.
     pub rsdp: u64,
-    /// What the kernel seeds its random numbers with; without it a kernel without RDRAND gathers
-    /// entropy from timing for seconds.
+    /// The seed for the kernel's random number generator. Without one, a kernel that lacks RDRAND
+    /// spends seconds gathering timing entropy.
     pub random: [u8; 32],
 }
 
-/// Where things were put.
+/// The load addresses of the kernel and the initrd.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BootLayout {
     /// The physical address of the entry point.
@@ -98,7 +98,7 @@ pub struct BootLayout {
 }
 
 impl BootLayout {
-    /// The state in which the first vCPU starts, made of its state after power-on.
+    /// The entry state of the bootstrap vCPU, derived from its power-on state.
     pub fn entry_state(&self, reset: CpuState) -> CpuState {
         entry::enter(reset, self.entry)
     }

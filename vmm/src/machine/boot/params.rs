@@ -1,4 +1,5 @@
-//! The zero page of the Linux boot protocol (Linux, Documentation/arch/x86/zero-page.rst).
+//! The zero page (`boot_params`) of the Linux boot protocol (Linux,
+//! Documentation/arch/x86/zero-page.rst).
 
 use std::ops::Range;
 
@@ -19,7 +20,7 @@ const LOADER_OTHER: u8 = 0xff;
 const KERNEL_ALIGNMENT: u32 = 0x20_0000;
 /// The longest command line of an x86 kernel, without the terminating zero.
 const CMDLINE_SIZE: u32 = 2047;
-/// The highest address of an initrd that a kernel accepts unless its header tells otherwise.
+/// The default `initrd_addr_max`.
 const INITRD_ADDRESS_MAX: u32 = 0x7fff_ffff;
 
 /// The setup header for a kernel that comes as a plain ELF file.
@@ -36,7 +37,7 @@ pub(super) fn plain_header() -> setup_header {
     }
 }
 
-/// The memory map that the guest is given: RAM and what is reserved in the first mebibyte.
+/// The guest's E820 memory map: RAM, and the reserved part of the first MiB.
 pub(super) fn e820(low: u64, high: u64) -> Vec<boot_e820_entry> {
     let entry = |range: Range<u64>, kind| boot_e820_entry {
         addr: range.start,
@@ -60,7 +61,7 @@ pub(super) fn e820(low: u64, high: u64) -> Vec<boot_e820_entry> {
 /// `SETUP_RNG_SEED` (Linux, `asm/setup_data.h`).
 const RNG_SEED: u32 = 9;
 
-/// The only `setup_data` of the boot protocol's list: a seed.
+/// Builds the only `setup_data` entry: the seed for the kernel's random number generator.
 pub(super) fn random_seed(seed: &[u8; 32]) -> Vec<u8> {
     let mut data = Vec::with_capacity(16 + seed.len());
     data.extend(0u64.to_le_bytes());
@@ -70,7 +71,7 @@ pub(super) fn random_seed(seed: &[u8; 32]) -> Vec<u8> {
     data
 }
 
-/// The zero page.
+/// Builds the zero page.
 pub(super) fn zero_page(
     header: setup_header,
     e820: &[boot_e820_entry],

@@ -1,24 +1,22 @@
-//! Unpacks the compressed kernel inside a bzImage on the host, so that the guest spends no
-//! instructions on it.
+//! Host-side decompression of the kernel inside a bzImage, which saves the guest those
+//! instructions.
 
 use std::io::Read;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The most bytes that a kernel unpacks to.
+/// The maximum size of a decompressed kernel in bytes.
 const UNPACKED_MAX: u64 = 512 << 20;
-/// The most memory that an LZMA decoder may take.
+/// The memory limit of the LZMA decoder in bytes.
 const LZMA_MEMORY_MAX: u64 = 128 << 20;
-/// Bytes that one block of the legacy LZ4 format unpacks to at most.
+/// The maximum decompressed size of a legacy LZ4 block in bytes.
 const LZ4_BLOCK: usize = 8 << 20;
 const LZ4_MAGIC: [u8; 4] = [0x02, 0x21, 0x4c, 0x18];
 
-/// Why a kernel could not be unpacked.
+/// A failure to decompress a kernel.
 #[derive(Debug, thiserror::Error)]
 pub enum DecompressError {
-    /// The payload is in a format that this program can't unpack.
-    #[error(
-        "the kernel is packed in {what}; use one that is packed with gzip, xz, lzma, lz4 or zstd"
-    )]
+    /// The compression format is unsupported.
+    #[error("the kernel is compressed with {what}; use gzip, xz, lzma, lz4 or zstd")]
     Format {
         /// The format's name, or the first bytes of the payload.
         what: String,
@@ -28,28 +26,28 @@ pub enum DecompressError {
     Damaged {
         /// The format's name.
         format: &'static str,
-        /// What the decoder said.
+        /// The decoder's error message.
         what: String,
     },
-    /// The payload unpacks to more than any kernel needs.
+    /// The decompressed kernel exceeds the size limit.
     #[error("the kernel's payload unpacks to more than {UNPACKED_MAX} bytes")]
     TooLarge,
 }
 
-/// How many unpacked kernels are kept.
+/// The number of decompressed kernels to cache.
 const CACHE_MAX: usize = 2;
 
-/// The kernels that were unpacked last, by the hash of what they were unpacked from.
+/// Recently decompressed kernels, keyed by the payload's hash, most recent first.
 static CACHE: Mutex<Vec<(blake3::Hash, Arc<Vec<u8>>)>> = Mutex::new(Vec::new());
 
-/// As [`unpack`], but does not do the same work again for the machines of a cluster, for restarts
-/// and for other seeds. What is kept is a function of the payload, so that it makes no difference.
+/// Like [`unpack`], with a process-wide cache, so that the nodes of a cluster, restarts and other
+/// seeds do not repeat the work.
 ///
 /// # Errors
 /// As for [`unpack`].
 pub fn unpack_shared(payload: &[u8]) -> Result<Arc<Vec<u8>>, DecompressError> {
     let name = blake3::hash(payload);
-    // Held while unpacking, so that several threads that need the same kernel unpack it once.
+    // Hold the lock while decompressing, so that concurrent threads do the work only once.
     let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
     let entry = match cache.iter().position(|(known, _)| *known == name) {
         Some(index) => cache.remove(index),
@@ -61,7 +59,7 @@ pub fn unpack_shared(payload: &[u8]) -> Result<Arc<Vec<u8>>, DecompressError> {
     Ok(kernel)
 }
 
-/// Unpacks the payload of a bzImage, which is recognised by its first bytes.
+/// Decompresses the payload of a bzImage, detecting the format from its magic bytes.
 ///
 /// # Errors
 /// If the format is unknown or the payload is damaged.
@@ -105,7 +103,8 @@ pub fn unpack(payload: &[u8]) -> Result<Vec<u8>, DecompressError> {
     }
 }
 
-/// The unpacked size as the kernel's build tells it in the last four bytes; only a hint.
+/// The decompressed size that the kernel build appends as the last four bytes. Untrusted, so only a
+/// hint.
 fn size_hint(payload: &[u8]) -> usize {
     let size = payload
         .last_chunk()
@@ -154,8 +153,8 @@ fn drain(
     Ok(unpacked)
 }
 
-/// Unpacks the legacy LZ4 format: blocks with their packed size in front. The unpacked size of the
-/// whole, which the kernel's build appends, is too short to be a block.
+/// Decompresses the legacy LZ4 format: a sequence of length-prefixed blocks. The total size that
+/// the kernel build appends is too short to be mistaken for a block.
 fn lz4(mut rest: &[u8], hint: usize) -> Result<Vec<u8>, DecompressError> {
     let damaged = |what: String| DecompressError::Damaged {
         format: "lz4",
@@ -172,7 +171,7 @@ fn lz4(mut rest: &[u8], hint: usize) -> Result<Vec<u8>, DecompressError> {
         let size = u32::from_le_bytes([size[0], size[1], size[2], size[3]]) as usize;
         if size > rest.len() {
             return Err(damaged(format!(
-                "a block of {size} bytes has only {}",
+                "a block of {size} bytes is truncated to {}",
                 rest.len()
             )));
         }
@@ -210,7 +209,7 @@ mod tests {
             .collect()
     }
 
-    /// What the kernel's build appends to every format but gzip.
+    /// Appends the decompressed size, as the kernel build does for every format but gzip.
     fn with_size(mut packed: Vec<u8>) -> Vec<u8> {
         packed.extend_from_slice(&(plain().len() as u32).to_le_bytes());
         packed

@@ -1,8 +1,8 @@
-//! Beginnings as files.
+//! The file format of cached boot snapshots.
 //!
-//! A file is sealed. It has, compressed with Zstandard, a head in postcard and then the pages of RAM, each
-//! with its index in front. It is for the same
-//! chaosrun only, whose hash is in the name, because what a machine does is a matter of each version.
+//! Inside the checksummed envelope is a Zstandard stream: a postcard header, then the RAM pages,
+//! each prefixed with its index. A file is valid for one build only, since builds may behave
+//! differently; the build's hash is part of the file name.
 
 use std::io::{self, Read, Write};
 
@@ -24,37 +24,37 @@ use crate::ram::{RamImageBuilder, RamSnapshot};
 use crate::tape::StreamState;
 use crate::time::VirtTime;
 
-/// The version changes with what [`Head`] has.
+/// Raise the version when [`BootSnapshotHeader`] changes.
 const FORMAT: EnvelopeFormat = EnvelopeFormat {
     magic: *b"CRBOOT\r\n",
     version: 1,
 };
-/// The longest head, which has the outputs, in bytes.
+/// The maximum size of the header, which includes the recorded outputs, in bytes.
 const HEADER_MAX: u64 = 256 << 20;
-/// How much is spent on compressing: what is read more often than written.
+/// The Zstandard compression level.
 const LEVEL: i32 = 1;
 
-/// Why a file can't be used.
+/// The reason that a cached boot snapshot is unusable.
 #[derive(Debug, thiserror::Error)]
 pub enum BootSnapshotError {
-    /// It is of another kind or version, or damaged.
+    /// The envelope has the wrong magic, version or checksum.
     #[error(transparent)]
     Seal(#[from] EnvelopeError),
-    /// It is of another machine, although its name says otherwise.
-    #[error("it is of another image or another chaosrun")]
+    /// The contents do not match the image and build in the file name.
+    #[error("the boot snapshot belongs to a different image or chaosrun build")]
     Other,
-    /// It ends too soon, or can't be unpacked.
-    #[error("it can't be unpacked: {0}")]
+    /// The data is truncated or cannot be decompressed.
+    #[error("cannot decompress the boot snapshot: {0}")]
     Unpack(#[from] io::Error),
-    /// It says something impossible.
-    #[error("it is not understood: {0}")]
+    /// The header cannot be decoded.
+    #[error("the boot snapshot has an invalid header: {0}")]
     Head(#[from] postcard::Error),
-    /// A page is outside of the RAM, or out of order.
-    #[error("page {0} has no place in the RAM")]
+    /// A page index is outside RAM or out of order.
+    #[error("page {0} of the boot snapshot is outside RAM or out of order")]
     Page(u32),
 }
 
-/// All but the pages.
+/// Everything in the file except the RAM pages.
 #[derive(Serialize, Deserialize)]
 struct BootSnapshotHeader {
     build: String,
@@ -73,7 +73,7 @@ struct BootSnapshotHeader {
 }
 
 impl BootSnapshot {
-    /// The name by which it is stored.
+    /// The cache file name for `image` and this build.
     pub fn file_name(image: &ImageId) -> String {
         let mut hasher = blake3::Hasher::new();
         hasher.update(SOURCES.as_bytes());
@@ -81,9 +81,9 @@ impl BootSnapshot {
         format!("{:.32}", hasher.finalize().to_hex())
     }
 
-    /// The content of a file.
+    /// Serializes the snapshot as a file.
     pub fn to_bytes(&self, image: ImageId) -> Vec<u8> {
-        FORMAT.encode(&self.pack(image).expect("a vector takes everything"))
+        FORMAT.encode(&self.pack(image).expect("writing to a Vec cannot fail"))
     }
 
     fn pack(&self, image: ImageId) -> io::Result<Vec<u8>> {
@@ -98,18 +98,18 @@ impl BootSnapshot {
             ram,
             platform,
             scheduler,
-            // Nothing was hashed yet.
+            // No state hash has been taken yet.
             chain: _,
             booted,
             windows,
-            // It goes on.
+            // The machine has not stopped.
             over: _,
         } = machine;
         let PlatformSnapshot {
             state,
             random,
             tsc_reads,
-            // Nothing of a node is in it.
+            // These are node-specific.
             entropy: _,
             outputs: _,
             disks: _,
@@ -144,10 +144,10 @@ impl BootSnapshot {
         out.finish()
     }
 
-    /// What a file contains, which has to be of this image.
+    /// Deserializes a boot snapshot of `image`.
     ///
     /// # Errors
-    /// It is not what it should be.
+    /// If the file is damaged or belongs to another image or build.
     pub fn from_bytes(
         bytes: &[u8],
         config: &MachineConfig<'_>,
@@ -166,7 +166,8 @@ impl BootSnapshot {
         })?;
         let ram = match builder.and_then(|builder| builder.finish().ok()) {
             Some(settled) => settled,
-            // The file is good, and machines will copy what it has.
+            // The file is valid, but the host has no room for a shared image. Machines will copy
+            // the pages instead.
             None => {
                 let (mut again, mut loose) =
                     (zstd::Decoder::new(content)?, RamSnapshot::zeros(all));
@@ -217,7 +218,7 @@ fn read_header(packed: &mut impl Read) -> Result<BootSnapshotHeader, BootSnapsho
     Ok(postcard::from_bytes(&header)?)
 }
 
-/// Hands out `count` pages of a RAM that has so many in `all`.
+/// Reads `count` pages and passes each to `page`. `all` is the size of RAM in pages.
 fn read_pages(
     packed: &mut impl Read,
     count: u32,

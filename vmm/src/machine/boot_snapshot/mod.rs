@@ -1,9 +1,9 @@
-//! The beginning of a life, which is executed once.
+//! Boot snapshots: each image boots once, and every node with that image starts from the result.
 //!
-//! What a machine does from power-on until its guest asks who it is follows from its image alone (see
-//! [`MachineConfig::identity`]). So that is recorded once, and each machine with this image begins where the
-//! record ends. Until then, a [`ReplayedBoot`] stands for it, which gives out what the machine would have given out,
-//! at its moments, and takes what does not reach the guest yet.
+//! From power-on until the guest requests its node identity, execution depends only on the image
+//! (see [`MachineConfig::identity`]). A [`BootSnapshot`] records that part once. During it, a
+//! [`ReplayedBoot`] stands in for the machine: it emits the recorded output at the recorded times
+//! and buffers input that the guest cannot see yet.
 
 mod file;
 mod replay;
@@ -26,59 +26,60 @@ use crate::ram::RamSnapshot;
 use crate::tape::Tape;
 use crate::time::VirtTime;
 
-/// How much of a boot is recorded at most, in instructions and in nanoseconds of virtual time. Guests that
-/// have not asked by then do not have to be fast.
+/// The limits on a recorded boot, in instructions and in virtual time. A guest that has not
+/// requested its identity by then gets no snapshot and boots normally.
 const INSTRUCTIONS_MAX: u64 = 6_000_000_000;
 const TIME_MAX: VirtTime = VirtTime(120_000_000_000);
-/// How far a record runs before outputs are taken, so that none is lost.
+/// How often outputs are drained while recording, in nanoseconds, so that the buffer does not
+/// overflow.
 const STEP_NS: u64 = 10_000_000;
 
-/// What all machines with an image do until their guests ask who they are.
+/// The recording of an image's boot, from power-on until the guest requests its identity.
 pub struct BootSnapshot {
-    /// When the guest asks.
+    /// The time of the identity request.
     end: VirtTime,
-    /// The machine at that moment, in front of the answer.
+    /// The machine at that time, before the request is served.
     machine: VmSnapshot,
-    /// What it gives out until then, the console byte by byte.
+    /// The outputs until then. Console bytes are not coalesced, so each keeps its timestamp.
     outputs: Vec<MachineOutput>,
-    /// The times in which all vCPUs idled, in order; first one of no length at power-on.
+    /// The idle periods in order, starting with an empty one at power-on.
     jumps: Vec<IdleJump>,
 }
 
-/// Time passed over because all vCPUs idled.
+/// A period that the clock skipped because all vCPUs were idle.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct IdleJump {
-    /// When it began.
+    /// The start of the period.
     pub from: VirtTime,
-    /// The deadline of a device that is to end it. The jump itself may have gone less far.
+    /// The device deadline that ends the period. This particular jump may have stopped earlier.
     pub deadline: VirtTime,
-    /// The clock behind it.
+    /// The clock after the jump.
     pub clock: MachineClock,
 }
 
-/// Where a machine is in its beginning.
+/// The position of a machine within a recorded boot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct BootProgress {
-    /// The moment that it has reached, which may lie within an instruction behind the one asked for.
+    /// The machine time, which may exceed the requested time by part of an instruction.
     now: VirtTime,
     /// Instructions retired.
     retired: u64,
-    /// If all vCPUs idle, until when.
+    /// The end of the current idle period, if all vCPUs are idle.
     idle_until: Option<VirtTime>,
 }
 
 impl BootSnapshot {
-    /// Executes the beginning of machines of this configuration, of which only the image matters. `None` if
-    /// their guest does not ask who it is, if it takes too long for that, or if the engine is not exact.
+    /// Executes and records the boot of `config`'s image. Returns `None` if the guest does not
+    /// request its identity within the limits, or if the engine is not the exact one.
     ///
     /// # Errors
-    /// If the configuration is not possible, or the engine failed.
+    /// If the configuration is invalid or the engine fails.
     pub fn record(config: &MachineConfig<'_>) -> Result<Option<Self>, MachineError> {
         if config.identity.is_none() || config.engine != EngineKind::Exact {
             return Ok(None);
         }
         let mut anonymous = anonymous_config(config);
-        // Most of what a boot compiles is never executed again.
+        // Use a throwaway code store: most boot code never runs again.
         anonymous.code = chaosrun_x86::CodeStore::new(
             chaosrun_x86::CoverageScope::Nothing,
             config.code.has_pauses(),
@@ -115,15 +116,15 @@ impl BootSnapshot {
         }))
     }
 
-    /// What RAM holds at its end.
+    /// The RAM contents at the end of the boot.
     pub(super) fn ram(&self) -> &RamSnapshot {
         &self.machine.ram
     }
 
-    /// Where a machine is when it has run until `moment`, which lies before the end.
+    /// The position of a machine that has run until `time`, which must precede the end of the boot.
     fn progress_at(&self, time: VirtTime) -> BootProgress {
         let next = self.jumps.partition_point(|jump| jump.from <= time);
-        // The first is there at power-on.
+        // The first jump is at power-on, so there always is one.
         let jump = &self.jumps[next.saturating_sub(1)];
         if time < jump.deadline.max(jump.from.after(1)) && next > 1 {
             return BootProgress {
@@ -142,7 +143,7 @@ impl BootSnapshot {
     }
 }
 
-/// The machine that is nobody in particular.
+/// A copy of `config` without anything node-specific.
 fn anonymous_config<'a>(config: &MachineConfig<'a>) -> MachineConfig<'a> {
     let blank = || {
         VirtualDisk::new(DiskConfig {
@@ -153,7 +154,7 @@ fn anonymous_config<'a>(config: &MachineConfig<'a>) -> MachineConfig<'a> {
             writeback: false,
             latency: LATENCY,
         })
-        .expect("a disk of one sector is possible")
+        .expect("a one-sector disk is valid")
     };
     let plain = MachineConfig::new(config.kernel);
     MachineConfig {

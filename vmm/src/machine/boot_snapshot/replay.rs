@@ -1,4 +1,5 @@
-//! A machine whose guest has not asked yet who it is, and which need not exist.
+//! A stand-in for a machine during the shared part of its boot: it replays the boot snapshot's
+//! recorded output instead of executing.
 
 use std::sync::Arc;
 
@@ -17,37 +18,38 @@ use crate::machine::state_hash::{BootingMachine, boot_components};
 use crate::tape::{StreamState, Tape};
 use crate::time::VirtTime;
 
-/// A machine in its beginning. All that reaches its devices meanwhile is kept here.
+/// A booting machine that is replayed from a [`BootSnapshot`]. It buffers device input until the
+/// real machine is created.
 #[derive(Clone)]
 pub struct ReplayedBoot {
     snapshot: Arc<BootSnapshot>,
     state: ReplayedBootState,
 }
 
-/// What a machine in its beginning has besides the record of it, which all with its image share.
+/// The per-node state of a [`ReplayedBoot`], without the shared boot snapshot.
 #[derive(Clone)]
 pub struct ReplayedBootState {
     pub(in crate::machine) image: ImageId,
-    /// Until when it was run.
+    /// The time up to which the boot has been replayed.
     pub(in crate::machine) until: VirtTime,
-    /// How many outputs of the record have been given out.
+    /// The number of recorded outputs emitted so far.
     pub(in crate::machine) emitted: usize,
     pub(in crate::machine) outputs: OutputBuffer,
-    /// The devices, as they are after power-on but for what came from outside.
+    /// The devices in their power-on state, plus any buffered input.
     pub(in crate::machine) devices: PlatformState,
     pub(in crate::machine) disks: Vec<VirtualDisk>,
     pub(in crate::machine) entropy: StreamState,
 }
 
 impl ReplayedBoot {
-    /// A machine of this configuration at power-on.
+    /// Starts a replay at power-on.
     ///
     /// # Panics
-    /// If the machine knows itself from power-on.
+    /// If `config` has no [`MachineConfig::identity`].
     pub fn new(config: &MachineConfig<'_>, snapshot: Arc<BootSnapshot>) -> Self {
         let image = config.boot_image();
         let state = ReplayedBootState {
-            image: image.expect("only a machine that has to be told who it is begins as others"),
+            image: image.expect("only a machine with a deferred identity has a shared boot"),
             until: VirtTime(0),
             emitted: 0,
             outputs: OutputBuffer::default(),
@@ -58,8 +60,8 @@ impl ReplayedBoot {
         Self { snapshot, state }
     }
 
-    /// A machine of this configuration that goes on where another one was. None if that can't have been
-    /// within this beginning.
+    /// Resumes a saved replay. Returns `None` if the saved state does not match this configuration
+    /// and boot snapshot.
     pub fn resume(
         config: &MachineConfig<'_>,
         snapshot: Arc<BootSnapshot>,
@@ -71,12 +73,12 @@ impl ReplayedBoot {
         fits.then_some(Self { snapshot, state })
     }
 
-    /// What it has besides the record of its beginning.
+    /// The per-node state, for saving.
     pub fn state(&self) -> &ReplayedBootState {
         &self.state
     }
 
-    /// The present moment.
+    /// The current machine time.
     pub fn now(&self) -> VirtTime {
         self.snapshot.progress_at(self.state.until).now
     }
@@ -86,13 +88,13 @@ impl ReplayedBoot {
         self.snapshot.progress_at(self.state.until).retired
     }
 
-    /// When something happens next: none if a vCPU runs.
+    /// The time of the next event, or `None` if a vCPU is running.
     pub fn next_event(&self) -> Option<VirtTime> {
         self.snapshot.progress_at(self.state.until).idle_until
     }
 
-    /// Lets time pass. False, and nothing happens, if the beginning is over by then: the machine has to be
-    /// [made](Self::into_machine).
+    /// Advances the replay to `until`. Returns `false` and does nothing if the recording ends by
+    /// then; the caller must then call [`Self::into_machine`].
     pub fn advance(&mut self, until: VirtTime) -> bool {
         if until >= self.snapshot.end {
             return false;
@@ -104,7 +106,7 @@ impl ReplayedBoot {
         true
     }
 
-    /// Gives out what comes before `moment`.
+    /// Emits the recorded outputs that precede `time`.
     fn emit_until(&mut self, moment: VirtTime) {
         let rest = &self.snapshot.outputs[self.state.emitted..];
         let due = rest.iter().take_while(|output| output.time < moment);
@@ -119,26 +121,27 @@ impl ReplayedBoot {
         }
     }
 
-    /// Takes what it gave out since the last call, in the order of the times.
+    /// Takes the outputs since the last call, in time order.
     pub fn take_outputs(&mut self) -> Vec<MachineOutput> {
         self.state.outputs.take()
     }
 
-    /// Takes an input that the guest can't see yet.
+    /// Accepts an input that the guest cannot see yet: frames are dropped, and control bytes are
+    /// queued.
     ///
     /// # Panics
-    /// If it is an interrupt, which changes what is executed.
+    /// If the input is an interrupt, which would change the boot.
     pub fn input(&mut self, input: MachineInput) {
         match input {
             MachineInput::Frame { nic, .. } => self.state.devices.virtio.drop_frame(nic),
             MachineInput::Control(bytes) => self.state.devices.virtio.queue_control(&bytes),
             MachineInput::Irq { .. } | MachineInput::Nmi { .. } | MachineInput::TimerNow { .. } => {
-                panic!("a machine that is not executed was given an interrupt")
+                panic!("a replayed boot cannot receive an interrupt")
             }
         }
     }
 
-    /// From now on faults have moved the date so far.
+    /// Sets the total offset that clock faults apply to the guest's date.
     pub fn set_realtime_offset(&mut self, moved_ns: i64) {
         self.state.devices.wall.set_offset(moved_ns);
     }
@@ -148,19 +151,19 @@ impl ReplayedBoot {
         self.state.disks.get_mut(index)
     }
 
-    /// Ends it and gives back its disks.
+    /// Powers off and returns the disks.
     pub fn into_disks(self) -> Vec<VirtualDisk> {
         self.state.disks
     }
 
-    /// Goes on with the decisions of `tape`.
+    /// Switches to `tape`, keeping the stream positions.
     pub fn set_tape(&mut self, tape: &Tape) {
         for disk in &mut self.state.disks {
             disk.set_tape(tape);
         }
     }
 
-    /// The digests of what decides what it does next.
+    /// The components of the state hash.
     pub fn components(&mut self) -> Vec<HashComponent> {
         boot_components(BootingMachine {
             image: self.state.image,
@@ -172,10 +175,10 @@ impl ReplayedBoot {
         })
     }
 
-    /// Makes the machine as it is at the end of the beginning.
+    /// Creates the real machine in its state at the end of the boot snapshot.
     ///
     /// # Errors
-    /// If it can't be made.
+    /// If the machine cannot be created.
     pub fn into_machine(mut self, config: &MachineConfig<'_>) -> Result<Machine, MachineError> {
         self.emit_until(self.snapshot.end.after(1));
         let config = MachineConfig {
@@ -189,10 +192,11 @@ impl ReplayedBoot {
         Ok(machine)
     }
 
-    /// Makes the machine as it is now, by executing what it did.
+    /// Creates the real machine in its state at the current time, by executing the boot from
+    /// power-on.
     ///
     /// # Errors
-    /// If it can't be made, or the engine failed.
+    /// If the machine cannot be created or the engine fails.
     pub fn execute(self, config: &MachineConfig<'_>) -> Result<Machine, MachineError> {
         let config = MachineConfig {
             disks: self.state.disks,
@@ -201,7 +205,7 @@ impl ReplayedBoot {
         let mut machine = Machine::new(&config)?;
         machine.platform.state.virtio = self.state.devices.virtio;
         machine.platform.state.wall = self.state.devices.wall;
-        // In steps, so that no output is lost.
+        // Run in steps, so that the output buffer does not overflow.
         let mut late = Vec::new();
         while machine.now() < self.state.until {
             let next = machine.now().after(super::STEP_NS).min(self.state.until);
@@ -220,9 +224,9 @@ impl ReplayedBoot {
 }
 
 impl Machine {
-    /// The digests of everything that decides what the machine does next. As long as its guest has not asked
-    /// who it is, that follows from its image and its age, and `touched` tells whether anything from outside
-    /// has changed what it executes.
+    /// The components of the state hash. Until the guest requests its identity, they are the same
+    /// as those of a [`ReplayedBoot`], because the image and the elapsed time determine the state.
+    /// Pass `diverged` if an external event has changed the boot, which forces a full hash.
     ///
     /// # Errors
     /// If the engine itself failed.

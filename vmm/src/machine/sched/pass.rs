@@ -1,15 +1,16 @@
-//! Probabilistic concurrency testing in two passes (Burckhardt and others, 2010), for races that a program
-//! comes by once.
+//! Two-pass probabilistic concurrency testing (PCT; Burckhardt et al., 2010), for races that a
+//! program reaches only once.
 //!
-//! Its steps are the atomic instructions and futex calls of programs while several vCPUs can run. The first
-//! pass counts them, and has the vCPUs take turns at each. The second begins at the same moment, and knows
-//! that there are about `k`. It draws priorities and a depth `d`, and at `d - 1` of the steps, each as likely
-//! as any other, the vCPU that runs gets the lowest priority. The paper's bound on the probability
-//! of finding a bug is not claimed: priorities are those of vCPUs, between which the kernel may move threads.
+//! A step is an atomic instruction or futex call in user mode while several vCPUs are runnable. The
+//! first pass counts the steps, switching vCPUs at each. The second starts from the same snapshot,
+//! knowing that there are about `k` steps. It draws priorities and a depth `d`, and at `d - 1`
+//! uniformly chosen steps it gives the running vCPU the lowest priority. The paper's probability
+//! bound does not apply, because priorities belong to vCPUs and the kernel may migrate threads
+//! between them.
 //!
-//! A kernel spins for other vCPUs, as when it has them flush their TLBs. So whenever the first vCPU has taken
-//! no step for a while the others may run, but not past a step of theirs. If that does not help either, it
-//! gets the lowest priority.
+//! Kernels spin on other vCPUs, for example in a TLB shootdown. So when the top vCPU has taken no
+//! step for a while, the others run up to their next step. If it still makes no progress, it gets
+//! the lowest priority.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,31 +19,33 @@ use super::ranks::VcpuPriorities;
 use crate::engine::PreemptionPoint;
 use crate::tape::Stream;
 
-/// After so many steps a pass of PCT is over. Each is an exit of the processor.
+/// The maximum number of steps in a pass. Each step costs a vCPU exit.
 pub(super) const STEPS_MAX: u32 = 4096;
-/// The greatest depth, unless the interleaving says another one.
+/// The maximum depth, unless the interleaving specifies one.
 pub(super) const DEPTH: u8 = 3;
-/// The instructions without a step after which the others may run, and how often that happens in a row.
+/// The instructions without a step after which the other vCPUs may run. After `STALLS_MAX` such
+/// stalls in a row, the vCPU is demoted.
 const STALL_INSTRUCTIONS: u64 = 1 << 14;
 const STALLS_MAX: u32 = 256;
 
-/// See the module.
+/// The state of a PCT pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PctPass {
     ranks: VcpuPriorities,
-    /// The steps that were taken, and those among which the points are.
+    /// The steps taken so far, out of the `steps` among which change points are placed.
     taken: u32,
     steps: u32,
-    /// At how many of those that are left priorities change.
+    /// The number of priority change points left.
     points: u32,
-    /// A bit for each vCPU that is to run up to its next step before the first one goes on.
+    /// Bitmask of the vCPUs that run up to their next step before the stalled top vCPU continues.
     helpers: u32,
-    /// How often they did since the last step.
+    /// The number of stalls since the last step.
     helped: u32,
 }
 
 impl PctPass {
-    /// The second pass over so many steps, with a depth of at most `depth`; the first one if they are none.
+    /// Starts the second pass over `steps` steps with a depth of at most `depth`, or the first pass
+    /// if `steps` is zero.
     pub fn new(steps: u32, depth: u8, picks: &mut Stream) -> Self {
         let (steps, points) = match steps {
             0 => (STEPS_MAX, STEPS_MAX),
@@ -63,11 +66,11 @@ impl PctPass {
         self.taken
     }
 
-    /// Which of several vCPUs runs, and its slice if it needs a new one.
+    /// Chooses among several runnable vCPUs. Also returns the slice to use if a new one is needed.
     pub fn choose(&mut self, runnable: u32) -> (u32, SliceBudget) {
         self.helpers &= runnable;
         let (among, left) = match self.helpers {
-            // One instruction takes it past the step in front of which it stands.
+            // One instruction moves the vCPU past the step at which it stopped.
             0 => (runnable, 1),
             helpers => (helpers, 0),
         };
@@ -78,7 +81,8 @@ impl PctPass {
         )
     }
 
-    /// The slice of a vCPU is over, in front of a step or not. Returns whether the pass goes on.
+    /// Handles the end of a slice of `vcpu`, at a step or after a stall. Returns whether the pass
+    /// continues.
     pub fn end_slice(&mut self, vcpu: u32, is_step: bool, draws: &mut Stream) -> bool {
         if self.helpers >> vcpu & 1 != 0 {
             self.helpers ^= 1 << vcpu;
@@ -91,7 +95,8 @@ impl PctPass {
         if self.taken >= STEPS_MAX {
             return false;
         }
-        // There may be more steps than were counted, since those who wait can run for longer.
+        // This pass may have more steps than the first one counted, because waiting threads can
+        // spin longer.
         let left = self.steps.saturating_sub(self.taken);
         // Selection sampling (Knuth, TAOCP vol. 2, 3.4.2, algorithm S).
         let is_point = draws.below(left.into()) < self.points.into();
@@ -117,7 +122,8 @@ mod tests {
         scheduler
     }
 
-    /// Lets one of two vCPUs get past its step, and come to the next one or not. Returns which one that was.
+    /// Runs one of two vCPUs past its step, then to its next step if `arrives` or into a stall if
+    /// not. Returns that vCPU.
     fn go(scheduler: &mut VcpuScheduler, arrives: bool) -> u32 {
         let past = scheduler.next_timeslice(0b11).unwrap();
         assert_eq!((past.budget, past.pauses), (1, None));
@@ -145,7 +151,7 @@ mod tests {
         scheduler.next_timeslice(0b11);
         assert!(
             !matches!(scheduler.phase, SchedPhase::Stepped(_)),
-            "it is over"
+            "the pass has ended"
         );
     }
 
@@ -178,7 +184,7 @@ mod tests {
             let help = scheduler.next_timeslice(0b11).unwrap();
             assert!(
                 help.vcpu != first && help.pauses.is_some(),
-                "it gets past no step"
+                "another vCPU runs, but only up to its next step"
             );
             scheduler.preempt();
             assert_eq!(go(&mut scheduler, false), first);

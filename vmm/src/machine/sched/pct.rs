@@ -1,11 +1,12 @@
-//! Probabilistic concurrency testing (Burckhardt and others, 2010): of the vCPUs that can run, the one with
-//! the highest priority does, and at a few points the one that runs gets the lowest.
+//! Epoch-based probabilistic concurrency testing (PCT; Burckhardt et al., 2010): the runnable vCPU
+//! with the highest priority runs, and at a few random points the running vCPU drops to the lowest
+//! priority.
 //!
-//! So one vCPU stands still while several others get far, which turns that are drawn one by one hardly ever
-//! bring about. The method needs to know how many steps there will be. A server has no end, so that its
-//! time is cut into epochs of a drawn number of instructions, each with priorities and points of its own.
-//! That also ends the wait of a vCPU that spins for one with a lower priority. A search knows the number
-//! from a branch that it has run, and has [passes](super::pass) as well.
+//! This starves one vCPU while the others run far ahead, which independent random slices rarely do.
+//! PCT needs the length of the execution in advance, but a server never ends. Time is therefore
+//! divided into epochs of random length, each with new priorities and change points. The end of an
+//! epoch also frees a vCPU that spins on one with a lower priority. A search can measure the length
+//! from an earlier branch and use [passes](super::pass) instead.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,28 +14,30 @@ use super::SliceBudget;
 use super::ranks::VcpuPriorities;
 use crate::tape::Stream;
 
-/// The shortest epoch is the longest one, halved so often.
+/// The shortest epoch is the longest one divided by 2 to this power.
 const HALVINGS: u64 = 6;
 
-/// See the module. Only instructions count at which several vCPUs could run.
+/// The state of a PCT epoch. Only instructions executed while several vCPUs are runnable count
+/// towards its length.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PctEpoch {
     ranks: VcpuPriorities,
-    /// The points that have no place yet.
+    /// The number of change points still to be placed.
     points: u8,
-    /// The instructions behind the present slice.
+    /// The instructions left in the epoch after the current slice.
     left: u64,
-    /// What was left of that when only one vCPU could run.
+    /// The rest of the current slice, saved while only one vCPU is runnable.
     pub parked: Option<SliceBudget>,
 }
 
 impl PctEpoch {
-    /// The first of some vCPUs, of which there is one at least.
+    /// The vCPU with the highest priority in the non-empty bitmask `runnable`.
     pub fn first(&self, runnable: u32) -> u32 {
         self.ranks.first(runnable)
     }
 
-    /// The slice in which `ran` ran last is over: the next one, up to a point or to the end of an epoch.
+    /// Demotes `ran`, the vCPU that ran last, or starts a new epoch. Returns the slice up to the
+    /// next change point or the end of the epoch.
     pub fn next(
         &mut self,
         ran: u32,
@@ -49,7 +52,7 @@ impl PctEpoch {
         } else {
             self.ranks.demote(ran);
         }
-        // The first of the points, each of which is anywhere in what is left.
+        // The earliest of the remaining change points, each uniform over the rest of the epoch.
         let places = (0..self.points).map(|_| lengths.range(1, self.left));
         let left = places.min().unwrap_or(self.left);
         self.points = self.points.saturating_sub(1);

@@ -1,16 +1,16 @@
-//! Priorities of vCPUs, of which no two are equal.
+//! A strict priority order of vCPUs, for PCT scheduling.
 
 use serde::{Deserialize, Serialize};
 
 use super::VCPUS_MAX;
 use crate::tape::Stream;
 
-/// Of each vCPU, how many have a higher priority.
+/// The rank of each vCPU: the number of vCPUs with a higher priority.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct VcpuPriorities([u8; VCPUS_MAX as usize]);
 
 impl VcpuPriorities {
-    /// Any order, each as likely as any other.
+    /// Draws a uniformly random order.
     pub fn draw(picks: &mut Stream) -> Self {
         let mut ranks = [0; VCPUS_MAX as usize];
         for vcpu in 0..ranks.len() {
@@ -20,13 +20,13 @@ impl VcpuPriorities {
         Self(ranks)
     }
 
-    /// The first of some vCPUs, of which there is one at least.
+    /// The vCPU with the highest priority in the non-empty bitmask `runnable`.
     pub fn first(&self, runnable: u32) -> u32 {
         let able = (0..VCPUS_MAX).filter(|vcpu| runnable >> vcpu & 1 != 0);
         able.min_by_key(|vcpu| self.0[*vcpu as usize]).unwrap_or(0)
     }
 
-    /// Makes a vCPU the last one.
+    /// Gives `vcpu` the lowest priority.
     pub fn demote(&mut self, vcpu: u32) {
         let own = self.0[vcpu as usize];
         for rank in &mut self.0 {

@@ -1,4 +1,4 @@
-//! Whole machines on the exact engine, booting a few bytes of machine code.
+//! Tests of whole machines on the exact engine, booting a few bytes of machine code.
 
 use super::*;
 use crate::machine::boot::elf::tests::executable;
@@ -80,7 +80,7 @@ fn guests_that_write_everywhere_or_run_devices_end_alike_every_time() {
         &[
             0x31, 0xff, 0x48, 0xc7, 0xc1, 0xff, 0xff, 0xff, 0xff, 0xb0, 0xcc, 0xf3, 0xaa,
         ],
-        // The same from behind this code on, through all RAM and the device hole.
+        // The same, starting above this code, through all RAM and the device hole.
         &[
             0xbf, 0, 0, 0x20, 0, 0x48, 0xc7, 0xc1, 0xff, 0xff, 0xff, 0xff, 0xb0, 0xcc, 0xf3, 0xaa,
         ],

@@ -1,10 +1,10 @@
-//! Tests of what the world around a machine does to it.
+//! Tests of a machine's external controls: input, pauses, throttling and the lockup watchdog.
 
 use super::*;
 
 const VECTOR: u32 = 0x40;
 
-/// A vCPU whose timer expires once at 4,004 ns, and which then works on.
+/// A vCPU that keeps running while its one-shot timer expires at 4,004 ns.
 fn timed() -> (Machine, VcpuTrace) {
     machine(&[&[
         ScriptedOp::Interrupts(true),
@@ -16,7 +16,7 @@ fn timed() -> (Machine, VcpuTrace) {
     ]])
 }
 
-/// A vCPU that waits for interrupts, of which line 5 of the I/O APIC gives it vector 0x50.
+/// A vCPU that halts and waits for interrupts. I/O APIC line 5 delivers vector 0x50.
 fn waiting() -> (Machine, VcpuTrace) {
     let config = MachineConfig {
         external_input: true,
@@ -34,7 +34,7 @@ fn waiting() -> (Machine, VcpuTrace) {
     machine_with(&config, &[&program])
 }
 
-/// When interrupts were taken, by the instructions retired, and which.
+/// The interrupts taken, as (retired instructions, vector).
 fn taken(trace: &VcpuTrace) -> Vec<(u64, u64)> {
     let trace = trace.lock().unwrap();
     let interrupts = trace.iter().filter(|entry| entry.2 == "interrupt");
@@ -179,8 +179,8 @@ fn console_output_is_split_into_timestamped_lines() {
     assert_eq!(machine.take_console(), b"");
 }
 
-/// A vCPU that executes an instruction in a microsecond and stays so many milliseconds with
-/// interrupts off; then its timer interrupts it every millisecond.
+/// A vCPU that executes one instruction per microsecond with interrupts disabled for `millis` ms,
+/// and then takes a timer interrupt every millisecond.
 fn with_interrupts_off_for(millis: u64) -> (Machine, VcpuTrace) {
     let mut program = vec![ScriptedOp::Work; (millis * 1000) as usize];
     program.extend([
@@ -200,7 +200,7 @@ fn with_interrupts_off_for(millis: u64) -> (Machine, VcpuTrace) {
     )
 }
 
-/// What is told of interrupts that are ignored or taken, with the milliseconds.
+/// The lockup events, with their times in milliseconds.
 fn lockup_events(machine: &mut Machine) -> Vec<(u64, MachineOutputKind)> {
     let outputs = machine.take_outputs().into_iter();
     outputs
@@ -221,7 +221,7 @@ fn lockup_is_reported_wherever_the_run_is_split() {
         lockup_events(&mut machine)
     };
     let whole = seen_with(&[]);
-    // A scripted vCPU's place is the number of its operation.
+    // A scripted vCPU's RIP is the index of its operation.
     let rip = 2 * CHECK_INTERVAL_MS * 1000;
     let ignores = MachineOutputKind::Event(MachineEvent::IgnoresInterrupts { vcpu: 0, rip });
     let takes = MachineOutputKind::Event(MachineEvent::TakesInterrupts { vcpu: 0 });

@@ -1,4 +1,4 @@
-//! Machines with virtio devices and the SDK port, on the exact engine.
+//! Tests of machines with virtio devices and the SDK port, on the exact engine.
 
 use chaosrun_protocol::port::{Header, Op as Call};
 use chaosrun_x86::{Bus, BusAccess, CpuMemory};
@@ -30,7 +30,7 @@ fn boot(code: &[u8]) -> Machine {
     Machine::new(&config).unwrap()
 }
 
-/// The test as the guest's driver, at the present moment.
+/// Lets a test act as the guest's driver, at the machine's current time.
 impl TestGuest for Machine {
     fn read(&mut self, slot: usize, offset: u64) -> u32 {
         let mut at = self.access();
@@ -70,7 +70,7 @@ fn caller() -> Vec<u8> {
     caller_by(&[0xef])
 }
 
-/// The same with another instruction that calls.
+/// Like [`caller`], with a different calling instruction.
 fn caller_by(instruction: &[u8]) -> Vec<u8> {
     let mut code = vec![0x48, 0xbf];
     code.extend(BLOCK.to_le_bytes());
@@ -175,7 +175,7 @@ fn frames_go_out_and_come_in_at_the_present_moment() {
     assert_eq!(bytes_at(&mut machine, places[0] + 12, 60), [8; 60]);
 }
 
-/// Adds one request to disk 0.
+/// Builds the buffers of a block request.
 fn request(kind: u8, sector: u64, data: TestBuffer) -> Vec<TestBuffer> {
     let mut header = vec![kind, 0, 0, 0, 0, 0, 0, 0];
     header.extend(sector.to_le_bytes());
@@ -191,7 +191,7 @@ fn disks_outlive_their_machine() {
     run(&mut machine, 200 * MICRO);
     assert_eq!(machine.disk_mut(0).unwrap().counters().writes, 1);
     assert!(machine.disk_mut(1).is_none());
-    // A second write does not complete any more.
+    // The second write is still in flight at power-off.
     ring.add(&mut machine, &request(1, 8, TestBuffer::Out(vec![6; 512])));
     ring.notify(&mut machine);
     let disks = machine.into_disks();
@@ -200,8 +200,8 @@ fn disks_outlive_their_machine() {
     assert_eq!((bytes[0], bytes[4096]), (5, 0));
 }
 
-/// Runs a machine with requests of all devices under way, whose guest sums up what the disk gives,
-/// in pieces of `step` nanoseconds.
+/// Runs a machine with in-flight disk requests in steps of `step` nanoseconds, while its guest sums
+/// the data read.
 fn busy(step: u64) -> (StateHash, Vec<MachineOutput>) {
     // loop: mov eax, [0x380000]; add [0x280000], eax; inc ecx; jmp loop
     let code = [
@@ -280,7 +280,7 @@ fn year(machine: &mut Machine) -> [u8; 2] {
     })
 }
 
-/// A machine that has to be told who it is.
+/// A machine whose identity is hidden until the guest requests it.
 fn anonymous(name: &str, seed: u64, date_ns: i64) -> Machine {
     let kernel = executable(CODE_AT, &FOREVER, 0x1000);
     let config = MachineConfig {

@@ -1,5 +1,5 @@
-//! Whole machines on the host's KVM, booting a few bytes of machine code. On a host without KVM they
-//! say so and check nothing.
+//! Tests of whole machines on KVM, booting a few bytes of machine code. They skip, with a notice,
+//! on hosts without KVM.
 
 use chaosrun_x86::{ActivityState, CodeStore, CpuModel, F80};
 
@@ -189,7 +189,8 @@ fn emulation_failure_reports_rip_and_bytes() {
     if !has_kvm() {
         return;
     }
-    // popcnt eax, ebx in kernel mode, then power-off: where it works, the guest ends well.
+    // popcnt eax, ebx in kernel mode, then power-off. On hosts that can execute it, the guest just
+    // powers off.
     let mut code = vec![0xf3, 0x0f, 0xb8, 0xc3];
     code.extend(out(0x600, 5 << 2 | 1 << 5));
     match machine(&code, EngineOptions::default()).run_until(VirtTime(MILLI)) {
@@ -242,8 +243,9 @@ fn a_restored_machine_repeats_its_run() {
     if !has_kvm() {
         return;
     }
-    // mov ebx, 0x200000; mov ecx, 200; loop: add [rbx], ecx; mov al, [rbx]; out to the console;
-    // add ebx, 0x1000; dec ecx; jnz; then power-off. A page that is not put back shows another sum.
+    // mov ebx, 0x200000; mov ecx, 200; loop: add [rbx], ecx; mov al, [rbx]; out to the console; add
+    // ebx, 0x1000; dec ecx; jnz; then power-off. A page that was not restored gives a different
+    // sum.
     let mut code = vec![0xbb, 0, 0, 0x20, 0, 0xb9, 200, 0, 0, 0, 0xba, 0xf8, 3, 0, 0];
     code.extend([
         0x01, 0x0b, 0x8a, 0x03, 0xee, 0x81, 0xc3, 0, 0x10, 0, 0, 0xff, 0xc9, 0x75, 0xf1,
@@ -297,7 +299,7 @@ fn signals_from_elsewhere_change_nothing() {
     assert_eq!(run(), calm);
 }
 
-/// Sends this thread the watch's own signal every 200 us, as long as it lives.
+/// Sends the watchdog's signal to this thread every 200 us until dropped.
 struct SignalFlood {
     on: std::sync::Arc<std::sync::atomic::AtomicBool>,
     sender: Option<std::thread::JoinHandle<()>>,
@@ -307,12 +309,12 @@ impl SignalFlood {
     fn start() -> Self {
         let on = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(true));
         let seen = std::sync::Arc::clone(&on);
-        // SAFETY: it has no conditions.
+        // SAFETY: `pthread_self` has no preconditions.
         let target = unsafe { libc::pthread_self() };
         let sender = std::thread::spawn(move || {
             while seen.load(std::sync::atomic::Ordering::SeqCst) {
-                // SAFETY: the thread waits for this one before it ends, and its watch has installed a
-                // handler.
+                // SAFETY: the target thread joins this one before it ends, and its watchdog has
+                // installed a handler.
                 unsafe { libc::pthread_kill(target, libc::SIGRTMIN() + 5) };
                 std::thread::sleep(std::time::Duration::from_micros(200));
             }

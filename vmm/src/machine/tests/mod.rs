@@ -63,7 +63,7 @@ fn run(machine: &mut Machine, until: u64) -> MachineStop {
     machine.run_until(VirtTime(until)).unwrap()
 }
 
-/// What the diary tells of one kind, as (vCPU, value).
+/// The trace entries of one kind, as (vCPU, value).
 fn traced(trace: &VcpuTrace, kind: &str) -> Vec<(u32, u64)> {
     let trace = trace.lock().unwrap();
     trace
@@ -150,7 +150,7 @@ fn interrupt_waits_until_the_guest_enables_interrupts() {
     assert_eq!(trace.lock().unwrap()[..], [(0, 1005, "interrupt", 0x40)]);
 }
 
-/// Programs whose first vCPU starts the second, which then counts in RAM beside it.
+/// Programs in which the first vCPU starts the second, and both then increment counters in RAM.
 fn counting_pair() -> [Vec<ScriptedOp>; 2] {
     let start = vec![
         APIC_ON,
@@ -290,7 +290,7 @@ fn ipi_wakes_a_halted_vcpu_at_once() {
         ScriptedOp::Mmio(ICR_HIGH, 1 << 24),
         ScriptedOp::Mmio(ICR_LOW, 0x4500),
         ScriptedOp::Mmio(ICR_LOW, 0x4609),
-        // Wait until the other one sleeps, then send it vector 0x77.
+        // Wait until the other vCPU halts, then send it vector 0x77.
         ScriptedOp::Halt,
     ];
     let other = [
@@ -431,7 +431,7 @@ fn hashes_taken_on_the_way_chain_and_do_not_disturb() {
     assert_eq!(run_hashing(MICRO), often);
 }
 
-/// A writer whose bytes stay readable.
+/// A writer into a shared buffer.
 #[derive(Clone, Default)]
 struct SharedLogBuffer(Arc<Mutex<Vec<u8>>>);
 

@@ -1,4 +1,5 @@
-//! A scripted engine: vCPUs that execute lists of simple operations, one per instruction.
+//! A scripted engine for tests: each vCPU executes a list of simple operations, one per
+//! instruction.
 
 use std::sync::{Arc, Mutex};
 
@@ -15,15 +16,15 @@ pub enum ScriptedOp {
     Jump(usize),
     /// Writes a port.
     Out(u16, u32),
-    /// Writes four bytes of memory that is not RAM.
+    /// Writes four bytes of MMIO.
     Mmio(u64, u32),
-    /// Reads four bytes of memory that is not RAM and remembers them.
+    /// Reads four bytes of MMIO and traces the value.
     MmioRead(u64),
     /// Writes eight bytes of RAM.
     Store(u64, u64),
     /// Adds one to eight bytes of RAM.
     Add(u64),
-    /// Reads the time stamp counter and remembers it.
+    /// Reads the TSC and traces the value.
     Tsc,
     /// Sets or clears the interrupt flag.
     Interrupts(bool),
@@ -33,7 +34,7 @@ pub enum ScriptedOp {
     Fault,
 }
 
-/// What a scripted vCPU met: (vCPU, instructions it had retired, what, value).
+/// The events of the scripted vCPUs, as (vCPU, retired instructions, kind, value).
 pub type VcpuTrace = Arc<Mutex<Vec<(u32, u64, &'static str, u64)>>>;
 
 struct ScriptedVcpu {
@@ -43,7 +44,7 @@ struct ScriptedVcpu {
     interrupts: bool,
     activity: ActivityState,
     window: bool,
-    /// An interrupt was taken, and its handler's only instruction, which ends it, comes next.
+    /// Whether the next instruction is the interrupt handler, which only sends an EOI and returns.
     handling: bool,
 }
 
@@ -231,7 +232,7 @@ impl Engine for ScriptedEngine {
     }
 
     fn state(&self, vcpu: u32) -> Result<CpuState, EngineError> {
-        // There is no default state on purpose; a zeroed one is made of its wire form.
+        // `CpuState` deliberately has no `Default`, so deserialize one from zeros.
         let mut state: CpuState = postcard::from_bytes(&[0; 4096]).unwrap();
         let cpu = &self.vcpus[vcpu as usize];
         state.rip = cpu.next as u64;

@@ -1,61 +1,61 @@
-//! What a network is made of.
+//! The configuration of a network.
 
 use std::collections::BTreeSet;
 use std::io::Write;
 
 use super::shape::LinkShape;
 
-/// What is different from a network's shape in one direction between nodes.
+/// An override of the network's link shape for the links from some nodes to others.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LinkRule {
     /// Indices of the senders.
     pub from: Vec<usize>,
     /// Indices of the receivers.
     pub to: Vec<usize>,
-    /// Whether nothing gets through.
+    /// Whether these links are permanently down.
     pub down: bool,
-    /// The whole shape.
+    /// The shape, which replaces the network's completely.
     pub shape: LinkShape,
 }
 
-/// Which nodes reach each other directly.
+/// A network's topology: which nodes have a direct link.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reachability {
-    /// All.
+    /// A full mesh.
     All,
-    /// Those with a pair (sender, receiver) of node indices.
+    /// Only these (sender, receiver) pairs of node indices.
     Pairs(BTreeSet<(usize, usize)>),
 }
 
-/// What a network's faults, losses and links that are down are about.
+/// The protocol layer at which faults, losses and disabled links apply.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum LinkFaultLayer {
-    /// Packets, as with a firewall's rules at the nodes: the frames by which machines find each other
-    /// (ARP, IPv6 Neighbor Discovery) take the link's latency, and nothing else happens to them. Else
-    /// cutting one direction would cut the other, whose senders could not find their receivers.
+    /// IP packets, like firewall rules on the nodes. ARP and IPv6 Neighbor Discovery frames see
+    /// only the link's latency. Otherwise a one-way cut would break address resolution, and with it
+    /// the other direction.
     #[default]
     Ip,
-    /// All frames, as with a cable that is pulled.
+    /// All frames, like a pulled cable.
     Ethernet,
 }
 
-/// A network.
+/// The configuration of a network.
 pub struct NetworkConfig {
-    /// Its name, which is part of the names of its streams of decisions.
+    /// The network's name, which is part of its tape stream names.
     pub name: String,
     /// The largest packet in bytes, without the Ethernet header.
     pub mtu_bytes: u32,
-    /// How links treat frames.
+    /// The default shape of the links.
     pub shape: LinkShape,
-    /// Exceptions; a later one wins.
+    /// Overrides for particular links; later rules take precedence.
     pub links: Vec<LinkRule>,
-    /// Which nodes reach each other directly.
+    /// The topology.
     pub reach: Reachability,
-    /// What is lost, delayed or damaged by its links and faults.
+    /// The layer at which faults and losses apply.
     pub layer: LinkFaultLayer,
-    /// Where its traffic is written as a pcapng file, if anywhere.
+    /// The destination of a pcapng capture, if any.
     pub capture: Option<Box<dyn Write + Send>>,
-    /// Whether that has the beginning of a capture already, which goes on.
+    /// Whether `capture` appends to an existing capture, so that no file header is written.
     pub capture_goes_on: bool,
 }
 

@@ -1,37 +1,37 @@
-//! What happened to frames, counted per direction of a link and by cause.
+//! Frame counters of links and switches.
 
 use serde::{Deserialize, Serialize};
 
-/// What happened to the frames of one direction of a link.
+/// The frame counters of one direction of a link.
 ///
-/// Each frame that the switch puts on a link is `sent` and then either dropped by one cause or, once
-/// or twice, delivered; what still travels is the difference.
+/// Each frame counts as `sent`, and is then either dropped for one cause or delivered once or
+/// twice. The remainder is in flight.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkCounters {
-    /// Frames that were to be carried.
+    /// Frames that the switch put on the link.
     pub sent: u64,
-    /// Bytes of those.
+    /// Their total size in bytes.
     pub sent_bytes: u64,
     /// Frames given to the receiver, duplicates included.
     pub delivered: u64,
-    /// Bytes of those.
+    /// Their total size in bytes.
     pub delivered_bytes: u64,
     /// Dropped because the link was down: by the plan, a partition or a fault.
     pub dropped_down: u64,
     /// Dropped because the link was in a down phase of a flap.
     pub dropped_flap: u64,
-    /// Dropped by the chance of loss.
+    /// Dropped by random loss or by a tape override.
     pub dropped_loss: u64,
     /// Dropped because the queue was full.
     pub dropped_queue: u64,
     /// Dropped because the receiver was not running when the frame arrived.
     pub dropped_receiver: u64,
-    /// Frames that travelled with a bit turned over.
+    /// Frames with a flipped bit.
     pub corrupted: u64,
-    /// Frames that were doubled.
+    /// Frames that were duplicated.
     pub duplicated: u64,
-    /// Frames that took longer than the link's latency and their own bits: by jitter, by a fault or
-    /// by waiting in the queue.
+    /// Frames that took longer than the latency plus their transmission time, because of jitter, a
+    /// fault or queuing.
     pub delayed: u64,
     /// Frames that were held back for later ones to overtake.
     pub reordered: u64,
@@ -48,20 +48,21 @@ impl LinkCounters {
     }
 }
 
-/// What happened to frames of a network before they came to any link.
+/// The frame counters of a network's switch.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SwitchCounters {
-    /// Frames that nodes gave to the network.
+    /// Frames that nodes sent.
     pub frames: u64,
-    /// Bytes of those.
+    /// Their total size in bytes.
     pub bytes: u64,
-    /// Frames that went to all links of their sender: to a group address or to an unknown one.
+    /// Frames flooded to all of the sender's links, because the destination is a group or unknown
+    /// address.
     pub flooded: u64,
     /// Dropped because they are shorter than an Ethernet header.
     pub dropped_short: u64,
     /// Dropped because they are longer than the network's MTU allows.
     pub dropped_long: u64,
-    /// Dropped because their destination is not reached directly, by the topology or because it is
-    /// the sender's own.
+    /// Dropped because the topology has no link to the destination, or the destination is the
+    /// sender.
     pub dropped_unreachable: u64,
 }

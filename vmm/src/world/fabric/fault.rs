@@ -1,5 +1,4 @@
-//! Link faults: what is wrong with some of a network's links while it is armed, and what several of
-//! them together make of one link.
+//! Link faults, and their combined effect on a link.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,73 +7,73 @@ use super::shape::Chance;
 use crate::tape::{Stream, StreamState, Tape};
 use crate::time::VirtTime;
 
-/// The shortest phase of a flapping link in nanoseconds; shorter ones are drawn as this, so that the
-/// phases of a long silence can be drawn in reasonable time.
+/// The minimum length of a flap phase in nanoseconds. It bounds the work of catching up after a
+/// long idle period.
 pub const FLAP_MIN_NS: u64 = 100_000;
 
-/// The most phases that are drawn for one frame. After a silence of more than these the phase that
-/// was reached goes on up to the frame.
+/// The maximum flap phases drawn per frame. After a longer idle period, the last phase is extended
+/// to the frame's time.
 const FLAP_PHASES_MAX: u32 = 1 << 16;
 
-/// What is wrong.
+/// The kind of a link fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LinkFaultKind {
-    /// Nothing gets through. Partitions are made of these.
+    /// All frames are dropped. Partitions are built from this fault.
     Down,
-    /// Frames travel longer.
+    /// Added latency.
     Latency {
-        /// By this, in nanoseconds.
+        /// The fixed addition in nanoseconds.
         by_ns: u64,
-        /// And by up to this, drawn for each frame, in nanoseconds.
+        /// The maximum random addition per frame, in nanoseconds.
         jitter_ns: u64,
-        /// Whether frames overtake each other by that, as with [`super::LinkShape::overtake`].
+        /// Whether the jitter may reorder frames; see [`super::LinkShape::overtake`].
         overtake: bool,
     },
-    /// Frames travel longer by a drawn time.
+    /// A random delay per frame.
     Jitter {
-        /// The longest of those times in nanoseconds.
+        /// The maximum delay in nanoseconds.
         by_ns: u64,
-        /// Whether frames overtake each other by that, as with [`super::LinkShape::overtake`].
+        /// Whether the jitter may reorder frames; see [`super::LinkShape::overtake`].
         overtake: bool,
     },
-    /// No more than this gets through.
+    /// A bandwidth limit.
     Bandwidth {
         /// Bits per second.
         bps: u64,
     },
     /// Frames are lost.
     Loss {
-        /// How many of them.
+        /// The probability per frame.
         chance: Chance,
     },
-    /// Frames arrive with a bit turned over.
+    /// Frames arrive with one bit flipped.
     Corrupt {
-        /// How many of them.
+        /// The probability per frame.
         chance: Chance,
     },
-    /// Frames are overtaken.
+    /// Frames are held back so that later ones overtake them.
     Reorder {
-        /// How many of them.
+        /// The probability per frame.
         chance: Chance,
-        /// How long they are held back at most, in nanoseconds.
+        /// The maximum hold time in nanoseconds.
         window_ns: u64,
     },
     /// Frames arrive twice.
     Duplicate {
-        /// How many of them.
+        /// The probability per frame.
         chance: Chance,
     },
-    /// All links concerned go down and up together, over and over, beginning with down.
+    /// The affected links alternate between down and up together, starting with down.
     Flap {
-        /// The shortest and the longest time down in nanoseconds.
+        /// The minimum and maximum length of a down phase, in nanoseconds.
         down: (u64, u64),
-        /// The shortest and the longest time up in nanoseconds.
+        /// The minimum and maximum length of an up phase, in nanoseconds.
         up: (u64, u64),
     },
 }
 
-/// A fault on some links of one network. It concerns each frame that is sent while it is armed from
-/// any of `from` to any of `to`; frames that already travel arrive as they would have.
+/// A fault on the links from any node in `from` to any node in `to`. It affects frames sent while
+/// it is armed, not those already in flight.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkFault {
     /// The index of the network.
@@ -83,22 +82,22 @@ pub struct LinkFault {
     pub from: Vec<usize>,
     /// Indices of the nodes that receive.
     pub to: Vec<usize>,
-    /// What is wrong.
+    /// The kind of fault.
     pub kind: LinkFaultKind,
 }
 
-/// Where a flapping link is.
+/// The saved state of a flap fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlapState {
-    /// Whether it is down.
+    /// Whether the links are down.
     pub down: bool,
-    /// When that changes.
+    /// The end of the current phase.
     pub until: VirtTime,
-    /// What the lengths of the phases are drawn from.
+    /// The position of the stream of phase lengths.
     pub stream: StreamState,
 }
 
-/// A flapping link, which draws the lengths of its phases as they are needed.
+/// An active flap fault. Phase lengths are drawn lazily.
 #[derive(Debug)]
 struct LinkFlap {
     is_down: bool,
@@ -121,14 +120,14 @@ impl LinkFlap {
         flap
     }
 
-    /// Draws when the present phase, which begins where the last one ended, is over.
+    /// Draws the end of the current phase, which starts at `self.until`.
     fn phase_end(&mut self) -> VirtTime {
         let (min, max) = if self.is_down { self.down } else { self.up };
         self.until
             .after(self.stream.range(min, max).max(FLAP_MIN_NS))
     }
 
-    /// Whether it is down at `now`; moments may only be asked for in order.
+    /// Whether the links are down at `now`. Calls must be in time order.
     fn is_down(&mut self, now: VirtTime) -> bool {
         for _ in 0..FLAP_PHASES_MAX {
             if now < self.until {
@@ -142,19 +141,19 @@ impl LinkFlap {
     }
 }
 
-/// A fault that is armed.
+/// An armed link fault.
 #[derive(Debug)]
 pub(super) struct ArmedLinkFault {
     fault: LinkFault,
     flap: Option<LinkFlap>,
 }
 
-/// All of an armed fault that has to be saved besides the tape.
+/// The saved state of an armed link fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArmedLinkFaultState {
     /// The fault.
     pub fault: LinkFault,
-    /// Where it is, if it flaps.
+    /// The current phase, for a flap fault.
     pub flap: Option<FlapState>,
 }
 
@@ -180,7 +179,7 @@ impl ArmedLinkFault {
         }
     }
 
-    /// The fault that `state` describes; later phases are drawn from `tape`.
+    /// Restores a saved fault. Later flap phases are drawn from `tape`.
     pub fn resume(state: &ArmedLinkFaultState, tape: &Tape) -> Self {
         let flap = match (&state.fault.kind, &state.flap) {
             (LinkFaultKind::Flap { down, up }, Some(flap)) => Some(LinkFlap {
@@ -198,7 +197,7 @@ impl ArmedLinkFault {
         }
     }
 
-    /// Adds what this fault does at `now` to frames from node `from` to node `to`.
+    /// Adds this fault's effect at `now` on the link from node `from` to node `to`.
     pub fn add_to(
         &mut self,
         conditions: &mut LinkConditions,
@@ -239,17 +238,17 @@ impl ArmedLinkFault {
     }
 }
 
-/// A time up to which frames are late, drawn for each.
+/// A random delay per frame.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LinkJitter {
-    /// The longest in nanoseconds.
+    /// The maximum delay in nanoseconds.
     pub by_ns: u64,
-    /// Whether frames overtake each other by it.
+    /// Whether the delay may reorder frames.
     pub overtake: bool,
 }
 
-/// What all armed faults together do to one link at one moment: latencies add up, the least
-/// bandwidth counts, and each chance is drawn for on its own.
+/// The combined effect of all armed faults on one link at one time. Latencies add up, the lowest
+/// bandwidth applies, and each probability is drawn independently.
 #[derive(Debug)]
 pub(super) struct LinkConditions {
     pub down: Option<DropCause>,

@@ -1,4 +1,4 @@
-//! Frames that travel, sorted by receiver, moment of arrival and number.
+//! The queue of in-flight frames, ordered by receiver, arrival time and sequence number.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use serde_bytes::{ByteBuf, Bytes};
 
 use crate::time::VirtTime;
 
-/// The bytes of a frame, which those that travel to several receivers share.
+/// The bytes of a frame, shared between its copies for several receivers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FramePayload(pub Arc<[u8]>);
 
@@ -24,7 +24,7 @@ impl<'de> Deserialize<'de> for FramePayload {
     }
 }
 
-/// A frame that travels.
+/// A frame in flight on a link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InFlightFrame {
     /// The index of the network.
@@ -33,23 +33,23 @@ pub struct InFlightFrame {
     pub from: usize,
     /// The port of the receiver.
     pub to: usize,
-    /// Its number on the link between them, from zero.
+    /// The frame's zero-based sequence number on this link.
     pub number: u64,
-    /// The frame as it will arrive.
+    /// The frame as it will arrive, including any corruption.
     pub bytes: FramePayload,
 }
 
-/// Everything that travels.
+/// All in-flight frames of a world.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InFlightQueue {
-    /// By receiving node.
+    /// One queue per receiving node.
     nodes: Vec<BTreeMap<(VirtTime, u64), InFlightFrame>>,
-    /// The number of the next frame, by which those that arrive together keep their order.
+    /// The next sequence number, which preserves the order of simultaneous arrivals.
     next: u64,
 }
 
 impl InFlightQueue {
-    /// Nothing travels to any of `nodes` nodes.
+    /// An empty queue for `nodes` nodes.
     pub fn new(nodes: usize) -> Self {
         Self {
             nodes: vec![BTreeMap::new(); nodes],
@@ -57,7 +57,7 @@ impl InFlightQueue {
         }
     }
 
-    /// `frame` arrives at `node` at `arrival`.
+    /// Schedules `frame` to arrive at `node` at time `arrival`.
     pub fn add(&mut self, node: usize, arrival: VirtTime, frame: InFlightFrame) {
         self.nodes[node].insert((arrival, self.next), frame);
         self.next += 1;
@@ -75,7 +75,7 @@ impl InFlightQueue {
         (arrival < end).then(|| (arrival, entry.remove()))
     }
 
-    /// Everything, with the moments of arrival.
+    /// All frames with their arrival times.
     pub fn all(&self) -> impl Iterator<Item = (VirtTime, &InFlightFrame)> {
         let frames = self.nodes.iter().flatten();
         frames.map(|((arrival, _), frame)| (*arrival, frame))

@@ -1,4 +1,5 @@
-//! One direction of a link between two ports: what becomes of a frame on it, and when it arrives.
+//! One direction of a link: queuing, bandwidth, loss, jitter, reordering, duplication and
+//! corruption.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use crate::invariant::invariant;
 use crate::tape::{StreamState, Tape};
 use crate::time::VirtTime;
 
-/// Nanoseconds in which one bit per second carries one byte.
+/// The transmission time of one byte at 1 bit/s, in nanoseconds.
 const NANOS_PER_BYTE: u128 = 8_000_000_000;
 
 /// Why a frame was dropped.
@@ -23,14 +24,14 @@ pub enum DropCause {
     Down,
     /// The link was down because it flaps.
     Flap,
-    /// Loss.
+    /// Random loss or a tape override.
     Loss,
     /// The queue was full.
     Queue,
 }
 
 impl DropCause {
-    /// A word for people.
+    /// A short description for packet captures.
     pub fn description(self) -> &'static str {
         match self {
             Self::Down => "link down",
@@ -41,34 +42,34 @@ impl DropCause {
     }
 }
 
-/// A frame that is on its way.
+/// How a link will deliver a frame that it has not dropped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FrameDelivery {
-    /// Its number on this link, from zero.
+    /// The frame's zero-based sequence number on this link.
     pub number: u64,
-    /// When it arrives.
+    /// The arrival time.
     pub arrival: VirtTime,
     /// Whether it arrives twice.
     pub doubled: bool,
-    /// Bits that are turned over: byte times eight, and the bit from the least significant one.
+    /// The flipped bits, each as `8 * byte + bit`, where bit 0 is the least significant.
     pub flipped: Vec<u64>,
-    /// How long it is held back for others to overtake, in nanoseconds.
+    /// The reordering delay in nanoseconds.
     pub held_ns: u64,
 }
 
-/// What changes about one direction of a link as frames pass.
+/// The saved state of one direction of a link.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkState {
-    /// When all that waits has left.
+    /// When the transmit queue becomes empty.
     busy_until: VirtTime,
-    /// When the last frame would have arrived if the latency and jitters by which frames overtake were
-    /// nothing; without those none overtakes it.
+    /// The previous frame's departure time plus its order-preserving jitter. Such jitter never lets
+    /// a frame overtake it.
     last: VirtTime,
-    /// Bytes that travel.
+    /// Bytes in flight.
     travelling: u64,
-    /// What happened so far.
+    /// The frame counters.
     counters: LinkCounters,
-    /// How far the decisions are.
+    /// The positions of the link's streams.
     streams: Vec<StreamState>,
 }
 
@@ -82,7 +83,7 @@ pub struct FabricLink {
 }
 
 impl FabricLink {
-    /// A link at power-on. `down` is whether the plan lets nothing through.
+    /// Creates an idle link. `down` disables it permanently; `prefix` starts its stream names.
     pub fn new(shape: LinkShape, down: bool, prefix: String, tape: &Arc<Tape>) -> Self {
         Self {
             shape,
@@ -100,24 +101,24 @@ impl FabricLink {
         }
     }
 
-    /// Goes back to `state`; later decisions are those of `tape`.
+    /// Restores `state`. Later decisions come from `tape`.
     pub fn set_state(&mut self, state: &LinkState, tape: &Arc<Tape>) {
         self.state = state.clone();
         self.streams.set_state(&state.streams, tape);
     }
 
-    /// The least time in nanoseconds that a frame takes, or `None` if the plan lets none through on
-    /// a network of this layer.
+    /// The minimum latency in nanoseconds, or `None` if the link is permanently down for all
+    /// frames.
     pub fn latency(&self, layer: LinkFaultLayer) -> Option<u64> {
         (!self.down || layer == LinkFaultLayer::Ip).then(|| self.shape.latency())
     }
 
-    /// What happened so far.
+    /// The frame counters.
     pub fn counters(&self) -> LinkCounters {
         self.state.counters
     }
 
-    /// A frame of `len` bytes wants to pass at `now`.
+    /// Sends a frame of `len` bytes at `now`, and returns how it is delivered or why it is dropped.
     pub fn carry(
         &mut self,
         now: VirtTime,
@@ -128,9 +129,8 @@ impl FabricLink {
         self.count(len, result)
     }
 
-    /// A frame of `len` bytes that nothing but the latency touches passes at `now`. It takes no
-    /// decision and does not wait in the queue; a flood of such frames is dropped as others are, and so is
-    /// one that the tape names.
+    /// Sends a neighbor discovery frame, which sees only the link's latency: it skips the queue and
+    /// consumes no decisions. The in-flight limit and tape overrides can still drop it.
     pub fn carry_unimpaired(
         &mut self,
         now: VirtTime,
@@ -154,7 +154,7 @@ impl FabricLink {
         self.count(len, result)
     }
 
-    /// Counts what became of a frame that was sent.
+    /// Updates the counters for a sent frame.
     fn count(
         &mut self,
         len: u64,
@@ -210,7 +210,8 @@ impl FabricLink {
         ) > 0;
         let flipped = self.corrupt(len, conditions);
         let number = self.state.counters.sent;
-        // All else was drawn before, so that later frames have the same decisions with and without it.
+        // Drop only after all other draws, so that the override does not shift the decisions for
+        // later frames.
         if self.streams.drops(number) {
             return Err(DropCause::Loss);
         }
@@ -224,8 +225,8 @@ impl FabricLink {
         })
     }
 
-    /// Puts the frame into the queue. Returns when its last bit has left, and how long its own bits
-    /// take, in nanoseconds.
+    /// Queues a frame for transmission. Returns the time at which its last bit leaves, and its
+    /// transmission time in nanoseconds.
     fn transmit(
         &mut self,
         now: VirtTime,
@@ -246,9 +247,9 @@ impl FabricLink {
         Ok((self.state.busy_until, own))
     }
 
-    /// Draws the jitter of a frame whose last bit left at `sent`, and keeps the order but for jitters
-    /// by which frames overtake. A frame waits for the one before it no longer than the present jitter
-    /// could have delayed it, so that the end of a great jitter is felt at once.
+    /// Applies jitter to a frame whose last bit left at `sent`. Order is preserved unless a jitter
+    /// allows overtaking. A frame waits for its predecessor at most as long as the current jitter
+    /// allows, so removing a large jitter takes effect immediately.
     fn jitter(&mut self, sent: VirtTime, conditions: &LinkConditions) -> VirtTime {
         let own = LinkJitter {
             by_ns: self.shape.jitter_ns,
@@ -274,7 +275,7 @@ impl FabricLink {
         time.after(free)
     }
 
-    /// Draws whether and how long the frame is held back, in nanoseconds.
+    /// Draws the frame's reordering delay in nanoseconds, which may be zero.
     fn hold(&mut self, conditions: &LinkConditions) -> u64 {
         let own = (self.shape.reorder, self.shape.reorder_window_ns);
         let mut held: u64 = 0;
@@ -289,7 +290,7 @@ impl FabricLink {
         held
     }
 
-    /// Draws which bits are turned over.
+    /// Draws the bits to flip.
     fn corrupt(&mut self, len: u64, conditions: &LinkConditions) -> Vec<u64> {
         let hits = self.happens(
             LinkDecision::Corrupt,
@@ -302,8 +303,8 @@ impl FabricLink {
             .collect()
     }
 
-    /// How many of the link's own chance and those of faults come true. All are drawn, so that the
-    /// number of a decision does not depend on the others.
+    /// Draws the link's own probability and that of each fault, and counts the hits. There is no
+    /// short-circuit, so decision numbers do not depend on earlier outcomes.
     fn happens(
         &mut self,
         own: LinkDecision,
@@ -318,11 +319,12 @@ impl FabricLink {
         hits
     }
 
-    /// A frame of `len` bytes that travelled has arrived, and the receiver took it or was not there.
+    /// Records the arrival of a frame of `len` bytes. `taken` says whether the receiver accepted
+    /// it.
     pub fn arrived(&mut self, len: u64, taken: bool) {
         invariant!(
             self.state.travelling >= len,
-            "more arrives than was on its way"
+            "more bytes arrived than were in flight"
         );
         self.state.travelling = self.state.travelling.saturating_sub(len);
         let counters = &mut self.state.counters;

@@ -1,13 +1,14 @@
-//! The network fabric: learning switches whose ports are the nodes' network cards, and between any
-//! two ports one link in each direction with a shape, faults and counters of its own.
+//! The network fabric: one learning switch per network, with a separate link for each direction
+//! between any two ports. Each link has its own shape, faults and counters.
 //!
-//! A frame passes in this order: the switch decides whom it goes to; then, on each of those links by
-//! itself, whether the link is up, whether the queue has room, when its bits have left, whether it is
-//! lost, how much longer it travels, whether it is held back, doubled or damaged. A frame that
-//! travels arrives, whatever is armed in the meantime, if its receiver runs then.
+//! The switch first selects a frame's receivers. Each link then applies, in order: link state,
+//! queue limit, transmission time, loss, added delay, reordering, duplication and corruption.
+//! Faults that are armed later do not affect a frame in flight; it is lost only if its receiver
+//! cannot accept it.
 //!
-//! Frames by which machines only find each other pass beside all of that (`neighbour`), unless the
-//! network's layer is Ethernet: they take the link's latency, whether it is up or down, and no decision.
+//! ARP and IPv6 Neighbor Discovery frames bypass all of that unless the network's layer is
+//! Ethernet. They see only the link's latency, even on a link that is down, and consume no
+//! decisions.
 
 mod config;
 mod counters;
@@ -42,63 +43,64 @@ use crate::tape::Tape;
 use crate::time::VirtTime;
 use network::{FabricNetwork, SwitchPort};
 
-/// A node as the fabric sees it.
+/// A node's attachment to the fabric.
 #[derive(Debug, Clone)]
 pub struct FabricMember {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// The networks of its cards, in their order.
+    /// The network index of each of its interfaces.
     pub nics: Vec<usize>,
 }
 
-/// A frame that has come to its receiver.
+/// A frame that has reached its receiver.
 #[derive(Debug, Clone)]
 pub struct FrameArrival {
-    /// When.
+    /// The arrival time.
     pub time: VirtTime,
-    /// The card of the receiver.
+    /// The index of the receiving interface.
     pub nic: usize,
     /// The frame.
     pub frame: InFlightFrame,
 }
 
-/// All networks and what travels on them.
+/// All networks of a world and their in-flight frames.
 pub struct Fabric {
     networks: Vec<FabricNetwork>,
     in_flight: InFlightQueue,
-    /// Network and port of each card of each node.
+    /// The (network, port) of each interface of each node.
     ports: Vec<Vec<(usize, usize)>>,
 }
 
-/// All of a fabric that has to be saved besides its configuration and the tape.
+/// The saved state of a fabric, without its configuration and the tape.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FabricState {
     /// The networks.
     pub networks: Vec<NetworkState>,
-    /// What travels.
+    /// The in-flight frames.
     pub flight: InFlightQueue,
 }
 
-/// A frame that was sent and has not arrived yet.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A description of an in-flight frame, for debuggers.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct InFlightInfo {
-    /// When it arrives.
+    /// The arrival time.
     pub arrival: VirtTime,
     /// The name of its network.
     pub network: String,
-    /// The names of the sender's and of the receiver's port, which are those of their nodes.
+    /// The name of the sender's port, normally that of its node.
     pub from: String,
-    /// See `from`.
+    /// The name of the receiver's port.
     pub to: String,
-    /// Its number on the link between them, from zero. The tape drops it with a 1 at this place of the stream
-    /// `net/NETWORK/FROM->TO/drop`.
+    /// The frame's zero-based sequence number on this link. Setting this decision of the stream
+    /// `net/NETWORK/FROM->TO/drop` to 1 drops the frame.
     pub number: u64,
     /// The frame, with its Ethernet header.
     pub bytes: Arc<[u8]>,
 }
 
 impl Fabric {
-    /// The fabric at power-on. Each index in `members` and `configs` is one of a network or node.
+    /// Creates an idle fabric. All network and node indices in `members` and `configs` must be
+    /// valid.
     pub fn new(configs: Vec<NetworkConfig>, members: &[FabricMember], tape: &Arc<Tape>) -> Self {
         let mut lists: Vec<Vec<SwitchPort>> = vec![Vec::new(); configs.len()];
         let mut ports = Vec::new();
@@ -135,8 +137,8 @@ impl Fabric {
         }
     }
 
-    /// Goes back to `state`, which is one of a fabric of the same configuration; later decisions are
-    /// those of `tape`.
+    /// Restores `state`, which must come from a fabric with the same configuration. Later decisions
+    /// come from `tape`.
     pub fn set_state(&mut self, state: &FabricState, tape: &Arc<Tape>) {
         for (network, saved) in self.networks.iter_mut().zip(&state.networks) {
             network.set_state(saved, tape);
@@ -144,8 +146,8 @@ impl Fabric {
         self.in_flight = state.flight.clone();
     }
 
-    /// Card `nic` of `node` sends `bytes` at `time`. Frames must be sent in the order of time. A
-    /// card that the node does not have sends nothing.
+    /// Sends a frame from interface `nic` of `node`. Calls must be in time order. An unknown
+    /// interface is ignored.
     pub fn send(&mut self, time: VirtTime, node: usize, nic: usize, bytes: Vec<u8>) {
         let Some(&(network, port)) = self.ports.get(node).and_then(|nics| nics.get(nic)) else {
             return;
@@ -153,15 +155,15 @@ impl Fabric {
         self.networks[network].send(network, time, port, bytes, &mut self.in_flight);
     }
 
-    /// Arms `fault` as number `id` of its network from `now` on, in place of one of this number. A
-    /// network that there is not has no faults.
+    /// Arms `fault` from `now` on, replacing any fault with this `id` on its network. A fault for
+    /// an unknown network is ignored.
     pub fn arm(&mut self, id: u64, fault: LinkFault, now: VirtTime) {
         if let Some(network) = self.networks.get_mut(fault.network) {
             network.arm(id, fault, now);
         }
     }
 
-    /// Ends the fault with number `id`, on whichever network it is.
+    /// Disarms the fault with this `id` on all networks.
     pub fn disarm(&mut self, id: u64) {
         for network in &mut self.networks {
             network.disarm(id);
@@ -173,8 +175,8 @@ impl Fabric {
         self.in_flight.first(node)
     }
 
-    /// Takes the frames that arrive at `node` before `end`, in their order. Whoever takes them says what
-    /// became of each with [`Fabric::record_delivery`].
+    /// Takes the frames that arrive at `node` before `end`, in order. The caller must report each
+    /// to [`Fabric::record_delivery`].
     pub fn take_arrivals(&mut self, node: usize, end: VirtTime) -> Vec<FrameArrival> {
         let mut arrivals = Vec::new();
         while let Some((time, frame)) = self.in_flight.pop(node, end) {
@@ -184,13 +186,13 @@ impl Fabric {
         arrivals
     }
 
-    /// The receiver took `frame`, or was not there to take it.
+    /// Records whether the receiver accepted `frame`.
     pub fn record_delivery(&mut self, frame: &InFlightFrame, taken: bool) {
         self.networks[frame.network].arrived(frame, taken);
     }
 
-    /// The least time in nanoseconds that a frame from `node` takes to any node of which `is_up` is
-    /// true, or `None` if it reaches none.
+    /// The minimum latency in nanoseconds from `node` to any node for which `is_up` holds, or
+    /// `None` if it reaches none.
     pub fn lookahead(&self, node: usize, is_up: impl Fn(usize) -> bool) -> Option<u64> {
         self.ports[node]
             .iter()
@@ -198,12 +200,12 @@ impl Fabric {
             .min()
     }
 
-    /// What happened on all networks.
+    /// The counters of all networks.
     pub fn counters(&self) -> Vec<NetworkCounters> {
         self.networks.iter().map(FabricNetwork::counters).collect()
     }
 
-    /// The frames that travel, in the order in which they arrive.
+    /// The in-flight frames, in order of arrival.
     pub fn frames_in_flight(&self) -> Vec<InFlightInfo> {
         let frame = |(arrival, frame): (VirtTime, &InFlightFrame)| {
             let network = &self.networks[frame.network];
@@ -221,8 +223,8 @@ impl Fabric {
         frames
     }
 
-    /// Writes what is still buffered of captures, and returns for each network that has one the first error
-    /// so far.
+    /// Flushes the packet captures. Returns each captured network's name and its first error so
+    /// far.
     pub fn flush_captures(&mut self) -> Vec<(String, Result<(), &std::io::Error>)> {
         let captured = self.networks.iter_mut().filter_map(|network| {
             let name = network.name().to_owned();
@@ -231,7 +233,7 @@ impl Fabric {
         captured.collect()
     }
 
-    /// Ends the captures, and returns for each network that has one what became of it.
+    /// Closes the packet captures. Returns each captured network's name and result.
     pub fn finish_captures(&mut self) -> Vec<(String, std::io::Result<()>)> {
         self.networks
             .iter_mut()

@@ -1,29 +1,29 @@
-//! Which frames only serve machines to find each other: ARP (RFC 826) and the solicitations and
-//! advertisements of IPv6's Neighbor Discovery (RFC 4861, 4.3 and 4.4).
+//! Recognition of address resolution frames: ARP (RFC 826), and IPv6 Neighbor Solicitations and
+//! Advertisements (RFC 4861, 4.3 and 4.4).
 //!
-//! Whoever cuts a network in a test means its packets, as a firewall at the nodes would: that one
-//! direction is cut does not make the other one's senders forget where their neighbours are.
+//! They are exempt from IP-layer faults. A partition in a test is meant to act like a firewall, and
+//! cutting one direction must not make the other direction's ARP entries expire.
 
 use super::switch::{HEADER, TAG};
 
 const ARP: u16 = 0x0806;
 const IPV6: u16 = 0x86dd;
-/// 802.1Q and 802.1ad: a tag follows, and then another type.
+/// The EtherTypes of 802.1Q and 802.1ad VLAN tags.
 const TAGGED: [u16; 2] = [0x8100, 0x88a8];
-/// More tags than these are no neighbour's.
+/// The maximum number of VLAN tags to skip.
 const TAGS_MAX: usize = 2;
 
-/// Bytes of IPv6's header without extensions, which Neighbor Discovery has not.
+/// The size of the fixed IPv6 header. Neighbor Discovery uses no extension headers.
 const IPV6_HEADER: usize = 40;
 const NEXT_HEADER: usize = 6;
 const HOP_LIMIT: usize = 7;
 const ICMPV6: u8 = 58;
-/// What proves that no router has passed the packet on (RFC 4861, 7.1).
+/// The hop limit that proves that no router forwarded the packet (RFC 4861, 7.1).
 const NEVER_ROUTED: u8 = 255;
 const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
 
-/// Whether the frame, which has a whole Ethernet header, only serves to find a neighbour.
+/// Whether `frame`, which must have a complete Ethernet header, is ARP or IPv6 Neighbor Discovery.
 pub fn is_neighbor_discovery(frame: &[u8]) -> bool {
     let mut at = HEADER;
     for _ in 0..=TAGS_MAX {
@@ -99,7 +99,7 @@ pub mod tests {
                 "{kind}"
             );
         }
-        // Another protocol that has the same number behind a tag too many.
+        // ARP after one VLAN tag too many.
         let thrice = [0x81, 0, 0, 7].repeat(3);
         assert!(!is_neighbor_discovery(&frame(&thrice, &[8, 6, 0, 0])));
     }

@@ -17,58 +17,58 @@ use crate::tape::Tape;
 use crate::time::VirtTime;
 use crate::world::pcap::{FrameAnnotations, PcapWriter};
 
-/// A card of a node.
+/// A switch port, connected to one interface of a node.
 #[derive(Debug, Clone)]
 pub struct SwitchPort {
     /// The index of the node.
     pub node: usize,
-    /// The index of the card.
+    /// The index of the interface.
     pub nic: usize,
-    /// The name of the node; a second card of it on the same network is called `NAME.1`.
+    /// The node's name. Its second interface on the same network is named `NAME.1`, and so on.
     pub name: String,
 }
 
-/// What happened between two ports.
+/// The counters of the link from one port to another.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PairCounters {
     /// The sender.
     pub from: String,
     /// The receiver.
     pub to: String,
-    /// What happened.
+    /// The frame counters.
     pub counters: LinkCounters,
 }
 
-/// What happened on a network.
+/// The counters of a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkCounters {
     /// The network's name.
     pub name: String,
-    /// Before any link.
+    /// The switch's counters.
     pub switch: SwitchCounters,
-    /// On the links, by sender and receiver in the order of the nodes.
+    /// The links' counters, ordered by sender and then by receiver.
     pub links: Vec<PairCounters>,
 }
 
-/// All of a network that has to be saved besides its configuration and the tape.
+/// The saved state of a network, without its configuration and the tape.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkState {
     switch: SwitchState,
     counters: SwitchCounters,
     links: Vec<Option<LinkState>>,
     armed: BTreeMap<u64, ArmedLinkFaultState>,
-    /// How many flaps were armed so far; each has a stream of its own.
+    /// The number of flap faults armed so far, which numbers their streams.
     flaps: u64,
 }
 
-/// A network.
+/// One network of the fabric.
 pub struct FabricNetwork {
     name: String,
     tape: Arc<Tape>,
     frame_max: usize,
     layer: LinkFaultLayer,
     ports: Vec<SwitchPort>,
-    /// By sender and receiver; none where the topology has no link.
+    /// Indexed by `sender * ports + receiver`; `None` where the topology has no link.
     links: Vec<Option<FabricLink>>,
     switch: SwitchState,
     counters: SwitchCounters,
@@ -78,7 +78,7 @@ pub struct FabricNetwork {
 }
 
 impl FabricNetwork {
-    /// A network at power-on.
+    /// Creates an idle network.
     pub fn new(config: NetworkConfig, ports: Vec<SwitchPort>, tape: &Arc<Tape>) -> Self {
         let mut links = Vec::with_capacity(ports.len() * ports.len());
         for from in &ports {
@@ -129,7 +129,7 @@ impl FabricNetwork {
         }
     }
 
-    /// Goes back to `state`; later decisions are those of `tape`.
+    /// Restores `state`. Later decisions come from `tape`.
     pub fn set_state(&mut self, state: &NetworkState, tape: &Arc<Tape>) {
         self.tape = Arc::clone(tape);
         self.switch = state.switch.clone();
@@ -156,18 +156,18 @@ impl FabricNetwork {
         self.armed.insert(id, armed);
     }
 
-    /// Ends a fault.
+    /// Disarms a fault.
     pub fn disarm(&mut self, id: u64) {
         self.armed.remove(&id);
     }
 
-    /// The card that a port is.
+    /// The interface index of a port.
     pub fn nic(&self, port: usize) -> usize {
         self.ports[port].nic
     }
 
-    /// The least time in nanoseconds that a frame from `port` takes to a node that is up. What finds
-    /// neighbours passes links that are down, too.
+    /// The minimum latency in nanoseconds from `port` to a node that is up. At the IP layer this
+    /// includes disabled links, which still carry neighbor discovery.
     pub fn lookahead(&self, port: usize, is_up: impl Fn(usize) -> bool) -> Option<u64> {
         let count = self.ports.len();
         (0..count)
@@ -176,7 +176,7 @@ impl FabricNetwork {
             .min()
     }
 
-    /// What happened so far.
+    /// The counters of the switch and all links.
     pub fn counters(&self) -> NetworkCounters {
         let count = self.ports.len();
         let pair = |(index, link): (usize, &Option<FabricLink>)| {
@@ -203,12 +203,12 @@ impl FabricNetwork {
         self.capture.as_mut()
     }
 
-    /// Takes the capture, which ends with that.
+    /// Removes and returns the capture.
     pub fn take_capture(&mut self) -> Option<PcapWriter> {
         self.capture.take()
     }
 
-    /// A frame that travelled has come to its receiver.
+    /// Records the arrival of a frame on its link.
     pub fn arrived(&mut self, frame: &InFlightFrame, taken: bool) {
         let index = frame.from * self.ports.len() + frame.to;
         if let Some(link) = &mut self.links[index] {
@@ -216,7 +216,7 @@ impl FabricNetwork {
         }
     }
 
-    /// `port` sends `bytes` at `now`; this network has the number `own`.
+    /// Sends a frame from `port` at `now`. `own` is this network's index.
     pub fn send(
         &mut self,
         own: usize,
@@ -227,7 +227,7 @@ impl FabricNetwork {
     ) {
         self.counters.frames += 1;
         self.counters.bytes += bytes.len() as u64;
-        // Only a capture wants to know, and texts take time.
+        // Format annotations only when capturing, since that is slow.
         let mut annotations = self.capture.as_ref().map(|_| FrameAnnotations::default());
         let bytes: Arc<[u8]> = bytes.into();
         match self.receivers(port, &bytes) {
@@ -242,10 +242,11 @@ impl FabricNetwork {
                         annotate(annotations, (to, &self.ports[to].name), &outcome);
                     }
                     if let Ok(delivery) = outcome {
-                        // Nodes run apart for as long: its receiver may be there already.
+                        // Nodes may be this far apart in time, so an earlier arrival could be in
+                        // the receiver's past.
                         assert!(
                             delivery.arrival >= now.after(LATENCY_MIN_NS),
-                            "a frame of {now:?} arrives at {:?}",
+                            "a frame sent at {now:?} arrives too early, at {:?}",
                             delivery.arrival
                         );
                         let frame = InFlightFrame {
@@ -269,7 +270,7 @@ impl FabricNetwork {
         }
     }
 
-    /// The ports that a frame from `port` goes to, or why it goes to none.
+    /// The destination ports of a frame from `port`, or the reason for dropping it.
     fn receivers(&mut self, port: usize, bytes: &[u8]) -> Result<Vec<usize>, &'static str> {
         if bytes.len() < HEADER {
             self.counters.dropped_short += 1;
@@ -294,8 +295,8 @@ impl FabricNetwork {
         Ok(receivers)
     }
 
-    /// What becomes of a frame on the link between two ports, which there is. A spared one is not
-    /// touched by anything but the link's latency.
+    /// Sends a frame over the link between two ports, which must exist. An `exempt` frame sees only
+    /// the link's latency.
     fn carry(
         &mut self,
         now: VirtTime,
@@ -343,7 +344,7 @@ fn make_link(
     Some(FabricLink::new(shape, down, prefix, tape))
 }
 
-/// The frame with some bits turned over.
+/// A copy of the frame with the given bits flipped.
 fn corrupted(bytes: &Arc<[u8]>, flipped: &[u64]) -> FramePayload {
     if flipped.is_empty() {
         return FramePayload(Arc::clone(bytes));
@@ -355,8 +356,8 @@ fn corrupted(bytes: &Arc<[u8]>, flipped: &[u64]) -> FramePayload {
     FramePayload(copy.into())
 }
 
-/// Tells a capture what becomes of the copy of a frame for a port: when it arrives, and everything that is
-/// not just delivery.
+/// Annotates a captured frame with the outcome for one receiver: the arrival time, and any drop,
+/// delay, duplication or corruption.
 fn annotate(
     annotations: &mut FrameAnnotations,
     (to, name): (usize, &str),

@@ -1,55 +1,54 @@
-//! How a link treats frames when nothing is wrong, and what its numbers must be.
+//! The link shape (latency, bandwidth, queue and error rates without faults) and its limits.
 
 use serde::{Deserialize, Serialize};
 
 pub use chaosrun_chance::Chance;
 
-/// The least latency of a link in nanoseconds. A plan may ask for less, even for none; the link then
-/// has this one. It bounds from below how far nodes may run apart, so that a cluster without latency
-/// does not degenerate into switching nodes at every instruction.
+/// The minimum link latency in nanoseconds; smaller values are raised to it. It is the lower bound
+/// on the lookahead, so that a zero-latency cluster does not need a window per instruction.
 pub const LATENCY_MIN_NS: u64 = 10_000;
 
-/// The least bandwidth of a link in bits per second; zero counts as this. A link that lets nothing
-/// through is one that is down, not one with infinite patience.
+/// The minimum bandwidth in bits per second; zero is raised to it. To block all traffic, take the
+/// link down.
 pub const BANDWIDTH_MIN_BPS: u64 = 1;
-/// The most bandwidth of a link in bits per second; more counts as this. Above it a frame would take
-/// less than the nanosecond that is the unit of time.
+/// The maximum bandwidth in bits per second; more is clamped. Above it, a small frame would take
+/// less than one nanosecond, the unit of time.
 pub const BANDWIDTH_MAX_BPS: u64 = 1_000_000_000_000;
 
-/// The most bytes that travel on one link in one direction at once. What exceeds it is dropped like
-/// what exceeds the queue, so that a guest that floods a link of hours of latency stays harmless.
+/// The maximum bytes in flight per link and direction. Further frames count as queue overflow,
+/// which bounds memory when a guest floods a link with hours of latency.
 pub const IN_FLIGHT_MAX_BYTES: u64 = 64 << 20;
 
-/// How a link treats frames in one direction.
+/// The fault-free behavior of one direction of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkShape {
-    /// How long a frame travels, in nanoseconds; at least [`LATENCY_MIN_NS`] is taken.
+    /// The propagation delay in nanoseconds; raised to at least [`LATENCY_MIN_NS`].
     pub latency_ns: u64,
-    /// How much longer a frame may travel, in nanoseconds, drawn for each. Without `overtake`, jitter
-    /// does not change the order of frames: one that would overtake arrives together with the one
-    /// before it. So the more frames come within this time, the nearer to all of it each takes.
+    /// The maximum random extra delay per frame, in nanoseconds. Without `overtake`, order is
+    /// preserved: a frame that would overtake its predecessor arrives together with it. Dense
+    /// traffic therefore sees delays near the maximum.
     pub jitter_ns: u64,
-    /// Whether each frame is late by its own time whatever the others are, so that frames overtake.
+    /// Whether each frame's jitter is independent, so that frames can overtake each other.
     pub overtake: bool,
-    /// Bits per second. A frame counts with the bytes that the guest gave, without preamble, check
+    /// The bandwidth in bits per second. Only the guest's bytes count, without preamble, check
     /// sequence or gap.
     pub bandwidth_bps: u64,
-    /// Bytes that may wait for the link; a frame that does not fit is dropped.
+    /// The size of the transmit queue in bytes. A frame that does not fit is dropped.
     pub queue_bytes: u64,
-    /// How many frames are lost.
+    /// The probability that a frame is lost.
     pub loss: Chance,
-    /// How many frames arrive twice.
+    /// The probability that a frame arrives twice.
     pub duplicate: Chance,
-    /// How many frames arrive with one bit turned over.
+    /// The probability that a frame arrives with one bit flipped.
     pub corrupt: Chance,
-    /// How many frames are held back so that later ones overtake them.
+    /// The probability that a frame is held back so that later ones overtake it.
     pub reorder: Chance,
-    /// How long those are held back at most, in nanoseconds.
+    /// The maximum hold time in nanoseconds.
     pub reorder_window_ns: u64,
 }
 
 impl Default for LinkShape {
-    /// 1 ms, 10 Gbit/s, a queue of 1 MiB, and nothing goes wrong: the defaults of the language.
+    /// The scenario language's defaults: 1 ms, 10 Gbit/s, a 1 MiB queue and no errors.
     fn default() -> Self {
         Self {
             latency_ns: 1_000_000,
@@ -67,7 +66,7 @@ impl Default for LinkShape {
 }
 
 impl LinkShape {
-    /// The latency that the link really has, in nanoseconds.
+    /// The effective latency in nanoseconds.
     pub fn latency(&self) -> u64 {
         self.latency_ns.max(LATENCY_MIN_NS)
     }

@@ -1,5 +1,5 @@
-//! The decisions of one direction of a link, each kind from a stream of its own, so that a decision
-//! of one kind has the number of the frame that it is about and shifts none of another.
+//! The tape streams of one direction of a link. Each kind of decision has its own stream, so that
+//! one kind never shifts the decisions of another.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,8 +7,8 @@ use std::sync::Arc;
 use super::shape::Chance;
 use crate::tape::{Stream, StreamState, Tape};
 
-/// What a decision is about. The names of the streams are these, in lower case with hyphens; the
-/// second of each pair is for armed faults, which draw in the order of their numbers.
+/// A kind of link decision; its stream name is the variant in kebab case. The `Fault` variants are
+/// for armed faults, which draw in id order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LinkDecision {
     Jitter,
@@ -17,7 +17,7 @@ pub enum LinkDecision {
     FaultLoss,
     Corrupt,
     FaultCorrupt,
-    /// Which bit is turned over.
+    /// The bit to flip.
     Bit,
     Duplicate,
     FaultDuplicate,
@@ -61,7 +61,7 @@ impl LinkDecision {
     }
 }
 
-/// The streams of one direction of a link. A stream is made when it is first drawn from.
+/// The streams of one direction of a link, each opened on first use.
 #[derive(Debug)]
 pub struct LinkStreams {
     /// `net/{network}/{from}->{to}`.
@@ -91,7 +91,7 @@ impl LinkStreams {
             .collect()
     }
 
-    /// Goes back to `state`; later decisions are those of `tape`.
+    /// Restores `state`. Later decisions come from `tape`.
     pub fn set_state(&mut self, state: &[StreamState], tape: &Arc<Tape>) {
         self.tape = Arc::clone(tape);
         self.streams.clear();
@@ -103,18 +103,18 @@ impl LinkStreams {
         }
     }
 
-    /// Whether the tape drops the frame with this number. Nobody draws that: it happens only where it was
-    /// written into the tape.
+    /// Whether a tape override drops the frame with this number. This stream is never drawn at
+    /// random.
     pub fn drops(&self, number: u64) -> bool {
         self.tape.override_at(&self.drop, number) == Some(1)
     }
 
-    /// Draws whether something happens; a chance of nothing takes no decision.
+    /// Returns `true` with probability `chance`. A zero probability consumes no decision.
     pub fn happens(&mut self, decision: LinkDecision, chance: Chance) -> bool {
         chance.is_possible() && self.of(decision).happens(chance)
     }
 
-    /// Draws from `low` to `high`, both included; a range of one number takes no decision.
+    /// Draws from `low..=high`. A single-value range consumes no decision.
     pub fn between(&mut self, decision: LinkDecision, low: u64, high: u64) -> u64 {
         if high <= low {
             return low;

@@ -1,13 +1,13 @@
-//! A learning switch: which port an Ethernet address was last seen at (IEEE 802.1D, 7.8).
+//! A learning switch: maps each MAC address to the port where it was last seen (IEEE 802.1D, 7.8).
 //!
-//! One table serves the whole network. Addresses do not age: a node that is restarted has the same
-//! address, and one that takes over another's is learned with its first frame.
+//! One table serves the whole network. Entries do not age: a restarted node keeps its address, and
+//! a node that takes over an address is learned from its first frame.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// Addresses that a switch remembers. When it is full, frames to further ones are flooded.
+/// The capacity of the address table. Once it is full, frames to new addresses are flooded.
 const TABLE_MAX: usize = 4096;
 /// Bytes of an Ethernet header: destination, source, type.
 pub const HEADER: usize = 14;
@@ -17,7 +17,7 @@ pub const TAG: usize = 4;
 /// An Ethernet address.
 pub type MacAddress = [u8; 6];
 
-/// Where a frame goes.
+/// A switch's forwarding decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SwitchForward {
     /// To this port.
@@ -26,14 +26,15 @@ pub enum SwitchForward {
     Flood,
 }
 
-/// What a switch has learned.
+/// A switch's address table.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SwitchState {
     table: BTreeMap<MacAddress, usize>,
 }
 
 impl SwitchState {
-    /// Learns from `frame`, which came in at `port` and has a whole header, and says where it goes.
+    /// Learns the source address of `frame`, received at `port`, and returns where to forward it.
+    /// The frame must have a complete header.
     pub fn forward(&mut self, port: usize, frame: &[u8]) -> SwitchForward {
         let (destination, source) = (address(frame, 0), address(frame, 6));
         let known = self.table.contains_key(&source);
@@ -47,7 +48,7 @@ impl SwitchState {
     }
 }
 
-/// Whether `address` is a group's: broadcast or multicast.
+/// Whether `address` is a broadcast or multicast address.
 fn is_group(address: &MacAddress) -> bool {
     address[0] & 1 != 0
 }
@@ -82,7 +83,7 @@ mod tests {
     fn broadcast_and_multicast_always_go_to_all() {
         let mut switch = SwitchState::default();
         let group = [1, 0, 0x5e, 0, 0, 1];
-        // Frames whose source is a group address are against the rules and teach nothing.
+        // A group address is invalid as a source and is not learned.
         switch.forward(1, &frame(A, ALL));
         switch.forward(1, &frame(A, group));
         assert_eq!(switch.forward(0, &frame(ALL, A)), SwitchForward::Flood);

@@ -1,9 +1,9 @@
-//! Writes a network's traffic as a pcapng file (draft-ietf-opsawg-pcapng): one section, one Ethernet
-//! interface per port, and one enhanced packet block per frame that a node sent.
+//! The pcapng writer for a network's traffic (draft-ietf-opsawg-pcapng): one section, one Ethernet
+//! interface per port, and one enhanced packet block per sent frame.
 //!
-//! Timestamps are virtual nanoseconds since power-on. What became of a frame, unless it was just
-//! delivered to everybody, stands in a comment. When each copy arrives is in an option of our own, which
-//! other readers pass over, and the report draws. All numbers are little-endian.
+//! Timestamps are nanoseconds of world time. A packet comment describes any drop, delay,
+//! duplication or corruption. A custom option holds the arrival time of each copy; the HTML report
+//! uses it and other readers ignore it. All numbers are little-endian.
 
 use std::io::{self, Write};
 
@@ -23,8 +23,8 @@ const SECTION_APPLICATION: u16 = 4;
 const INTERFACE_NAME: u16 = 2;
 const INTERFACE_RESOLUTION: u16 = 9;
 const PACKET_FLAGS: u16 = 2;
-/// Copies of a frame, 12 bytes each: the receiver's interface, and the moment of the arrival, which is
-/// [`LOST`] if there is none. Codes whose highest bit is set are for local use.
+/// The custom option that lists a frame's copies, 12 bytes each: the receiver's interface and the
+/// arrival time, or [`LOST`]. Option codes with the top bit set are reserved for local use.
 const COPIES: u16 = 0x8001;
 const LOST: VirtTime = VirtTime(u64::MAX);
 
@@ -35,8 +35,8 @@ const NANOSECONDS: u8 = 9;
 /// The packet was seen as it left the interface.
 const OUTBOUND: u32 = 2;
 
-/// A capture that is being written. After the first error nothing more is written, and the error is
-/// reported at the end, so that a full disk of the host does not change what guests do.
+/// A pcapng writer that defers errors: the first one stops the capture and is reported at the end,
+/// so that a full host disk cannot affect the guests.
 pub struct PcapWriter {
     out: Box<dyn Write + Send>,
     block: Vec<u8>,
@@ -44,7 +44,7 @@ pub struct PcapWriter {
 }
 
 impl PcapWriter {
-    /// Begins a capture with an interface of each name, in order.
+    /// Starts a capture with one interface per name, in order.
     pub fn new<'a>(
         out: Box<dyn Write + Send>,
         interfaces: impl IntoIterator<Item = &'a str>,
@@ -52,7 +52,7 @@ impl PcapWriter {
         let mut capture = Self::resume(out);
         capture.write_block(SECTION_HEADER, |body| {
             body.extend(BYTE_ORDER_MAGIC.to_le_bytes());
-            // Version 1.0, and a section whose length is left open.
+            // Version 1.0, with an unspecified section length.
             body.extend(1u16.to_le_bytes());
             body.extend(0u16.to_le_bytes());
             body.extend(u64::MAX.to_le_bytes());
@@ -73,7 +73,7 @@ impl PcapWriter {
         capture
     }
 
-    /// Goes on with a capture that was begun before, and of which `out` has what was captured so far.
+    /// Continues an existing capture, whose header `out` already contains.
     pub fn resume(out: Box<dyn Write + Send>) -> Self {
         Self {
             out,
@@ -82,7 +82,7 @@ impl PcapWriter {
         }
     }
 
-    /// Writes what is still buffered, so that all that was captured so far is where it is written to.
+    /// Flushes the output.
     ///
     /// # Errors
     /// The first error so far.
@@ -93,7 +93,7 @@ impl PcapWriter {
         self.error.as_ref().map_or(Ok(()), Err)
     }
 
-    /// Writes a frame that `interface` sent at `time`, with what became of it.
+    /// Writes a frame that `interface` sent at `time`, with its annotations.
     pub fn frame(
         &mut self,
         time: VirtTime,
@@ -120,7 +120,7 @@ impl PcapWriter {
         });
     }
 
-    /// Writes what is still buffered.
+    /// Flushes and closes the capture.
     ///
     /// # Errors
     /// The first error of the whole capture.
@@ -147,7 +147,7 @@ impl PcapWriter {
     }
 }
 
-/// What became of a frame.
+/// The outcome of a captured frame: a comment, and the arrival of each copy.
 #[derive(Default)]
 pub struct FrameAnnotations {
     comment: String,
@@ -155,7 +155,7 @@ pub struct FrameAnnotations {
 }
 
 impl FrameAnnotations {
-    /// Adds a remark for people.
+    /// Appends to the packet comment.
     pub fn add_comment(&mut self, remark: &str) {
         if !self.comment.is_empty() {
             self.comment.push_str("; ");
@@ -163,14 +163,14 @@ impl FrameAnnotations {
         self.comment.push_str(remark);
     }
 
-    /// Adds a copy for an interface, and when it arrives there, if it does.
+    /// Records a copy for `interface` with its arrival time, or `None` if it was dropped.
     pub fn add_copy(&mut self, interface: usize, arrival: Option<VirtTime>) {
         self.copies.extend((interface as u32).to_le_bytes());
         self.copies.extend(arrival.unwrap_or(LOST).0.to_le_bytes());
     }
 }
 
-/// Appends an option, cut to the length that one can have.
+/// Appends an option, truncated to the maximum length.
 fn option(body: &mut Vec<u8>, code: u16, value: &[u8]) {
     let value = &value[..value.len().min(usize::from(u16::MAX))];
     body.extend(code.to_le_bytes());
@@ -179,7 +179,7 @@ fn option(body: &mut Vec<u8>, code: u16, value: &[u8]) {
     pad(body);
 }
 
-/// Fills up to a multiple of 32 bits.
+/// Pads to a multiple of 32 bits.
 fn pad(body: &mut Vec<u8>) {
     body.resize(body.len().next_multiple_of(4), 0);
 }

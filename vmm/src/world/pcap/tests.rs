@@ -1,11 +1,11 @@
-//! Captures, read back by a reader of their own.
+//! Tests of the pcapng writer, using an independent reader.
 
 use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
 
 use super::*;
 
-/// A place to write to that can be looked at afterwards.
+/// A writer into a shared buffer.
 #[derive(Clone, Default)]
 pub struct SharedPcapBuffer(Arc<Mutex<Vec<u8>>>);
 
@@ -26,14 +26,14 @@ impl Write for SharedPcapBuffer {
     }
 }
 
-/// A frame as the file has it.
+/// A frame parsed from a capture.
 #[derive(Debug, PartialEq, Eq)]
 pub struct CapturedFrame {
     pub interface: String,
     pub time: u64,
     pub bytes: Vec<u8>,
     pub comment: String,
-    /// The receiver and the moment of the arrival of each copy; none if it was lost.
+    /// The receiver and arrival time of each copy; `None` if it was dropped.
     pub copies: Vec<(String, Option<u64>)>,
 }
 
@@ -45,7 +45,7 @@ fn half(bytes: &[u8], at: usize) -> u16 {
     u16::from_le_bytes(bytes[at..at + 2].try_into().unwrap())
 }
 
-/// The options from `at` on as (code, value); they have to end as they should.
+/// Parses the options from `at` as (code, value), and checks their terminator.
 fn options(body: &[u8], mut at: usize) -> Vec<(u16, Vec<u8>)> {
     let mut list = Vec::new();
     loop {
@@ -66,7 +66,7 @@ fn text(options: &[(u16, Vec<u8>)], code: u16) -> String {
     })
 }
 
-/// The copies of a frame, of which the option has 12 bytes each.
+/// Parses the custom option with a frame's copies, 12 bytes each.
 fn copies(options: &[(u16, Vec<u8>)], interfaces: &[String]) -> Vec<(String, Option<u64>)> {
     let found = options.iter().find(|option| option.0 == 0x8001);
     let bytes = found.map_or(&[][..], |option| &option.1);
@@ -78,7 +78,7 @@ fn copies(options: &[(u16, Vec<u8>)], interfaces: &[String]) -> Vec<(String, Opt
     bytes.chunks(12).map(copy).collect()
 }
 
-/// All frames of a file, whose blocks have to be right.
+/// Parses all frames of a capture and checks its block structure.
 pub fn read(mut file: &[u8]) -> Vec<CapturedFrame> {
     let (mut interfaces, mut frames) = (Vec::new(), Vec::new());
     let mut is_first = true;

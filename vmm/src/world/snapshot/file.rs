@@ -1,5 +1,5 @@
-//! Checkpoints in files: a head, which has everything but pages and calls those by their numbers, and then
-//! the pages. Whoever writes the file compresses and seals it.
+//! The serialized form of a world snapshot: a header with everything but the pages, followed by the
+//! page store. The caller adds compression and the file envelope.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::world::vm_backend::SerializedVmBackend;
 use crate::world::window::PendingEmission;
 use crate::world::{NodeConfig, WorldConfig, WorldEvent};
 
-/// A [`WorldSnapshotData`] without its pages.
+/// A [`WorldSnapshotData`] with its pages replaced by references into the page store.
 #[derive(Serialize, Deserialize)]
 struct SerializedWorld {
     now: VirtTime,
@@ -42,12 +42,13 @@ struct SerializedNode {
 }
 
 impl WorldSnapshot {
-    /// Writes the checkpoint, for this build of chaosrun only: what machines do next is a matter of each.
+    /// Writes the snapshot. Only this build of chaosrun can read it, because others may behave
+    /// differently.
     ///
     /// # Errors
-    /// It can't be written.
+    /// If writing fails.
     pub fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        // Every field is named, so that a new one can't be forgotten.
+        // Exhaustive destructuring: a new field fails to compile until it is handled.
         let WorldSnapshotData {
             now,
             nodes,
@@ -56,7 +57,7 @@ impl WorldSnapshot {
             emitted,
             events,
             chain,
-            // Is compiled again.
+            // A cache that the JIT refills.
             code: _,
         } = &*self.0;
         let mut writer = PageStoreWriter::default();
@@ -72,16 +73,16 @@ impl WorldSnapshot {
         page_store::write(out, &world, &writer)
     }
 
-    /// Reads the checkpoint of a world of this configuration. Worlds that are made of it have what is not in
-    /// the file from their own: kernels and what disks began with. Boots that the file leaves out are looked
-    /// for among those of `config`, and are executed if they are not there.
+    /// Reads the snapshot of a world with this configuration. Kernels and base disk images are not
+    /// in the file and come from the configuration. So do boot snapshots, which are recorded again
+    /// if `config.boots` lacks them.
     ///
     /// # Errors
-    /// It is of another build or of another world, or says something impossible.
+    /// If the snapshot is damaged, or belongs to another build or configuration.
     pub fn read(input: &mut dyn Read, config: &WorldConfig) -> Result<Self, SnapshotReadError> {
         let world: SerializedWorld = page_store::read_header(input, false)?;
         if world.nodes.len() != config.nodes.len() {
-            return Err(SnapshotReadError::Other("it has another number of nodes"));
+            return Err(SnapshotReadError::Other("the number of nodes differs"));
         }
         let most = config
             .nodes
@@ -150,7 +151,7 @@ impl SerializedNode {
         factory: &VmFactory,
         store: &PageStore,
     ) -> Result<NodeSnapshot, SnapshotReadError> {
-        // The machine has them, if there is one.
+        // While a node is on, its machine owns the disks.
         let own: &[VirtualDisk] = if self.body.is_some() {
             &[]
         } else {

@@ -1,9 +1,9 @@
-//! Nodes that are killed, restarted, paused, slowed down and whose clocks run wrong.
+//! Tests of the node lifecycle: kills, restarts, pauses, throttling and clock faults.
 
 use super::*;
 use crate::disk::{DiskFault, DiskFaultKind};
 
-/// A node that reads a sector at once and writes it later, with and without a flush.
+/// A node that reads two sectors at power-on and then writes them, flushing only the first.
 fn writer() -> NodeScript {
     let acts = vec![
         (0, ScriptAction::Read(0)),
@@ -15,8 +15,7 @@ fn writer() -> NodeScript {
     NodeScript::new(0, acts)
 }
 
-/// What a node reads after `command` (and a start), having written a sector with a flush and one
-/// without.
+/// The data that [`writer`] reads after `command` and a restart.
 fn read_after(command: WorldCommand) -> Vec<String> {
     let mut world = world(vec![writer()], plain(), 1, 1);
     run_to(&mut world, MILLI);
@@ -49,7 +48,7 @@ fn power_loss_keeps_parts_of_what_was_not_flushed_only_when_it_tears() {
         power_loss(Chance::new(0, 1)),
         ["read Ok(()) 5 512", "read Ok(()) 0 0"]
     );
-    // The only unflushed page has one written sector, so that the part is all of it.
+    // The only unflushed page has a single written sector, so tearing keeps all of it.
     assert_eq!(
         power_loss(Chance::new(1, 1)),
         ["read Ok(()) 5 512", "read Ok(()) 6 512"]
@@ -102,7 +101,7 @@ fn incarnations_are_reported_and_start_at_the_node_clock() {
     );
 }
 
-/// A talker that sends a frame to node 1 every 100 µs.
+/// A node that sends a frame to node 1 every 100 µs.
 fn talker() -> NodeScript {
     let send = |n: u64| {
         let bytes = frame(mac(1), mac(0), &[n as u8]);
@@ -163,7 +162,7 @@ fn a_paused_node_does_nothing_and_then_gets_what_came_at_once() {
     assert!(messages.iter().any(|message| message.2.starts_with("read")));
     assert_eq!(world.counters().nodes[1].pauses, 1);
     run_to(&mut world, SECOND);
-    // None is lost: 19 came before, and 31 are above.
+    // No frame is lost: 19 arrived before the pause, and 31 are counted above.
     assert_eq!(texts(&mut world, 1).len(), 50);
 }
 
@@ -224,7 +223,7 @@ fn drift_moves_what_a_node_does_in_world_time_and_back() {
         })
         .unwrap();
     run_to(&mut world, 450 * MILLI);
-    // 400 ms of the world were 500 ms of the node.
+    // 400 ms of world time were 500 ms of local time.
     assert_eq!(world.local_time(0), Some(VirtTime(550 * MILLI)));
     world
         .command(WorldCommand::Drift { node: 0, ppb: 0 })
@@ -437,7 +436,7 @@ fn caveats_are_those_of_all_machines_whether_they_are_on_or_not() {
     assert_eq!(world.caveats(), [(0, scripted.clone()), (1, scripted)]);
 }
 
-/// What a node remembers of its lives, after these commands at one moment.
+/// The digest of a node's lifecycle state after issuing `commands` at one time.
 fn lifecycle_digest(acts: Vec<(u64, ScriptAction)>, commands: Vec<WorldCommand>) -> u128 {
     let mut world = world(vec![NodeScript::new(0, acts)], plain(), 1, 1);
     run_to(&mut world, MILLI);
@@ -466,7 +465,7 @@ fn histories_whose_counters_have_the_same_sum_hash_differently() {
     let lives = [
         lifecycle_digest(Vec::new(), killed),
         lifecycle_digest(Vec::new(), paused),
-        // Both have begun twice and were killed once; the first life of one ended by itself.
+        // These two both started twice and were killed once, but one also stopped by itself.
         lifecycle_digest(
             by_itself,
             vec![start.clone(), WorldCommand::Kill { node: 0 }],

@@ -1,8 +1,8 @@
-//! Windows, the exactness of arrivals, and what the result does not depend on.
+//! Tests of lockstep windows: exact arrival times, and independence from threads and step sizes.
 
 use super::*;
 
-/// A node that sends a frame with content `byte` to another at a moment.
+/// A script entry that sends a frame containing `byte` at `time`.
 fn sends(time: u64, from: usize, to: usize, byte: u8) -> (u64, ScriptAction) {
     (
         time,
@@ -53,9 +53,9 @@ fn windows_extend_to_the_lookahead() {
         ends
     };
     let idle = || vec![NodeScript::new(0, vec![]), NodeScript::new(1, vec![])];
-    // Nobody does anything: one window.
+    // All nodes are idle: one window.
     assert_eq!(lengths(idle(), 3600 * SECOND), [3600 * SECOND]);
-    // One wakes late, and then once more.
+    // One node wakes up late, twice.
     let mut late = idle();
     late[0].acts = vec![
         (SECOND, ScriptAction::Flush),
@@ -63,7 +63,7 @@ fn windows_extend_to_the_lookahead() {
     ];
     let ends = [SECOND + MILLI, 2 * SECOND + MILLI, 5 * SECOND];
     assert_eq!(lengths(late, 5 * SECOND), ends);
-    // Alone there is no latency to keep to, but a window has an end.
+    // A single node has no lookahead, so the maximum window applies.
     let alone = vec![NodeScript::new(
         0,
         (0..30 * MILLI)
@@ -75,11 +75,11 @@ fn windows_extend_to_the_lookahead() {
         lengths(alone, 30 * MILLI),
         [10 * MILLI, 20 * MILLI, 30 * MILLI]
     );
-    // Nobody has a window of nothing, however the steps are cut.
+    // Even a 1 ns step is one non-empty window.
     assert!(lengths(idle(), 1).len() == 1);
 }
 
-/// Five nodes that talk without end, with a storm of faults in their way.
+/// Five nodes that exchange frames endlessly over a lossy network.
 fn noisy_world(seed: u64, jobs: usize) -> World {
     let often = Chance::new(1, 20);
     let network = NetworkConfig {
@@ -109,7 +109,7 @@ fn noisy_world(seed: u64, jobs: usize) -> World {
     world(scripts, network, seed, jobs)
 }
 
-/// What goes wrong in the storm: a command at a moment.
+/// A fixed schedule of faults for [`noisy_world`].
 fn fault_schedule() -> Vec<(u64, WorldCommand)> {
     let fault = |kind| LinkFault {
         network: 0,
@@ -174,8 +174,8 @@ fn fault_schedule() -> Vec<(u64, WorldCommand)> {
     commands
 }
 
-/// Runs the storm for eight milliseconds in steps of at most `cut`, with a state hash at each
-/// millisecond, and returns all that is to be seen.
+/// Runs the fault schedule for 8 ms in steps of at most `cut`. Returns the state hash at each
+/// millisecond, the events and the counters.
 fn run_with_faults(mut world: World, cut: u64) -> (Vec<StateHash>, Vec<WorldEvent>, WorldCounters) {
     let (mut hashes, mut events) = (Vec::new(), Vec::new());
     let mut mishaps = fault_schedule().into_iter().peekable();
@@ -264,7 +264,7 @@ fn worlds_that_share_helpers_do_not_notice() {
         pool.shut_down();
     });
     assert_eq!(pool.workers(), 0);
-    // Nobody helps any more, and nobody is waited for.
+    // A world still works after its pool has shut down.
     assert_eq!(run(5), expected[1]);
 }
 

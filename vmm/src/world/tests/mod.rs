@@ -1,4 +1,4 @@
-//! Whole worlds with scripted machines.
+//! Tests of whole worlds with scripted machines.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ const MICRO: u64 = 1_000;
 const MILLI: u64 = 1_000_000;
 const SECOND: u64 = 1_000_000_000;
 
-/// The shape of a network on which frames take a millisecond and a little for their bits.
+/// The default network: 1 ms of latency plus a short transmission time.
 fn plain() -> NetworkConfig {
     NetworkConfig::new("lan")
 }
@@ -33,7 +33,7 @@ fn world_off(scripts: Vec<NodeScript>, network: NetworkConfig, tape: Tape, jobs:
     let blueprints = scripts.into_iter().map(blueprint).collect();
     let tape = Arc::new(tape);
     World::assemble(blueprints, vec![network], &tape, NodeDispatcher::new(jobs))
-        .expect("the world can be made")
+        .expect("the configuration is valid")
 }
 
 fn run_to(world: &mut World, until: u64) {
@@ -42,7 +42,7 @@ fn run_to(world: &mut World, until: u64) {
     }
 }
 
-/// What nodes told by messages: (time, node, text).
+/// Takes the nodes' SDK messages, as (time, node, text).
 fn messages(world: &mut World) -> Vec<(u64, usize, String)> {
     let events = world.take_events().into_iter();
     events
@@ -57,7 +57,7 @@ fn messages(world: &mut World) -> Vec<(u64, usize, String)> {
         .collect()
 }
 
-/// The texts of one node.
+/// Takes the SDK messages and returns those of one node.
 fn texts(world: &mut World, node: usize) -> Vec<String> {
     let all = messages(world).into_iter();
     all.filter(|message| message.1 == node)

@@ -1,9 +1,9 @@
-//! Nodes that are bound to processors of the host.
+//! Tests of pinning nodes to host CPUs.
 
 use super::*;
 use crate::affinity;
 
-/// A node that tells where it may run, again and again, and has something to do in between.
+/// A node that repeatedly reports its CPU affinity, with other work in between.
 fn affinity_reporter(index: usize, pin: &[u32]) -> NodeScript {
     let tell = (0..10).map(|n| (n * 2 * MILLI, ScriptAction::Processors));
     let work = (0..20).map(|n| (n * MILLI, ScriptAction::Flush));
@@ -62,6 +62,6 @@ fn a_processor_that_the_host_lacks_is_refused_with_the_node() {
     ];
     let tape = Arc::new(Tape::new(1));
     let error = World::assemble(blueprints, vec![plain()], &tape, NodeDispatcher::new(1)).err();
-    let text = error.expect("there is no such processor").to_string();
+    let text = error.expect("the CPU does not exist").to_string();
     assert!(text.contains("`n1`") && text.contains("4095"), "{text}");
 }

@@ -1,7 +1,7 @@
-//! A machine that follows a script, in place of one with a processor.
+//! A scripted [`NodeBackend`] for world tests.
 //!
-//! It is as awkward as a real one: what it does takes time, so that it may stop a little behind the
-//! moment asked for, and what it gives out then is in that time.
+//! Like a real machine, it takes time for each action, so it can overshoot the requested time and
+//! emit outputs beyond it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex};
@@ -17,17 +17,17 @@ use crate::machine::{
 use crate::tape::Tape;
 use crate::time::VirtTime;
 
-/// How long everything takes that a machine does, in nanoseconds.
+/// The duration of one action in nanoseconds.
 pub const STEP: u64 = 7;
-/// How many instructions that counts as, so that the pool finds it worth a thread.
+/// The instructions counted per action, enough for the dispatcher to use worker threads.
 const STEP_RETIRED: u64 = 30_000;
 
-/// Where two machines meet, on two threads.
+/// A barrier for two machines on different threads.
 #[derive(Debug, Clone, Default)]
 pub struct Rendezvous(Arc<(Mutex<u32>, Condvar)>);
 
 impl Rendezvous {
-    /// Waits for the other one, though not for ever. Whether it came.
+    /// Waits up to a minute for the other machine, and returns whether it arrived.
     fn attend(&self) -> bool {
         let (here, came) = &*self.0;
         let mut here = here.lock().unwrap();
@@ -49,49 +49,49 @@ impl PartialEq for Rendezvous {
 
 impl Eq for Rendezvous {}
 
-/// Something that a machine does.
+/// An action of a scripted machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ScriptAction {
     /// Sends a frame.
     Send(usize, Vec<u8>),
-    /// Writes a sector of these bytes to its first disk.
+    /// Fills a sector of the first disk with a byte.
     Write(u64, u8),
     /// Flushes its first disk.
     Flush,
-    /// Tells what the sector is filled with.
+    /// Reads a sector and reports its contents.
     Read(u64),
-    /// Sends a message.
+    /// Sends an SDK message.
     Report(String),
-    /// Tells on which of the host's processors it may run.
+    /// Reports the current thread's CPU affinity.
     #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
     Processors,
-    /// Waits until another machine does so, too, on another thread, and tells whether that one came.
+    /// Waits for another machine on another thread, and reports whether it arrived.
     Meet(Rendezvous),
-    /// Ends.
+    /// Stops the machine.
     Stop(MachineStop),
-    /// Its engine fails.
+    /// Fails with an engine error.
     Fail,
-    /// Something is wrong with its engine that should never be.
+    /// Panics.
     Panic,
-    /// Sends a frame with a drawn content to a drawn node among so many, and goes on after a drawn
-    /// time of up to this.
+    /// With `(nodes, period)`: sends a random frame to a random node, and repeats after a random
+    /// delay below `period`.
     Chatter(usize, u64),
 }
 
-/// What a node does in each of its lives.
+/// The actions of a node, repeated in each incarnation.
 #[derive(Clone)]
 pub struct NodeScript {
     pub name: String,
     pub index: usize,
     pub acts: Vec<(u64, ScriptAction)>,
-    /// Answers every frame that has an odd first byte of content with another.
+    /// Whether to answer every frame whose first payload byte is odd.
     pub answers: bool,
     pub seed: u64,
-    /// The host's processors that execute it.
+    /// The host CPUs to run on.
     pub pin: Vec<u32>,
-    /// Whether its machines can't be restored.
+    /// Whether restoring a snapshot fails.
     pub refuses: bool,
-    /// What was asked of all its machines.
+    /// A log of the calls to all its machines.
     pub calls: Arc<Mutex<Vec<String>>>,
 }
 
@@ -140,7 +140,7 @@ impl MachineFactory for NodeScript {
         Ok(Box::new(machine))
     }
 
-    /// What it does is written down.
+    /// Scripts do not use the tape.
     fn set_tape(&self, _: &Arc<Tape>) {}
 
     fn resume(
@@ -159,7 +159,9 @@ impl MachineFactory for NodeScript {
 }
 
 fn scripted(saved: &BackendSnapshot) -> &ScriptedBackend {
-    saved.downcast_ref().expect("it was saved of a script")
+    saved
+        .downcast_ref()
+        .expect("the snapshot was taken of a scripted backend")
 }
 
 #[derive(Clone)]
@@ -181,7 +183,7 @@ impl ScriptedBackend {
 
     fn emit(&mut self, kind: MachineOutputKind) {
         let time = VirtTime(self.now + self.state % STEP);
-        // What it gives out at one time is in the order of time.
+        // Keep outputs in time order.
         let last = self.outputs.last().map_or(time, |output| output.time);
         let time = time.max(last);
         self.outputs.push(MachineOutput { time, kind });
@@ -363,7 +365,7 @@ impl NodeBackend for ScriptedBackend {
             return Err(EngineError::Host {
                 engine: "scripted",
                 vcpu: 0,
-                what: "it takes nothing back".to_owned(),
+                what: "the script refuses restores".to_owned(),
             });
         }
         self.clone_from(scripted(saved));

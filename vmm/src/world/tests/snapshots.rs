@@ -1,14 +1,14 @@
-//! Worlds that go back to checkpoints, compared with those that never stop.
+//! Tests that restored, branched and forked worlds match uninterrupted ones.
 
 use super::*;
 use crate::disk::{DiskFault, DiskFaultKind};
 use crate::tape::Stream;
 
 const NODES: usize = 4;
-/// Moments at which something is done and everything is compared.
+/// The number of steps in a schedule. Each compares the worlds and issues a command.
 const STEPS: usize = 30;
 
-/// Nodes that chatter, and write to their disks meanwhile.
+/// Nodes that exchange random frames and write to their disks.
 fn chatterers() -> Vec<NodeScript> {
     let script = |index| {
         let mut acts = vec![(index as u64, ScriptAction::Chatter(NODES, 60 * MICRO))];
@@ -36,7 +36,7 @@ fn jittery() -> NetworkConfig {
     network
 }
 
-/// Something that is done to a world.
+/// Draws a random command.
 fn command(stream: &mut Stream) -> WorldCommand {
     let node = stream.below(NODES as u64) as usize;
     match stream.below(11) {
@@ -74,7 +74,7 @@ fn command(stream: &mut Stream) -> WorldCommand {
     }
 }
 
-/// When what is done.
+/// Draws a schedule of timed commands.
 fn schedule(stream: &mut Stream) -> Vec<(u64, WorldCommand)> {
     let mut time = 0;
     let mut next = || {
@@ -84,10 +84,10 @@ fn schedule(stream: &mut Stream) -> Vec<(u64, WorldCommand)> {
     (0..STEPS).map(|_| next()).collect()
 }
 
-/// What a world has to show at a moment.
+/// A world's state hash, events and counters at one time.
 type WorldObservation = (u128, Vec<WorldEvent>, WorldCounters);
 
-/// Goes on to a moment of the schedule, looks, and does what is to be done.
+/// Runs to a step of the schedule, observes the world, and issues the step's command.
 fn pass(world: &mut World, (time, command): &(u64, WorldCommand)) -> WorldObservation {
     run_to(world, *time);
     let shown = (
@@ -105,12 +105,12 @@ fn a_restored_world_equals_an_uninterrupted_one() {
 }
 
 #[test]
-#[ignore = "a campaign of minutes"]
+#[ignore = "takes minutes"]
 fn a_thousand_restored_worlds_equal_uninterrupted_ones() {
     rounds(6, 1000);
 }
 
-/// Runs so many worlds without stopping, and once more with jumps.
+/// Runs `count` worlds without interruption, then again with random snapshots and restores.
 fn rounds(choices: u64, count: u64) {
     let mut all = Tape::new(choices).stream("rounds");
     for seed in 0..count {
@@ -128,7 +128,7 @@ fn rounds(choices: u64, count: u64) {
         while at < STEPS {
             assert!(
                 pass(&mut world, &schedule[at]) == expected[at],
-                "seed {seed}: moment {at} after {jumps} jumps"
+                "seed {seed}: step {at} after {jumps} restores"
             );
             at += 1;
             if all.below(2) == 0 {
@@ -136,7 +136,7 @@ fn rounds(choices: u64, count: u64) {
             }
             if jumps < 20 && all.below(3) == 0 {
                 jumps += 1;
-                // Forward, too: whatever was kept is of one and the same timeline.
+                // This may also jump forward, since all snapshots are from one timeline.
                 let (to, snapshot) = &snapshots[all.below(snapshots.len() as u64) as usize];
                 world.restore(snapshot).unwrap();
                 at = *to;
@@ -164,7 +164,7 @@ fn a_fork_continues_with_its_own_tape() {
     let continue_run = |mut world: World| -> Vec<WorldObservation> {
         after.iter().map(|time| pass(&mut world, time)).collect()
     };
-    // On several threads, which disturb neither each other nor the parent.
+    // Forks on several threads affect neither each other nor the parent.
     let same = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..4)
             .map(|_| scope.spawn(|| continue_run(fork(Tape::new(1)))))
@@ -173,14 +173,14 @@ fn a_fork_continues_with_its_own_tape() {
         threads.into_iter().map(join).collect::<Vec<_>>()
     });
     let other = continue_run(fork(Tape::new(2)));
-    // A world that has gone elsewhere comes back and branches off.
+    // A world with a different history branches from the snapshot.
     let mut branch = world(chatterers(), jittery(), 3, 1);
     pass(&mut branch, &schedule[0]);
     branch.branch(&snapshot, &Tape::new(2)).unwrap();
-    assert!(continue_run(branch) == other, "a branch is what a fork is");
+    assert!(continue_run(branch) == other, "a branch equals a fork");
     let expected = continue_run(parent);
     assert!(same.iter().all(|shown| *shown == expected));
-    assert!(other != expected, "another tape decides otherwise");
+    assert!(other != expected, "a different tape gives a different run");
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn restore_recomputes_the_lookahead() {
     let mut world = world(scripts, plain(), 1, 1);
     run_to(&mut world, MILLI);
     let snapshot = world.snapshot().unwrap();
-    // Nobody can hear of node 0 now, so that it may run far.
+    // With node 1 down, no link bounds the lookahead of node 0.
     world.command(WorldCommand::Kill { node: 1 }).unwrap();
     run_to(&mut world, 2 * MILLI);
     world.restore(&snapshot).unwrap();
@@ -226,9 +226,9 @@ fn a_failed_restore_poisons_the_world() {
 
 #[test]
 fn an_override_of_a_decision_changes_nothing_before_it_is_taken() {
-    // The hash of each moment, and how many frames have gone from the first node to the second until then.
+    // At each step: the state hash, and the number of frames sent from node 0 to node 1.
     let course = |tape: Tape| -> Vec<(u128, u64)> {
-        // Else a frame that waits behind another one would arrive at the same moment.
+        // Otherwise a frame that waits for its predecessor could hide the changed jitter.
         let mut network = jittery();
         network.shape.overtake = true;
         let mut world = world_off(chatterers(), network, tape, 1);

@@ -1,4 +1,4 @@
-//! Machines of nodes in files.
+//! The serialized form of a node's machine, for world snapshot files.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::page_store::{PageStore, PageStoreWriter, SnapshotReadError};
 use crate::world::backend::BackendSnapshot;
 use crate::world::factory::VmFactory;
 
-/// A [`VmBackendSnapshot`] with the numbers of its pages.
+/// A [`VmBackendSnapshot`] with its pages replaced by references into a page store.
 #[derive(Serialize, Deserialize)]
 pub struct SerializedVmBackend {
     image: Option<ImageId>,
@@ -25,15 +25,15 @@ pub struct SerializedVmBackend {
 enum SerializedVmStage {
     Begun(Box<SerializedReplayedBoot>),
     Machine(Box<SerializedMachine>),
-    /// Of its RAM only what has changed since its beginning is there.
+    /// A machine whose RAM is stored as a diff against its boot snapshot.
     Changed(Box<SerializedMachine>),
 }
 
 impl SerializedVmBackend {
-    /// A machine for a file.
+    /// Serializes a backend's snapshot, adding its pages to the page store.
     ///
     /// # Panics
-    /// If it is a scripted one of a test.
+    /// If the backend is a scripted one from a test.
     pub fn pack(body: &BackendSnapshot, writer: &mut PageStoreWriter) -> Self {
         let VmBackendSnapshot {
             image,
@@ -59,24 +59,25 @@ impl SerializedVmBackend {
         }
     }
 
-    /// Whether it can't be unpacked without its beginning.
+    /// Whether deserializing needs the image's boot snapshot.
     pub fn needs_boot_snapshot(&self) -> bool {
         !matches!(self.stage, SerializedVmStage::Machine(_))
     }
 
-    /// The machine that was packed, of the node whose machines `factory` makes.
+    /// Deserializes the snapshot for the node that `factory` belongs to.
     ///
     /// # Errors
-    /// It does not fit.
+    /// If it does not match the node's configuration.
     pub fn unpack(
         self,
         factory: &VmFactory,
         constraints: RestoreConstraints<'_>,
         store: &PageStore,
     ) -> Result<BackendSnapshot, SnapshotReadError> {
-        // Boots are kept by their images for all runs, so that no file may say what a node's is.
+        // Recompute the image id instead of trusting the file: it is the key of the boot cache,
+        // which all runs share.
         let config = factory.power_on_config(self.life, constraints.disks.to_vec());
-        let other = || SnapshotReadError::Other("a node boots something else");
+        let other = || SnapshotReadError::Other("a node boots a different image");
         if self.image != config.image {
             return Err(other());
         }

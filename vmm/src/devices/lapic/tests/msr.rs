@@ -1,4 +1,4 @@
-//! The modes and their model-specific registers.
+//! Tests of the xAPIC and x2APIC modes and their model-specific registers.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The timer.
+//! Tests of the local APIC timer.
 
 use super::*;
 
@@ -91,7 +91,7 @@ fn masked_timer_counts_without_interrupt_or_deadline() {
     write(&mut lapic, INITIAL_COUNT, 100);
     assert_eq!(lapic.deadline(), None);
     assert_eq!(lapic.read(CURRENT_COUNT, VirtTime(400)), 90);
-    // It expired while masked, which unmasking does not make up for.
+    // The timer expired while masked; unmasking does not deliver that interrupt.
     write_at(&mut lapic, LVT, 0xec, VirtTime(5_000));
     lapic.expire(VirtTime(6_000));
     assert_eq!(lapic.pending(), None);

@@ -1,7 +1,7 @@
-//! A block device (virtio 1.2, 5.2) in front of a [`VirtualDisk`].
+//! The virtio block device (virtio 1.2, 5.2), backed by a [`VirtualDisk`].
 //!
-//! A request completes when its time on the disk is over, so that several are under way at once and
-//! can overtake each other. Until then its data stay in RAM.
+//! A request completes when its service time has elapsed, so several can be in flight and complete
+//! out of order. Its data is read from or written to guest RAM only at completion.
 
 mod request;
 
@@ -29,17 +29,17 @@ const FEATURE_CONFIG_WCE: u64 = 1 << 11;
 const FEATURE_DISCARD: u64 = 1 << 13;
 const FEATURE_WRITE_ZEROES: u64 = 1 << 14;
 
-/// Data segments of a request, which together with header and status fit into half a queue.
+/// The maximum data segments per request. With header and status, they fill half a queue.
 const SEGMENTS_MAX: u32 = 126;
 /// The largest segment, in bytes. Virtio has no limit for a whole request, so the product of this and
 /// [`SEGMENTS_MAX`] has to fit into one disk operation.
 const SEGMENT_BYTES_MAX: u32 = 32 << 10;
 const _: () = assert!(SEGMENTS_MAX as u64 * SEGMENT_BYTES_MAX as u64 <= OPERATION_MAX);
-/// Where the configuration space has the write cache's mode.
+/// The offset of the `writeback` field in the configuration space.
 const WRITEBACK: usize = 32;
 const CONFIG_SIZE: usize = 60;
 
-/// The registers of a device in front of `disk`, after reset.
+/// The transport of a device for `disk`, after reset.
 pub(super) fn transport(disk: &VirtualDisk, model: MachineModel) -> MmioTransport {
     let mut features = FEATURE_SEGMENTS_MAX | FEATURE_BLOCK_SIZE;
     if model.limits_block_segments() {
@@ -56,21 +56,21 @@ pub(super) fn transport(disk: &VirtualDisk, model: MachineModel) -> MmioTranspor
     MmioTransport::new(ID_BLOCK, features, 1)
 }
 
-/// The state behind the registers.
+/// The state of a virtio block device.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlockState {
     disk: usize,
     capacity: u64,
     has_cache: bool,
-    /// The driver's choice of the cache's mode: whether writes may wait for a flush.
+    /// The cache mode that the driver selected: whether writes may stay volatile until a flush.
     writeback: bool,
-    /// Requests under way, by the moment of completion and their number.
+    /// In-flight requests, keyed by completion time and sequence number.
     pending: BTreeMap<(VirtTime, u64), BlockRequest>,
     next: u64,
 }
 
 impl BlockState {
-    /// A device in front of `disk`, which is number `index` of the machine.
+    /// A device for `disk`, which is the machine's disk number `index`.
     pub fn new(index: usize, disk: &VirtualDisk) -> Self {
         Self {
             disk: index,
@@ -87,12 +87,12 @@ impl BlockState {
         self.pending.first_key_value().map(|((due, _), _)| *due)
     }
 
-    /// How many requests are under way.
+    /// The number of in-flight requests.
     pub fn pending(&self) -> usize {
         self.pending.len()
     }
 
-    /// Forgets the requests under way, which a device that does not work can't complete.
+    /// Drops the in-flight requests, which a stopped or failed device cannot complete.
     pub(super) fn reset_pending(&mut self) {
         self.pending.clear();
     }
@@ -115,7 +115,7 @@ impl BlockState {
         put(WRITEBACK, &[self.writeback.into()]);
         put(36, &ZERO_SECTORS_MAX.to_le_bytes());
         put(40, &1u32.to_le_bytes());
-        // A page of the disk is what discarding saves.
+        // The discard alignment is one disk page, the unit in which discarding frees memory.
         put(44, &8u32.to_le_bytes());
         put(48, &ZERO_SECTORS_MAX.to_le_bytes());
         put(52, &1u32.to_le_bytes());
@@ -123,24 +123,24 @@ impl BlockState {
         config
     }
 
-    /// Writes a byte of the configuration space, of which only the cache's mode can be written.
+    /// Writes a byte of the configuration space. Only the cache mode is writable.
     pub(super) fn configure(&mut self, transport: &MmioTransport, at: usize, value: u8) {
         if at == WRITEBACK && transport.has(FEATURE_CONFIG_WCE) {
             self.writeback = value & 1 != 0;
         }
     }
 
-    /// Starts the requests that wait.
+    /// Starts all available requests.
     ///
     /// # Errors
-    /// If the queue makes no sense.
+    /// If the queue is malformed.
     pub(super) fn submit(
         &mut self,
         transport: &mut MmioTransport,
         env: &mut VirtioContext<'_>,
     ) -> Result<(), VirtqueueError> {
         while let Some(chain) = transport.pop(env.memory, 0)? {
-            // A request can't be under way twice, and there are no more of them than entries.
+            // Rejecting a head that is already in flight bounds the requests by the queue size.
             let busy = self
                 .pending
                 .values()
@@ -155,16 +155,16 @@ impl BlockState {
             self.next += 1;
             invariant!(
                 self.pending.len() <= usize::from(SIZE_MAX),
-                "more requests are under way than a queue holds"
+                "more requests are in flight than a queue holds"
             );
         }
         Ok(())
     }
 
-    /// Completes the requests whose time has come.
+    /// Completes the requests that are due.
     ///
     /// # Errors
-    /// If the queue makes no sense.
+    /// If the queue is malformed.
     pub(super) fn complete(
         &mut self,
         transport: &mut MmioTransport,
@@ -183,7 +183,7 @@ impl BlockState {
         Ok(())
     }
 
-    /// The machine ends: tells the disk of the writes that were under way.
+    /// Passes the in-flight writes to the disk as interrupted, when the machine is powered off.
     pub(super) fn interrupt(&mut self, memory: &CpuMemory, disks: &mut [VirtualDisk]) {
         let Some(disk) = disks.get_mut(self.disk) else {
             return;

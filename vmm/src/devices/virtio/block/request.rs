@@ -1,4 +1,4 @@
-//! Requests to a block device (virtio 1.2, 5.2.6).
+//! Parsing and execution of virtio block requests (virtio 1.2, 5.2.6).
 
 use chaosrun_x86::CpuMemory;
 use serde::{Deserialize, Serialize};
@@ -9,25 +9,25 @@ use crate::devices::virtio::queue::{
 use crate::disk::{DiskIoError, DiskOperation, OPERATION_MAX, SECTOR, SERIAL_MAX, VirtualDisk};
 
 const HEADER: u64 = 16;
-/// The most sectors of one discard or write of zeros.
+/// The maximum sectors of one discard or write-zeroes request.
 pub(super) const ZERO_SECTORS_MAX: u32 = 1 << 18;
-/// The bytes of a range to discard or to fill with zeros (5.2.6.2).
+/// The size in bytes of a discard or write-zeroes range descriptor (5.2.6.2).
 const RANGE: u64 = 16;
 const UNMAP: u32 = 1;
 
-/// The status byte.
+/// Values of the status byte.
 const STATUS_OK: u8 = 0;
 const STATUS_IO_ERROR: u8 = 1;
 const STATUS_UNSUPPORTED: u8 = 2;
 
-/// What is asked.
+/// The request type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum BlockRequestKind {
     Read,
     Write,
     Flush,
     Serial,
-    /// A discard or a write of zeros.
+    /// A discard or write-zeroes request.
     Zero {
         /// The flags that the request may have.
         flags: u32,
@@ -35,30 +35,30 @@ enum BlockRequestKind {
     Unsupported,
 }
 
-/// A request that is under way. Its data stay in the guest's RAM until it completes.
+/// An in-flight request. Its data stays in guest RAM until it completes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct BlockRequest {
-    /// By which the request is given back.
+    /// The head descriptor index, which identifies the request in the used ring.
     pub head: u16,
     kind: BlockRequestKind,
-    /// Where on the disk, in bytes.
+    /// The disk offset in bytes.
     offset: u64,
     data: Vec<BufferSegment>,
     /// The address of the status byte.
     status: u64,
 }
 
-/// What a request of a write means if it never completes.
+/// A write that was in flight at power-off.
 pub(super) struct InterruptedWrite {
     pub offset: u64,
     pub bytes: Vec<u8>,
 }
 
 impl BlockRequest {
-    /// The request that a chain describes.
+    /// Parses a descriptor chain.
     ///
     /// # Errors
-    /// If it is too short to be one.
+    /// If the chain is too short for a header and a status byte.
     pub fn parse(memory: &CpuMemory, chain: &DescriptorChain) -> Result<Self, VirtqueueError> {
         let header = gather(memory, &chain.readable, HEADER)?;
         let [t0, t1, t2, t3, _, _, _, _, sector @ ..] =
@@ -79,7 +79,7 @@ impl BlockRequest {
         Ok(Self {
             head: chain.head,
             kind,
-            // A sector behind every disk stays behind every disk.
+            // Saturate, so that an out-of-range sector does not wrap into range.
             offset: sector.saturating_mul(SECTOR) & !(SECTOR - 1),
             data,
             status: last.gpa + u64::from(last.len) - 1,
@@ -101,11 +101,11 @@ impl BlockRequest {
         }
     }
 
-    /// Carries the request out; writes are durable at once if `through` is set. Returns how many bytes
-    /// were written to the guest's buffers.
+    /// Executes the request; with `through`, writes are durable immediately. Returns the number of
+    /// bytes written to guest buffers.
     ///
     /// # Errors
-    /// If a buffer is not RAM.
+    /// If a buffer is outside RAM.
     pub fn complete(
         &self,
         memory: &mut CpuMemory,
@@ -138,7 +138,7 @@ impl BlockRequest {
         Ok(written + 1)
     }
 
-    /// What is lost or torn if the machine ends before the request completes.
+    /// The data of this request if it is a write, for a power-off before completion.
     pub fn interrupted(&self, memory: &CpuMemory) -> Option<InterruptedWrite> {
         let write = self.kind == BlockRequestKind::Write && total_len(&self.data) <= OPERATION_MAX;
         let bytes = gather(memory, &self.data, OPERATION_MAX).ok()?;
@@ -179,7 +179,7 @@ impl BlockRequest {
         Ok(status_of(disk.write(self.offset, &bytes, through)))
     }
 
-    /// The one range that a discard or a write of zeros may have.
+    /// Parses the single range of a discard or write-zeroes request.
     fn range(&self, memory: &CpuMemory) -> Option<ZeroRange> {
         if total_len(&self.data) != RANGE {
             return None;

@@ -17,7 +17,7 @@ fn disk() -> VirtualDisk {
     VirtualDisk::blank("data", 1 << 20).unwrap()
 }
 
-/// A device in front of `disk`, whose driver takes these features.
+/// A block device for `disk` whose driver has accepted `features`.
 fn device(disk: VirtualDisk, features: u32) -> (VirtioFixture, TestQueue) {
     let mut fixture = VirtioFixture::new(false, false, vec![disk], 0);
     let ring = set_up(&mut fixture, 0, features, 1, BASE).remove(0);
@@ -31,7 +31,7 @@ fn header(kind: u32, sector: u64) -> TestBuffer {
     TestBuffer::Out(bytes)
 }
 
-/// The places of a request: its head and the address of its data and status.
+/// A request's head index and the addresses of its data and status.
 struct SubmittedRequest {
     head: u16,
     data: u64,
@@ -55,7 +55,7 @@ fn submit(
     }
 }
 
-/// Lets a request complete and returns its status and the number of bytes written.
+/// Submits and completes a request. Returns its status, the bytes written and its data.
 fn complete(
     fixture: &mut VirtioFixture,
     ring: &mut TestQueue,

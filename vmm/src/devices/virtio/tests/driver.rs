@@ -1,4 +1,4 @@
-//! The guest's side of the queues.
+//! A minimal virtio driver for tests.
 
 use chaosrun_x86::CpuMemory;
 
@@ -18,10 +18,10 @@ pub const NEEDS_RESET: u32 = 64;
 pub const INDIRECT: u32 = 1 << 28;
 const VERSION_1: u32 = 1;
 
-/// Entries of the queues that this driver makes.
+/// The size of the queues that this driver sets up.
 pub const ENTRIES: u16 = 16;
 
-/// Someone who can access a device's registers and the RAM.
+/// Guest-side access to device registers and RAM.
 pub trait TestGuest {
     fn read(&mut self, slot: usize, offset: u64) -> u32;
     fn write(&mut self, slot: usize, offset: u64, value: u32);
@@ -33,9 +33,9 @@ pub trait TestGuest {
 pub enum TestBuffer {
     /// The device reads these bytes.
     Out(Vec<u8>),
-    /// The device writes so many bytes.
+    /// The device writes this many bytes.
     In(u32),
-    /// The device writes so many bytes here.
+    /// The device writes this many bytes at this address.
     InAt(u64, u32),
 }
 
@@ -111,7 +111,7 @@ impl TestQueue {
         assert!(memory.write(ring + 2, &self.submitted.to_le_bytes()));
     }
 
-    /// Tells the device to look.
+    /// Notifies the device.
     pub fn notify(&self, guest: &mut impl TestGuest) {
         guest.write(self.slot, NOTIFY, self.queue);
     }
@@ -153,7 +153,7 @@ pub fn bytes_at(guest: &mut impl TestGuest, gpa: u64, len: usize) -> Vec<u8> {
     bytes
 }
 
-/// Agrees with a device on `low` of the lower features and VERSION_1, and returns whether it did.
+/// Negotiates the feature words `low` and `high`, and returns whether the device accepted them.
 pub fn negotiate(guest: &mut impl TestGuest, slot: usize, low: u32, high: u32) -> bool {
     for status in [0, 1, 3] {
         guest.write(slot, STATUS, status);
@@ -172,7 +172,7 @@ pub fn offered(guest: &mut impl TestGuest, slot: usize) -> u32 {
     guest.read(slot, 0x010)
 }
 
-/// Makes `queues` queues of a device at `base` and lets it work.
+/// Sets up `queues` queues at `base` and activates the device.
 pub fn set_up(
     guest: &mut impl TestGuest,
     slot: usize,
@@ -213,7 +213,7 @@ pub fn make_queue(guest: &mut impl TestGuest, slot: usize, queue: u32, base: u64
     }
 }
 
-/// Devices without a machine around them.
+/// Virtio devices and RAM without a machine.
 pub struct VirtioFixture {
     pub ram: GuestRam,
     pub state: VirtioState,
@@ -255,13 +255,13 @@ impl VirtioFixture {
         step(&mut self.state, &mut env, &mut self.effects)
     }
 
-    /// Lets time pass.
+    /// Advances time and services the devices.
     pub fn wait(&mut self, nanos: u64) {
         self.now = self.now.after(nanos);
         self.with(VirtioState::service);
     }
 
-    /// Lets time pass until nothing is under way.
+    /// Advances time until no request is in flight.
     pub fn finish(&mut self) {
         while let Some(due) = self.state.deadline() {
             self.now = self.now.max(due);
@@ -273,7 +273,7 @@ impl VirtioFixture {
         std::mem::take(&mut self.effects)
     }
 
-    /// Acknowledges what a device interrupts for.
+    /// Acknowledges a device's interrupt and returns its status.
     pub fn acknowledge(&mut self, slot: usize) -> u32 {
         let status = self.read(slot, INTERRUPT);
         self.write(slot, ACKNOWLEDGE, status);

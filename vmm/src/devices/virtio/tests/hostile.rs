@@ -1,4 +1,4 @@
-//! Drivers that break the rules: nothing panics, nothing hangs, nothing outside the buffers changes.
+//! Tests with misbehaving drivers: devices must not panic, hang or write outside the buffers.
 
 use super::*;
 use driver::{ENTRIES, NEEDS_RESET, STATUS};
@@ -36,7 +36,7 @@ fn malformed_chains_fail_the_device() {
         ("a descriptor that follows itself", &[(data, 16, NEXT, 0)]),
         ("next beyond the queue", &[(data, 16, NEXT, ENTRIES)]),
         (
-            "a buffer behind RAM",
+            "a buffer beyond RAM",
             &[(RAM, 16, NEXT, 1), (data, 1, WRITE, 0)],
         ),
         (
@@ -58,17 +58,17 @@ fn malformed_chains_fail_the_device() {
             &[(data, 15, NEXT, 1), (data, 1, WRITE, 0)],
         ),
         (
-            "reading behind writing",
+            "a readable descriptor after a writable one",
             &[(data, 1, WRITE | NEXT, 1), (data, 16, 0, 0)],
         ),
         (
-            "an indirect table that goes on",
+            "an indirect descriptor with NEXT set",
             &[(table, 32, INDIRECT_FLAG | NEXT, 1)],
         ),
         ("an empty indirect table", &[(table, 0, INDIRECT_FLAG, 0)]),
         ("a ragged indirect table", &[(table, 17, INDIRECT_FLAG, 0)]),
         (
-            "an indirect table behind RAM",
+            "an indirect table beyond RAM",
             &[(RAM, 32, INDIRECT_FLAG, 0)],
         ),
         ("a table in itself", &[(BASE, 16, INDIRECT_FLAG, 0)]),
@@ -79,7 +79,7 @@ fn malformed_chains_fail_the_device() {
         ring.notify(&mut fixture);
         assert!(is_broken(&mut fixture), "{what}");
         assert_eq!(ring.used(&mut fixture), None, "{what}");
-        // It stays silent until it is reset, and then works again.
+        // The device does nothing until it is reset, and then works again.
         ring.notify(&mut fixture);
         let mut ring = set_up(&mut fixture, 0, 0, 1, BASE).remove(0);
         let out = TestBuffer::Out(vec![0; 16]);
@@ -110,7 +110,7 @@ fn longest_chain_is_as_long_as_the_queue() {
     ring.offer(&mut fixture, 0);
     ring.notify(&mut fixture);
     assert!(!is_broken(&mut fixture));
-    // One more by way of an indirect table.
+    // One descriptor too many, through an indirect table.
     let (mut fixture, mut ring) = with_descriptors(&[(BASE + 0x8000, 16 * 17, INDIRECT_FLAG, 0)]);
     for (index, (gpa, len, flags, next)) in (0..).zip(chain(ENTRIES + 1)) {
         let at = BASE + 0x8000 + 16 * index;
@@ -176,7 +176,7 @@ fn oversized_request_fails_without_effect() {
     assert_eq!(bytes_at(&mut fixture, BASE + 0x1100, 1), [1]);
 }
 
-/// Lets a driver do what `choices` says: sensible for the most part, so that it gets far.
+/// Performs one random driver action. Most are valid, so that the driver reaches deep states.
 fn act(fixture: &mut VirtioFixture, choices: &mut Stream) {
     let slot = choices.below(fixture.state.len() as u64 + 1) as usize;
     match choices.below(16) {
@@ -234,7 +234,7 @@ fn act(fixture: &mut VirtioFixture, choices: &mut Stream) {
             }
         }
         _ => {
-            // Requests in the rings at the usual place, which all devices may share.
+            // Publish requests in the rings at 0x1000, which all devices may share.
             let ahead = choices.below(4) as u16;
             let mut index = [0; 2];
             assert!(
@@ -253,7 +253,7 @@ fn act(fixture: &mut VirtioFixture, choices: &mut Stream) {
     }
 }
 
-/// Writes a descriptor or a head of the rings at the usual place.
+/// Writes a random descriptor or head index into the rings at 0x1000.
 fn scribble(fixture: &mut VirtioFixture, choices: &mut Stream) {
     let entry = choices.below(16);
     if choices.below(4) == 0 {
@@ -297,7 +297,7 @@ fn scribble(fixture: &mut VirtioFixture, choices: &mut Stream) {
     driver::write_descriptor(fixture, 0x1000 + 16 * entry, gpa, len, flags, next);
 }
 
-/// What is left of a drawn driver's doings.
+/// Runs a random driver. Returns the device state, the disk's digest and the number of effects.
 fn run_random_driver(seed: u64, steps: u32) -> (Vec<u8>, u128, usize) {
     let disk = VirtualDisk::blank("data", 1 << 20).unwrap();
     let mut fixture = VirtioFixture::new(true, true, vec![disk], 1);

@@ -1,4 +1,4 @@
-//! Tests of the virtio devices with a driver that plays the guest.
+//! Tests of the virtio devices, driven by a test driver in place of a guest.
 
 mod block;
 pub(crate) mod driver;
@@ -36,7 +36,7 @@ fn registers_tell_what_the_devices_are() {
         fixture.write(slot, 0x014, 2);
         assert_eq!(fixture.read(slot, 0x010), 0);
     }
-    // Registers are accessed as a whole.
+    // Only aligned 32-bit register accesses work.
     assert_eq!(fixture.state.read(0, 0, 1), 0);
     assert_eq!(fixture.state.read(0, 2, 4), 0);
 }
@@ -79,7 +79,7 @@ fn control_bytes_wait_until_the_guest_has_buffers() {
     assert_eq!(receive.used(&mut fixture).unwrap().1, 4);
     assert_eq!(bytes_at(&mut fixture, first[0], 3), b"one");
     assert_eq!(bytes_at(&mut fixture, second[0], 4), b" two");
-    // With a buffer at hand, bytes arrive without a notification.
+    // With a buffer available, bytes arrive without a notification.
     receive.add(&mut fixture, &[TestBuffer::In(100)]);
     fixture.with(|state, env, effects| state.receive_control(b"!", env, effects));
     assert_eq!(receive.used(&mut fixture).unwrap().1, 1);

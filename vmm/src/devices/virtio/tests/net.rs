@@ -100,7 +100,7 @@ fn checksums_are_completed_if_the_driver_negotiated_that_and_asks() {
     // The complement of 1000 + 2000 + 000b + 1421 + 6162 + 6300, folded.
     whole[40..42].copy_from_slice(&[0xf7, 0x70]);
     assert_eq!(sent(&mut fixture), [whole]);
-    // A sum whose complement is zero becomes the other zero.
+    // A checksum of zero is sent as 0xffff.
     let mut ones = vec![0; 60];
     ones[58..].copy_from_slice(&[0xff, 0xff]);
     send_unfinished(&mut fixture, &mut transmit, &ones, 40, 2);

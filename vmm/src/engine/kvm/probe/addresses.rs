@@ -1,5 +1,5 @@
-//! Model-specific registers that hold linear addresses: WRMSR of one that is not canonical raises #GP(0) on
-//! every processor (Intel SDM vol. 2, WRMSR), but some nested hosts let it pass.
+//! Probe of MSRs that hold linear addresses. WRMSR of a non-canonical address must raise #GP(0)
+//! (Intel SDM vol. 2, WRMSR), but some nested hosts accept it.
 
 use super::vm::{DATA, ProbeOutcome, ProbeVm, guest};
 use super::{good, limited};
@@ -15,7 +15,7 @@ guest!(
     "out 0x10, al"
 );
 
-/// The registers by their names.
+/// The MSRs to test, with their names.
 const REGISTERS: [(&str, u32); 7] = [
     ("SYSENTER_ESP", 0x175),
     ("SYSENTER_EIP", 0x176),
@@ -26,7 +26,7 @@ const REGISTERS: [(&str, u32); 7] = [
     ("KERNEL_GS_BASE", 0xc000_0102),
 ];
 
-/// Whether addresses that are not canonical are refused.
+/// Checks whether non-canonical addresses are rejected.
 pub(super) fn canonical() -> ProbeResult {
     let mut passing = Vec::new();
     for (name, number) in REGISTERS {
@@ -36,7 +36,7 @@ pub(super) fn canonical() -> ProbeResult {
         });
         match outcome {
             Err(error) => return error.into(),
-            // What KVM refuses leaves the guest first, for the engine to refuse it.
+            // A write that KVM rejects exits first, so that the engine can raise the #GP.
             Ok(ProbeOutcome::Trapped(13) | ProbeOutcome::Left(KvmExit::MsrWrite { .. })) => {}
             Ok(ProbeOutcome::Done) => passing.push(name.to_owned()),
             Ok(outcome) => passing.push(format!("{name} ({outcome})")),
@@ -44,15 +44,15 @@ pub(super) fn canonical() -> ProbeResult {
     }
     if passing.is_empty() {
         return good(
-            "an address that is not canonical raises #GP",
-            "guests find out about wrong addresses as on hardware",
+            "a non-canonical address raises #GP",
+            "invalid addresses fault as on hardware",
         );
     }
     limited(
         format!(
-            "an address that is not canonical goes into {}",
+            "a non-canonical address is accepted by {}",
             passing.join(", ")
         ),
-        "a guest that writes a wrong address there finds out later, or never",
+        "a guest that writes an invalid address there faults later, or never",
     )
 }

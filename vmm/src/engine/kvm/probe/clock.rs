@@ -1,4 +1,4 @@
-//! The time stamp counter.
+//! Probes of the time stamp counter (TSC): whether the guest can be isolated from host time.
 
 use kvm_bindings::{KVM_CAP_TSC_CONTROL, KVM_CAP_VCPU_ATTRIBUTES};
 
@@ -40,18 +40,18 @@ guest!(
 guest!(clock_register, "mov ecx, 0x10", "rdmsr", "out 0x10, al");
 
 fn host_clock() -> u64 {
-    // SAFETY: every x86-64 processor has it.
+    // SAFETY: every x86-64 CPU has RDTSC.
     unsafe { core::arch::x86_64::_rdtsc() }
 }
 
-/// What the guest reads in kernel or in user mode, with the host's clock before and after. The offset of
-/// the vCPU's clock is set to minus the host's.
+/// Reads the TSC in guest kernel or user mode, with the vCPU's offset set to minus the host's TSC.
+/// Returns (host before, guest, host after).
 fn read_with_offset(user: bool) -> Result<Option<(u64, u64, u64)>, KvmHostError> {
     let mut probe_vm = ProbeVm::new(if user { to_user() } else { kernel_clock() })?;
     probe_vm.ram.write(USER_CODE, user_clock());
     let before = host_clock();
     let offset = before.wrapping_neg();
-    // Older kernels can't, and nothing is offset there.
+    // Older kernels lack this attribute and apply no offset.
     let _ = ioctl::set_clock_offset(&probe_vm.fd, offset);
     let outcome = probe_vm.run();
     let after = host_clock();
@@ -59,7 +59,7 @@ fn read_with_offset(user: bool) -> Result<Option<(u64, u64, u64)>, KvmHostError>
     Ok(came.then(|| (before, probe_vm.data(), after)))
 }
 
-/// Whether RDTSC can be kept from the guest.
+/// Checks whether RDTSC exposes the host's TSC.
 pub(super) fn rdtsc() -> ProbeResult {
     let in_mode = |user| {
         Ok::<_, KvmHostError>(match read_with_offset(user)? {
@@ -80,12 +80,12 @@ pub(super) fn rdtsc() -> ProbeResult {
     answer(
         ProbeGrade::Bad,
         format!("kernel mode: {kernel}; user mode: {user}"),
-        "no stock KVM hands RDTSC over: a guest that executes it sees the host's time",
+        "stock KVM can't trap RDTSC, so a guest that executes it sees host time",
         &[BlockedFeature::Determinism],
     )
 }
 
-/// Whether user mode can be made to fault at RDTSC.
+/// Checks whether CR4.TSD makes RDTSC fault in user mode.
 pub(super) fn disabled() -> ProbeResult {
     let run = || {
         let mut probe_vm = ProbeVm::new(to_user_without_clock())?;
@@ -96,34 +96,34 @@ pub(super) fn disabled() -> ProbeResult {
         Err(error) => error.into(),
         Ok(ProbeOutcome::Trapped(13)) => good(
             "RDTSC faults in user mode when CR4.TSD is set",
-            "a guest kernel can keep its programs from the host's time",
+            "a guest kernel can hide host time from its programs",
         ),
         Ok(outcome) => limited(
             format!("RDTSC in user mode with CR4.TSD set: {outcome}"),
-            "a guest kernel can't keep its programs from the host's time",
+            "a guest kernel can't hide host time from its programs",
         ),
     }
 }
 
-/// Whether the clock's model-specific register is ours.
+/// Checks whether RDMSR of the TSC exits to user space.
 pub(super) fn registers() -> ProbeResult {
     let run = || Ok::<_, KvmHostError>(ProbeVm::new(clock_register())?.run());
     match run() {
         Err(error) => error.into(),
         Ok(ProbeOutcome::Left(KvmExit::MsrRead { index: 0x10 })) => good(
-            "RDMSR of the time stamp counter leaves the guest",
-            "model-specific registers are ours; RDMSR of the clock gives virtual time",
+            "RDMSR of the time stamp counter exits to chaosrun",
+            "chaosrun emulates MSRs; RDMSR of the time stamp counter returns virtual time",
         ),
         Ok(outcome) => answer(
             ProbeGrade::Bad,
             format!("RDMSR of the time stamp counter: {outcome}"),
-            "model-specific registers are the host's",
+            "chaosrun can't intercept MSR accesses",
             &[BlockedFeature::Everything],
         ),
     }
 }
 
-/// Whether the clock's rate can be set.
+/// Checks for TSC scaling and offsetting.
 pub(super) fn scaling() -> ProbeResult {
     let run = || {
         let probe_vm = ProbeVm::new(kernel_clock())?;
@@ -138,11 +138,11 @@ pub(super) fn scaling() -> ProbeResult {
             let can = |yes| if yes { "can" } else { "can't" };
             limited(
                 format!(
-                    "{khz} kHz; its rate {} be set, its offset {} be asked for",
+                    "{khz} kHz; the rate {} be set, the offset {} be set",
                     can(scales),
                     can(offsets)
                 ),
-                "neither makes RDTSC virtual: between exits it runs in the host's time",
+                "neither virtualizes RDTSC: between exits it follows host time",
             )
         }
     }

@@ -1,4 +1,4 @@
-//! The device itself, and the host's performance counters.
+//! Probes of `/dev/kvm` and of the host's performance counters.
 
 use std::os::fd::{FromRawFd, OwnedFd};
 use std::path::Path;
@@ -10,7 +10,7 @@ use crate::engine::kvm::cpuid;
 use crate::engine::kvm::host::{self, KvmHostError};
 use crate::engine::probe::{BlockedFeature, ProbeGrade, ProbeResult};
 
-/// Whether there is a KVM that will do.
+/// Checks that KVM opens, has the required features and can create a VM.
 pub(super) fn device() -> ProbeResult {
     let checked = host::open(Path::new(host::DEVICE)).and_then(|kvm| {
         cpuid::check_host(&kvm)?;
@@ -20,12 +20,12 @@ pub(super) fn device() -> ProbeResult {
     match checked {
         Ok(kvm) => good(
             format!(
-                "{} opens, interface {}, up to {} vCPUs",
+                "{} opens, API version {}, up to {} vCPUs",
                 host::DEVICE,
                 kvm.get_api_version(),
                 kvm.get_max_vcpus()
             ),
-            "machines can be made",
+            "virtual machines can be created",
         ),
         Err(error) => answer(
             ProbeGrade::Bad,
@@ -39,7 +39,8 @@ pub(super) fn device() -> ProbeResult {
 /// `PERF_TYPE_HARDWARE` and `PERF_COUNT_HW_BRANCH_INSTRUCTIONS`.
 const HARDWARE: u64 = 0;
 const BRANCHES: u64 = 4;
-/// `disabled`, `exclude_kernel` left out since kernels of guests count, `exclude_hv`, `exclude_host`.
+/// `disabled`, `exclude_hv` and `exclude_host`. `exclude_kernel` is clear, because guest kernels
+/// must be counted.
 const FLAGS: u64 = 1 | 1 << 6 | 1 << 19;
 /// The size of `struct perf_event_attr` as of its third version.
 const ATTRIBUTES: usize = 96;
@@ -50,17 +51,17 @@ fn open_counter() -> std::io::Result<()> {
     attributes[0] = HARDWARE | (ATTRIBUTES as u64) << 32;
     attributes[1] = BRANCHES;
     attributes[5] = FLAGS;
-    // SAFETY: the structure has the size that it tells and lives through the call.
+    // SAFETY: the structure has the size that it declares and outlives the call.
     let fd = unsafe { libc::syscall(libc::SYS_perf_event_open, attributes.as_ptr(), 0, -1, -1, 0) };
     if fd < 0 {
         return Err(std::io::Error::last_os_error());
     }
-    // SAFETY: the kernel has just opened the descriptor for us, and nobody else knows it.
+    // SAFETY: the descriptor was just opened and has no other owner.
     drop(unsafe { OwnedFd::from_raw_fd(fd as libc::c_int) });
     Ok(())
 }
 
-/// Whether retired branches of a guest can be counted, which exact preemption needs.
+/// Checks whether a guest's retired branches can be counted, which exact preemption needs.
 pub(super) fn counters() -> ProbeResult {
     let cap = host::open(Path::new(host::DEVICE))
         .map(|kvm| kvm.check_extension_raw(KVM_CAP_PMU_CAPABILITY.into()) > 0)
@@ -68,10 +69,9 @@ pub(super) fn counters() -> ProbeResult {
     let guests = match cap {
         Ok(true) => "KVM has a PMU for guests",
         Ok(false) => "KVM has no PMU for guests",
-        Err(_) => "KVM can't be opened to ask it",
+        Err(_) => "KVM can't be opened",
     };
-    let means_without = "a guest that does not exit can only be stopped by a timer, which ends the run \
-                         as not deterministic";
+    let means_without = "a guest that never exits can only be stopped by a timer, which makes the run nondeterministic";
     match open_counter() {
         Ok(()) => {
             let countable = limited(

@@ -1,4 +1,4 @@
-//! CPUID.
+//! Probes of CPUID: whether the guest sees the configured leaves or the host's.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use crate::engine::kvm::cpuid;
 use crate::engine::kvm::host::{self, KvmHostError};
 use crate::engine::probe::{BlockedFeature, ProbeGrade, ProbeResult};
 
-/// What leaf 0, EBX, is set to.
+/// The marker value for leaf 0, EBX.
 const MARK: u32 = 0x6f61_6863;
 
 guest!(
@@ -27,7 +27,8 @@ guest!(
     "ud2",
 );
 
-/// The leaves that are not what was set, as the guest reads them.
+/// The leaves that the guest reads differently from how they were configured; `None` if the guest
+/// fails.
 fn unmasked_leaves(user: bool) -> Result<Option<Vec<&'static str>>, KvmHostError> {
     let mut probe_vm = ProbeVm::with_cpuid(if user { to_user() } else { ask() }, |entry| {
         match entry.function {
@@ -58,12 +59,12 @@ fn unmasked_leaves(user: bool) -> Result<Option<Vec<&'static str>>, KvmHostError
 fn describe_leaves(mode: &str, leaves: Option<&[&str]>) -> String {
     match leaves {
         None => format!("{mode}: CPUID fails"),
-        Some([]) => format!("{mode}: ours"),
-        Some(leaves) => format!("{mode}: leaves {} are the host's", leaves.join(", ")),
+        Some([]) => format!("{mode}: as configured"),
+        Some(leaves) => format!("{mode}: leaves {} come from the host", leaves.join(", ")),
     }
 }
 
-/// Whether CPUID is ours.
+/// Checks whether the guest sees the configured CPUID in both modes.
 pub(super) fn identity() -> ProbeResult {
     let (kernel, user) = match (unmasked_leaves(false), unmasked_leaves(true)) {
         (Ok(kernel), Ok(user)) => (kernel, user),
@@ -76,29 +77,28 @@ pub(super) fn identity() -> ProbeResult {
     );
     let none = Some(Vec::new());
     if kernel == none && user == none {
-        return good(measured, "guests see the same processor on every host");
+        return good(measured, "guests see the same CPU on every host");
     }
     answer(
         ProbeGrade::Bad,
         measured,
-        "a guest that asks sees the host's processor and may use its RDRAND: runs are not the same \
-         on another host",
+        "a guest can see the host's CPU and use its RDRAND, so runs differ between hosts",
         &[BlockedFeature::Determinism],
     )
 }
 
-/// Whether the host vouches for what the guest's processor has.
+/// Checks whether KVM supports all features of the guest's CPU model.
 pub(super) fn features() -> ProbeResult {
     let missing =
         host::open(Path::new(host::DEVICE)).and_then(|kvm| cpuid::unadvertised_features(&kvm));
     match missing {
         Err(error) => error.into(),
         Ok(missing) if missing.is_empty() => good(
-            "KVM vouches for all of them",
+            "KVM supports all of them",
             "guests may use what CPUID reports",
         ),
         Ok(missing) => limited(
-            format!("KVM does not vouch for {}", missing.join(", ")),
+            format!("KVM does not report support for {}", missing.join(", ")),
             "they may only work in user mode",
         ),
     }

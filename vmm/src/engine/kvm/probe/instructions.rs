@@ -1,4 +1,5 @@
-//! Instructions that hosts get wrong: what their emulators lack, hypercalls, SYSCALL, single steps.
+//! Probes of instructions that some hosts mishandle: gaps in KVM's emulator, hypercalls, SYSCALL
+//! and single-stepping.
 
 use kvm_bindings::{KVM_GUESTDBG_ENABLE, KVM_GUESTDBG_SINGLESTEP, kvm_guest_debug};
 
@@ -123,10 +124,11 @@ guest!(
 );
 guest!(user_syscall, "syscall");
 
-/// A thing to try, by its name: the guest, and what it should do.
+/// A test case: its name, the guest code and the expected outcome.
 type InstructionCase = (&'static str, fn() -> &'static [u8], ProbeOutcome);
 
-/// What kernels use. `wrfsbase` is not enabled and has to fault, not to be unknown.
+/// Instructions that kernels use. `wrfsbase` is not enabled, so it must raise #UD rather than fail
+/// emulation.
 const KERNEL: [InstructionCase; 16] = [
     ("POPCNT", popcnt, ProbeOutcome::Done),
     ("SSE", sse, ProbeOutcome::Done),
@@ -146,7 +148,7 @@ const KERNEL: [InstructionCase; 16] = [
     ("WRFSBASE", segment_bases, ProbeOutcome::Trapped(6)),
 ];
 
-/// What the host's emulator lacks in kernel mode.
+/// Checks which kernel-mode instructions the host fails to execute.
 pub(super) fn kernel() -> ProbeResult {
     let mut missing = Vec::new();
     let mut wrong = Vec::new();
@@ -159,7 +161,7 @@ pub(super) fn kernel() -> ProbeResult {
         }
     }
     if missing.is_empty() && wrong.is_empty() {
-        return good("everything that was tried works", "kernels run");
+        return good("all tested instructions work", "kernels run");
     }
     let mut measured = Vec::new();
     if !missing.is_empty() {
@@ -171,7 +173,7 @@ pub(super) fn kernel() -> ProbeResult {
     answer(
         ProbeGrade::Bad,
         measured.join("; "),
-        "a kernel that uses them ends in an internal error of KVM",
+        "a kernel that uses them stops with a KVM internal error",
         &[BlockedFeature::Linux],
     )
 }
@@ -180,28 +182,27 @@ fn hypercall(name: &str, code: &[u8]) -> ProbeResult {
     match ProbeVm::new(code).map(|mut probe_vm| probe_vm.run()) {
         Err(error) => error.into(),
         Ok(ProbeOutcome::Stuck) => limited(
-            format!("{name} never comes back"),
-            "a guest that executes it is stopped like one that never exits; chaosrun's own channel does \
-             not use it",
+            format!("{name} never returns"),
+            "a guest that executes it is stopped by the watchdog; the SDK does not use it",
         ),
         Ok(outcome) => good(
             format!("{name}: {outcome}"),
-            "it comes back; chaosrun's own channel does not use it",
+            "it returns; the SDK does not use it",
         ),
     }
 }
 
-/// VMCALL.
+/// Checks that VMCALL returns.
 pub(super) fn intel_hypercall() -> ProbeResult {
     hypercall("VMCALL", vmcall())
 }
 
-/// VMMCALL.
+/// Checks that VMMCALL returns.
 pub(super) fn amd_hypercall() -> ProbeResult {
     hypercall("VMMCALL", vmmcall())
 }
 
-/// SYSCALL from user mode.
+/// Checks that SYSCALL enters kernel mode.
 pub(super) fn system_call() -> ProbeResult {
     let run = || {
         let mut probe_vm = ProbeVm::new(syscalls())?;
@@ -210,17 +211,17 @@ pub(super) fn system_call() -> ProbeResult {
     };
     match run() {
         Err(error) => error.into(),
-        Ok(ProbeOutcome::Done) => good("it arrives in kernel mode", "system calls work"),
+        Ok(ProbeOutcome::Done) => good("it enters kernel mode", "system calls work"),
         Ok(outcome) => answer(
             ProbeGrade::Bad,
-            format!("it does not arrive in kernel mode: {outcome}"),
+            format!("it does not enter kernel mode: {did}"),
             "no operating system runs",
             &[BlockedFeature::Linux],
         ),
     }
 }
 
-/// Single steps.
+/// Checks that single-stepping advances one instruction at a time.
 pub(super) fn single_step() -> ProbeResult {
     let run = || {
         let mut probe_vm = ProbeVm::new(two_steps())?;
@@ -245,8 +246,8 @@ pub(super) fn single_step() -> ProbeResult {
             "the last steps of a preemption would be exact",
         ),
         Ok((first, second)) => limited(
-            format!("it stops {first} and {second} bytes further"),
-            "there is no way to stop at an exact instruction",
+            format!("two steps stop after {first} and {second} bytes"),
+            "a guest can't be stopped at an exact instruction",
         ),
     }
 }

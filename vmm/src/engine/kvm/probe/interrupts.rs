@@ -1,4 +1,4 @@
-//! Halting, interrupts, and the moment at which they become acceptable.
+//! Probes of HLT exits, interrupt injection and interrupt-window exits.
 
 use super::vm::{ProbeOutcome, ProbeVm, guest};
 use super::{answer, good, limited};
@@ -22,17 +22,18 @@ guest!(
 );
 guest!(waits_for_nmi, "out 0x10, al", "nop", "nop", "out 0x10, al");
 
-/// Where the guest is when the window opens in [`opens_and_closes`]: behind the NOP behind STI.
+/// The code offset at which the window opens in [`opens_and_closes`]: after the NOP that follows
+/// STI.
 const OPEN_AT: u64 = 5 + 1 + 1;
 
-/// The offsets into the guest at which KVM says that interrupts are acceptable.
+/// The code offsets of up to ten interrupt-window exits.
 fn windows() -> Result<Vec<u64>, KvmHostError> {
     let mut probe_vm = ProbeVm::new(opens_and_closes())?;
     probe_vm.fd.get_kvm_run().request_interrupt_window = 1;
     let mut places = Vec::new();
     while probe_vm.run() == ProbeOutcome::Left(KvmExit::Window) && places.len() < 10 {
         places.push(probe_vm.register(|regs| regs.rip) & 0xfff);
-        // On to the next round: behind the instruction at which the window is open.
+        // Skip the open window, so that the next exit comes from the next iteration.
         probe_vm.fd.get_kvm_run().request_interrupt_window = 0;
         if let Ok(mut regs) = probe_vm.fd.get_regs() {
             regs.rip += 2;
@@ -44,31 +45,31 @@ fn windows() -> Result<Vec<u64>, KvmHostError> {
     Ok(places)
 }
 
-/// Whether KVM leaves the guest at the very instruction at which interrupts become acceptable.
+/// Whether KVM exits at exactly the instruction at which interrupts become deliverable.
 pub(super) fn windows_are_exact() -> bool {
     windows().is_ok_and(|places| places.len() == 10 && places.iter().all(|at| *at == OPEN_AT))
 }
 
-/// The same as a measurement.
+/// [`windows_are_exact`] as a probe result.
 pub(super) fn window() -> ProbeResult {
     match windows() {
         Err(error) => error.into(),
         Ok(places) if places.len() == 10 && places.iter().all(|at| *at == OPEN_AT) => good(
-            "an exit at the very instruction",
-            "interrupts are delivered as soon as the guest takes them",
+            "an exit at the exact instruction",
+            "interrupts are delivered as soon as the guest enables them",
         ),
         Ok(places) => limited(
             format!(
                 "{} of 10 windows led to an exit, at offsets {places:x?}",
                 places.len()
             ),
-            "interrupts are delivered only where the guest leaves by itself with interrupts on: at \
+            "interrupts are delivered only when the guest exits with interrupts enabled: at \
              HLT and device accesses",
         ),
     }
 }
 
-/// HLT.
+/// Checks that HLT exits.
 pub(super) fn halt() -> ProbeResult {
     let run = || Ok::<_, KvmHostError>(ProbeVm::new(halts())?.run());
     match run() {
@@ -80,13 +81,13 @@ pub(super) fn halt() -> ProbeResult {
         Ok(outcome) => answer(
             ProbeGrade::Bad,
             outcome.to_string(),
-            "guests that sleep would sleep in the host's time",
+            "idle guests would sleep in host time",
             &[BlockedFeature::Everything],
         ),
     }
 }
 
-/// Interrupts and NMIs.
+/// Checks that injected interrupts and NMIs reach their handlers.
 pub(super) fn delivery() -> ProbeResult {
     let interrupt = || {
         let mut probe_vm = ProbeVm::new(halts())?;
@@ -106,7 +107,7 @@ pub(super) fn delivery() -> ProbeResult {
         (Err(error), _) | (_, Err(error)) => error.into(),
         (Ok(ProbeOutcome::Trapped(0x30)), Ok(ProbeOutcome::Trapped(2))) => good(
             "an interrupt and an NMI arrive at their handlers",
-            "the machine's own interrupt controllers work",
+            "the emulated interrupt controllers work",
         ),
         (Ok(interrupt), Ok(nmi)) => answer(
             ProbeGrade::Bad,

@@ -1,4 +1,4 @@
-//! The log of written pages.
+//! Probe of KVM's dirty page log.
 
 use super::vm::{ProbeOutcome, ProbeVm, guest};
 use super::{answer, good};
@@ -13,7 +13,7 @@ guest!(
     "out 0x10, al"
 );
 
-/// The pages at and above 1 MiB that a guest is said to have written.
+/// The pages at or above 1 MiB that the dirty log reports.
 fn pages() -> Result<Vec<u64>, KvmHostError> {
     let mut probe_vm = ProbeVm::new(writes())?;
     probe_vm.ram.take_written();
@@ -27,13 +27,13 @@ fn pages() -> Result<Vec<u64>, KvmHostError> {
     Ok(pages.filter(|page| *page >= 0x100).collect())
 }
 
-/// Whether exactly what was written is logged.
+/// Checks that the log has exactly the written pages.
 pub(super) fn dirty() -> ProbeResult {
     match pages() {
         Err(error) => error.into(),
         Ok(pages) if pages == [0x100, 0x103, 0x104] => good(
             "exactly the pages that were written",
-            "state hashes and snapshots cost what changed",
+            "state hashes and snapshots only process changed pages",
         ),
         Ok(pages) => answer(
             ProbeGrade::Bad,

@@ -1,4 +1,4 @@
-//! What this host's KVM really does: tiny guests that try it.
+//! Probes of the host's KVM: tiny guests that measure its actual behavior.
 
 mod addresses;
 mod clock;
@@ -15,9 +15,9 @@ use std::sync::OnceLock;
 
 use crate::engine::probe::{BlockedFeature, HostProbe, ProbeGrade, ProbeResult};
 
-/// What a guest on this engine gets from the host's processor without anybody in between, on every host.
+/// Host state that reaches a guest on this engine on every host; reported as caveats.
 pub(super) const NATIVE: [&str; 1] =
-    ["RDTSC reads the host's time stamp counter: no stock KVM lets a program trap it"];
+    ["RDTSC reads the host's time stamp counter: stock KVM can't trap it"];
 
 fn answer(
     grade: ProbeGrade,
@@ -66,7 +66,7 @@ const UNDETERMINED: (&str, &[BlockedFeature]) = (
 );
 const NOT_BLOCKING: (&str, &[BlockedFeature]) = ("guests that do this hang", &[]);
 const NO_PREEMPTION: (&str, &[BlockedFeature]) = (
-    "no guest can be stopped exactly",
+    "guests can't be preempted exactly",
     &[BlockedFeature::Preemption],
 );
 
@@ -82,7 +82,7 @@ pub(in crate::engine) const ALL: &[HostProbe] = &[
     ),
     probe(
         "tsc-scaling",
-        "time stamp counter's rate",
+        "time stamp counter rate",
         NOT_BLOCKING,
         clock::scaling,
     ),
@@ -94,17 +94,12 @@ pub(in crate::engine) const ALL: &[HostProbe] = &[
     ),
     probe(
         "addresses",
-        "registers that hold addresses",
+        "address MSRs",
         NOT_BLOCKING,
         addresses::canonical,
     ),
     probe("cpuid", "CPUID", UNDETERMINED, identity::identity),
-    probe(
-        "features",
-        "features of the processor",
-        NOT_BLOCKING,
-        identity::features,
-    ),
+    probe("features", "CPU features", NOT_BLOCKING, identity::features),
     probe("avx2", "AVX2 on request", NOT_BLOCKING, vectors::avx2),
     probe("halt", "HLT", UNUSABLE, interrupts::halt),
     probe(
@@ -149,8 +144,8 @@ pub(in crate::engine) const ALL: &[HostProbe] = &[
         NOT_BLOCKING,
         instructions::single_step,
     ),
-    probe("dirty-log", "log of written pages", UNUSABLE, memory::dirty),
-    probe("exits", "time of an exit", NOT_BLOCKING, speed::exits),
+    probe("dirty-log", "dirty page log", UNUSABLE, memory::dirty),
+    probe("exits", "exit latency", NOT_BLOCKING, speed::exits),
     probe(
         "kernel-speed",
         "speed of kernel mode",
@@ -163,9 +158,8 @@ pub(in crate::engine) const ALL: &[HostProbe] = &[
 
 pub(super) use vectors::check as check_avx2;
 
-/// Whether KVM leaves the guest at the very instruction at which interrupts become acceptable. It is
-/// tried once in a process and takes less than a millisecond; where it is not so, interrupts wait for
-/// the guest's own exits.
+/// Whether KVM exits at exactly the instruction at which interrupts become deliverable. Probed once
+/// per process, in under a millisecond. If not, interrupts wait for the guest's next exit.
 pub(super) fn windows_are_exact() -> bool {
     static EXACT: OnceLock<bool> = OnceLock::new();
     *EXACT.get_or_init(interrupts::windows_are_exact)

@@ -1,4 +1,5 @@
-//! How long things take. The host's clock is read for that, and nothing of it reaches a guest.
+//! Speed probes: exit latency, and kernel- and user-mode execution rates. They read the host clock,
+//! but no result reaches a guest.
 
 use std::time::{Duration, Instant};
 
@@ -32,11 +33,11 @@ guest!(
     "ud2"
 );
 
-/// Loop passes of the two guests.
+/// Loop iterations of the two guests.
 const KERNEL_PASSES: u64 = 100_000;
 const USER_PASSES: u64 = 50_000_000;
 const EXITS: u32 = 2_000;
-/// Passes of a loop in a second below which kernel mode is emulated and not executed.
+/// Loop iterations per second below which the host is assumed to emulate the code.
 const EMULATED: u64 = 50_000_000;
 
 #[allow(
@@ -60,7 +61,7 @@ fn latency(code: &[u8]) -> Result<Duration, KvmHostError> {
     Ok(time / EXITS)
 }
 
-/// Exits of each kind.
+/// Measures the latency of each class of exit.
 pub(super) fn exits() -> ProbeResult {
     let kinds = [
         ("port", ports()),
@@ -81,7 +82,7 @@ pub(super) fn exits() -> ProbeResult {
     }
     let measured = parts.join(", ");
     if slowest < Duration::from_micros(5) {
-        good(measured, "device accesses cost what they should")
+        good(measured, "device accesses are as fast as expected")
     } else {
         limited(
             measured,
@@ -90,7 +91,7 @@ pub(super) fn exits() -> ProbeResult {
     }
 }
 
-/// Passes of a loop in a second.
+/// Loop iterations per second.
 fn rate(passes: u64, time: Duration) -> u64 {
     (passes as f64 / time.as_secs_f64().max(1e-9)) as u64
 }
@@ -112,16 +113,16 @@ fn user_rate() -> Result<Option<u64>, KvmHostError> {
 
 fn pace(rate: u64) -> String {
     format!(
-        "{:.1} million passes of a loop in a second",
+        "{:.1} million loop iterations per second",
         rate as f64 / 1e6
     )
 }
 
-/// Kernel mode.
+/// Measures the execution rate in kernel mode.
 pub(super) fn kernel() -> ProbeResult {
     match kernel_rate() {
         Err(error) => error.into(),
-        Ok(Some(rate)) if rate >= EMULATED => good(pace(rate), "kernel code runs on the processor"),
+        Ok(Some(rate)) if rate >= EMULATED => good(pace(rate), "kernel code runs natively"),
         Ok(Some(rate)) => answer(
             ProbeGrade::Bad,
             pace(rate),
@@ -137,12 +138,12 @@ pub(super) fn kernel() -> ProbeResult {
     }
 }
 
-/// User mode.
+/// Measures the execution rate in user mode.
 pub(super) fn user() -> ProbeResult {
     match user_rate() {
         Err(error) => error.into(),
-        Ok(Some(rate)) if rate >= EMULATED => good(pace(rate), "programs run on the processor"),
-        Ok(Some(rate)) => limited(pace(rate), "programs are emulated as well"),
+        Ok(Some(rate)) if rate >= EMULATED => good(pace(rate), "user code runs natively"),
+        Ok(Some(rate)) => limited(pace(rate), "user code is emulated"),
         Ok(None) => answer(
             ProbeGrade::Bad,
             "a loop in user mode does not end".to_owned(),

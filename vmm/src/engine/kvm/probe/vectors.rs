@@ -1,4 +1,4 @@
-//! AVX2, which guests get on request.
+//! Probe of AVX2, which guests can opt in to.
 
 use std::sync::OnceLock;
 
@@ -23,7 +23,7 @@ guest!(
     "push 0x20000",
     "iretq",
 );
-// Leaves 16 in the upper half of YMM0, and tells it.
+// Leaves 16 in each lane of YMM0 and copies an upper lane to R8D.
 guest!(
     add_ymm,
     "mov eax, 8",
@@ -35,12 +35,12 @@ guest!(
     "ud2",
 );
 
-/// What came of trying, once in a process.
+/// The cached result; the probe runs once per process.
 static TRIED: OnceLock<Result<(), KvmHostError>> = OnceLock::new();
 
-/// Checks by trying that a kernel can enable AVX, that user mode can use AVX2, and that KVM tells the
-/// upper halves of the registers. What KVM says of itself is no help: some execute what they do not
-/// vouch for.
+/// Checks that a guest kernel can enable AVX, that user mode can execute AVX2, and that KVM saves
+/// the upper register halves. KVM's reported CPUID is unreliable here: some hosts execute features
+/// that they do not report.
 pub(in crate::engine::kvm) fn check() -> Result<(), KvmHostError> {
     TRIED.get_or_init(attempt).clone()
 }
@@ -61,16 +61,16 @@ fn attempt() -> Result<(), KvmHostError> {
         return Ok(());
     }
     Err(KvmHostError::Processor {
-        what: format!("AVX2 (it was tried: {outcome}, sum {sum}, register {kept:x?})"),
+        what: format!("AVX2 (probe result: {did}, sum {sum}, register {kept:x?})"),
     })
 }
 
-/// Whether guests can have AVX2.
+/// Reports whether guests can use AVX2.
 pub(super) fn avx2() -> ProbeResult {
     match check() {
         Ok(()) => good(
             "a kernel enables it, user mode uses it, and its registers can be saved",
-            "`boot --avx2` gives it to guests",
+            "`boot --avx2` enables it for guests",
         ),
         Err(KvmHostError::Processor { what }) => limited(
             format!("lacks {what}"),

@@ -1,4 +1,4 @@
-//! A virtual machine of one vCPU for a probe: 16 MiB of RAM, 64-bit mode, and nothing else.
+//! A minimal VM for probes: one vCPU in 64-bit mode, 16 MiB of RAM and no devices.
 
 use std::path::Path;
 
@@ -13,14 +13,14 @@ use crate::engine::kvm::{ram, state};
 use crate::engine::probe::{BlockedFeature, ProbeGrade, ProbeResult};
 use crate::ram::GuestRam;
 
-/// Defines a function `$name`, a name that no other probe may use, that returns the machine code of
-/// some assembly, which has to be position-independent.
+/// Defines a function `$name` that returns the machine code of position-independent assembly. The
+/// name must be unique among all probes.
 macro_rules! guest {
     ($name:ident, $($line:literal),+ $(,)?) => {
         core::arch::global_asm!(
             ".pushsection .rodata.chaosrun_probe, \"a\", @progbits",
-            // Global, since the code that refers to them may be in another object file; hidden, since
-            // nothing outside of the program does.
+            // The symbols are global because their users may be in another object file, and hidden
+            // because they are private to the program.
             concat!(".globl chaosrun_probe_", stringify!($name)),
             concat!(".hidden chaosrun_probe_", stringify!($name)),
             concat!(".globl chaosrun_probe_", stringify!($name), "_end"),
@@ -59,27 +59,27 @@ guest!(
     "iretq"
 );
 
-/// Physical addresses, which are virtual ones as well.
+/// The memory layout. Memory is identity-mapped.
 const PML4: u64 = 0x1000;
 const GDT: u64 = 0x4000;
 const IDT: u64 = 0x5000;
-/// Every exception and interrupt goes here: it writes its vector to port [`TRAPPED`].
+/// The handlers of all exceptions and interrupts. Each writes its vector to port [`TRAPPED`].
 const STUBS: u64 = 0x6000;
 pub(super) const STACK: u64 = 0x9000;
-/// Free for the guest, and zero.
+/// Zeroed scratch memory for the guest.
 pub(super) const DATA: u64 = 0xa000;
 const CODE: u64 = 0x1_0000;
-/// What user mode executes.
+/// The address of user-mode code.
 pub(super) const USER_CODE: u64 = 0x2_0000;
-/// The port on which the guest is done.
+/// The port that the guest writes when it has finished.
 pub(super) const DONE: u16 = 0x10;
-/// The port on which it tells the vector of an exception.
+/// The port to which the handlers write their vector.
 pub(super) const TRAPPED: u16 = 0x11;
 
-/// Milliseconds of processor time that a guest gets between exits.
+/// The CPU time in milliseconds that a guest may run without an exit.
 const TIMEOUT_MS: u64 = 500;
 
-/// The machine.
+/// A probe's VM.
 pub(super) struct ProbeVm {
     pub fd: VcpuFd,
     pub vm: VmFd,
@@ -87,16 +87,16 @@ pub(super) struct ProbeVm {
     pub slots: ram::KvmMemorySlots,
 }
 
-/// What the guest did.
+/// How a probe's guest stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ProbeOutcome {
-    /// It left in this way.
+    /// It caused another exit.
     Left(KvmExit),
     /// It wrote to [`DONE`].
     Done,
     /// It took an exception.
     Trapped(u8),
-    /// It did not leave.
+    /// The watchdog stopped it.
     Stuck,
 }
 
@@ -106,7 +106,7 @@ impl std::fmt::Display for ProbeOutcome {
             Self::Left(left) => write!(f, "{left:?}"),
             Self::Done => f.write_str("done"),
             Self::Trapped(vector) => write!(f, "exception {vector}"),
-            Self::Stuck => f.write_str("it did not come back"),
+            Self::Stuck => f.write_str("the guest hung"),
         }
     }
 }
@@ -116,7 +116,7 @@ impl From<KvmHostError> for ProbeResult {
         Self {
             grade: ProbeGrade::Unknown,
             measured: error.to_string(),
-            means: "it could not be tried".to_owned(),
+            means: "the probe could not run".to_owned(),
             blocks: vec![BlockedFeature::Determinism],
         }
     }
@@ -127,7 +127,7 @@ fn failed(what: &'static str) -> impl FnOnce(String) -> KvmHostError {
 }
 
 impl ProbeVm {
-    /// A machine that is about to execute `code` with interrupts off. `change` may change CPUID's leaves.
+    /// Like [`Self::new`], but `change` may edit each CPUID leaf.
     pub(super) fn with_cpuid(
         code: &[u8],
         change: impl Fn(&mut kvm_cpuid_entry2),
@@ -136,7 +136,7 @@ impl ProbeVm {
         Self::build(&kvm, host::create_vm(&kvm)?, code, change)
     }
 
-    /// A machine that is about to execute `code` with interrupts off.
+    /// Creates a VM that is ready to execute `code` with interrupts disabled.
     pub(super) fn new(code: &[u8]) -> Result<Self, KvmHostError> {
         Self::with_cpuid(code, |_| {})
     }
@@ -148,7 +148,7 @@ impl ProbeVm {
         change: impl Fn(&mut kvm_cpuid_entry2),
     ) -> Result<Self, KvmHostError> {
         let mut ram = GuestRam::new(16 << 20).map_err(|error| KvmHostError::Call {
-            what: "have memory",
+            what: "allocate guest RAM",
             why: error.to_string(),
         })?;
         for (at, bytes) in tables() {
@@ -162,15 +162,15 @@ impl ProbeVm {
             .map_err(KvmHostError::call("create a vCPU"))?;
         let mut cpuid: CpuId = kvm
             .get_supported_cpuid(KVM_MAX_CPUID_ENTRIES)
-            .map_err(KvmHostError::call("tell what CPUID it supports"))?;
+            .map_err(KvmHostError::call("report its supported CPUID"))?;
         cpuid.as_mut_slice().iter_mut().for_each(change);
         fd.set_cpuid2(&cpuid)
-            .map_err(KvmHostError::call("give a vCPU its CPUID"))?;
-        state::store(&fd, &start(CODE), true).map_err(failed("take a vCPU's state"))?;
+            .map_err(KvmHostError::call("set a vCPU's CPUID"))?;
+        state::store(&fd, &start(CODE), true).map_err(failed("set a vCPU's state"))?;
         Ok(Self { fd, vm, ram, slots })
     }
 
-    /// Enters the guest until it leaves.
+    /// Runs the guest until it exits or times out.
     pub(super) fn run(&mut self) -> ProbeOutcome {
         let flag = &raw mut self.fd.get_kvm_run().immediate_exit;
         let Ok(mut watch) = ExitWatchdog::start(flag, TIMEOUT_MS) else {
@@ -195,12 +195,12 @@ impl ProbeVm {
         }
     }
 
-    /// Enters the guest once, whatever comes of it.
+    /// Enters the guest once, without a watchdog, and ignores the exit.
     pub(super) fn run_unwatched(&mut self) {
         exit::enter(&mut self.fd);
     }
 
-    /// A general register, by its name in [`kvm_bindings::kvm_regs`].
+    /// Reads the general register that `pick` selects.
     pub(super) fn register(&self, pick: impl FnOnce(&kvm_bindings::kvm_regs) -> u64) -> u64 {
         self.fd.get_regs().map_or(0, |regs| pick(&regs))
     }
@@ -224,14 +224,16 @@ fn words(words: impl IntoIterator<Item = u64>) -> Vec<u8> {
     words.into_iter().flat_map(u64::to_le_bytes).collect()
 }
 
-/// What lies in RAM besides the code: page tables that map 1 GiB for everybody, descriptors, and stubs.
+/// The fixed RAM contents: page tables that map 1 GiB with user access, descriptor tables and
+/// handler stubs.
 fn tables() -> Vec<(u64, Vec<u8>)> {
     let gate = |vector: u64| {
         let at = STUBS + 16 * vector;
         [at & 0xffff | 8 << 16 | 0x8e << 40 | (at >> 16) << 48, 0]
     };
     let stub = |vector: u8| {
-        // mov al, vector; out TRAPPED, al; iretq; on exceptions with an error code nobody returns.
+        // mov al, vector; out TRAPPED, al; iretq. Probes never resume after an exception with an
+        // error code.
         let mut code = vec![0xb0, vector, 0xe6, TRAPPED as u8, 0x48, 0xcf];
         code.resize(16, 0x90);
         code

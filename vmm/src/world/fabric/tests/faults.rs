@@ -1,11 +1,10 @@
-//! Link faults: each does what it says to the frames that it concerns, only while it is armed, and
-//! nothing to others.
+//! Tests of link faults: each affects only its own links, and only while it is armed.
 
 use super::*;
 use LinkFaultKind as Kind;
 
-/// When and where frames arrive that are sent from every node to every other at each of some
-/// moments: (sent, travelled, from, to).
+/// Sends a frame between all pairs of nodes at each time. Returns the arrivals as (send time in ms,
+/// delay, from, to).
 fn all_pairs(
     net: &mut TestNetwork,
     times: impl IntoIterator<Item = u64>,
@@ -17,7 +16,7 @@ fn all_pairs(
                 net.send(moment, from, to, (moment / MILLI) as u32 * 16 + from as u32);
             }
         }
-        // What is long delayed is told at the end.
+        // Frames with long delays are collected at the end.
         arrived.extend(net.marks(moment + MILLI));
     }
     arrived.extend(net.marks(u64::MAX));
@@ -36,8 +35,8 @@ fn net() -> TestNetwork {
     TestNetwork::new(3, quick(), 21)
 }
 
-/// Arms `kind` on 0->1 from 10 ms to 20 ms while all talk for 30 ms, and tells how long the frames
-/// of 0->1 travelled that were sent while it was armed. Nothing else may be touched.
+/// Arms `kind` on 0->1 from 10 ms to 20 ms during 30 ms of all-pairs traffic. Returns the delays of
+/// the affected frames and the link's counters, and checks that no other frame was affected.
 fn while_armed(mut net: TestNetwork, kind: Kind) -> (Vec<u64>, LinkCounters) {
     let mut arrived = all_pairs(&mut net, (1..10).map(|n| n * MILLI));
     net.arm(1, &[0], &[1], kind, 10 * MILLI);
@@ -47,8 +46,11 @@ fn while_armed(mut net: TestNetwork, kind: Kind) -> (Vec<u64>, LinkCounters) {
     arrived.extend(all_pairs(&mut net, (20..30).map(|n| n * MILLI)));
     let concerned = |f: &&(u64, u64, usize, usize)| (10..20).contains(&f.0) && (f.2, f.3) == (0, 1);
     let others: Vec<_> = arrived.iter().filter(|f| !concerned(f)).collect();
-    assert_eq!(others.len(), 29 * 6 - 10, "others are touched");
-    assert!(others.iter().all(|f| f.1 == QUICK), "others are touched");
+    assert_eq!(others.len(), 29 * 6 - 10, "other frames were affected");
+    assert!(
+        others.iter().all(|f| f.1 == QUICK),
+        "other frames were affected"
+    );
     let times = arrived.iter().filter(concerned).map(|f| f.1).collect();
     (times, net.link(0, 1))
 }
@@ -219,7 +221,7 @@ fn faults_that_are_armed_together_combine() {
     let expected = SECOND + MILLI + 5 * MILLI + 800 * MICRO;
     assert_eq!(net.marks(u64::MAX), [(expected, 1, 1)]);
 
-    // Half and half leaves a quarter.
+    // Two independent 50% losses leave a quarter.
     net.arm(
         5,
         &[1],
@@ -244,7 +246,7 @@ fn faults_that_are_armed_together_combine() {
     let arrived = net.marks(u64::MAX).len();
     assert!((900..1100).contains(&arrived), "{arrived}");
 
-    // A number that is armed again replaces the one before.
+    // Arming an id again replaces its fault.
     net.arm(
         6,
         &[1],

@@ -1,10 +1,10 @@
-//! Frames by which machines find each other, on networks of both layers.
+//! Tests of ARP and Neighbor Discovery on IP-layer and Ethernet-layer networks.
 
 use super::*;
 use LinkFaultKind as Kind;
 use neighbour::tests::icmpv6;
 
-/// What asks for a neighbour: ARP in IPv4, Neighbor Discovery in IPv6.
+/// An ARP request and an IPv6 Neighbor Solicitation.
 fn requests() -> [Vec<u8>; 2] {
     let arp = [&BROADCAST[..], &mac(0)[..], &[8, 6], &[0; 28]].concat();
     let group = [0x33, 0x33, 0xff, 0, 0, 1];
@@ -12,7 +12,8 @@ fn requests() -> [Vec<u8>; 2] {
     [arp, solicitation]
 }
 
-/// How long a frame from node 0 travels to node 1, if it arrives as it was sent, and once.
+/// The delay of a frame from node 0 to node 1, if it arrives intact. Checks that it arrives at most
+/// once.
 fn travels(net: &mut TestNetwork, frame: &[u8]) -> Option<u64> {
     net.fabric.send(VirtTime(SECOND), 0, 0, frame.to_vec());
     let mut arrived = net.arrivals(u64::MAX);
@@ -21,7 +22,7 @@ fn travels(net: &mut TestNetwork, frame: &[u8]) -> Option<u64> {
     arrived.first().map(|(time, ..)| time - SECOND)
 }
 
-/// Everything that may go wrong on the way from node 0 to node 1.
+/// One fault of every kind.
 fn faults() -> Vec<Kind> {
     let chance = Chance::ALWAYS;
     vec![
@@ -56,7 +57,7 @@ fn faults_do_not_affect_neighbor_discovery() {
         for request in requests() {
             let mut net = TestNetwork::new(3, quick(), 1);
             net.arm(1, &[0], &[1], kind, 0);
-            // A packet before it fills the link, however narrow that is.
+            // An earlier packet occupies the link if its bandwidth is low.
             net.send(SECOND, 0, 1, 7);
             assert_eq!(travels(&mut net, &request), Some(MILLI), "{kind:?}");
         }
@@ -99,7 +100,7 @@ fn a_link_that_is_down_lets_neighbours_find_each_other_unless_it_is_a_cable() {
         net.send(SECOND, 0, 1, 7);
         assert_eq!(net.marks(u64::MAX), [], "packets are cut");
         assert_eq!(travels(&mut net, &request), Some(300 * MICRO));
-        // What may pass bounds how far nodes may run apart.
+        // Neighbor discovery passes, so the link still bounds the lookahead.
         assert_eq!(net.fabric.lookahead(0, |_| true), Some(300 * MICRO));
         let mut net = TestNetwork::new(2, config(LinkFaultLayer::Ethernet), 1);
         assert_eq!(travels(&mut net, &request), None);

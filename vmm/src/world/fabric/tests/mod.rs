@@ -1,4 +1,4 @@
-//! The fabric by itself, without machines.
+//! Tests of the fabric without machines.
 
 use std::sync::Arc;
 
@@ -49,7 +49,7 @@ impl TestNetwork {
         net
     }
 
-    /// Lets the switch learn where everybody is, before the first moment that a test looks at.
+    /// Broadcasts from every node, so that the switch knows all addresses before the test starts.
     fn learn_addresses(&mut self) {
         for node in 0..self.nodes {
             let short = [&BROADCAST[..], &mac(node)[..], &[0, 0]].concat();
@@ -59,7 +59,7 @@ impl TestNetwork {
         self.fabric.in_flight = InFlightQueue::new(self.nodes);
     }
 
-    /// A frame with `mark` from one node to another at a moment.
+    /// Sends a frame with `mark` from one node to another.
     pub fn send(&mut self, time: u64, from: usize, to: usize, mark: u32) {
         let bytes = frame(mac(to), mac(from), mark);
         self.fabric.send(VirtTime(time), from, 0, bytes);
@@ -75,7 +75,7 @@ impl TestNetwork {
         self.fabric.arm(id, fault, VirtTime(now));
     }
 
-    /// What arrives before a moment: (time, receiver, bytes), in the order of nodes and time.
+    /// Takes the arrivals before a time, as (time, receiver, bytes), ordered by node and time.
     pub fn arrivals(&mut self, before: u64) -> Vec<(u64, usize, Vec<u8>)> {
         let mut all = Vec::new();
         for node in 0..self.nodes {
@@ -87,7 +87,7 @@ impl TestNetwork {
         all
     }
 
-    /// The same with the marks of the frames in place of all bytes.
+    /// Like [`Self::arrivals`], with each frame's mark instead of its bytes.
     pub fn marks(&mut self, before: u64) -> Vec<(u64, usize, u32)> {
         let mark = |bytes: &[u8]| u32::from_be_bytes(bytes[96..].try_into().unwrap());
         let arrivals = self.arrivals(before).into_iter();
@@ -107,7 +107,7 @@ impl TestNetwork {
     }
 }
 
-/// A network without delay worth mentioning.
+/// A network with 1 ms of latency and unlimited bandwidth.
 pub fn quick() -> NetworkConfig {
     NetworkConfig {
         shape: LinkShape {
@@ -119,7 +119,7 @@ pub fn quick() -> NetworkConfig {
     }
 }
 
-/// The time that [`FRAME`] bytes take without bandwidth: a nanosecond at least.
+/// The delay of a test frame on [`quick`]: the latency plus the minimum transmission time of 1 ns.
 pub const QUICK: u64 = MILLI + 1;
 
 #[test]
@@ -173,7 +173,7 @@ fn networks_are_separate_and_cards_have_their_places() {
     assert_eq!(arrivals.len(), 1);
     assert_eq!(arrivals[0].nic, 1);
     assert!(fabric.take_arrivals(2, VirtTime(SECOND)).is_empty());
-    // A card that the node does not have.
+    // An interface that the node does not have.
     fabric.send(VirtTime(0), 0, 3, frame(BROADCAST, mac(0), 1));
     assert_eq!(fabric.frames_in_flight().len(), 0);
 }
@@ -223,7 +223,7 @@ fn a_receiver_that_is_not_there_is_a_cause_of_its_own() {
     net.fabric.record_delivery(&arrival.frame, false);
     let before = net.link(0, 1);
     assert_eq!(before.dropped_receiver, 1);
-    // The one before was the introduction.
+    // The other frame was the address-learning broadcast.
     assert_eq!(before.sent - before.delivered, 1);
 }
 
@@ -254,7 +254,8 @@ fn lookahead_is_the_least_latency_to_those_that_are_up() {
     assert_eq!(lookahead(1, &[0]), None);
 }
 
-/// A day on a network where everything goes wrong: a hash of all that arrived, and the state.
+/// Runs steps `from..to` of a fixed traffic pattern, arming faults at step 40, and returns all
+/// arrivals.
 fn run_traffic(net: &mut TestNetwork, from: u32, to: u32) -> Vec<(u64, usize, Vec<u8>)> {
     let mut all = Vec::new();
     for step in from..to {
@@ -349,7 +350,7 @@ fn frames_that_were_counted_are_delivered_dropped_or_travelling() {
     };
     let sent = sum(|link| link.sent) + sum(|link| link.duplicated);
     let known = sum(|link| link.delivered) + sum(LinkCounters::dropped) + travelling;
-    // The introduction was forgotten while it travelled if it was slow.
+    // Slow address-learning broadcasts were discarded while in flight.
     assert!(sent >= known && sent - known < 12, "{sent} {known}");
     assert!(sum(|link| link.corrupted) > 50);
     assert!(sum(|link| link.reordered) > 50);

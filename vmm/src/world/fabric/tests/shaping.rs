@@ -1,8 +1,8 @@
-//! What the plan's own shape of a link does to frames, and that nothing else does it.
+//! Tests of link shapes without faults.
 
 use super::*;
 
-/// A network that is quick but for what `change` makes of it.
+/// A [`quick`] network with the shape edited by `change`.
 fn shaped(change: impl FnOnce(&mut LinkShape)) -> TestNetwork {
     let mut config = quick();
     change(&mut config.shape);
@@ -18,7 +18,7 @@ fn stream(net: &mut TestNetwork, count: u32, apart: u64) -> Vec<(u64, u32)> {
     net.marks(u64::MAX).iter().map(|f| (f.0, f.2)).collect()
 }
 
-/// How long each frame that arrived has travelled, with its mark.
+/// The delay of each frame that arrived.
 fn travelled(net: &mut TestNetwork, count: u32, apart: u64) -> Vec<u64> {
     let arrived = stream(net, count, apart).into_iter();
     arrived
@@ -76,8 +76,8 @@ fn the_denser_frames_come_the_nearer_to_the_whole_jitter_each_is_in_order() {
         let times = travelled(&mut net, 10_000, 200);
         (times.iter().sum::<u64>() / 10_000 - QUICK) / MICRO
     };
-    // A thousand frames within the jitter's time: in order, nearly each waits for one that was drawn
-    // near the end; by itself, each takes half of it on average.
+    // With a thousand frames per jitter interval, order-preserving jitter delays nearly all by the
+    // maximum. Independent jitter delays them by half on average.
     assert!(average(false) > 190, "{}", average(false));
     assert!((97..=103).contains(&average(true)), "{}", average(true));
 }
@@ -95,7 +95,7 @@ fn jitter_by_which_frames_overtake_is_drawn_for_each_by_itself() {
     let marks: Vec<u32> = free.iter().map(|f| f.1).collect();
     let overtaken = marks.windows(2).filter(|pair| pair[0] > pair[1]).count();
     assert!(overtaken > 300, "{overtaken}");
-    // Frames that are far apart are late by the same times in both kinds: the draws are the same.
+    // Widely spaced frames get the same delays in both modes, because the draws are the same.
     let late = |overtake: bool| {
         let mut net = shaped(|shape| {
             shape.jitter_ns = 200 * MICRO;
@@ -108,7 +108,7 @@ fn jitter_by_which_frames_overtake_is_drawn_for_each_by_itself() {
 
 #[test]
 fn bandwidth_spreads_frames_and_the_queue_drops_what_does_not_fit() {
-    // 100 bytes take 80 µs; three frames fit behind the one that is being sent.
+    // 100 bytes take 80 µs; three frames fit in the queue after the one being sent.
     let mut net = shaped(|shape| {
         shape.bandwidth_bps = 10_000_000;
         shape.queue_bytes = 400;
