@@ -1,20 +1,31 @@
-//! The one type of a probability, from the text of a scenario to the draw in a device.
+//! The probability type shared by the scenario language and the VMM.
 //!
-//! It is a crate of its own because the language has it as well as the machines, and neither of them may
-//! depend on the other.
+//! [`Chance`] is an exact fraction between 0 and 1. It has its own crate because
+//! `chaosrun-language` and `chaosrun-vmm` both need it, and neither may depend on the other.
+//!
+//! ```
+//! use chaosrun_chance::Chance;
+//!
+//! let packet_loss = Chance::new(1, 100);
+//! assert!(packet_loss.is_possible() && !packet_loss.is_certain());
+//! assert_eq!(Chance::checked(3, 2), None);
+//!
+//! // Fractions are not reduced, because the denominator determines the random draw.
+//! assert_ne!(Chance::new(50, 100), Chance::new(1, 2));
+//! ```
 
 use serde::{Deserialize, Serialize};
 
-/// A probability: from never to always, both included, as an exact fraction. Also a part of something,
-/// such as what is left of a node's speed.
+/// A probability between 0 and 1 inclusive, as an exact fraction. Also used for other ratios, such
+/// as the remaining speed of a slowed node.
 ///
-/// The fraction is what it was made of and is not reduced, because it says which decision is drawn: a
-/// number below [`den`](Self::den), and the chance comes true if that is less than [`num`](Self::num).
-/// So 1/2 and 50/100 are equally likely, but they are different decisions, and not equal. The language
-/// reduces what it reads, so that a plan says `1/2` however that was written.
+/// The fraction is not reduced, because it determines the random draw: the event happens if a
+/// number drawn below [`den`](Self::den) is less than [`num`](Self::num). So 1/2 and 50/100 are
+/// equally likely, but produce different draws and compare unequal. The scenario language reduces
+/// the fractions that it parses, so a plan says `1/2` however the value was written.
 ///
-/// In JSON it is `{"num":1,"den":2}`, in postcard the two numbers. Reading refuses a fraction that is no
-/// probability.
+/// Serialized as `{"num":1,"den":2}` in JSON and as the two numbers in postcard. Deserialization
+/// rejects a fraction that is not a probability.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "RawChance")]
 pub struct Chance {
@@ -23,22 +34,25 @@ pub struct Chance {
 }
 
 impl Chance {
-    /// What never happens.
+    /// Probability 0.
     pub const NEVER: Self = Self::new(0, 1);
-    /// What always happens.
+    /// Probability 1.
     pub const ALWAYS: Self = Self::new(1, 1);
 
-    /// `num` in `den`, for fractions that are known to be probabilities.
+    /// Creates the probability `num / den` from values that are known to be valid.
     ///
     /// # Panics
-    /// If it is more than one, or `den` is zero.
+    /// If `num > den` or `den` is zero.
     #[must_use]
     pub const fn new(num: u64, den: u64) -> Self {
-        assert!(den > 0 && num <= den, "a probability is from 0 to 1");
+        assert!(
+            den > 0 && num <= den,
+            "a probability must be between 0 and 1"
+        );
         Self { num, den }
     }
 
-    /// `num` in `den`; none if it is more than one, or `den` is zero.
+    /// Creates the probability `num / den`, or returns `None` if `num > den` or `den` is zero.
     #[must_use]
     pub const fn checked(num: u64, den: u64) -> Option<Self> {
         if den > 0 && num <= den {
@@ -48,25 +62,25 @@ impl Chance {
         }
     }
 
-    /// Above the line; not more than [`den`](Self::den).
+    /// The numerator; at most [`den`](Self::den).
     #[must_use]
     pub const fn num(self) -> u64 {
         self.num
     }
 
-    /// Below the line; not zero.
+    /// The denominator; never zero.
     #[must_use]
     pub const fn den(self) -> u64 {
         self.den
     }
 
-    /// Whether it can happen at all.
+    /// Whether the probability is greater than 0.
     #[must_use]
     pub const fn is_possible(self) -> bool {
         self.num > 0
     }
 
-    /// Whether it always happens.
+    /// Whether the probability is 1.
     #[must_use]
     pub const fn is_certain(self) -> bool {
         self.num == self.den
@@ -79,14 +93,14 @@ impl Default for Chance {
     }
 }
 
-/// A fraction of integers, reduced.
+/// A fraction of two integers, in lowest terms.
 #[derive(Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Ratio"))]
 struct RawChance {
-    /// Above the line.
+    /// The numerator.
     num: u64,
-    /// Below the line; never 0.
+    /// The denominator; never 0.
     den: u64,
 }
 
@@ -94,7 +108,7 @@ impl TryFrom<RawChance> for Chance {
     type Error = &'static str;
 
     fn try_from(fraction: RawChance) -> Result<Self, Self::Error> {
-        Self::checked(fraction.num, fraction.den).ok_or("a probability is from 0 to 1")
+        Self::checked(fraction.num, fraction.den).ok_or("a probability must be between 0 and 1")
     }
 }
 
@@ -136,7 +150,7 @@ mod tests {
         assert_eq!(json, r#"{"num":50,"den":100}"#);
         assert_eq!(serde_json::from_str::<Chance>(&json).unwrap(), chance);
         let bytes = postcard::to_stdvec(&chance).unwrap();
-        // State hashes are made of this: it is that of a pair.
+        // State hashes include this encoding, so it must stay that of a pair.
         assert_eq!(bytes, postcard::to_stdvec(&(50_u64, 100_u64)).unwrap());
         assert_eq!(postcard::from_bytes::<Chance>(&bytes).unwrap(), chance);
     }

@@ -1,39 +1,39 @@
-//! A basic block: straight-line operations up to the first that may go elsewhere.
+//! Basic blocks: straight-line sequences of ops that end at the first control transfer.
 
 use std::cell::Cell;
 
 use crate::op::{Op, OpPtr};
 
-/// A decoded basic block in the cache: this header, and its operations right behind it. It does not
-/// depend on the linear address that it is executed at.
+/// The header of a decoded basic block in the block cache. Its ops follow it directly in memory. A
+/// block is independent of the linear address at which it executes.
 ///
-/// Code that is executed once in a while is rarely in the host's caches, and what a block costs then is
-/// how often the host's processor has to wait for memory. So the header is half a cache line, the first
-/// operation is in the same line, and the others follow.
+/// Rarely executed blocks are seldom in the host's caches, so their cost is dominated by cache
+/// misses. The header therefore takes half a cache line and shares that line with the first op.
 #[repr(C, align(32))]
 pub(crate) struct BasicBlock {
-    /// What identifies the block: see `BlockCache`.
+    /// The lookup key (RAM offset and CPU mode); see `BlockCache`.
     pub key: u64,
-    /// Blocks to go on with: behind a branch not taken or a call that returned, and taken. To a block in
-    /// the same page they lead for good; to others they are guesses that have to be checked.
+    /// Successor blocks: index 0 for the fall-through, index 1 for the taken branch. A link within
+    /// the page is permanent; a link to another page is a prediction that must be checked.
     pub links: [Cell<*const BasicBlock>; 2],
     /// Length of the code in bytes.
     pub bytes: u16,
     /// Instructions that are retired when the block runs to its end.
     pub len: u8,
-    /// How many operations there are.
+    /// The number of ops.
     pub count: u8,
     /// Whether the block's only instruction spans two pages.
     pub spans: bool,
-    /// Cleared when the code changed.
+    /// Cleared when the guest code is overwritten.
     pub valid: Cell<bool>,
-    /// How often it is to be executed until it is compiled; 0 if that is past, or never happens.
+    /// Executions left until the JIT compiles the block; 0 if it is already compiled or never will
+    /// be.
     pub jit_countdown: Cell<u8>,
 }
 
 const _: () = assert!(size_of::<BasicBlock>() == 32 && size_of::<Op>() == 32);
 
-/// What a block is like: equal for blocks that were decoded from the same bytes in the same mode.
+/// A summary that is equal for blocks decoded from the same bytes in the same mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BlockShape {
     bytes: u16,
@@ -43,7 +43,6 @@ pub(crate) struct BlockShape {
 }
 
 impl BasicBlock {
-    /// What it is like.
     pub(crate) fn shape(&self) -> BlockShape {
         BlockShape {
             bytes: self.bytes,
@@ -53,12 +52,12 @@ impl BasicBlock {
         }
     }
 
-    /// Asks the host to fetch what is likely to be needed next.
+    /// Prefetches the block's second cache line and its two successors.
     #[inline(always)]
     pub(crate) fn prefetch(&self) {
         use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
         let header: *const i8 = (&raw const *self).cast();
-        // SAFETY: prefetching reads nothing, whatever the address.
+        // SAFETY: a prefetch never faults, whatever the address.
         unsafe {
             _mm_prefetch(header.wrapping_add(64), _MM_HINT_T0);
             _mm_prefetch(self.links[0].get().cast(), _MM_HINT_T0);
@@ -66,20 +65,21 @@ impl BasicBlock {
         }
     }
 
-    /// Where the operations start.
+    /// Returns a pointer to the first op.
     ///
     /// # Safety
-    /// `block` is a block of the cache.
+    /// `block` must point to a block in the cache.
     #[inline(always)]
     pub(crate) unsafe fn start(block: *const Self) -> OpPtr {
         // SAFETY: the operations follow the header and end with a terminator.
         unsafe { OpPtr::new(block.add(1).cast::<Op>()) }
     }
 
-    /// The operations.
+    /// Returns the block's ops.
     ///
     /// # Safety
-    /// `block` is a block of the cache, and the result is used only as long as that is not cleared.
+    /// `block` must point to a block in the cache, and the result must not be used after the cache
+    /// is cleared.
     pub(crate) unsafe fn ops<'a>(block: *const Self) -> &'a [Op] {
         // SAFETY: `count` operations follow the header.
         unsafe { std::slice::from_raw_parts(block.add(1).cast(), usize::from((*block).count)) }

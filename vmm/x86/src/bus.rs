@@ -1,17 +1,17 @@
-//! What a CPU sees of the machine around it: memory-mapped devices, ports, and the model-specific
-//! registers that live in the interrupt controller or in the machine's clock.
+//! The CPU's interface to the rest of the machine: MMIO, port I/O, the TSC, and the MSRs that
+//! belong to the local APIC.
 
-/// One access that leaves the CPU, with the moment at which it happens.
+/// The context of one bus access: which vCPU makes it, and when.
 ///
-/// The moment is a count of retired instructions, the only clock a CPU has.
+/// Time is measured in retired instructions, the only clock that a CPU has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BusAccess {
     /// The index of the virtual CPU that makes the access.
     pub vcpu: u32,
-    /// Instructions that this CPU has retired before the one that makes the access.
+    /// Instructions that the vCPU retired before the accessing instruction.
     pub retired: u64,
-    /// Set by the bus when the CPU has to leave [`crate::Cpu::run`] after this instruction, for
-    /// example because an interrupt became pending or a timer moved.
+    /// Set by the bus to make [`crate::Cpu::run`] return after this instruction, for example
+    /// because an interrupt became pending or a timer was reprogrammed.
     pub stop: bool,
 }
 
@@ -28,15 +28,16 @@ pub trait Bus {
     /// Reads a model-specific register that the CPU itself does not own: IA32_APIC_BASE,
     /// IA32_TSC_DEADLINE, the x2APIC range. `None` raises #GP(0).
     fn read_msr(&mut self, at: &mut BusAccess, index: u32) -> Option<u64>;
-    /// Writes such a register. `false` raises #GP(0).
+    /// Writes one of the MSRs of [`Self::read_msr`]. `false` raises #GP(0).
     fn write_msr(&mut self, at: &mut BusAccess, index: u32, value: u64) -> bool;
-    /// Whether the local APIC is on, which CPUID tells: IA32_APIC_BASE.EN.
+    /// Whether the local APIC is enabled (IA32_APIC_BASE.EN). CPUID reports this.
     fn apic_enabled(&mut self, _: &mut BusAccess) -> bool {
         true
     }
-    /// The time stamp counter before IA32_TSC_ADJUST is added. It can't stop the CPU.
+    /// Reads the time stamp counter, before IA32_TSC_ADJUST is added. This access cannot stop the
+    /// CPU.
     fn read_tsc(&mut self, at: &mut BusAccess) -> u64;
-    /// IA32_TSC_ADJUST changed to `adjust`, so that TSC deadlines lie elsewhere in time now.
+    /// Reports that IA32_TSC_ADJUST changed to `adjust`, which moves pending TSC deadlines.
     fn tsc_adjusted(&mut self, at: &mut BusAccess, adjust: u64);
     /// Reads CR8, the task priority of the local APIC.
     fn read_cr8(&mut self, at: &mut BusAccess) -> u64;

@@ -1,63 +1,66 @@
-//! Which ways conditional branches went, and how often.
+//! Edge coverage: hit counts for both outcomes of the guest's conditional branches.
 //!
-//! It is no state of a machine, and that it is noted changes nothing but the time that things take.
+//! Coverage is not machine state. Collecting it costs host time but does not change what the guest
+//! does.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::memory::PAGE_SIZE;
 
-/// The binary logarithm of how many branches are told apart. Two share a number now and then.
+/// Log2 of the number of distinct branch IDs. IDs are hashes, so branches occasionally collide.
 const BRANCHES_LOG2: u32 = 16;
-/// How many ways the processor tells apart, and how many guests can tell of.
+/// The number of edge IDs that the CPU assigns, and also the number that guests can report.
 const EDGES: usize = 2 << BRANCHES_LOG2;
-/// At which of the open ports guests tell of ways, counted from the first.
+/// The port through which guests report edges, as an offset from the first open port.
 pub(crate) const COVERAGE_PORT: u16 = 4;
 
-/// Of which code it is noted how it went. Each has all that those before it have.
+/// The guest code whose edges are counted. Each scope includes the previous ones.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CoverageScope {
-    /// Of none.
+    /// No coverage.
     #[default]
     Nothing,
-    /// What instrumented guests tell by writing 32 bits to the fifth of the [`OpenPorts`](crate::OpenPorts):
-    /// a number in the lowest 17, and a count in the highest 8.
+    /// Only the edges that instrumented guests report by writing 32 bits to the fifth of the
+    /// [`OpenPorts`](crate::OpenPorts): an ID in the low 17 bits and a count in the high 8.
     Told,
-    /// The conditional branches of the programs to which the kernel has given that port, by the bitmap in the
-    /// TSS. Threads and children inherit that, also behind an exec.
+    /// Conditional branches of processes whose TSS I/O permission bitmap grants the coverage port.
+    /// Threads and child processes inherit the permission, even across exec.
     Chosen,
     /// All conditional branches at privilege level 3.
     Programs,
-    /// Those of the kernel, but for handlers of interrupts: timers and other machines' frames lead these
-    /// anywhere at any time.
+    /// Kernel branches as well, except in interrupt handlers, where timers and incoming packets
+    /// would produce arbitrary edges at arbitrary times.
     Kernel,
 }
 
 impl CoverageScope {
-    /// Whether the processor counts the branches of programs, or those of the kernel.
+    /// Whether the CPU counts branches of user code (`is_user`) or of kernel code.
     pub(crate) fn counts(self, is_user: bool) -> bool {
         self == Self::Kernel || self >= Self::Chosen && is_user
     }
 }
 
-/// A way that was gone.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// A coverage edge and its hit count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct EdgeHit {
-    /// `2 n` if branch `n` was not taken and `2 n + 1` if it was, or a number that a guest told plus 2^17.
+    /// The edge ID: `2n` if branch `n` was not taken and `2n + 1` if it was, or 2^17 plus an ID
+    /// that the guest reported.
     pub way: u32,
-    /// How often, modulo 2^32; of what is told, the highest count.
+    /// The hit count modulo 2^32. For a guest-reported edge, the highest count reported.
     pub times: u32,
 }
 
 impl EdgeHit {
-    /// The number that a guest told, if it did.
+    /// The ID that the guest reported, or `None` if the CPU counted this edge.
     pub fn guest_id(self) -> Option<u32> {
         self.way.checked_sub(EDGES as u32)
     }
 }
 
-/// A counter for each way, one for each number that can be told, and again one for each way, at which nobody
-/// looks. Copies are the same one. Counts are exact as long as one thread counts at a time.
+/// The coverage counters, in three sections: CPU-counted edges, guest-reported edges, and a scratch
+/// section for edges that are to be ignored. Clones share the counters. Counts are exact as long as
+/// one thread counts at a time.
 #[derive(Clone, Default)]
 pub(crate) struct CoverageMap {
     pub scope: CoverageScope,
@@ -75,7 +78,8 @@ impl CoverageMap {
         Self { scope, counters }
     }
 
-    /// Where the processor counts ways, each at its number; null if it does not.
+    /// The counters for CPU-counted edges, indexed by edge ID (the scratch section if
+    /// `is_ignored`), or null if the CPU counts none.
     pub(crate) fn counters(&self, is_ignored: bool) -> *const AtomicU32 {
         match self.scope {
             CoverageScope::Nothing | CoverageScope::Told => std::ptr::null(),
@@ -84,14 +88,14 @@ impl CoverageMap {
         }
     }
 
-    /// A guest tells of a way: see [`CoverageScope::Told`].
+    /// Records an edge that the guest reported; see [`CoverageScope::Told`].
     pub(crate) fn record_guest_edge(&self, report: u32) {
         if let Some(counter) = self.counters.get(EDGES + report as usize % EDGES) {
             counter.fetch_max(report >> 24, Ordering::Relaxed);
         }
     }
 
-    /// The ways since the last time, ascending.
+    /// Returns the edges hit since the last call, in ascending order, and resets their counters.
     pub(crate) fn take(&self) -> Vec<EdgeHit> {
         let mut edges = Vec::new();
         for (way, counter) in (0..2 * EDGES as u32).zip(self.counters.iter()) {
@@ -104,9 +108,9 @@ impl CoverageMap {
     }
 }
 
-/// The number of a way. The branch is known by what does not depend on where its program was loaded, which
-/// differs in each life of a node: the position in its page of what is `behind` it, and how far from there it
-/// leads when it is taken.
+/// Computes an edge ID. The load address of a program differs from boot to boot, so the ID hashes
+/// only position-independent values: the page offset of the instruction after the branch
+/// (`next_rip`) and the `distance` from there to the target.
 pub(crate) fn edge_id(next_rip: u64, distance: u64, taken: bool) -> usize {
     let branch = (next_rip % PAGE_SIZE) | (distance << PAGE_SIZE.trailing_zeros());
     let mixed = branch.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - BRANCHES_LOG2);

@@ -1,4 +1,4 @@
-//! The CPU: its state, its caches and what the machine does with it from outside.
+//! The [`Cpu`] struct: registers, caches, and the methods through which the VMM controls a vCPU.
 
 use std::ptr::{NonNull, null};
 use std::sync::atomic::AtomicU32;
@@ -14,7 +14,7 @@ use crate::state::{ActivityState, CpuState, Msrs, SegmentRegister, TableRegister
 use crate::tlb::{self, Tlb};
 use crate::{Bus, BusAccess, CpuMemory, CpuModel};
 
-/// Positions in [`Cpu::regs`] behind the sixteen general registers.
+/// Indices of the pseudo-registers that follow the sixteen general registers in [`Cpu::regs`].
 pub(crate) mod slot {
     /// Always zero: the base or index of a memory operand that has none.
     pub(crate) const ZERO: usize = 16;
@@ -22,7 +22,7 @@ pub(crate) mod slot {
     pub(crate) const RIP: usize = 17;
     /// The segment bases that address generation adds: ES, CS, SS, DS, FS, GS.
     pub(crate) const SEGMENTS: usize = 18;
-    /// How many slots there are.
+    /// The total number of slots.
     pub(crate) const COUNT: usize = 24;
 }
 
@@ -48,16 +48,17 @@ pub(crate) mod seg {
     pub(crate) const GS: usize = 5;
 }
 
-/// What stopped an instruction.
+/// The reason why an instruction did not complete.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum PendingFault {
     /// An exception with its vector, its error code if it has one, and CR2 for a page fault.
     Exception { vector: u8, error: Option<u32> },
     /// A memory operand with a non-canonical address: #SS or #GP, as the operand decides.
     NotCanonical,
-    /// A store in front of which the CPU is to pause. The guest does not hear of it.
+    /// A store to a page shared with another vCPU, before which the CPU must pause. Invisible to
+    /// the guest.
     Contested,
-    /// The CPU does not implement what the guest asks for.
+    /// The guest used a feature that the CPU does not implement.
     Unimplemented(String),
 }
 
@@ -84,53 +85,54 @@ pub(crate) struct SystemRegisters {
 /// One virtual CPU.
 #[repr(C)]
 pub struct Cpu {
-    /// The general registers and the slots behind them.
+    /// The general registers, followed by the pseudo-registers of [`slot`].
     pub(crate) regs: [u64; slot::COUNT],
     pub(crate) lazy: LazyFlags,
-    /// Instructions left in the current chunk; a block takes its length when it starts.
+    /// Instructions left in the current chunk of the budget. A block is charged in full on entry.
     pub(crate) budget: i64,
-    /// What to add to a linear address in the page that instructions come from to get its place in the store
-    /// of compiled code; that place is below the size of a page if the page is not bound.
+    /// Added to a linear address in the current code page, gives its address in the code store. The
+    /// sum is less than the page size if the page is not bound to the store.
     pub(crate) store_delta: u64,
-    /// The operand of the last shift by a constant, from which its flags can be computed later in the block.
+    /// The input of the last shift by a constant, from which JIT code can recompute the shift's
+    /// flags.
     pub(crate) shift_operand: u64,
-    /// What compiled code has in a form of its own while it runs.
+    /// State that is valid only while JIT code runs.
     pub(crate) jit_state: JitState,
-    /// Host address of offset 0 of guest RAM. Like the next pointers, set by `attach`.
+    /// Host address of offset 0 of guest RAM; set by `attach`.
     pub(crate) ram: *mut u8,
     pub(crate) tlb_read: *const tlb::TlbEntry,
     pub(crate) tlb_write: *const tlb::TlbEntry,
     pub(crate) tlb_execute: *const tlb::TlbEntry,
     /// The block being executed.
     pub(crate) block: *const BasicBlock,
-    /// The page that instructions come from, or `u64::MAX`.
+    /// The linear address of the current code page, or `u64::MAX`.
     pub(crate) code_page: u64,
-    /// What to add to a linear address in it to get its offset in the host mapping.
+    /// Added to a linear address in the current code page, gives its RAM offset.
     pub(crate) code_add: u64,
-    /// Where it is counted which ways branches go, or null.
+    /// The edge coverage counters, or null if coverage is off.
     pub(crate) coverage_counters: *const AtomicU32,
     /// All ones in 64-bit mode; 32 bits otherwise.
     pub(crate) linear_mask: u64,
     pub(crate) mode: CpuMode,
-    /// `mode.key()`, which every branch out of its page needs.
+    /// Cached `mode.key()`, which every branch to another page needs.
     pub(crate) mode_key: u64,
     pub(crate) cpl: u8,
-    /// Segments that refuse some accesses, a bit for each: see `exec::guard`.
+    /// One bit per segment that can reject accesses; see `exec::segment_check`.
     pub(crate) non_flat_segments: u8,
-    /// A slow path wants the block to end after the current instruction.
+    /// Set by a slow path to end the block after the current instruction.
     pub(crate) exit_block: bool,
-    /// The bus wants `run` to return.
+    /// Set when the bus asks `run` to return.
     pub(crate) stop: bool,
-    /// Something has to be looked at before each block: a shadow, single-stepping, a window.
+    /// Whether the run loop must check something before each block: an interrupt shadow,
+    /// single-stepping, breakpoints or an interrupt window.
     pub(crate) needs_checks: bool,
     /// The instruction pointer while no block runs.
     pub(crate) rip: u64,
-    /// RFLAGS but for the arithmetic flags; bit 1 is set.
+    /// RFLAGS without the arithmetic flags; bit 1 is set.
     pub(crate) rflags: u64,
     /// Instructions of the running block that are not retired yet, as of the last slow path.
     pub(crate) rest: u8,
-    /// Whether an operation with a handler of its own follows the one that is being executed from its decoded
-    /// form.
+    /// While a `DecodedInsn` executes: whether the next op has a specialized handler.
     pub(crate) next_is_specialized: bool,
     /// The link of `block` to be set once the next block is known.
     pub(crate) link: Option<usize>,
@@ -138,12 +140,12 @@ pub struct Cpu {
     pub(crate) reserve: i64,
     /// `retired` as it will be when budget and reserve are used up.
     pub(crate) retired_end: u64,
-    /// Bytes moved by string instructions that are not yet paid for.
+    /// Bytes processed by string instructions that have not been charged to the budget yet.
     pub(crate) string_bytes: u64,
     pub(crate) xmm: [[u64; 2]; 16],
     /// The upper halves of the YMM registers.
     pub(crate) ymm_high: [[u64; 2]; 16],
-    /// Whether it has what x86-64-v3 has.
+    /// Whether the CPU model is x86-64-v3.
     pub(crate) v3: bool,
     pub(crate) mxcsr: u32,
     pub(crate) x87: X87,
@@ -151,46 +153,48 @@ pub struct Cpu {
     pub(crate) fault: PendingFault,
     pub(crate) fault_is_stack: bool,
     pub(crate) window_wanted: bool,
-    /// Whether an interrupt came since the last IRET or SYSRET, and since it was put back. Only coverage
+    /// Whether an interrupt was delivered since the last IRET, SYSRET or restore. Only coverage
     /// depends on it.
     pub(crate) in_interrupt_handler: bool,
-    /// Whether its branches count as coverage at all.
+    /// Whether this vCPU's branches count as coverage.
     pub(crate) coverage_enabled: bool,
-    /// Accesses to the bus since power-on; only differences count.
+    /// The number of bus accesses so far; only differences matter.
     pub(crate) bus_calls: u64,
-    /// Data breakpoints that the current instruction has hit, or a MOV SS in front of it.
+    /// Data breakpoints hit by the current instruction or by a MOV SS directly before it.
     pub(crate) watch_hits: u8,
-    /// The current instruction (SYSCALL, INT n) swallows the single-step trap behind it.
+    /// The current instruction (SYSCALL, INT n) suppresses the single-step trap after it.
     pub(crate) no_step_trap: bool,
-    /// Whether it pauses in front of the next atomic instruction of a program.
+    /// Whether to pause before the next atomic instruction in user mode.
     pub(crate) pause_on_atomics: bool,
-    /// The offsets of the pages in front of stores to which it pauses, ascending.
+    /// Sorted RAM offsets of the pages shared with other vCPUs. The CPU pauses before storing to
+    /// one.
     pub(crate) shared_pages: Vec<u64>,
-    /// A single-step trap is due because of what SYSCALL or SYSRET put into TF.
+    /// A single-step trap is due because SYSCALL or SYSRET left TF set.
     pub(crate) trap_due: bool,
     /// The #DB being delivered does not set RF in its frame.
     pub(crate) debug_trap: bool,
-    /// A walk of the page tables fails where it would change code.
+    /// Makes a page walk fail instead of setting accessed or dirty bits in a page that holds
+    /// decoded code.
     pub(crate) walk_must_not_write_code: bool,
     pub(crate) tlb: Box<Tlb>,
     pub(crate) cursor: ProtectionCursor,
-    /// Addresses of instructions for which somebody outside waits.
+    /// Linear addresses of the breakpoints set by the host (for a debugger).
     pub(crate) host_breakpoints: Option<Box<[u64]>>,
-    /// The pages of which it is noted whether they are written to, by their linear addresses.
+    /// Linear addresses of the pages whose writes are tracked; see [`Cpu::track_writes`].
     pub(crate) tracked_pages: Box<[u64]>,
-    /// Whether one of them was.
+    /// Whether one of `tracked_pages` was written.
     pub(crate) tracked_page_written: bool,
     pub(crate) model: CpuModel,
     pub(crate) id: u32,
     pub(crate) memory: Option<NonNull<CpuMemory>>,
     pub(crate) code: Option<NonNull<CodeCache>>,
     pub(crate) bus: Option<NonNull<dyn Bus>>,
-    /// Where returns to compiled code lead.
+    /// The caches of return addresses and indirect jump targets for JIT code.
     pub(crate) jump_cache: JumpCache,
 }
 
-// SAFETY: the pointers are set by `attach` and used only while the borrows it was given last; they
-// are never followed between runs.
+// SAFETY: `attach` sets the pointers, and they are used only while the borrows passed to it last.
+// They are never dereferenced between runs.
 unsafe impl Send for Cpu {}
 
 impl std::fmt::Debug for Cpu {
@@ -277,26 +281,27 @@ impl Cpu {
         cpu
     }
 
-    /// Whether a maskable interrupt would be taken now: IF is set and nothing shadows it.
+    /// Whether a maskable interrupt would be accepted now: IF is set and there is no interrupt
+    /// shadow.
     pub fn interruptible(&self) -> bool {
         self.rflags & flags::IF != 0 && self.system.interrupt_shadow == 0
     }
 
-    /// Whether an NMI would be taken now. The shadow of STI holds NMIs off as that of MOV SS does: the SDM
-    /// allows it (vol. 2, STI), and hypervisors rely on it.
+    /// Whether an NMI would be accepted now. The STI shadow blocks NMIs like the MOV SS shadow
+    /// does: the SDM allows this (vol. 2, STI), and hypervisors rely on it.
     pub fn nmi_acceptable(&self) -> bool {
         !self.system.nmi_blocked && self.system.interrupt_shadow == 0
     }
 
-    /// Asks [`Self::run`] to return [`crate::Exit::InterruptWindow`] as soon as
-    /// [`Self::interruptible`] is true, or withdraws that wish.
+    /// Asks [`Self::run`] to return [`crate::CpuExit::InterruptWindow`] as soon as
+    /// [`Self::interruptible`] is true, or cancels that request.
     pub fn request_interrupt_window(&mut self, wanted: bool) {
         self.window_wanted = wanted;
         self.update_needs_checks();
     }
 
-    /// INIT: resets the CPU and leaves it waiting for a start-up IPI (Intel SDM vol. 3, table 10-1
-    /// and 11.4.2). What INIT does not touch is kept: the x87 and SSE state, most MSRs, the TSC.
+    /// Handles INIT: resets the CPU and leaves it waiting for a start-up IPI (Intel SDM vol. 3,
+    /// table 10-1 and 11.4.2). The x87 and SSE state, most MSRs and the TSC are preserved.
     pub fn init(&mut self) {
         let state = crate::reset::init(&self.model, &self.state());
         self.set_state(&state);
@@ -325,7 +330,7 @@ impl Cpu {
         self.system.activity
     }
 
-    /// The processor identity that this CPU was made with.
+    /// The model that this CPU was created with.
     pub fn model(&self) -> &CpuModel {
         &self.model
     }
@@ -410,21 +415,21 @@ impl Cpu {
         self.update_mode();
     }
 
-    /// Feeds everything that decides what this CPU does next, the architectural state and the TLB,
-    /// as bytes to `sink`. Equal CPUs feed equal bytes.
+    /// Feeds the architectural state and the TLB, which together determine what the CPU does next,
+    /// to `sink`. Equal CPUs feed equal bytes.
     pub fn hash_into(&self, sink: &mut dyn FnMut(&[u8])) {
         self.state().hash_into(sink);
         sink(&self.code_page.to_le_bytes());
         self.tlb.hash_into(sink);
     }
 
-    /// RFLAGS with the arithmetic flags materialised.
+    /// RFLAGS with the arithmetic flags materialized.
     pub(crate) fn rflags(&self) -> u64 {
-        // The arithmetic flags have one home, or an old one would shine through.
+        // The arithmetic flags must live only in `lazy`, or a stale one would leak into the result.
         debug_assert_eq!(
             self.rflags & (flags::ARITHMETIC | 2),
             2,
-            "RFLAGS without those flags"
+            "`rflags` must not contain arithmetic flags"
         );
         self.rflags | self.lazy.bits()
     }
@@ -448,7 +453,7 @@ impl Cpu {
         self.update_needs_checks();
     }
 
-    /// Recomputes `attention`.
+    /// Recomputes `needs_checks`.
     pub(crate) fn update_needs_checks(&mut self) {
         self.needs_checks = self.window_wanted
             || self.system.interrupt_shadow != 0
@@ -469,17 +474,17 @@ impl Cpu {
         self.sync_protections();
         debug_assert!(
             self.tlb_is_consistent(),
-            "a store that nobody looks at is of a page that is dirty and has no code"
+            "a fast TLB write entry points to a clean page or to a page with code"
         );
         let bus: NonNull<dyn Bus + '_> = NonNull::from(bus);
-        // SAFETY: only the lifetime changes; `detach` forgets the pointer before the borrow ends.
+        // SAFETY: only the lifetime changes; `detach` clears the pointer before the borrow ends.
         self.bus = Some(unsafe {
             std::mem::transmute::<NonNull<dyn Bus + '_>, NonNull<dyn Bus + 'static>>(bus)
         });
     }
 
-    /// Lends the CPU the code that it executes, too, which is dropped as far as memory has changed. Without
-    /// that it executes nothing.
+    /// Lends the CPU its code cache, after invalidating code that has been overwritten. Required
+    /// before executing instructions.
     pub(crate) fn attach_code(&mut self, code: &mut CodeCache) {
         code.sync(self.memory());
         self.mode.pauses = code.jit.store().has_pauses();
@@ -487,7 +492,7 @@ impl Cpu {
         self.select_counters();
     }
 
-    /// Gets ready for executing compiled code, which does not change meanwhile.
+    /// Prepares for executing JIT code. The caller holds the code store's execution lock.
     pub(crate) fn enter_code(&mut self) {
         if self.code().jit.is_outdated() {
             self.code().jit.detach_all();
@@ -497,12 +502,12 @@ impl Cpu {
         self.update_store_delta();
     }
 
-    /// Forgets the shortcuts to pages that were unbound. Between that and the next block nobody takes one:
-    /// whoever overwrites code leaves the block that it is in.
+    /// Clears the fast TLB's code entries for pages that were unbound. Calling this before each
+    /// block is enough, because an instruction that overwrites code always ends its block.
     #[inline]
     pub(crate) fn sync_bindings(&mut self) {
-        let mut code = self.code.expect("a running CPU has code");
-        // SAFETY: as in `memory`; the TLB is no part of it.
+        let mut code = self.code.expect("no code cache is attached");
+        // SAFETY: as in `memory`; the TLB is not part of the code cache.
         let jit = &mut unsafe { code.as_mut() }.jit;
         if self.jump_cache.binding_epoch != jit.binding_epoch() {
             self.jump_cache.binding_epoch = jit.binding_epoch();
@@ -510,29 +515,31 @@ impl Cpu {
         }
     }
 
-    /// Code was overwritten, perhaps that of the block that is being executed, which is left behind the
-    /// current instruction. Compiled blocks jump on without looking, so that the chain of blocks ends as
-    /// well. The run loop then finds anew what the page is bound to, as compiled code relies on that.
+    /// Handles a write to decoded code, possibly the current block's, by ending that block after
+    /// the current instruction. Chained JIT blocks do not check for this, so the chunk's budget is
+    /// withdrawn to end the chain too. The run loop then looks up the page's binding again, which
+    /// JIT code relies on.
     #[cold]
     pub(crate) fn code_overwritten(&mut self) {
         self.exit_block = true;
         self.reserve += self.budget;
         self.budget = 0;
-        // Without code, the CPU delivers an interrupt or the like: the next run drops what was overwritten.
+        // No code cache is attached during interrupt injection and the like. The next run
+        // invalidates the code.
         if self.code.is_some() {
             let (code, memory) = self.code_and_memory();
             code.drop_overwritten(memory);
         }
     }
 
-    /// Finds what the page that instructions come from is bound to.
+    /// Recomputes `store_delta` from the binding of the current code page.
     #[inline]
     pub(crate) fn update_store_delta(&mut self) {
         let page = self.code_page;
         if page != u64::MAX {
             debug_assert!(
                 page.is_multiple_of(PAGE_SIZE) && self.code_add.is_multiple_of(PAGE_SIZE),
-                "instructions come from a page"
+                "`code_page` and `code_add` must be page-aligned"
             );
             let index = page.wrapping_add(self.code_add) / PAGE_SIZE;
             let bound = self.code().jit.bound(index);
@@ -540,10 +547,11 @@ impl Cpu {
         }
     }
 
-    /// Whether the TLB leads to RAM, and past the slow path only where nothing has to be noted.
+    /// Whether all TLB entries point into RAM, and fast write entries only to dirty pages without
+    /// code.
     fn tlb_is_consistent(&mut self) -> bool {
-        let memory = self.memory.expect("a running CPU has memory");
-        // SAFETY: as in `follow_protections`.
+        let memory = self.memory.expect("no memory is attached");
+        // SAFETY: as in `sync_protections`.
         let memory = unsafe { memory.as_ref() };
         self.tlb.is_consistent(
             |offset| offset < memory.size(),
@@ -551,7 +559,7 @@ impl Cpu {
         )
     }
 
-    /// Forgets memory and bus.
+    /// Ends the borrows of `attach` and `attach_code`.
     pub(crate) fn detach(&mut self) {
         self.memory = None;
         self.code = None;
@@ -562,7 +570,7 @@ impl Cpu {
     /// The memory lent by `attach`.
     #[inline]
     pub(crate) fn memory(&mut self) -> &mut CpuMemory {
-        let mut memory = self.memory.expect("a running CPU has memory");
+        let mut memory = self.memory.expect("no memory is attached");
         // SAFETY: `attach` got it from a unique borrow that lasts until `detach`; the result borrows
         // the CPU, so that no second reference can be made from it.
         unsafe { memory.as_mut() }
@@ -570,32 +578,32 @@ impl Cpu {
 
     /// Whether `size` bytes at `offset` are RAM.
     pub(crate) fn is_ram(&self, offset: u64, size: u64) -> bool {
-        let memory = self.memory.expect("a running CPU has memory");
-        // SAFETY: as in `follow_protections`.
+        let memory = self.memory.expect("no memory is attached");
+        // SAFETY: as in `sync_protections`.
         let ram = unsafe { memory.as_ref() }.size();
         offset <= ram && size <= ram - offset
     }
 
-    /// The code lent by `attach_code`.
+    /// The code cache lent by `attach_code`.
     #[inline]
     pub(crate) fn code(&mut self) -> &mut CodeCache {
-        let mut code = self.code.expect("a running CPU has code");
+        let mut code = self.code.expect("no code cache is attached");
         // SAFETY: as in `memory`.
         unsafe { code.as_mut() }
     }
 
-    /// Both the code and the memory.
+    /// Borrows the code cache and the memory at once.
     pub(crate) fn code_and_memory(&mut self) -> (&mut CodeCache, &mut CpuMemory) {
-        let mut code = self.code.expect("a running CPU has code");
-        let mut memory = self.memory.expect("a running CPU has memory");
-        // SAFETY: as in `memory`, and the two were borrowed apart from each other.
+        let mut code = self.code.expect("no code cache is attached");
+        let mut memory = self.memory.expect("no memory is attached");
+        // SAFETY: as in `memory`; the two borrows are disjoint.
         unsafe { (code.as_mut(), memory.as_mut()) }
     }
 
-    /// Carries the protections that memory asks for over to the TLB.
+    /// Applies the memory's new write protections to the TLB.
     pub(crate) fn sync_protections(&mut self) {
-        let memory = self.memory.expect("a running CPU has memory");
-        // SAFETY: as in `memory`; only a shared reference is made, and none other lives meanwhile.
+        let memory = self.memory.expect("no memory is attached");
+        // SAFETY: as in `memory`; this is a shared reference, and no other reference is live.
         let memory = unsafe { memory.as_ref() };
         if memory.has_new_protections(&self.cursor) {
             match memory.protections_since(&mut self.cursor) {
@@ -616,7 +624,7 @@ impl Cpu {
             stop: false,
         };
         self.bus_calls = self.bus_calls.wrapping_add(1);
-        let mut bus = self.bus.expect("a running CPU has a bus");
+        let mut bus = self.bus.expect("no bus is attached");
         // SAFETY: as in `memory`.
         let result = call(unsafe { bus.as_mut() }, &mut access);
         if access.stop {
@@ -626,13 +634,13 @@ impl Cpu {
         result
     }
 
-    /// The instruction pointer of the operation at `at`.
+    /// The instruction pointer of the op at `at`.
     pub(crate) fn rip_at(&self, at: OpPtr) -> u64 {
         self.mode
             .wrap(self.regs[slot::RIP].wrapping_add(u64::from(at.at)))
     }
 
-    /// The instruction pointer behind the operation at `at`.
+    /// The instruction pointer after the op at `at`.
     pub(crate) fn rip_after(&self, at: OpPtr) -> u64 {
         self.mode
             .wrap(self.regs[slot::RIP].wrapping_add(u64::from(at.at) + u64::from(at.len)))

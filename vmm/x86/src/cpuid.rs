@@ -1,10 +1,10 @@
-//! CPUID (Intel SDM vol. 2, CPUID): the fixed identity of the processor.
+//! CPUID leaves (Intel SDM vol. 2, CPUID). They depend only on the CPU model, never on the host.
 
 use crate::model::CpuModel;
 
-/// Leaf 1, EDX: FPU VME DE PSE TSC MSR PAE MCE CX8 APIC SEP MTRR PGE MCA CMOV PAT PSE36 CLFSH MMX
-/// FXSR SSE SSE2, and HTT where there are several processors. VME is left out with virtual-8086
-/// mode, PSE36 stays.
+/// Leaf 1, EDX: FPU DE PSE TSC MSR PAE MCE CX8 APIC SEP MTRR PGE MCA CMOV PAT PSE36 CLFSH MMX FXSR
+/// SSE SSE2. HTT is added if there are several CPUs. VME is omitted because virtual-8086 mode is
+/// not implemented.
 const FEATURES_1D: u32 = 1 << 0
     | 1 << 2
     | 1 << 3
@@ -54,9 +54,9 @@ const XSAVE_FEATURES: u32 = 1 << 0 | 1 << 1;
 /// Leaf 8000_0001, EDX: SYSCALL NX PDPE1GB RDTSCP LM.
 const FEATURES_X1D: u32 = 1 << 11 | 1 << 20 | 1 << 26 | 1 << 27 | 1 << 29;
 
-/// IA32_ARCH_CAPABILITIES: a processor that does not speculate has none of the speculation bugs:
-/// RDCL_NO, IBRS_ALL, SKIP_L1DFL_VMENTRY, SSB_NO, MDS_NO, PSCHANGE_MC_NO, TAA_NO, SBDR_SSDP_NO,
-/// FBSDP_NO, PSDP_NO, BHI_NO, PBRSB_NO, GDS_NO, RFDS_NO.
+/// IA32_ARCH_CAPABILITIES. The CPU does not speculate, so it reports immunity to all speculation
+/// bugs: RDCL_NO, IBRS_ALL, SKIP_L1DFL_VMENTRY, SSB_NO, MDS_NO, PSCHANGE_MC_NO, TAA_NO,
+/// SBDR_SSDP_NO, FBSDP_NO, PSDP_NO, BHI_NO, PBRSB_NO, GDS_NO, RFDS_NO.
 pub(crate) const ARCH_CAPABILITIES: u64 = 1 << 0
     | 1 << 1
     | 1 << 3
@@ -101,7 +101,7 @@ fn text(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes([byte(0), byte(1), byte(2), byte(3)])
 }
 
-/// EAX, EBX, ECX and EDX of a leaf, for the processor with APIC ID `id`.
+/// EAX, EBX, ECX and EDX of a leaf, for the CPU with APIC ID `id`.
 pub(crate) fn cpuid(model: &CpuModel, id: u32, leaf: u32, subleaf: u32, osxsave: bool) -> [u32; 4] {
     let leaf = match leaf {
         0..=MAX_BASIC | 0x8000_0000..=MAX_EXTENDED => leaf,
@@ -109,9 +109,9 @@ pub(crate) fn cpuid(model: &CpuModel, id: u32, leaf: u32, subleaf: u32, osxsave:
             let name = open.name.as_bytes();
             return [leaf, text(name, 0), text(name, 4), text(name, 8)];
         }
-        // The hypervisor range reads as zero: there is none to be seen.
+        // The rest of the hypervisor range reads as zero, so no hypervisor is visible.
         0x4000_0000..=0x4fff_ffff => return [0; 4],
-        // Beyond the range, Intel processors answer with the highest basic leaf.
+        // For an out-of-range leaf, Intel CPUs return the highest basic leaf.
         _ => MAX_BASIC,
     };
     match leaf {
@@ -175,7 +175,7 @@ fn leaf_1(model: &CpuModel, id: u32, osxsave: bool) -> [u32; 4] {
     ]
 }
 
-/// The number of APIC IDs that `cpus` processors span: a power of two.
+/// The number of APIC IDs that `cpus` CPUs span: a power of two.
 fn width(cpus: u32) -> u32 {
     cpus.max(1).next_power_of_two()
 }
@@ -203,8 +203,8 @@ fn topology(model: &CpuModel, id: u32, subleaf: u32) -> [u32; 4] {
     }
 }
 
-/// Leaf D: x87 and SSE state in the legacy region and the header, and the upper halves of the YMM
-/// registers behind them.
+/// Leaf D: the XSAVE layout. x87 and SSE state are in the legacy region; the upper halves of the
+/// YMM registers follow the header.
 fn xsave(model: &CpuModel, subleaf: u32) -> [u32; 4] {
     let legacy = 512 + 64;
     let upper = 16 * 16;

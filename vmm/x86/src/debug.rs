@@ -50,8 +50,8 @@ impl Cpu {
         true
     }
 
-    /// Notes which I/O breakpoints an access to `size` ports from `port` hits. Without CR4.DE there
-    /// are none.
+    /// Records the I/O breakpoints hit by an access to `size` ports starting at `port`. They
+    /// require CR4.DE.
     pub(crate) fn check_io_breakpoints(&mut self, port: u16, size: u8) {
         if self.system.cr4 & cr4::DE == 0 {
             return;
@@ -63,7 +63,7 @@ impl Cpu {
         }
     }
 
-    /// Notes that breakpoint `n` is hit if it overlaps with an access.
+    /// Records a hit of breakpoint `n` if it overlaps the access.
     fn check_overlap(&mut self, n: usize, address: u64, size: u64) {
         let length = self.breakpoint_size(n);
         let start = self.system.dr[n] & !(length - 1);
@@ -72,7 +72,8 @@ impl Cpu {
         }
     }
 
-    /// Notes which data breakpoints an access hits; the trap comes behind the instruction.
+    /// Records the data breakpoints that an access hits. The trap is delivered after the
+    /// instruction.
     pub(crate) fn check_data_breakpoints(&mut self, linear: u64, size: u64, write: bool) {
         for n in 0..4 {
             let kind = self.breakpoint_kind(n);
@@ -84,8 +85,8 @@ impl Cpu {
         }
     }
 
-    /// The #DB of INT1 is delivered: data breakpoints whose traps a MOV SS in front of it held off are
-    /// told by the same exception.
+    /// Called when INT1 delivers #DB: adds the data breakpoints that a preceding MOV SS delayed to
+    /// the same exception.
     pub(crate) fn merge_delayed_traps(&mut self) {
         let hits = std::mem::take(&mut self.watch_hits);
         if hits != 0 {
@@ -93,7 +94,7 @@ impl Cpu {
         }
     }
 
-    /// Whether a trap is due behind an instruction; sets DR6. `stepping` is whether TF was set
+    /// Whether a debug trap is due after an instruction; sets DR6. `stepping` is the value of TF
     /// before the instruction.
     pub(crate) fn take_debug_traps(&mut self, stepping: bool) -> bool {
         let hits = std::mem::take(&mut self.watch_hits);

@@ -1,8 +1,8 @@
-//! Lazy arithmetic flags.
+//! Lazy evaluation of the arithmetic flags.
 //!
-//! Almost no flag that an instruction sets is ever read. So an instruction stores its result and
-//! the vector of carries between bit positions, and a flag is computed when something asks for it.
-//! One representation serves every instruction, and every combination of flags can be expressed.
+//! Most flags that an instruction sets are never read. An instruction therefore stores only its
+//! result and its carry vector, and each flag is computed on demand. One representation serves all
+//! instructions and can express every combination of flags.
 
 use crate::word::OperandInt;
 
@@ -43,19 +43,20 @@ pub(crate) const ID: u64 = 1 << 21;
 /// The six arithmetic flags, which [`LazyFlags`] holds.
 pub(crate) const ARITHMETIC: u64 = CF | PF | AF | ZF | SF | OF;
 
-/// SF is what the result says, and not the opposite.
+/// Bit of `meta`: SF follows from the result if set, and is inverted if clear.
 pub(crate) const SIGN: u8 = 1 << 0;
-/// PF is what the result says, and not the opposite.
+/// Bit of `meta`: PF follows from the result if set, and is inverted if clear.
 pub(crate) const PARITY: u8 = 1 << 1;
-/// The bits that the index of a top bit always has, so that there is room for other things.
+/// The low bits that every top-bit index (7, 15, 31, 63) has set. `meta` reuses them for [`SIGN`]
+/// and [`PARITY`].
 pub(crate) const TOP_LOW_BITS: u8 = 7;
-/// The index of the top bit.
+/// The bits of `meta` that hold the index of the top bit.
 pub(crate) const TOP: u8 = 63;
 /// `carry` is the second operand of an addition.
 pub(crate) const OF_ADD: u8 = 1 << 6;
 /// `carry` is the second operand of a subtraction.
 pub(crate) const OF_SUB: u8 = 1 << 7;
-/// There are no carries, whatever `carry` is.
+/// All carries are zero, and `carry` is ignored.
 pub(crate) const NO_CARRIES: u8 = OF_ADD | OF_SUB;
 
 /// The arithmetic flags in lazy form.
@@ -64,11 +65,12 @@ pub(crate) const NO_CARRIES: u8 = OF_ADD | OF_SUB;
 pub(crate) struct LazyFlags {
     /// The sign-extended result: gives ZF, SF and PF.
     pub(crate) result: u64,
-    /// Bit n is the carry out of bit n: gives CF, OF and AF. Or the second operand that these carries
-    /// follow from, together with the result; `meta` says which.
+    /// Either the carry vector, in which bit n is the carry out of bit n (gives CF, OF and AF), or
+    /// the second operand, from which the vector is derived together with the result. `meta` says
+    /// which.
     pub(crate) carry: u64,
-    /// The top bit's index; in its lowest bits, which are the same in all, whether SF and PF are as the
-    /// result has them, for there are combinations that no result has; above it, what `carry` is.
+    /// Bits 0-5 hold the index of the top bit. Bits 0 and 1 double as [`SIGN`] and [`PARITY`],
+    /// which express flag combinations that no result has. Bits 6 and 7 say what `carry` holds.
     pub(crate) meta: u8,
 }
 
@@ -277,7 +279,7 @@ mod tests {
                 LazyFlags::subtracted(difference, b),
                 LazyFlags::arith(sum, carries(a, b, sum)),
                 LazyFlags::logic(a & b),
-                // As compiled code leaves it.
+                // JIT code leaves a stale `carry` like this.
                 LazyFlags {
                     carry: !0,
                     ..LazyFlags::logic(a | b)

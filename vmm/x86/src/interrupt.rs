@@ -8,14 +8,14 @@ use crate::mode::{access, cr0};
 use crate::state::{ActivityState, SegmentRegister};
 use crate::{Bus, CpuExit, CpuMemory};
 
-/// What is delivered.
+/// The kind of event being delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum InterruptSource {
     /// A fault, trap or abort with its error code.
     Exception(Option<u32>),
     /// INT n, INT3 or INTO: the gate's DPL is checked.
     Software,
-    /// INT1: an exception whose gate is reached without a check.
+    /// An external interrupt, an NMI or INT1: the gate's DPL is not checked.
     External,
 }
 
@@ -29,8 +29,11 @@ impl Cpu {
         bus: &mut dyn Bus,
         vector: u8,
     ) -> Option<CpuExit> {
-        // Otherwise the guest would be interrupted where it has forbidden that.
-        assert!(self.interruptible(), "the CPU takes interrupts");
+        // Otherwise the guest would be interrupted while it has interrupts blocked.
+        assert!(
+            self.interruptible(),
+            "injected an interrupt while interrupts are blocked"
+        );
         self.with_attached(memory, bus, |cpu| {
             cpu.wake();
             cpu.deliver_or_fault(vector, InterruptSource::External)
@@ -47,7 +50,8 @@ impl Cpu {
         })
     }
 
-    /// A handler of an interrupt is over, if there was one, and another program may go on.
+    /// Reselects the coverage counters at IRET or SYSRET, which ends any interrupt handler and may
+    /// switch to another process.
     #[inline]
     pub(crate) fn leave_interrupt_handler(&mut self) {
         self.in_interrupt_handler = false;
@@ -56,14 +60,16 @@ impl Cpu {
         }
     }
 
-    /// Says whether its branches count as coverage in the next runs, as they do by default. Where they begin
-    /// to, it is as if the CPU had been put back there.
+    /// Sets whether this vCPU's branches count as coverage in later runs (the default is yes). When
+    /// counting is turned on, the CPU is treated as outside any interrupt handler, as it is after a
+    /// restore.
     pub fn set_coverage_enabled(&mut self, enabled: bool) {
         self.in_interrupt_handler &= self.coverage_enabled;
         self.coverage_enabled = enabled;
     }
 
-    /// Has branches counted where somebody looks, or where nobody does.
+    /// Points `coverage_counters` at the real counters, or at scratch counters if the current code
+    /// is out of scope.
     pub(crate) fn select_counters(&mut self) {
         let is_ignored = match self.code().jit.store().covered() {
             _ if !self.coverage_enabled => true,
@@ -74,7 +80,9 @@ impl Cpu {
         self.coverage_counters = self.code().jit.store().coverage().counters(is_ignored);
     }
 
-    /// See [`CoverageScope::Chosen`], and Intel SDM vol. 1, 19.5.2. None if the bitmap does not say.
+    /// Whether the TSS I/O permission bitmap grants the coverage port (see
+    /// [`CoverageScope::Chosen`] and Intel SDM vol. 1, 19.5.2), or `None` if the bitmap does not
+    /// cover it.
     fn has_coverage_port(&mut self) -> Option<bool> {
         let port = self
             .model
@@ -104,7 +112,7 @@ impl Cpu {
         }
     }
 
-    /// Delivers the exception in `Cpu::fault`, and those that this leads to.
+    /// Delivers the exception in `Cpu::fault`, and any nested exceptions that its delivery raises.
     pub(crate) fn deliver_fault(&mut self) -> Result<(), CpuExit> {
         let mut first: Option<u8> = None;
         loop {
@@ -149,7 +157,7 @@ impl Cpu {
                 "delivery of interrupt or exception {vector} in protected mode without long mode"
             )));
         }
-        // Bit 1 of an error code says that the IDT is meant, bit 0 that the event was external.
+        // In the error code, bit 1 (IDT) marks an IDT index and bit 0 (EXT) an external event.
         let code = u32::from(vector) * 8 + 2 + u32::from(source != InterruptSource::Software);
         let idtr = self.system.idtr;
         if u64::from(vector) * 16 + 15 > u64::from(idtr.limit) {
@@ -341,7 +349,8 @@ pub(crate) fn null_stack(level: u8) -> SegmentRegister {
     }
 }
 
-/// Intel SDM vol. 3, table 6-5.
+/// Whether `second`, raised while delivering `first`, is a double fault (Intel SDM vol. 3, table
+/// 6-5).
 fn makes_double_fault(first: u8, second: u8) -> bool {
     let contributory = |vector: u8| matches!(vector, 0 | 10..=13);
     match first {

@@ -1,34 +1,94 @@
-//! A deterministic software x86-64 CPU.
+//! A deterministic software x86-64 CPU: decoder, interpreter, JIT and MMU.
 //!
-//! A [`Cpu`] executes instructions out of a [`CpuMemory`], keeps what it makes of them in a [`CodeCache`], and
-//! reaches everything else through a [`Bus`]. Nothing but its arguments decides what it does: it has no
-//! clock, no host identity and no randomness of its own. Several CPUs may share one `CpuMemory`; they run one at
-//! a time.
+//! A [`Cpu`] has no clock, host identity or randomness of its own, so its behavior depends only on
+//! its inputs. [`Cpu::run`] executes an exact number of instructions, or returns earlier with a
+//! [`CpuExit`]. It needs:
 //!
-//! # The order of the parts
+//! - a [`GuestMemory`], the machine's RAM. Several CPUs may share one, and then run one at a time.
+//! - a [`CodeCache`] for decoded and JIT-compiled code. Machines can share JIT code through a
+//!   [`CodeStore`].
+//! - a [`Bus`], which the caller implements, for everything else: MMIO, ports, the local APIC and
+//!   the TSC.
 //!
-//! A part imports those in front of it in this list, and none behind it:
+//! [`CpuModel`] selects x86-64-v2 or x86-64-v3. [`Cpu::state`] returns the registers, and
+//! [`Cpu::save`] and [`Cpu::restore`] take and restore a [`CpuSnapshot`].
 //!
-//! 1. `word`, `flags`, `state`, `model`, `cpuid`, `bus`, `exit`: values, and what processors say of
-//!    themselves. `fpu` and `simd` are the arithmetic of x87, MMX and SSE, on such values alone; `hosted` has
-//!    the host execute newer instructions on them.
-//! 2. `memory`: bytes, what was written, and where decoded code lies. `tlb`: translations. `coverage`: which
-//!    ways branches went.
-//! 3. `cpu`, `mode`, `reset`, `saved`: the registers, and the caches that belong to them.
-//! 4. `mmu`: linear addresses. `interrupt`, `msr`, `debug`, `watched`: what reaches a CPU besides
-//!    instructions.
-//! 5. `op`, `block`: an operation, and operations in a row, as data.
-//! 6. `exec`: the handlers, which do what instructions do.
-//! 7. `lower`: which handler an instruction gets, with which operands.
-//! 8. `code`: from bytes to blocks, and the blocks of a machine.
-//! 9. `jit`: from blocks to the host's instructions, and the [`CodeCache`], which has both.
-//! 10. `run`: the loop that finds what is executed next.
+//! # Example
 //!
-//! Two arrows go up, since all these parts add methods to one `Cpu`. It has fields for what belongs to later
-//! parts, and keeps them in step: the position in the operations of a block, the cache of code, the landings
-//! of compiled code. And a handler at the end of a block goes straight to the next one, which it asks the
-//! cache of code for, and has it compiled when it was executed often enough (`Cpu::code`, `Cpu::compile`): to
-//! go by way of the loop each time would be slower.
+//! Run a real-mode program that writes a byte to the serial port:
+//!
+//! ```
+//! use chaosrun_x86::{Bus, BusContext, CodeCache, Cpu, CpuExit, CpuModel, GuestMemory};
+//!
+//! #[derive(Default)]
+//! struct Serial(Vec<u8>);
+//!
+//! impl Bus for Serial {
+//!     fn write_port(&mut self, _: &mut BusContext, port: u16, _size: u8, value: u32) {
+//!         if port == 0x3f8 {
+//!             self.0.push(value as u8);
+//!         }
+//!     }
+//!     // The other methods return constants.
+//! #   fn read_port(&mut self, _: &mut BusContext, _: u16, _: u8) -> u32 { 0 }
+//! #   fn read_mmio(&mut self, _: &mut BusContext, _: u64, _: u8) -> u64 { 0 }
+//! #   fn write_mmio(&mut self, _: &mut BusContext, _: u64, _: u8, _: u64) {}
+//! #   fn read_msr(&mut self, _: &mut BusContext, _: u32) -> Option<u64> { None }
+//! #   fn write_msr(&mut self, _: &mut BusContext, _: u32, _: u64) -> bool { false }
+//! #   fn read_tsc(&mut self, _: &mut BusContext) -> u64 { 0 }
+//! #   fn tsc_adjusted(&mut self, _: &mut BusContext, _: u64) {}
+//! #   fn read_cr8(&mut self, _: &mut BusContext) -> u64 { 0 }
+//! #   fn write_cr8(&mut self, _: &mut BusContext, _: u64) {}
+//! #   fn random(&mut self, _: &mut BusContext) -> u64 { 0 }
+//! }
+//!
+//! #[repr(align(4096))]
+//! struct Ram([u8; 4096]);
+//!
+//! let mut ram = Box::new(Ram([0; 4096]));
+//! // SAFETY: `ram` outlives `memory` and is accessed only through it.
+//! let mut memory = unsafe { GuestMemory::new(ram.0.as_mut_ptr(), 4096, 0) };
+//! // mov dx, 0x3f8; mov al, 'A'; out dx, al; hlt
+//! assert!(memory.write(0, &[0xba, 0xf8, 0x03, 0xb0, b'A', 0xee, 0xf4]));
+//!
+//! // Start at address 0 instead of the reset vector.
+//! let mut cpu = Cpu::new(0, CpuModel::default());
+//! let mut state = cpu.state();
+//! state.segments[1].base = 0;
+//! state.rip = 0;
+//! cpu.set_state(&state);
+//!
+//! let (mut code, mut serial) = (CodeCache::new(), Serial::default());
+//! assert_eq!(cpu.run(&mut memory, &mut code, &mut serial, 2), CpuExit::Budget);
+//! assert_eq!(cpu.run(&mut memory, &mut code, &mut serial, 100), CpuExit::Halt);
+//! assert_eq!(cpu.retired(), 4);
+//! assert_eq!(serial.0, b"A");
+//! ```
+//!
+//! # Module layers
+//!
+//! A module may import only from its own layer and earlier ones. `tests/layering.rs` checks this
+//! list.
+//!
+//! 1. `word`, `flags`, `state`, `model`, `cpuid`, `bus`, `exit`: basic types and CPU
+//!    identification. `fpu`, `simd` and `native` implement x87, MMX/SSE and x86-64-v3 arithmetic on
+//!    plain values.
+//! 2. `memory`: guest RAM, with tracking of dirty pages and decoded code. `tlb`: the software TLB.
+//!    `coverage`: edge counters.
+//! 3. `cpu`, `mode`, `reset`, `snapshot`: the registers and the state derived from them.
+//! 4. `mmu`: address translation. `interrupt`, `msr`, `debug`, `watch`: event delivery, MSRs and
+//!    breakpoints.
+//! 5. `op`, `block`: decoded instructions (*ops*) and basic blocks.
+//! 6. `exec`: the interpreter's handlers.
+//! 7. `lower`: selection of the handler and operands for each instruction.
+//! 8. `code`: the block builder and the block cache.
+//! 9. `jit`: the JIT and the [`CodeCache`].
+//! 10. `run`: the run loop.
+//!
+//! There are two exceptions, because all layers add methods to the one `Cpu` struct. It has fields
+//! for later layers: the current block, the code cache and the JIT's state. And a block's last
+//! handler looks up, and may compile, the next block itself (`Cpu::code`, `Cpu::compile`), because
+//! returning to the run loop after each block would be slower.
 
 mod block;
 mod bus;

@@ -1,39 +1,41 @@
-//! Guest-physical RAM as the CPU uses it: a host mapping, a list of the pages that were written, and the code
-//! bits that tell when a store hits decoded instructions.
+//! Guest RAM as the CPU uses it: a host mapping, dirty page tracking, and a bitmap of decoded code
+//! that detects self-modifying stores.
 //!
-//! Memory knows where decoded instructions lie and nothing of what was made of them. That is in a code
-//! cache, which is somebody else's and asks which pages were overwritten before it executes anything. So
-//! memory can be copied and put back without code, and whoever puts it back calls [`CpuMemory::forget_code`].
+//! The memory records only where decoded instructions are. The decoded blocks live in a separate
+//! code cache, which asks for the overwritten pages before it executes anything. Memory can
+//! therefore be copied and restored without its code. A caller that replaces the contents directly
+//! must call [`GuestMemory::forget_code`].
 
 /// The size of a page in bytes.
 pub const PAGE_SIZE: u64 = 4096;
 
-/// What is in a page of memory.
+/// The contents of one page.
 pub type PageBytes = [u8; PAGE_SIZE as usize];
 
-/// What is in a line of memory, of which a page has 64.
+/// The contents of one 64-byte line. A page has 64 lines.
 pub type LineBytes = [u8; 64];
 
-/// What a page holds: what another one does, but for some lines. By default that is zeros.
+/// The contents of a page, as a base page with some lines replaced. The default is all zeros.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PageContent<'a> {
-    /// The other page; zeros if there is none.
+    /// The base page; `None` means zeros.
     pub base: Option<&'a PageBytes>,
-    /// A bit for each line that is another one; bit 0 is the first.
+    /// One bit per replaced line; bit 0 is the first line.
     pub patched: u64,
-    /// Those lines, in ascending order, as many as there are bits.
+    /// The replacement lines in ascending order, one per set bit of `patched`.
     pub lines: &'a [LineBytes],
 }
 
 impl PageContent<'_> {
-    /// The content in one piece.
+    /// Assembles the whole page.
     pub fn bytes(&self) -> PageBytes {
         let mut bytes = *self.base.unwrap_or(&ZEROS);
         self.write_to(&mut bytes);
         bytes
     }
 
-    /// The lines in which a page holds something else, a bit for each; `None` if they are more than `most`.
+    /// Returns one bit per line in which `page` differs from this content, or `None` if more than
+    /// `limit` lines differ.
     pub fn differences(&self, page: &PageBytes, limit: u32) -> Option<u64> {
         let (mut all, mut count) = (0, 0);
         let lines = page.as_chunks().0.iter().zip(self.wanted());
@@ -49,28 +51,28 @@ impl PageContent<'_> {
         Some(all)
     }
 
-    /// Whether a page holds something else all over, as far as a few samples tell.
+    /// Whether `page` seems to differ from this content throughout, judged by a few sampled lines.
     pub fn looks_unrelated_to(&self, page: &PageBytes) -> bool {
         let base = self.base.unwrap_or(&ZEROS).as_chunks().0;
         let differs = |line: &usize| differ(&page.as_chunks().0[*line], &base[*line]);
         self.patched == 0 && SAMPLES.iter().all(differs)
     }
 
-    /// Has the host begin to fetch this and a page with which it will soon be compared.
+    /// Prefetches the sampled lines of this content and of `page`, ahead of a comparison.
     pub fn prefetch_with(&self, page: &PageBytes) {
         use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
         for bytes in self.base.into_iter().chain([page]) {
             for line in SAMPLES {
-                // SAFETY: it is only a hint, and all hosts have SSE.
+                // SAFETY: a prefetch is only a hint, and all hosts have SSE.
                 unsafe { _mm_prefetch::<_MM_HINT_T0>(bytes[line * 64..].as_ptr().cast()) };
             }
         }
     }
 
-    /// Makes a page hold this. Returns whether it held something else.
+    /// Writes this content to `page`. Returns whether the page changed.
     fn write_to(&self, page: &mut PageBytes) -> bool {
         if self.patched == 0 {
-            // By far the fastest if much has changed.
+            // Comparing and copying the whole page is much faster if many lines have changed.
             let wanted = self.base.unwrap_or(&ZEROS);
             let changed = page != wanted;
             if changed {
@@ -88,7 +90,7 @@ impl PageContent<'_> {
         changed
     }
 
-    /// All lines of the page.
+    /// Iterates over all lines of the page.
     fn wanted(&self) -> impl Iterator<Item = &LineBytes> {
         let base = self.base.unwrap_or(&ZEROS).as_chunks().0;
         let mut lines = self.lines.iter();
@@ -103,10 +105,10 @@ impl PageContent<'_> {
     }
 }
 
-/// Lines of a page, at distances that no array of structures has.
+/// The lines to sample. The irregular spacing avoids hitting the same field of an array of structs.
 const SAMPLES: [usize; 5] = [0, 1, 18, 39, 60];
 
-/// `!=` would call a function for each line.
+/// Compares two lines inline; `!=` would call `memcmp` for each.
 #[inline(always)]
 fn differ(a: &LineBytes, b: &LineBytes) -> bool {
     let both = a.as_chunks().0.iter().zip(b.as_chunks().0);
@@ -128,37 +130,38 @@ pub struct CpuMemory {
     base: *mut u8,
     low: u64,
     high: u64,
-    /// For every page, whether it is in `written`.
+    /// One bit per page: whether it is in `written`.
     dirty: Vec<u64>,
-    /// The indices of the pages that were written since somebody asked.
+    /// The indices of the pages written since the last [`Self::take_written`].
     written: Vec<u32>,
     /// For every page, which of its 64 lines of 64 bytes hold decoded instructions.
     code: Vec<u64>,
-    /// The pages, by their offsets, in which decoded instructions were overwritten since the code cache has
-    /// asked. A page has no code from then on until it is decoded again, and the cache asks before it
-    /// decodes, so that no page is in here twice.
+    /// RAM offsets of the pages whose decoded instructions were overwritten since the code cache
+    /// last asked. Such a page has no code bits until it is decoded again, and the cache asks
+    /// before it decodes, so no page appears twice.
     overwritten: Vec<u64>,
-    /// The number of the code cache that `code` and `overwritten` are about; 0 for none.
+    /// The ID of the code cache that `code` and `overwritten` refer to; 0 for none.
     cache_id: u64,
-    /// Pages whose stores every CPU must send through the slow path, in the order in which that was
-    /// asked for. A CPU remembers how far it has followed the log.
+    /// A log of the pages to write-protect, that is, whose stores every CPU must send through the
+    /// slow path. Each CPU has a cursor into the log.
     protections: Vec<u64>,
-    /// How often the log was dropped in favour of protecting everything.
+    /// The number of times that the log was cleared and all pages were write-protected instead.
     epoch: u64,
 }
 
-/// How far a CPU has followed the protections that its memory asks for.
+/// A CPU's position in the memory's log of write protections.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ProtectionCursor {
     epoch: u64,
     position: usize,
 }
 
-/// Protections that are kept as a list; beyond that everything is protected.
+/// The maximum length of the protection log. Beyond it, all pages are write-protected.
 const PROTECTIONS: usize = 4096;
 
-// SAFETY: the mapping is owned by whoever made the `CpuMemory`, outlives it by the contract of `new`,
-// and is only touched through `&mut self` or by the CPU that borrows the `CpuMemory` mutably.
+// SAFETY: the creator of the `GuestMemory` owns the mapping, which outlives it by the contract of
+// `new`. The mapping is modified only through `&mut self` or by the CPU that borrows the
+// `GuestMemory` mutably.
 unsafe impl Send for CpuMemory {}
 
 impl std::fmt::Debug for CpuMemory {
@@ -174,15 +177,15 @@ impl CpuMemory {
     /// Wraps a host mapping of `low + high` bytes. Both sizes are multiples of [`PAGE_SIZE`].
     ///
     /// # Safety
-    /// `base` points to a readable and writable mapping of `low + high` bytes that stays valid as
-    /// long as the `CpuMemory` lives, and that nobody else writes while a CPU runs.
+    /// `base` must point to a readable and writable mapping of `low + high` bytes that stays valid
+    /// as long as the `GuestMemory` lives. Nothing else may write to it while a CPU runs.
     ///
     /// # Panics
-    /// If `base` or a size is not a multiple of the page size, or `low` reaches past 4 GiB.
+    /// If `base` or a size is not a multiple of the page size, or `low` exceeds 4 GiB.
     pub unsafe fn new(base: *mut u8, low: u64, high: u64) -> Self {
         assert!(
             (base as u64).is_multiple_of(PAGE_SIZE),
-            "what is aligned for the guest is so for the host"
+            "the host mapping of guest RAM must be page-aligned"
         );
         assert!(
             low.is_multiple_of(PAGE_SIZE) && high.is_multiple_of(PAGE_SIZE) && low <= HIGH_START
@@ -207,9 +210,9 @@ impl CpuMemory {
         self.base
     }
 
-    /// The ranges of guest-physical addresses that are RAM, each with its host address and its size
-    /// in bytes, for an engine that has the host's processor execute the guest. What such an engine
-    /// writes there must be reported with [`Self::mark_written`].
+    /// The RAM regions as (guest-physical address, host address, size in bytes), for an engine such
+    /// as KVM that runs the guest natively. That engine must report its writes with
+    /// [`Self::mark_written`].
     pub fn host_ranges(&self) -> impl Iterator<Item = (u64, *mut u8, u64)> {
         // SAFETY: `low` is at most the size of the mapping.
         let high = unsafe { self.base.add(self.low as usize) };
@@ -218,9 +221,9 @@ impl CpuMemory {
             .filter(|(_, _, size)| *size > 0)
     }
 
-    /// Notes that `len` bytes of RAM from guest-physical address `gpa` on were written by other means than
-    /// this `CpuMemory`: marks the pages dirty, and code that was decoded there is dropped. Returns `false`,
-    /// having done nothing, if part of the range is not RAM.
+    /// Records an external write of `len` bytes at guest-physical address `gpa`: marks the pages
+    /// dirty and invalidates their decoded code. Returns `false` and does nothing if part of the
+    /// range is not RAM.
     pub fn mark_written(&mut self, gpa: u64, len: u64) -> bool {
         let Some(offset) = usize::try_from(len)
             .ok()
@@ -249,8 +252,8 @@ impl CpuMemory {
         }
     }
 
-    /// Copies guest-physical bytes into `into`. Returns `false`, with nothing promised about
-    /// `into`, if part of the range is not RAM.
+    /// Copies guest-physical bytes into `into`. Returns `false`, leaving `into` unspecified, if
+    /// part of the range is not RAM.
     #[inline]
     pub fn read(&self, gpa: u64, into: &mut [u8]) -> bool {
         let Some(offset) = self.range(gpa, into.len()) else {
@@ -263,9 +266,9 @@ impl CpuMemory {
         true
     }
 
-    /// Copies `bytes` to guest-physical memory, marks the pages dirty, and code that was decoded there is
-    /// dropped before the next instruction. Returns `false`, having written nothing, if part of the range is
-    /// not RAM.
+    /// Copies `bytes` to guest-physical memory, marks the pages dirty, and invalidates their
+    /// decoded code before the next instruction. Returns `false` and writes nothing if part of the
+    /// range is not RAM.
     #[inline]
     pub fn write(&mut self, gpa: u64, bytes: &[u8]) -> bool {
         let Some(offset) = self.range(gpa, bytes.len()) else {
@@ -279,9 +282,9 @@ impl CpuMemory {
         true
     }
 
-    /// The indices of the pages that were written since the last call, in no particular order, each once.
-    /// Its cost is that of what was written, not that of the RAM. A page's index is its offset in the host
-    /// mapping divided by [`PAGE_SIZE`].
+    /// Returns the indices of the pages written since the last call, each once and in no particular
+    /// order. The cost is proportional to their number, not to the RAM size. A page's index is its
+    /// offset in the host mapping divided by [`PAGE_SIZE`].
     pub fn take_written(&mut self) -> Vec<u32> {
         let written = std::mem::take(&mut self.written);
         for index in &written {
@@ -291,11 +294,11 @@ impl CpuMemory {
         written
     }
 
-    /// Makes the page at `offset` hold `content`. Unlike a store this does not count as written, and code
-    /// that was decoded there is dropped only if the page changes. Returns whether it does.
+    /// Restores the page at `offset` to `content`, and returns whether it changed. Unlike a store,
+    /// this does not mark the page dirty, and invalidates its decoded code only if it changed.
     ///
     /// # Panics
-    /// If there is no such page, or it was written and nobody has asked since.
+    /// If there is no such page, or it has been written since the last [`Self::take_written`].
     pub fn restore_page(&mut self, offset: u64, content: PageContent<'_>) -> bool {
         let page = offset / PAGE_SIZE;
         assert!(
@@ -304,9 +307,9 @@ impl CpuMemory {
         );
         assert!(
             self.dirty[(page / 64) as usize] >> (page % 64) & 1 == 0,
-            "whoever puts pages back has asked which were written"
+            "`take_written` must be called before restoring a dirty page"
         );
-        // SAFETY: the page lies in the mapping, which nobody else uses meanwhile.
+        // SAFETY: the page lies in the mapping, which `&mut self` borrows exclusively.
         let bytes = unsafe { &mut *self.base.add(offset as usize).cast::<PageBytes>() };
         let changed = content.write_to(bytes);
         if changed {
@@ -315,14 +318,15 @@ impl CpuMemory {
         changed
     }
 
-    /// Remembers that decoded code in some lines of a page has to be dropped. Returns whether there is any.
+    /// Queues the page for invalidation if any of `lines` holds decoded code, and returns whether
+    /// one does.
     fn drop_code(&mut self, page: u64, lines: u64) -> bool {
         let hit = self.code[page as usize] & lines != 0;
         if hit {
             let start = page * PAGE_SIZE;
             debug_assert!(
                 !self.overwritten.contains(&start),
-                "a page that was overwritten has no code until that was dropped"
+                "a page was decoded again before its overwritten code was invalidated"
             );
             self.code[page as usize] = 0;
             self.overwritten.push(start);
@@ -330,16 +334,16 @@ impl CpuMemory {
         hit
     }
 
-    /// Records that `len` bytes at `offset` are about to be or have been written: marks the pages
-    /// dirty, and remembers those whose decoded code has to be dropped. Returns whether there are any.
+    /// Records a write of `len` bytes at `offset`, before or after it happens: marks the pages
+    /// dirty and queues overwritten code for invalidation. Returns whether any code was hit.
     pub(crate) fn note_write(&mut self, offset: u64, len: u64) -> bool {
         let mut hit = false;
         if len == 0 {
             return false;
         }
         let last = offset + len - 1;
-        // Whoever writes beyond RAM has already overwritten what belongs to the host, or is about to.
-        assert!(last < self.size(), "what is written is RAM");
+        // A write beyond RAM would corrupt host memory, so check this in release builds too.
+        assert!(last < self.size(), "write beyond the end of guest RAM");
         for page in offset / PAGE_SIZE..=last / PAGE_SIZE {
             let (word, bit) = ((page / 64) as usize, 1 << (page % 64));
             if self.dirty[word] & bit == 0 {
@@ -365,7 +369,8 @@ impl CpuMemory {
         self.code[(offset / PAGE_SIZE) as usize] != 0
     }
 
-    /// Whether stores to the page at `offset` need no further attention.
+    /// Whether the page at `offset` is dirty and has no decoded code, so that stores to it can take
+    /// the fast path.
     pub(crate) fn is_dirty_data(&self, offset: u64) -> bool {
         let page = offset / PAGE_SIZE;
         self.code[page as usize] == 0 && self.dirty[(page / 64) as usize] >> (page % 64) & 1 != 0
@@ -375,10 +380,10 @@ impl CpuMemory {
     pub(crate) fn mark_code(&mut self, offset: u64, len: u64) {
         let page = offset / PAGE_SIZE;
         let from = offset % PAGE_SIZE;
-        // What is not marked here may be overwritten without anybody dropping the code.
+        // Unmarked code could be overwritten without being invalidated.
         assert!(
             self.cache_id != 0 && len > 0 && from + len <= PAGE_SIZE,
-            "a cache has the code that was decoded, which is marked page by page"
+            "marking code requires a code cache and a non-empty range within one page"
         );
         let lines = &mut self.code[page as usize];
         if *lines == 0 {
@@ -408,20 +413,20 @@ impl CpuMemory {
         self.code.len()
     }
 
-    /// The number of the code cache that knows what was decoded; 0 for none.
+    /// The ID of the code cache that holds this memory's decoded code; 0 for none.
     pub(crate) fn cache_id(&self) -> u64 {
         self.cache_id
     }
 
-    /// From now on the code cache with this number knows what was decoded, which is nothing yet.
+    /// Associates the memory with an empty code cache.
     pub(crate) fn set_cache_id(&mut self, cache_id: u64) {
-        assert_ne!(cache_id, 0, "0 stands for no cache");
+        assert_ne!(cache_id, 0, "cache ID 0 is reserved");
         self.forget_code();
         self.cache_id = cache_id;
     }
 
-    /// Forgets where decoded instructions lie, since memory has become another than what was decoded:
-    /// whatever cache has them drops them before the next instruction.
+    /// Clears the record of decoded code, after the memory's contents were replaced externally. The
+    /// code cache is then flushed before the next instruction.
     pub fn forget_code(&mut self) {
         if self.cache_id != 0 {
             self.code.fill(0);
@@ -430,23 +435,23 @@ impl CpuMemory {
         }
     }
 
-    /// Whether there are pages whose decoded code has to be dropped.
+    /// Whether any page is queued for invalidation.
     #[inline]
     pub(crate) fn has_overwritten(&self) -> bool {
         !self.overwritten.is_empty()
     }
 
-    /// The pages, by their offsets, whose decoded code has to be dropped. Whoever asks does that.
+    /// Takes the RAM offsets of the pages whose decoded code the caller must invalidate.
     pub(crate) fn take_overwritten(&mut self) -> Vec<u64> {
         std::mem::take(&mut self.overwritten)
     }
 
-    /// The pages, by their offsets, whose protection was asked for since `cursor`, which follows; `None` for
-    /// all pages.
+    /// Returns the RAM offsets of the pages write-protected since `cursor`, or `None` for all
+    /// pages, and advances `cursor`.
     pub(crate) fn protections_since(&self, cursor: &mut ProtectionCursor) -> Option<&[u64]> {
         debug_assert!(
             cursor.epoch <= self.epoch,
-            "a CPU has followed no more protections than were asked for"
+            "the protection cursor is ahead of the log"
         );
         let since = (cursor.epoch == self.epoch).then(|| &self.protections[cursor.position..]);
         *cursor = ProtectionCursor {
@@ -491,7 +496,7 @@ impl CpuMemory {
 fn line_mask(from: u64, to: u64) -> u64 {
     debug_assert!(
         from <= to && to < PAGE_SIZE,
-        "bytes {from} to {to} of a page"
+        "invalid byte range {from}..={to} within a page"
     );
     let (first, last) = (from / 64, to / 64);
     (u64::MAX >> (63 - (last - first))) << first

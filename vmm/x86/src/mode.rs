@@ -1,4 +1,5 @@
-//! The processor mode, as far as decoding and address generation depend on it.
+//! CPU modes, control register bits, and the derived state that decoding and address generation
+//! depend on.
 
 use crate::cpu::{Cpu, seg, slot};
 use crate::flags;
@@ -62,7 +63,8 @@ pub(crate) struct CpuMode {
     pub stack_bits: u8,
     /// CR0.PE.
     pub protected: bool,
-    /// Whether the CPU may pause in front of atomic instructions, which all that share code do or none.
+    /// Whether blocks have preemption points before atomic instructions. It is the same for all
+    /// CPUs that share code.
     pub pauses: bool,
 }
 
@@ -77,13 +79,14 @@ impl Default for CpuMode {
     }
 }
 
-/// The type of a descriptor: code, expand-down (or conforming code), and writable data or readable code.
+/// Bits of a descriptor's type: code; expand-down (or conforming code); writable data (or readable
+/// code).
 pub(crate) const CODE: u16 = 8;
 pub(crate) const EXPAND_DOWN: u16 = 4;
 pub(crate) const WRITABLE: u16 = 2;
 
 impl CpuMode {
-    /// The part of a block's key that the mode makes up, four bits.
+    /// The four bits that the mode contributes to a block's key.
     pub(crate) const fn key(self) -> u64 {
         self.bits as u64 >> 5 | ((self.stack_bits == 32) as u64) << 2 | (self.protected as u64) << 3
     }
@@ -96,7 +99,7 @@ impl CpuMode {
         pauses: false,
     };
 
-    /// Cuts an instruction pointer to the width that the mode has.
+    /// Truncates an instruction pointer to the width of the mode.
     #[inline(always)]
     pub(crate) fn wrap(self, rip: u64) -> u64 {
         if self.bits == 64 {
@@ -113,8 +116,8 @@ impl Cpu {
         self.system.msrs.efer & efer::LMA != 0
     }
 
-    /// Derives everything that follows from CS, SS, CR0, EFER and the privilege level. To be called
-    /// after any of them changed.
+    /// Recomputes the state derived from CS, SS, CR0, EFER and the privilege level. Must be called
+    /// after any of them changes.
     pub(crate) fn update_mode(&mut self) {
         let cs = self.system.segments[seg::CS];
         let ss = self.system.segments[seg::SS];
@@ -158,8 +161,8 @@ impl Cpu {
         self.update_needs_checks();
     }
 
-    /// Chooses the translation tables for the privilege level. If every access has to be looked at
-    /// (alignment checks, data breakpoints), they are tables in which nothing is found.
+    /// Selects the TLB tables for the privilege level. If every access must be checked (alignment
+    /// checks, data breakpoints), selects tables that always miss.
     pub(crate) fn update_tables(&mut self) {
         let user = self.cpl == 3;
         self.tlb_execute = self.tlb.table(AccessKind::Execute, user);
@@ -186,20 +189,20 @@ impl Cpu {
         self.cpl == 3 && self.system.cr0 & cr0::AM != 0 && self.rflags & flags::AC != 0
     }
 
-    /// Forgets all translations.
+    /// Flushes the whole TLB.
     pub(crate) fn flush_tlb(&mut self) {
         self.tlb.flush();
         self.code_page = u64::MAX;
     }
 
-    /// Forgets the translations that are not the same in all address spaces.
+    /// Flushes the non-global TLB entries, as a write to CR3 does.
     pub(crate) fn flush_address_space(&mut self) {
         self.tlb.flush_address_space();
         self.code_page = u64::MAX;
         self.flush_tlb_if_crowded();
     }
 
-    /// Forgets all translations if they are many, as the CPU turns to something else.
+    /// Flushes the TLB if it has grown large. Called at HLT and on a switch of the address space.
     pub(crate) fn flush_tlb_if_crowded(&mut self) {
         if self.tlb.is_crowded() {
             self.flush_tlb();
@@ -207,13 +210,13 @@ impl Cpu {
     }
 }
 
-/// Access rights of a data segment that can be read and written upwards.
+/// The access rights of a writable, expand-up data segment.
 const FLAT: u16 = access::PRESENT | access::SYSTEM | WRITABLE;
 
-/// Whether nothing within reach of 32 bits is refused by a segment.
+/// Whether a segment allows every ordinary access in the 32-bit address range.
 fn is_flat(index: usize, segment: &SegmentRegister) -> bool {
     let kind = segment.access & (FLAT | CODE | EXPAND_DOWN);
-    // What is read through CS is data of a readable code segment, conforming or not.
+    // For CS, flat means a readable code segment, conforming or not.
     let permits = match index {
         seg::CS => kind & !EXPAND_DOWN == FLAT | CODE,
         _ => kind == FLAT,
@@ -221,7 +224,7 @@ fn is_flat(index: usize, segment: &SegmentRegister) -> bool {
     permits && segment.limit == u32::MAX
 }
 
-/// The segments that are not flat, a bit for each; none where segments are not checked.
+/// One bit per segment that is not flat; 0 in modes that do not check segments.
 fn non_flat_segments(mode: CpuMode, segments: &[SegmentRegister; 6]) -> u8 {
     if mode.bits == 64 || !mode.protected {
         return 0;

@@ -1,4 +1,5 @@
-//! Model-specific registers that the CPU owns; the rest belongs to the bus.
+//! Model-specific registers (MSRs) implemented by the CPU. Accesses to other MSRs are forwarded to
+//! the bus.
 
 use crate::cpu::{Cpu, seg, slot};
 use crate::cpuid::ARCH_CAPABILITIES;
@@ -41,7 +42,7 @@ mod index {
     pub(super) const TSC_AUX: u32 = 0xc000_0103;
 }
 
-/// The fixed-range MTRRs in the order in which the state keeps them.
+/// The fixed-range MTRRs, in the order of `Msrs::mtrr_fixed`.
 const MTRR_FIXED: [u32; 11] = [
     0x250, 0x258, 0x259, 0x268, 0x269, 0x26a, 0x26b, 0x26c, 0x26d, 0x26e, 0x26f,
 ];
@@ -70,7 +71,7 @@ const PRED_CMD_VALID: u64 = 1;
 /// IA32_MCG_STATUS: restart IP valid, error IP valid, machine check in progress.
 const MCG_STATUS_VALID: u64 = 7;
 
-/// The bits of a physical address that say its page.
+/// The page frame bits of a physical address.
 const PAGES: u64 = (1 << crate::cpuid::PHYSICAL_BITS) - crate::memory::PAGE_SIZE;
 
 /// Whether a memory type exists: UC, WC, WT, WP and WB (Intel SDM vol. 3, table 12-8).
@@ -78,25 +79,25 @@ fn is_memory_type(kind: u8) -> bool {
     matches!(kind, 0 | 1 | 4 | 5 | 6)
 }
 
-/// What came of a model-specific register that was accessed on behalf of another engine.
+/// The result of an MSR access that was emulated on behalf of another engine, such as KVM.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MsrAccess {
     /// The value read or written; `None` raises #GP(0).
     pub value: Option<u64>,
-    /// The bus wants the CPU to stop: see [`crate::Access::stop`].
+    /// Whether the bus asked the CPU to stop; see [`crate::BusContext::stop`].
     pub stop: bool,
 }
 
-/// The last revision for the model that [`CpuModel::v3`](crate::CpuModel::v3) is.
+/// The latest microcode revision for the model number of [`CpuModel::v3`](crate::CpuModel::v3).
 const NEWEST_MICROCODE: u64 = 0x49;
 
 impl Cpu {
-    /// Does what RDMSR of register `number` would do now, without an instruction.
+    /// Emulates RDMSR of register `number` without retiring an instruction.
     pub fn rdmsr(&mut self, memory: &mut CpuMemory, bus: &mut dyn Bus, number: u32) -> MsrAccess {
         self.access_msr(memory, bus, |cpu| cpu.read_msr(number))
     }
 
-    /// Does what WRMSR of register `number` would do now, without an instruction.
+    /// Emulates WRMSR of register `number` without retiring an instruction.
     pub fn wrmsr(
         &mut self,
         memory: &mut CpuMemory,
@@ -128,7 +129,8 @@ impl Cpu {
         let msrs = &self.system.msrs;
         Ok(match number {
             TSC => self.read_tsc(),
-            // Kernels do without the timer and more if the model's microcode is old.
+            // With old microcode for this model, Linux disables the TSC deadline timer and other
+            // features.
             BIOS_SIGN_ID if self.v3 => NEWEST_MICROCODE << 32,
             PLATFORM_ID | BIOS_SIGN_ID | MCG_CAP | MCG_STATUS | DEBUGCTL => 0,
             // Locked, with VMX off.
@@ -176,7 +178,7 @@ impl Cpu {
                 self.write_address(number, value)
             }
             TSC => {
-                // Writing the counter moves the adjustment by as much.
+                // Writing the TSC changes IA32_TSC_ADJUST by the same amount.
                 let now = self.read_tsc();
                 let msrs = &mut self.system.msrs;
                 msrs.tsc_adjust = msrs.tsc_adjust.wrapping_add(value.wrapping_sub(now));
@@ -201,24 +203,24 @@ impl Cpu {
         self.with_bus(|bus, at| bus.tsc_adjusted(at, adjust));
     }
 
-    /// Registers that take what they are given, within their writable bits.
+    /// Writes an MSR without side effects. Setting a reserved bit raises #GP(0).
     fn write_plain(&mut self, number: u32, value: u64) -> ExecResult<()> {
         use index::*;
         let msrs = &mut self.system.msrs;
         let (register, writable) = match number {
             SPEC_CTRL => (&mut msrs.spec_ctrl, 7),
             SYSENTER_CS => (&mut msrs.sysenter_cs, 0xffff_ffff),
-            // Fast strings and the processor's other switches change nothing here.
+            // The bits are stored, but have no effect.
             MISC_ENABLE => (&mut msrs.misc_enable, MISC_ENABLE_VALID),
             STAR => (&mut msrs.star, u64::MAX),
             FMASK => (&mut msrs.sfmask, 0xffff_ffff),
             TSC_AUX => (&mut msrs.tsc_aux, 0xffff_ffff),
-            // Barriers, machine checks and microcode updates have nothing to act on.
+            // Speculation barriers, machine-check status and microcode updates are no-ops.
             PRED_CMD if value & !PRED_CMD_VALID == 0 => return Ok(()),
             MCG_STATUS if value & !MCG_STATUS_VALID == 0 => return Ok(()),
             PRED_CMD | MCG_STATUS => return Err(self.raise_gp()),
             BIOS_UPDT_TRIG | BIOS_SIGN_ID => return Ok(()),
-            // There are no branch traces and no stepping by branches to switch on.
+            // Branch tracing and single-stepping on branches are not implemented.
             DEBUGCTL if value == 0 => return Ok(()),
             DEBUGCTL => return Err(self.raise_gp()),
             _ => {
@@ -242,7 +244,7 @@ impl Cpu {
         Ok(())
     }
 
-    /// Registers that hold linear addresses, which have to be canonical.
+    /// Writes an MSR that holds a linear address, which must be canonical.
     fn write_address(&mut self, number: u32, value: u64) -> ExecResult<()> {
         use index::*;
         if !crate::mmu::is_canonical(value) {
@@ -278,7 +280,8 @@ impl Cpu {
         Ok(())
     }
 
-    /// Memory types change nothing on a machine without caches, but are checked and kept.
+    /// Validates and stores PAT or an MTRR. Memory types have no effect, because no caches are
+    /// modeled.
     fn write_memory_type(&mut self, number: u32, value: u64) -> ExecResult<()> {
         use index::*;
         let valid = match number {

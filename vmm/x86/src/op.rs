@@ -1,9 +1,10 @@
-//! A decoded operation: a handler with its operands ready.
+//! Ops, the interpreter's unit of execution: a handler function together with its pre-decoded
+//! operands.
 
 use crate::cpu::{Cpu, slot};
 pub(crate) use crate::mmu::{AccessPath, FastAccess, SlowAccess};
 
-/// What a handler tells the run loop when it leaves the chain of handlers.
+/// The reason why a chain of handlers returns to the run loop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum BlockFlow {
@@ -14,17 +15,17 @@ pub(crate) enum BlockFlow {
     Fault,
     /// HLT retired.
     Halt,
-    /// As asked for, in front of an atomic instruction, whose `rip` and budget it has.
+    /// The CPU paused at a preemption point. `rip` and the budget are those before the atomic
+    /// instruction.
     Pause,
 }
 
-/// A handler. It executes one operation and then calls the next one's handler; compilers turn that
-/// into a jump, and nothing depends on it, since a chain is never longer than a chunk of the
-/// budget.
+/// A handler. It executes one op and tail-calls the next op's handler. Optimized builds turn that
+/// call into a jump, but correctness does not depend on it: a chain is never longer than one chunk
+/// of the budget, which bounds the stack depth.
 pub(crate) type OpFn = extern "sysv64-unwind" fn(&mut Cpu, OpPtr) -> BlockFlow;
 
-/// What `Op::aux` is in instructions that are executed from their decoded form, so that nobody takes them for
-/// others.
+/// The value of `Op::aux` that marks an op that executes a `DecodedInsn`.
 pub(crate) const DECODED: u8 = 0xfe;
 
 /// One decoded instruction, or a fused pair.
@@ -60,36 +61,36 @@ pub(crate) struct Op {
     pub at: u16,
     /// Length of this instruction in bytes; of both, in a fused pair.
     pub len: u8,
-    /// Whatever the handler wants: a condition code, a shift count's width.
+    /// Handler-specific data, such as a condition code or a shift count.
     pub aux: u8,
 }
 
 impl Op {
-    /// Whether it is an instruction that has a handler of its own: not one that is executed from its decoded
-    /// form, and not what ends a block behind its last instruction.
+    /// Whether the op is an instruction with a specialized handler, rather than a `DecodedInsn` or
+    /// a synthetic op such as the end of a block.
     pub(crate) fn is_specialized(&self) -> bool {
         self.len != 0 && self.aux != DECODED
     }
 
-    /// The distance from the start of its block to what is behind it, in bytes.
+    /// The offset of the end of the instruction from the start of the block, in bytes.
     pub(crate) fn end_offset(&self) -> i64 {
         i64::from(self.at) + i64::from(self.len)
     }
 
-    /// The immediate of a comparison that is fused with a branch, which the memory operand's fields
-    /// hold: base, index, scale and segment.
+    /// The immediate of a fused compare-and-branch, which is stored in the unused `base`, `index`,
+    /// `scale` and `seg` fields.
     #[inline(always)]
     pub(crate) fn fused_imm(&self) -> i32 {
         i32::from_le_bytes([self.base, self.index, self.scale, self.seg])
     }
 
-    /// Sets what [`Self::fused_imm`] returns.
+    /// Sets the value that [`Self::fused_imm`] returns.
     pub(crate) fn set_fused_imm(&mut self, value: i32) {
         [self.base, self.index, self.scale, self.seg] = value.to_le_bytes();
     }
 }
 
-/// An operation without operands.
+/// Creates an op without operands.
 pub(crate) fn plain(func: OpFn) -> Op {
     Op {
         func,
@@ -109,32 +110,31 @@ pub(crate) fn plain(func: OpFn) -> Op {
     }
 }
 
-/// A position in a block's operations.
+/// A pointer to an op.
 ///
-/// It always points into the operations of a live block (or of the scratch block), in front of a
-/// terminator.
+/// It always points into the ops of a live block or truncated block, at or before the terminator.
 #[derive(Clone, Copy)]
 #[repr(transparent)]
 pub(crate) struct OpPtr(*const Op);
 
 impl OpPtr {
     /// # Safety
-    /// `first` points to operations that end with a terminator and outlive their execution.
+    /// `first` must point to ops that end with a terminator and stay allocated while they execute.
     #[inline(always)]
     pub(crate) unsafe fn new(first: *const Op) -> Self {
         Self(first)
     }
 
-    /// The operation behind this one. Terminators have none and never ask.
+    /// The next op. Must not be called on a terminator.
     #[inline(always)]
     fn following(self) -> Self {
-        // SAFETY: an operation that is not a terminator has a successor in the same allocation.
+        // SAFETY: an op that is not a terminator has a successor in the same allocation.
         Self(unsafe { self.0.add(1) })
     }
 }
 
 impl OpPtr {
-    /// Whether an instruction of the same block follows that has a handler of its own.
+    /// Whether the next op is an instruction with a specialized handler.
     pub(crate) fn next_is_specialized(self) -> bool {
         self.following().is_specialized()
     }
@@ -150,19 +150,19 @@ impl std::ops::Deref for OpPtr {
     }
 }
 
-/// Runs the operation at `at`.
+/// Runs the op at `at`.
 #[inline(always)]
 pub(crate) fn dispatch(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     (at.func)(cpu, at)
 }
 
-/// Goes on with the operation behind `at`.
+/// Continues with the op after `at`.
 #[inline(always)]
 pub(crate) fn next(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     dispatch(cpu, at.following())
 }
 
-/// Goes on behind an operation that may have gone through the slow path, which may want to stop.
+/// Continues with the next op, unless the slow path asked to end the block.
 #[inline(always)]
 pub(crate) fn next_after<P: AccessPath>(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     if P::SLOW && cpu.exit_block {
@@ -171,20 +171,21 @@ pub(crate) fn next_after<P: AccessPath>(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     next(cpu, at)
 }
 
-/// Leaves the block behind the operation at `at`, which is retired.
+/// Retires the op at `at` and exits the block.
 #[cold]
 pub(crate) fn leave_after(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     cpu.exit_block = false;
     cpu.rip = cpu.rip_after(at);
     cpu.budget += i64::from(at.rest) - 1;
     if at.rest == 1 && cpu.mode.bits == 64 {
-        // As the end of a page does: why the block is left may depend on what is compiled.
+        // Update the current code page as the block's terminator would, because whether the block
+        // exits early can depend on what is compiled.
         cpu.block_key_at(cpu.rip);
     }
     BlockFlow::Block
 }
 
-/// Starts the operation over in its slow body. Out of line, so that the fast body stays small.
+/// Restarts the op in its slow handler. Out of line, to keep the fast handler small.
 #[cold]
 #[inline(never)]
 pub(crate) fn slow(cpu: &mut Cpu, at: OpPtr, body: OpFn) -> BlockFlow {
@@ -192,7 +193,7 @@ pub(crate) fn slow(cpu: &mut Cpu, at: OpPtr, body: OpFn) -> BlockFlow {
     body(cpu, at)
 }
 
-/// Ends the block at `at` because of `Cpu::fault`; the operation is not retired.
+/// Ends the block at `at` because of `Cpu::fault`. The op is not retired.
 #[cold]
 #[inline(never)]
 pub(crate) fn fault(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
@@ -203,7 +204,8 @@ pub(crate) fn fault(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     BlockFlow::Fault
 }
 
-/// Unwraps an access: on failure the fast body starts over in `$slow`, the slow body faults.
+/// Unwraps the result of a memory access. On failure, a fast handler restarts in `$slow` and a slow
+/// handler faults.
 macro_rules! access {
     ($cpu:ident, $at:ident, $path:ident, $slow:expr, $access:expr) => {
         match $access {

@@ -1,4 +1,4 @@
-//! The states that power-on, INIT and a start-up IPI leave a CPU in (Intel SDM vol. 3, table 10-1).
+//! The CPU state after power-on, INIT and a start-up IPI (Intel SDM vol. 3, table 10-1).
 
 use crate::mode::cr0;
 use crate::model::CpuModel;
@@ -15,7 +15,7 @@ const DATA: SegmentRegister = SegmentRegister {
     base: 0,
 };
 
-/// After power-on.
+/// The state after power-on.
 pub(crate) fn power_on(model: &CpuModel) -> CpuState {
     let mut dr = [0; 8];
     dr[6] = 0xffff_0ff0;
@@ -61,7 +61,7 @@ pub(crate) fn power_on(model: &CpuModel) -> CpuState {
         xmm: [[0; 2]; 16],
         ymm_high: [[0; 2]; 16],
         mxcsr: 0x1f80,
-        // After power-on the tags are those of zeros; FNINIT makes them empty.
+        // After power-on the registers are tagged as zero; FNINIT tags them as empty.
         x87: X87 {
             control: 0x40,
             tag: 0x5555,
@@ -81,7 +81,7 @@ pub(crate) fn power_on(model: &CpuModel) -> CpuState {
     }
 }
 
-/// After INIT, which keeps the x87 and SSE state and most MSRs.
+/// The state after INIT, which preserves the x87 and SSE state and most MSRs.
 pub(crate) fn init(model: &CpuModel, before: &CpuState) -> CpuState {
     let kept = cr0::CD | cr0::NW;
     let mut state = power_on(model);
@@ -99,7 +99,7 @@ pub(crate) fn init(model: &CpuModel, before: &CpuState) -> CpuState {
     state
 }
 
-/// After a start-up IPI: real mode at `vector << 12`.
+/// Applies a start-up IPI: the CPU starts in real mode at `vector << 12`.
 pub(crate) fn start_up(state: &mut CpuState, vector: u8) {
     let cs = &mut state.segments[1];
     cs.selector = u16::from(vector) << 8;

@@ -1,4 +1,5 @@
-//! The run loop.
+//! The run loop: finds or decodes the next block, executes it, and handles faults, traps and the
+//! instruction budget.
 
 use crate::block::BasicBlock;
 use crate::code::{self, DecodedBlock};
@@ -13,25 +14,25 @@ use crate::state::ActivityState;
 use crate::tlb::AccessKind;
 use crate::{Bus, CodeCache, CodeStore, CpuExit, CpuMemory};
 
-/// The longest chain of handlers. It bounds the depth of the stack if a compiler does not turn
-/// their last calls into jumps.
+/// The maximum number of instructions in one chain of handlers. It bounds the stack depth in builds
+/// that do not turn tail calls into jumps.
 const CHUNK: i64 = if cfg!(debug_assertions) { 1024 } else { 8192 };
 
-/// What is executed next.
+/// The next block to execute.
 enum NextBlock {
-    /// A block of the store that the budget covers.
+    /// JIT code that the budget covers.
     Compiled(JumpTarget),
-    /// A block of the cache.
+    /// A decoded block.
     Decoded(*const BasicBlock),
 }
 
 impl Cpu {
-    /// Runs at most `budget` instructions and returns why it stopped. The delivery of a fault counts
-    /// as one, so that a guest that does nothing but fault comes to an end. With [`CpuExit::Budget`]
-    /// exactly `budget` instructions were retired. A CPU that is not `Running` does not run; it returns
-    /// [`CpuExit::Halt`].
+    /// Runs at most `budget` instructions and returns the reason for stopping. With
+    /// [`CpuExit::Budget`], exactly `budget` instructions were retired. Delivering a fault counts
+    /// as one instruction, so that a guest that only faults still exhausts its budget. A CPU that
+    /// is not `Running` returns [`CpuExit::Halt`] immediately.
     ///
-    /// What is made of the instructions is kept in `code`, which all CPUs of a machine should share.
+    /// Decoded and compiled code is kept in `code`, which all CPUs of a machine should share.
     pub fn run(
         &mut self,
         memory: &mut CpuMemory,
@@ -54,28 +55,27 @@ impl Cpu {
         self.age_traces(self.retired().wrapping_sub(before));
         self.detach();
         self.shared_pages.clear();
-        // Virtual time is made of this number, so that one instruction too many would change what the guest
-        // sees.
+        // Virtual time derives from this count, so any error in it would be visible to the guest.
         let retired = self.retired().wrapping_sub(before);
         assert!(
             retired <= budget && (exit != CpuExit::Budget || retired == budget),
-            "{retired} instructions were retired of {budget}, and the exit is {exit:?}"
+            "retired {retired} instructions with a budget of {budget} and exit {exit:?}"
         );
-        // What is left was not retired.
+        // Discard the unused budget.
         self.retired_end = self.retired();
         self.budget = 0;
         self.reserve = 0;
         exit
     }
 
-    /// Has [`Cpu::run`] return with [`CpuExit::Paused`] in front of the next atomic instruction or call of
-    /// futex of a program (CPL 3, 64-bit mode), if the CPU runs from a [`CodeStore`] with pauses.
+    /// Makes [`Cpu::run`] return [`CpuExit::Paused`] before the next atomic instruction or futex
+    /// call in 64-bit user mode. Requires a [`CodeStore`] with preemption points.
     pub fn pause_at_atomics(&mut self, wanted: bool) {
         self.pause_on_atomics = wanted;
     }
 
-    /// Has the next [`Cpu::run`] return with [`CpuExit::Paused`] in front of a program's store to a page that a
-    /// program has lately used on one of the `others`, as their TLBs tell.
+    /// Makes the next [`Cpu::run`] return [`CpuExit::Paused`] before a user-mode store to a page
+    /// that user code recently accessed on one of the `others`, according to their TLBs.
     pub fn pause_at_stores<'a>(&mut self, others: impl Iterator<Item = &'a Self>) {
         self.shared_pages = others
             .flat_map(|other| other.tlb.user_data_pages())
@@ -104,7 +104,7 @@ impl Cpu {
                 return exit;
             }
             let left = self.budget + self.reserve;
-            debug_assert!(left >= 0, "a run retires no more than its budget");
+            debug_assert!(left >= 0, "the run exceeded its budget");
             if left <= 0 {
                 return CpuExit::Budget;
             }
@@ -123,17 +123,18 @@ impl Cpu {
             self.budget = if single { 1 } else { left.min(CHUNK) };
             self.reserve = left - self.budget;
             self.no_step_trap = false;
-            // Whoever overwrote code in between was in no block that could be left for it.
+            // A write to code since the last block happened outside any block, so there is none to
+            // end.
             self.exit_block = false;
             let found = self.find(single);
             if self.exit_block && found.is_ok() {
-                // To note that the page is accessed has overwritten code, perhaps what was found, and
-                // has taken the budget from whatever comes next.
+                // The page walk set an accessed bit inside decoded code. That may have invalidated
+                // the block just found, and it withdrew the chunk's budget, so start over.
                 continue;
             }
             let before = (self.system.interrupt_shadow, self.rflags);
             if single {
-                // RF covers one instruction, which itself finds it cleared.
+                // RF applies to one instruction, and is cleared before that executes.
                 self.rflags &= !flags::RF;
             }
             self.sync_bindings();
@@ -142,7 +143,7 @@ impl Cpu {
                 Ok(NextBlock::Decoded(block)) => self.enter_block(block),
                 Err(FaultRaised) => BlockFlow::Fault,
             };
-            // What was not executed has been given back to the budget.
+            // The block has refunded the instructions that it did not execute.
             self.rest = 0;
             let exit = match flow {
                 BlockFlow::Block if single => self.finish_single_step(before),
@@ -150,7 +151,7 @@ impl Cpu {
                 BlockFlow::Halt => self.halted(single, before.1),
                 BlockFlow::Fault => self.faulted(),
                 BlockFlow::Pause => {
-                    // Nothing was executed since it was looked at.
+                    // The instruction has not executed, so restore its RF.
                     self.rflags |= before.1 & flags::RF;
                     Some(CpuExit::Paused)
                 }
@@ -161,11 +162,11 @@ impl Cpu {
         }
     }
 
-    /// HLT was executed, with these flags before it.
+    /// Handles a retired HLT. `before` is RFLAGS before the instruction.
     fn halted(&mut self, single: bool, before: u64) -> Option<CpuExit> {
         self.system.interrupt_shadow = 0;
         self.update_needs_checks();
-        // A trap that is due keeps the CPU from halting.
+        // A pending debug trap prevents the halt.
         if single && self.take_debug_traps(before & flags::TF != 0) {
             return self.deliver_debug();
         }
@@ -174,25 +175,26 @@ impl Cpu {
         Some(CpuExit::Halt)
     }
 
-    /// An instruction faulted, or could not be fetched.
+    /// Delivers the fault of an instruction or instruction fetch.
     fn faulted(&mut self) -> Option<CpuExit> {
         self.system.interrupt_shadow = 0;
         self.watch_hits = 0;
         self.update_needs_checks();
-        // A delivery can't be given up, and may store to a program's stack.
+        // Delivery may store to a user stack and cannot be aborted, so suspend pausing at shared
+        // pages.
         let shared_pages = std::mem::take(&mut self.shared_pages);
         if let Err(exit) = self.deliver_fault() {
             return Some(exit);
         }
         self.tlb.protect_among(&shared_pages);
         self.shared_pages = shared_pages;
-        // A handler that cannot execute its first instruction would otherwise be entered again and again
-        // without end.
+        // Charge the delivery. Otherwise a handler whose first instruction faults would loop
+        // forever.
         self.budget -= 1;
         None
     }
 
-    /// Looks at what may change before the next instruction.
+    /// Handles a pending debug trap or interrupt window before the next instruction.
     fn check_pending_events(&mut self) -> Option<CpuExit> {
         if self.trap_due && self.take_debug_traps(false) {
             return self.deliver_debug();
@@ -225,15 +227,16 @@ impl Cpu {
             || self.host_breakpoints.is_some()
     }
 
-    /// A single instruction was executed, or an iteration of one that is repeated; `before` is the interrupt
-    /// shadow and RFLAGS before it. A shadow lasts for one instruction.
+    /// Handles the end of a single step (one instruction, or one iteration of a repeated one): ends
+    /// the interrupt shadow and delivers debug traps. `before` holds the shadow and RFLAGS before
+    /// the step.
     fn finish_single_step(&mut self, before: (u8, u64)) -> Option<CpuExit> {
         if before.0 != 0 {
             self.system.interrupt_shadow = 0;
         }
         self.update_needs_checks();
         if self.system.interrupt_shadow & 2 != 0 {
-            // MOV SS and POP SS hold debug traps off until behind the next instruction.
+            // MOV SS and POP SS delay debug traps until after the next instruction.
             return None;
         }
         if self.take_debug_traps(before.1 & flags::TF != 0) {
@@ -242,8 +245,8 @@ impl Cpu {
         None
     }
 
-    /// Finds what to execute at `rip`. For a `single` step it is a decoded block, since compiled code may
-    /// come back without having executed anything.
+    /// Finds the block to execute at `rip`. A `single` step always uses a decoded block, because
+    /// JIT code may return without executing anything.
     fn find(&mut self, single: bool) -> ExecResult<NextBlock> {
         let link = self.link.take();
         let linear = self.code_linear(self.rip);
@@ -255,7 +258,8 @@ impl Cpu {
             self.enter_page(linear)?;
         }
         let key = linear.wrapping_add(self.code_add) << 4 | self.mode_key;
-        // A link is worth a block that the machine has anyway.
+        // If a link is pending and the block is already decoded, use the decoded block so that the
+        // link gets set.
         if self.mode_key == jit::MODE
             && !single
             && (link.is_none() || self.code().blocks.find_fast(key).is_none())
@@ -268,7 +272,8 @@ impl Cpu {
             .map(NextBlock::Decoded)
     }
 
-    /// Finds or decodes the block with `key` at `linear`, where `link` of the last block leads.
+    /// Finds or decodes the block with `key` at `linear`, and stores it in `link` of the previous
+    /// block.
     fn find_block(
         &mut self,
         linear: u64,
@@ -287,15 +292,16 @@ impl Cpu {
                     Some(block)
                 }
                 Some(second) => {
-                    // The second page is mapped elsewhere now.
+                    // The second page has been remapped.
                     self.code().invalidate_page(second);
                     None
                 }
             },
             None => None,
         };
-        // To look for the second page may have overwritten the block.
-        // SAFETY: the cache's blocks live until it is cleared.
+        // The page walk for the second page may have overwritten the block.
+        //
+        // SAFETY: blocks stay allocated until the cache is cleared.
         let found = found.filter(|&block| unsafe { (*block).valid.get() });
         let block = match found {
             Some(block) => block,
@@ -303,7 +309,7 @@ impl Cpu {
         };
         // SAFETY: as above.
         let (valid, spans) = unsafe { ((*block).valid.get(), (*block).spans) };
-        assert!(valid, "the cache has only blocks whose code did not change");
+        assert!(valid, "the block cache returned an invalidated block");
         if !spans {
             self.link_to(link, block);
         }
@@ -314,8 +320,8 @@ impl Cpu {
         if let Some(link) = link
             && !self.block.is_null()
         {
-            // SAFETY: `block` is the last block executed; `decode` forgets it before it clears the
-            // cache.
+            // SAFETY: `self.block` is the last block executed, and `decode` resets it before
+            // clearing the cache.
             unsafe { (&(*self.block).links)[link].set(block) };
         }
     }
@@ -340,7 +346,7 @@ impl Cpu {
         }
     }
 
-    /// The offset of the page behind the one that `linear` is in.
+    /// The RAM offset of the page after the one that contains `linear`.
     fn second_page(&mut self, linear: u64) -> ExecResult<u64> {
         let next = self.wrap_linear((linear & !(PAGE_SIZE - 1)).wrapping_add(PAGE_SIZE));
         self.translate_code(next)
@@ -397,14 +403,13 @@ impl Cpu {
         code::build(code, key, self.mode, usize::MAX, true)
     }
 
-    /// The block with `key`, which does not span two pages. Nothing is dropped for it.
+    /// Finds or decodes the block with `key`, which must not span two pages. Never flushes the
+    /// cache.
     pub(crate) fn block_in_page(&mut self, key: u64) -> *const BasicBlock {
         if let Some(block) = self.code().blocks.find(key) {
             return block;
         }
-        let block = self
-            .build(key)
-            .expect("it was decoded when it was compiled");
+        let block = self.build(key).expect("a compiled block can be decoded");
         self.insert(block)
     }
 
@@ -443,13 +448,13 @@ impl Cpu {
         };
         self.budget -= i64::from(len);
         let flow = dispatch(self, cut.start());
-        // A link of the scratch block means nothing.
+        // Links from a truncated block are meaningless.
         self.link = None;
         self.block = std::ptr::null();
         flow
     }
 
-    /// The error for something that is not implemented, with the instruction's bytes.
+    /// Builds the exit for an unimplemented instruction, including its bytes.
     pub(crate) fn unimplemented(&mut self, what: String) -> CpuExit {
         let mut bytes = Vec::new();
         let start = self.code_linear(self.rip);
@@ -492,7 +497,7 @@ impl Cpu {
     }
 }
 
-/// Runs what needs memory and bus outside of [`Cpu::run`].
+/// Support for operations that need the memory and the bus outside [`Cpu::run`].
 impl Cpu {
     pub(crate) fn with_attached<T>(
         &mut self,

@@ -1,7 +1,7 @@
-//! A CPU as it is saved and put back: unlike [`CpuState`], with what it remembers of page tables.
+//! CPU snapshots. Unlike [`CpuState`], a snapshot includes the TLB.
 //!
-//! What is saved is what [`Cpu::hash_into`] feeds. It has no host pointers, and nothing in it depends on
-//! which code was decoded or compiled.
+//! A snapshot holds exactly the state that [`Cpu::hash_into`] hashes. It has no host pointers, and
+//! does not depend on which code was decoded or compiled.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,11 +10,11 @@ use crate::memory::PAGE_SIZE;
 use crate::state::CpuState;
 use crate::tlb::TlbSnapshot;
 
-/// Everything of a CPU that decides what it does next, between two calls of [`Cpu::run`].
+/// All state that determines what a CPU does next, captured between two calls of [`Cpu::run`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CpuSnapshot {
     state: CpuState,
-    /// The page that instructions come from, or `u64::MAX`, and what to add to get its offset.
+    /// The current code page (or `u64::MAX`), and the value that translates it to a RAM offset.
     code_page: u64,
     code_add: u64,
     tlb: TlbSnapshot,
@@ -26,8 +26,8 @@ impl CpuSnapshot {
         &self.state
     }
 
-    /// Whether what it remembers of page tables leads into a RAM of so many bytes. That is not looked at
-    /// again when it is used, so whoever got this from a file has to ask.
+    /// Whether all cached translations point into a RAM of `ram_bytes` bytes. They are not checked
+    /// on use, so a snapshot loaded from a file must be validated with this method.
     pub fn fits(&self, ram_bytes: u64) -> bool {
         let inside = |offset: u64| {
             offset.is_multiple_of(PAGE_SIZE)
@@ -42,14 +42,14 @@ impl CpuSnapshot {
 }
 
 impl Cpu {
-    /// Saves the CPU. Not to be called from a bus access.
+    /// Takes a snapshot. Must not be called from a bus access.
     pub fn save(&self) -> CpuSnapshot {
-        // Every field is named, so that a new one can't be forgotten.
+        // Every field is named, so that a new field does not compile until it is classified here.
         let Self {
             code_page,
             code_add,
             tlb,
-            // In the architectural state.
+            // Part of the architectural state.
             regs: _,
             lazy: _,
             rip: _,
@@ -62,7 +62,7 @@ impl Cpu {
             x87: _,
             system: _,
             watch_hits: _,
-            // Follow from it: see `update_mode`, `update_tables` and `refresh_attention`.
+            // Derived state; see `update_mode`, `update_tables` and `update_needs_checks`.
             linear_mask: _,
             mode: _,
             mode_key: _,
@@ -72,7 +72,7 @@ impl Cpu {
             tlb_read: _,
             tlb_write: _,
             tlb_execute: _,
-            // Are of a run or of an instruction, and nothing of them outlives it.
+            // Valid only during a run or an instruction.
             budget,
             reserve,
             ram: _,
@@ -95,7 +95,7 @@ impl Cpu {
             memory: _,
             code: _,
             bus: _,
-            // What the machine has asked for, which it asks for again.
+            // Requests from the VMM, which repeats them after a restore.
             window_wanted: _,
             coverage_enabled: _,
             pause_on_atomics: _,
@@ -103,19 +103,19 @@ impl Cpu {
             host_breakpoints: _,
             tracked_pages: _,
             tracked_page_written: _,
-            // Are for coverage and compiled code, and are found anew where a CPU is put back.
+            // Coverage and JIT state, which is recomputed after a restore.
             in_interrupt_handler: _,
             store_delta: _,
             jump_cache: _,
-            // How far it has followed the protections of its memory, not of this one's content.
+            // A position in the memory's protection log, independent of the memory's contents.
             cursor: _,
-            // What it is.
+            // Fixed at creation.
             model: _,
             v3: _,
             id: _,
         } = self;
         let clean = (*budget, *reserve, *trap_due, *debug_trap) == (0, 0, false, false);
-        debug_assert!(clean, "nothing of a run is left over behind it");
+        debug_assert!(clean, "snapshot taken in the middle of a run");
         CpuSnapshot {
             state: self.state(),
             code_page: *code_page,
@@ -124,8 +124,8 @@ impl Cpu {
         }
     }
 
-    /// Puts back what was saved of this CPU, or of another one with the same model and number. Its memory has
-    /// to be what it was then. It is asked for no interrupt window.
+    /// Restores a snapshot of this CPU, or of another with the same model and ID. The memory must
+    /// be restored to the same point. Cancels any request for an interrupt window.
     pub fn restore(&mut self, saved: &CpuSnapshot) {
         let CpuSnapshot {
             state,

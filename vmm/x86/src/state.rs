@@ -1,5 +1,5 @@
-//! The architectural state of one virtual CPU, as plain data that can be copied, compared and
-//! hashed. Both engines use it, so that a snapshot does not depend on what executed it.
+//! The architectural state of one vCPU, as plain data that can be copied, compared and hashed. The
+//! software and KVM engines both use it, so a snapshot does not depend on the engine.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,8 @@ pub struct SegmentRegister {
 }
 
 impl SegmentRegister {
-    /// What loading a selector makes of its descriptor (Intel SDM vol. 3, 3.4.5).
+    /// The segment register that results from loading `selector` with `descriptor` (Intel SDM vol.
+    /// 3, 3.4.5).
     pub(crate) fn from_descriptor(selector: u16, descriptor: u64) -> Self {
         let limit = (descriptor & 0xffff | descriptor >> 32 & 0xf_0000) as u32;
         let granular = descriptor >> 55 & 1 != 0;
@@ -40,18 +41,18 @@ pub struct TableRegister {
     pub limit: u16,
 }
 
-/// What a CPU is doing (the SDM calls it the activity state).
+/// The activity state of a CPU, as the SDM calls it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum ActivityState {
-    /// It executes instructions.
+    /// Executing instructions.
     #[default]
     Running,
-    /// It executed HLT or MWAIT and waits for an interrupt.
+    /// Waiting for an interrupt after HLT.
     Halted,
     /// An application processor after INIT, waiting for a start-up IPI.
     WaitForSipi,
-    /// It shut down after a triple fault.
+    /// Shut down after a triple fault.
     Shutdown,
 }
 
@@ -139,15 +140,15 @@ pub struct Msrs {
     pub mtrr_fixed: [u64; 11],
 }
 
-/// Everything of one virtual CPU that a program can observe or that decides what it does next,
-/// except its translation caches, which [`crate::Tlb`] holds.
+/// All state of one vCPU that the guest can observe or that determines what it does next, except
+/// the TLB. [`crate::CpuSnapshot`] includes that too.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CpuState {
     /// RAX, RCX, RDX, RBX, RSP, RBP, RSI, RDI, R8-R15: the encoding's order.
     pub gpr: [u64; 16],
     /// The instruction pointer.
     pub rip: u64,
-    /// RFLAGS, all of it materialised.
+    /// RFLAGS, with all flags materialized.
     pub rflags: u64,
     /// ES, CS, SS, DS, FS, GS: the encoding's order.
     pub segments: [SegmentRegister; 6],
@@ -187,14 +188,14 @@ pub struct CpuState {
     pub interrupt_shadow: u8,
     /// NMIs are blocked until the next IRET.
     pub nmi_blocked: bool,
-    /// Data breakpoints (bits 0-3 as in DR6) that a MOV SS or POP SS has hit, which holds their trap
-    /// off until behind the next instruction.
+    /// Data breakpoints (bits 0-3, as in DR6) hit by a MOV SS or POP SS, whose trap is delayed
+    /// until after the next instruction.
     pub pending_breakpoints: u8,
     /// Retired instructions since power-on. A repeated string instruction counts one for itself and
     /// one more for every 64 bytes that such instructions have processed. A fault that was delivered
     /// counts one.
     pub retired: u64,
-    /// Bytes processed by repeated string instructions since the last one that was counted.
+    /// Bytes processed by repeated string instructions that have not been counted in `retired` yet.
     pub string_bytes: u64,
 }
 
@@ -205,9 +206,9 @@ impl CpuState {
     }
 }
 
-/// Feeds a state to `sink` as bytes, every field of it.
+/// Feeds every field of `state` to `sink` as bytes.
 fn feed(state: &CpuState, sink: &mut dyn FnMut(&[u8])) {
-    // Taken apart without `..`, so that a new field does not compile until it is fed.
+    // Destructured without `..`, so that a new field does not compile until it is hashed.
     let CpuState {
         gpr,
         rip,

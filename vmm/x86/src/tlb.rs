@@ -1,8 +1,8 @@
 //! The software TLB.
 //!
-//! Its entries are plain data without host pointers, so that they can be saved, compared and hashed: what it
-//! holds decides when page tables are read again, which the guest can observe through accessed and
-//! dirty bits.
+//! The TLB is part of the CPU state: its contents determine when page tables are read again, which
+//! the guest can observe through accessed and dirty bits. Its entries are therefore plain data
+//! without host pointers, which can be saved, compared and hashed.
 
 mod fast;
 mod index_set;
@@ -13,13 +13,14 @@ pub(crate) use fast::{BlockCounters, CODE_PAGES, FastTlb, FastTlbEntry};
 use index_set::IndexSet;
 pub(crate) use snapshot::TlbSnapshot;
 
-/// Entries per kind of access and privilege. Linux uses hundreds of pages all the time, which would keep
-/// displacing each other in fewer.
+/// Entries per table. Linux keeps hundreds of pages in constant use, and a smaller direct-mapped
+/// table would thrash.
 pub(crate) const ENTRIES: usize = 4096;
-/// One for each kind of access and privilege.
+/// The number of tables: one per access kind and privilege.
 const TABLES: usize = 6;
 const ALL: usize = TABLES * ENTRIES;
-/// With more entries of the supervisor, most are of what it did long ago. They would be in each checkpoint.
+/// The number of supervisor entries above which the TLB is flushed at the next opportunity. Most of
+/// them are then long unused, and would only enlarge every snapshot.
 const CROWDED: usize = 2048;
 
 /// The tag of an empty entry; bit 0 keeps every fast comparison from matching.
@@ -39,11 +40,11 @@ pub(crate) struct TlbEntry {
 
 const NONE: TlbEntry = TlbEntry { tag: EMPTY, add: 0 };
 
-/// Set in a page's size if its translation is the same in all address spaces, so that loading CR3 need
-/// not forget it (Intel SDM vol. 3, 4.10.2.4).
+/// Set in an entry's span if the page is global, so that loading CR3 does not flush it (Intel SDM
+/// vol. 3, 4.10.2.4).
 pub(crate) const GLOBAL: u8 = 0x80;
 
-/// What an access wants to do.
+/// The kind of a memory access.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AccessKind {
     Read = 0,
@@ -52,39 +53,42 @@ pub(crate) enum AccessKind {
 }
 
 impl AccessKind {
-    /// That of the entry at a position among all.
+    /// The access kind of the entry at `position`.
     fn at(position: usize) -> Self {
         [Self::Read, Self::Write, Self::Execute][position / ENTRIES / 2]
     }
 }
 
-/// The translations of one CPU.
+/// The TLB of one CPU.
 pub(crate) struct Tlb {
-    /// By [`position`].
+    /// All tables, indexed by [`position`].
     entries: Box<[TlbEntry; ALL]>,
-    /// The binary logarithm of the size of the page that an entry is a part of: INVLPG forgets all
-    /// of a large page. [`GLOBAL`] may be set beside it.
+    /// Log2 of the page size of each entry, optionally with [`GLOBAL`]. INVLPG needs it to flush
+    /// all entries of a large page.
     spans: [u8; ALL],
-    /// The entries in use. Like all below it only saves a search, and is kept up by [`Self::set`].
+    /// The entries in use. This and the following fields are derived data that avoid scans;
+    /// [`Self::set`] maintains them.
     used: IndexSet,
-    /// Those that are not global.
+    /// The non-global entries.
     local: IndexSet,
-    /// Those for stores that are not [`SLOW`].
+    /// The write entries that are not marked [`SLOW`].
     fast_stores: IndexSet,
-    /// How many are in use, by privilege.
+    /// The number of entries in use, per privilege.
     counts: [usize; 2],
-    /// The sum of their hashes.
+    /// The sum of the hashes of all entries.
     digest: u64,
-    /// A bit for each [`region`] in which there may be large pages.
+    /// One bit per [`region`] that may contain large pages.
     large: u64,
-    /// By privilege, once compiled code has run with it.
+    /// The fast TLB for each privilege, allocated when JIT code first runs at that privilege.
     fast_tlb: [Option<Box<FastTlb>>; 2],
 }
 
 impl Tlb {
     pub(crate) fn new() -> Box<Self> {
         Box::new(Self {
-            entries: vec![NONE; ALL].try_into().expect("they are so many"),
+            entries: vec![NONE; ALL]
+                .try_into()
+                .expect("the vector has `ALL` elements"),
             spans: [0; ALL],
             used: IndexSet::NONE,
             local: IndexSet::NONE,
@@ -124,7 +128,7 @@ impl Tlb {
         }
     }
 
-    /// Does something with the position of each of some entries, which may be to change it.
+    /// Calls `work`, which may change the entry, for each position in the set that `of` selects.
     fn each(&mut self, of: impl Fn(&Self) -> &IndexSet, mut work: impl FnMut(&mut Self, usize)) {
         let mut next = 0;
         while let Some(position) = of(self).first_from(next) {
@@ -133,25 +137,25 @@ impl Tlb {
         }
     }
 
-    /// Forgets every translation.
+    /// Flushes all entries.
     pub(crate) fn flush(&mut self) {
         self.each(|tlb| &tlb.used, |tlb, position| tlb.set(position, NONE, 0));
         self.large = 0;
     }
 
-    /// Forgets the translations that are not global.
+    /// Flushes the non-global entries.
     pub(crate) fn flush_address_space(&mut self) {
         self.each(|tlb| &tlb.local, |tlb, position| tlb.set(position, NONE, 0));
     }
 
-    /// Whether it had better forget everything, which a processor may do at any time (Intel SDM vol. 3,
-    /// 4.10.2.2).
+    /// Whether the TLB is large enough to be worth flushing, which a CPU may do at any time (Intel
+    /// SDM vol. 3, 4.10.2.2).
     pub(crate) fn is_crowded(&self) -> bool {
         self.counts[0] > CROWDED
     }
 
-    /// Forgets the translation of the page that `linear` is in, all of it if it is a large one
-    /// (Intel SDM vol. 3, 4.10.4.1).
+    /// Flushes the page that contains `linear`, including all entries of a large page (Intel SDM
+    /// vol. 3, 4.10.4.1).
     pub(crate) fn flush_page(&mut self, linear: u64) {
         let forget = |tlb: &mut Self, position: usize| {
             let tag = tlb.entries[position].tag;
@@ -170,19 +174,19 @@ impl Tlb {
         self.entries[position(kind, user, 0)..].as_ptr()
     }
 
-    /// What to add to `linear` to get its offset in the host mapping, if that is known.
+    /// Looks up `linear`, and returns the value to add to it to get its RAM offset.
     #[inline]
     pub(crate) fn find(&self, kind: AccessKind, user: bool, linear: u64) -> Option<u64> {
         let entry = &self.entries[position(kind, user, linear)];
         (entry.tag & !SLOW == linear & !(PAGE_SIZE - 1)).then_some(entry.add)
     }
 
-    /// Whether nothing is where the translation of `linear` would be.
+    /// Whether the slot for `linear` is empty.
     pub(crate) fn is_vacant(&self, kind: AccessKind, user: bool, linear: u64) -> bool {
         self.entries[position(kind, user, linear)].tag == EMPTY
     }
 
-    /// The offset of the page whose translation would have to go for that of `linear`.
+    /// The RAM offset of the page that inserting `linear` would evict, if any.
     #[inline]
     pub(crate) fn displaced_by(&self, kind: AccessKind, user: bool, linear: u64) -> Option<u64> {
         let TlbEntry { tag, add } = self.entries[position(kind, user, linear)];
@@ -190,15 +194,15 @@ impl Tlb {
             .then(|| (tag & !SLOW).wrapping_add(add))
     }
 
-    /// What the block with a number has counted at a privilege.
+    /// The execution counters of JIT block `number` at the given privilege.
     pub(crate) fn block_counters(&mut self, user: bool, number: u32) -> &mut BlockCounters {
         self.fast_tlb[usize::from(user)]
             .get_or_insert_with(FastTlb::new)
             .block_counters(number)
     }
 
-    /// Remembers a translation in a page of `1 << span` bytes, or a global one with [`GLOBAL`]. `fast` is
-    /// whether stores may use it without further ado.
+    /// Inserts a translation for a page of `1 << span` bytes; `span` may include [`GLOBAL`]. `fast`
+    /// says whether stores may use the fast path.
     pub(crate) fn insert(
         &mut self,
         kind: AccessKind,
@@ -211,15 +215,15 @@ impl Tlb {
         debug_assert_eq!(
             linear % PAGE_SIZE,
             offset % PAGE_SIZE,
-            "a translation keeps the position in the page"
+            "translation must preserve the page offset"
         );
         debug_assert!(
             fast || kind == AccessKind::Write,
-            "only stores have to be looked at"
+            "only write entries can be marked slow"
         );
         debug_assert!(
             (12..=30).contains(&(span & !GLOBAL)),
-            "pages have 4 KiB to 1 GiB"
+            "the page size must be between 4 KiB and 1 GiB"
         );
         let page = linear & !(PAGE_SIZE - 1);
         let add = (offset & !(PAGE_SIZE - 1)).wrapping_sub(page);
@@ -227,8 +231,7 @@ impl Tlb {
         self.set(position(kind, user, linear), TlbEntry { tag, add }, span);
     }
 
-    /// Lets stores use the translation of the page at `linear` without further ado, if there is
-    /// one.
+    /// Lets stores to the page at `linear` use the fast path, if it has a write entry.
     pub(crate) fn unprotect(&mut self, user: bool, linear: u64) {
         let page = linear & !(PAGE_SIZE - 1);
         let position = position(AccessKind::Write, user, linear);
@@ -242,12 +245,12 @@ impl Tlb {
     pub(crate) fn protect(&mut self, offset: u64) {
         debug_assert!(
             offset.is_multiple_of(PAGE_SIZE),
-            "{offset:#x} is not a page's"
+            "offset {offset:#x} is not page-aligned"
         );
         self.protect_where(|entry| entry.tag.wrapping_add(entry.add) == offset);
     }
 
-    /// The same for several, whose offsets ascend.
+    /// Like [`Self::protect`], for a sorted list of offsets.
     pub(crate) fn protect_among(&mut self, offsets: &[u64]) {
         if offsets.is_empty() {
             return;
@@ -259,7 +262,7 @@ impl Tlb {
         });
     }
 
-    /// The offsets of the pages that it has for reads and writes at privilege level 3.
+    /// The RAM offsets of the pages that have user-mode read or write entries.
     pub(crate) fn user_data_pages(&self) -> impl Iterator<Item = u64> {
         let table = |kind| {
             let first = position(kind, true, 0);
@@ -294,8 +297,8 @@ impl Tlb {
         self.each(|tlb| &tlb.fast_stores, protect);
     }
 
-    /// The shortcuts of a privilege, for code that is executed at `linear`, in a page of the store, and was
-    /// translated by `add`.
+    /// Returns the fast TLB for a privilege. If the TLB translates the code page at `linear` by
+    /// `add`, first adds its code entry for store page `page`.
     #[inline]
     pub(crate) fn fast_tlb(
         &mut self,
@@ -313,8 +316,8 @@ impl Tlb {
         fast_tlb
     }
 
-    /// Makes a shortcut to the data at `linear` if its entry can be used without further ado. `ram` is where
-    /// the host has offset 0.
+    /// Copies the entry for `linear` into the fast TLB, unless it is missing or marked slow. `ram`
+    /// is the host address of RAM offset 0.
     pub(crate) fn fill_fast_entry(
         &mut self,
         kind: AccessKind,
@@ -332,7 +335,7 @@ impl Tlb {
         }
     }
 
-    /// The host address of `size` bytes of data, at most a page, if a shortcut leads to all of them.
+    /// Looks up `size` bytes (at most a page) in the fast TLB, and returns their host address.
     #[inline]
     pub(crate) fn lookup_fast(
         &self,
@@ -348,7 +351,7 @@ impl Tlb {
         (distance <= PAGE_SIZE - size).then(|| (fast_entry.host + distance as usize) as *mut u8)
     }
 
-    /// Forgets all shortcuts to data.
+    /// Clears all data entries of the fast TLB.
     pub(crate) fn clear_fast_data(&mut self) {
         let forget = |tlb: &mut Self, position| {
             if AccessKind::at(position) != AccessKind::Execute {
@@ -358,8 +361,8 @@ impl Tlb {
         self.each(|tlb| &tlb.used, forget);
     }
 
-    /// Forgets the shortcuts to pages of the store that are not what the page of RAM with an index is `bound`
-    /// to any more, and tells how many.
+    /// Clears the fast TLB code entries whose guest page is no longer bound to their store page,
+    /// and returns how many. `bound` maps a guest page index to its store page.
     pub(crate) fn clear_unbound_code(&mut self, bound: impl Fn(u64) -> u32) -> u64 {
         let mut cleared = 0;
         for position in self.used.all_from(position(AccessKind::Execute, false, 0)) {
@@ -375,9 +378,8 @@ impl Tlb {
         cleared
     }
 
-    /// Whether what it holds may be used as it is: all translations lead to pages that `is_ram`, and stores
-    /// that are not looked at to pages that are `free` for that. It takes a while, and is there for
-    /// assertions.
+    /// Checks that all entries point to pages that satisfy `is_ram`, and all fast write entries to
+    /// pages that satisfy `free`. Slow; intended for assertions.
     pub(crate) fn is_consistent(
         &self,
         is_ram: impl Fn(u64) -> bool,
@@ -392,23 +394,23 @@ impl Tlb {
     }
 }
 
-/// The bit of the part of all addresses that one is in; no page is in two.
+/// The bit for the address region that contains `linear`. No page spans two regions.
 fn region(linear: u64) -> u64 {
     1 << (linear >> 42 & 63)
 }
 
-/// The [`region`] of a page if it is a large one.
+/// The [`region`] bit of a large page, or 0 for a 4 KiB page.
 fn large(linear: u64, span: u8) -> u64 {
     region(linear) * u64::from(u32::from(span & !GLOBAL) > PAGE_SIZE.trailing_zeros())
 }
 
-/// Where among all entries the one for an access is.
+/// The index into `Tlb::entries` for an access.
 #[inline]
 fn position(kind: AccessKind, user: bool, linear: u64) -> usize {
     (kind as usize * 2 + usize::from(user)) * ENTRIES + index(linear)
 }
 
-/// 0 for an entry of the supervisor, and 1 for one of programs.
+/// 0 for a supervisor entry and 1 for a user entry.
 fn privilege(position: usize) -> usize {
     position / ENTRIES % 2
 }
@@ -418,5 +420,5 @@ pub(crate) fn index(linear: u64) -> usize {
     (linear / PAGE_SIZE) as usize % ENTRIES
 }
 
-/// A table in which nothing is ever found, for when every access has to be looked at.
+/// A table that always misses, used while every access must be checked.
 pub(crate) static ALWAYS_MISS: [TlbEntry; ENTRIES] = [NONE; ENTRIES];

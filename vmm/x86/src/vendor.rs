@@ -1,22 +1,22 @@
-//! The make of the processor that a test compares with, and what is known of makes that differ.
+//! Test support: the host's CPU vendor, and the known differences between vendors.
 //!
-//! The emulated processor does what Intel's do, as its CPUID says. Where another make is known to do
-//! otherwise, a test does not look away: it expects exactly what that make does. Each of these places is a
-//! [`Quirk`], and a test tells at its end which of them it met and how often.
+//! The emulated CPU behaves like Intel's, which is the vendor that its CPUID reports. Where AMD is
+//! known to differ, differential tests do not ignore the result but expect exactly AMD's behavior.
+//! Each such difference is a [`Quirk`], and a test reports how often it encountered each one.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
 
-/// A make of processors.
+/// A CPU vendor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Vendor {
-    /// Intel, or another that nothing else is known of: it is expected to do what Intel's do.
+    /// Intel, or an unknown vendor, which is expected to behave like Intel.
     Intel,
-    /// AMD, and Hygon, whose processors are AMD's.
+    /// AMD, or Hygon, whose CPUs are AMD designs.
     Amd,
 }
 
-/// The make of this host's processor.
+/// The vendor of the host CPU.
 pub(crate) fn host() -> Vendor {
     match vendor_string().as_str() {
         "AuthenticAMD" | "HygonGenuine" => Vendor::Amd,
@@ -32,22 +32,23 @@ fn vendor_string() -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Says past the harness, which shows nothing of tests that pass, which processor a test compares with.
+/// Prints the host CPU that a test compares with. Writes directly to stderr, because the test
+/// harness hides the output of passing tests.
 pub(crate) fn announce() {
     let signature = core::arch::x86_64::__cpuid(1).eax;
     let test = std::thread::current();
     let _ = writeln!(
         std::io::stderr(),
-        "{}: compared with {} (signature {signature:#x}), expected to be {:?}'s",
+        "{}: comparing with {} (signature {signature:#x}), expecting {:?} behavior",
         test.name().unwrap_or_default(),
         vendor_string(),
         host(),
     );
 }
 
-/// Something that another make's processors do otherwise than Intel's.
+/// A case in which AMD CPUs behave differently from Intel CPUs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[allow(dead_code, reason = "no test binary meets all of them")]
+#[allow(dead_code, reason = "no test binary uses all variants")]
 pub(crate) enum Quirk {
     /// PUSH of a segment register with an operand size of 32 bits.
     PushedSelector,
@@ -65,7 +66,7 @@ pub(crate) enum Quirk {
     SineOfLeastNormal,
     /// A store of the x87 unit that has an unmasked exception and an operand that cannot be written.
     SuppressedStore,
-    /// CALL of an address that is not canonical.
+    /// CALL to a non-canonical address.
     NonCanonicalCall,
     /// IRET with a bad code segment and a stack whose end cannot be read.
     IretCheckOrder,
@@ -75,11 +76,11 @@ pub(crate) enum Quirk {
     GatheredMask,
     /// VCVTPS2PH to memory that cannot be written.
     HalvesNotStored,
-    /// An instruction of SHA whose operand in memory is not aligned.
+    /// A SHA instruction with a misaligned memory operand.
     MisalignedSha,
     /// FSCALE of a denormal by zero with an unmasked underflow.
     ScaledByZero,
-    /// FCOMI and its kind with an unmasked invalid operation.
+    /// FCOMI and its variants with an unmasked invalid operation.
     ComparedToFlags,
     /// MOVSXD with an operand size of 16 bits.
     SignExtendedWord,
@@ -87,93 +88,95 @@ pub(crate) enum Quirk {
     UndefinedOperand,
     /// Far pointers with an offset of 64 bits.
     FarPointer,
-    /// The no-operations that are reserved for hints.
+    /// The NOP encodings that are reserved for hints.
     ReservedHints,
 }
 
 impl Quirk {
-    /// What Intel's processors do, and what AMD's do instead, which is what tests expect of those.
+    /// Describes what Intel CPUs do, and what tests expect of AMD CPUs instead.
     pub(crate) fn reason(self) -> &'static str {
         match self {
             Self::GatheredMask => {
-                "Intel's processors widen the mask's signs to whole elements before they read, AMD's clear \
-                 those of elements that they are done with"
+                "Intel widens the mask's sign bits to whole elements before reading; AMD \
+                 only clears the mask of completed elements"
             }
             Self::HalvesNotStored => {
-                "Intel's processors note the exceptions of the conversion before they write, AMD's after"
+                "Intel records the conversion's exceptions before the store; AMD after it"
             }
             Self::MisalignedSha => {
-                "Intel's processors raise #GP for a misaligned operand of SHA (SDM vol. 2, exceptions of \
-                 type 4), AMD's read it"
+                "Intel raises #GP for a misaligned SHA operand (SDM vol. 2, type 4 \
+                 exceptions); AMD reads it"
             }
             Self::PushedSelector => {
-                "Intel's processors write 16 bits of the slot (SDM vol. 2, PUSH), AMD's all 32, zero-extended"
+                "Intel writes 16 bits of the slot (SDM vol. 2, PUSH); AMD writes all 32, \
+                 zero-extended"
             }
             Self::PoppedSelector => {
-                "Intel's processors read 16 bits of the slot, AMD's all of it, so that its end may fault"
+                "Intel reads 16 bits of the slot; AMD reads all of it, so its end may fault"
             }
             Self::Bounds => {
-                "Intel's processors raise #BR without reading the upper bound, AMD's read both bounds first"
+                "Intel raises #BR without reading the upper bound; AMD reads both bounds first"
             }
             Self::TrapInRepetition => {
-                "Intel's processors save RF as one (SDM vol. 3, 18.3.1.1), AMD's leave it alone"
+                "Intel sets RF in the saved flags (SDM vol. 3, 18.3.1.1); AMD leaves it unchanged"
             }
             Self::FlagsInRepetition => {
-                "Intel's processors show the flags from before the instruction (SDM \
-                 vol. 2, REP), AMD's those of the last comparison"
+                "Intel shows the flags from before the instruction (SDM vol. 2, REP); AMD \
+                 those of the last comparison"
             }
             Self::NarrowRepetition => {
-                "Intel's processors clear the upper halves of RCX and, but for some, of RSI and RDI; AMD's \
-                 leave the registers alone"
+                "Intel clears the upper half of RCX and, for most instructions, of RSI and \
+                 RDI; AMD leaves the registers unchanged"
             }
             Self::SineOfLeastNormal => {
-                "Intel's processors give the argument itself, AMD's the number below it, which underflows"
+                "Intel returns the argument; AMD returns the next smaller number, which underflows"
             }
             Self::SuppressedStore => {
-                "Intel's processors find the exception first and store nothing, AMD's check the operand first"
+                "Intel detects the exception first and stores nothing; AMD checks the operand first"
             }
             Self::NonCanonicalCall => {
-                "Intel's processors have written the return address when they raise #GP, AMD's have not"
+                "Intel writes the return address before raising #GP; AMD does not"
             }
             Self::IretCheckOrder => {
-                "Intel's processors check the code segment before they read the rest (SDM vol. 2, IRET), \
-                 AMD's read it first"
+                "Intel checks the code segment before reading the rest of the frame (SDM \
+                 vol. 2, IRET); AMD reads the frame first"
             }
             Self::DotProduct => {
-                "a sum of two NaNs is the first one, and Intel's processors add whole vectors, AMD's lanes \
+                "the sum of two NaNs is the first; Intel adds whole vectors, AMD adds lanes \
                  in ascending order"
             }
             Self::ScaledByZero => {
-                "Intel's processors leave the operand, AMD's give it with the exponent of an underflow"
+                "Intel leaves the operand unchanged; AMD returns it with the wrapped \
+                 exponent of an underflow"
             }
             Self::ComparedToFlags => {
-                "Intel's processors leave ZF, PF and CF, AMD's set them as for operands that are not ordered"
+                "Intel preserves ZF, PF and CF; AMD sets them as for unordered operands"
             }
             Self::SignExtendedWord => {
-                "Intel's processors read 16 bits (SDM vol. 2, MOVSXD), AMD's 32, of which they use 16"
+                "Intel reads 16 bits (SDM vol. 2, MOVSXD); AMD reads 32 and uses 16"
             }
             Self::UndefinedOperand => {
-                "Intel's processors decode the operand (SDM vol. 2, UD), AMD's raise #UD without it"
+                "Intel decodes the operand (SDM vol. 2, UD); AMD raises #UD without it"
             }
-            Self::FarPointer => "AMD's processors ignore REX.W in front of them",
+            Self::FarPointer => "AMD ignores REX.W on far pointers",
             Self::ReservedHints => {
-                "AMD's processors do not have all of them, and decode some as others"
+                "AMD lacks some of these encodings and decodes others differently"
             }
         }
     }
 }
 
-/// How often a test met which departure of the host's make.
+/// How often a test encountered each quirk of the host's vendor.
 #[derive(Debug, Default)]
 pub(crate) struct QuirkCounts(BTreeMap<Quirk, u64>);
 
 impl QuirkCounts {
-    /// Counts a case in which the host's make is expected to do otherwise.
+    /// Counts one case in which the host is expected to differ from Intel.
     pub(crate) fn record(&mut self, quirk: Quirk) {
         *self.0.entry(quirk).or_default() += 1;
     }
 
-    /// A line for each departure.
+    /// Formats one line per quirk.
     pub(crate) fn text(&self) -> String {
         let line = |(quirk, count): (&Quirk, &u64)| {
             format!("    {quirk:?}, {count} times: {}\n", quirk.reason())

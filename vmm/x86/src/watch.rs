@@ -1,42 +1,43 @@
-//! Places in memory for which somebody outside of the machine waits, such as a debugger.
+//! Breakpoints, watchpoints and write tracking set by the host, for example for a debugger.
 //!
-//! What is executed there makes [`Cpu::run`] return. The guest sees nothing of that but the debug registers,
-//! which are used for data; whoever waits so has to put the CPU back where it was, see [`Cpu::restore`].
+//! A hit makes [`Cpu::run`] return instead of raising an exception. Watchpoints overwrite the
+//! guest's debug registers, so the caller must restore a snapshot afterwards (see
+//! [`Cpu::restore`]). Nothing else is visible to the guest.
 
 use crate::cpu::Cpu;
 use crate::flags;
 use crate::memory::PAGE_SIZE;
 
-/// Data that is waited for.
+/// A data watchpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Watchpoint {
     /// The linear address, a multiple of the size.
     pub address: u64,
-    /// How many bytes: 1, 2, 4 or 8.
+    /// The size in bytes: 1, 2, 4 or 8.
     pub size: u8,
-    /// Whether it is also waited for reads.
+    /// Whether reads trigger it as well as writes.
     pub reads: bool,
 }
 
-/// What is waited for.
+/// A set of breakpoints and watchpoints.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WatchSet {
-    /// Linear addresses of instructions.
+    /// The linear addresses of the breakpoints.
     pub code: Vec<u64>,
-    /// Data, in [`WatchSet::DATA_MAX`] places at most.
+    /// The watchpoints; at most [`WatchSet::DATA_MAX`].
     pub data: Vec<Watchpoint>,
 }
 
 impl WatchSet {
-    /// How many places with data there can be.
+    /// The maximum number of watchpoints, one per debug address register.
     pub const DATA_MAX: usize = 4;
 
-    /// Whether it is waited for nothing but writes.
+    /// Whether the set contains only write watchpoints.
     pub fn is_write_only(&self) -> bool {
         self.code.is_empty() && self.data.iter().all(|data| !data.reads)
     }
 
-    /// The debug registers that wait for the data (Intel SDM vol. 3, 18.2).
+    /// The debug register values that implement the watchpoints (Intel SDM vol. 3, 18.2).
     fn registers(&self) -> [u64; 8] {
         let mut registers = [0; 8];
         for (n, data) in self.data.iter().take(Self::DATA_MAX).enumerate() {
@@ -55,19 +56,20 @@ impl WatchSet {
 }
 
 impl Cpu {
-    /// Has [`Cpu::run`] return with [`Exit::WatchSet`](crate::Exit::Watched) whenever this is executed, read
-    /// or written, until the CPU is put back or its state is set. Instructions are executed one by one for
-    /// that.
+    /// Makes [`Cpu::run`] return whenever one of the breakpoints or watchpoints is hit, until the
+    /// next [`Cpu::restore`] or [`Cpu::set_state`]. The CPU single-steps meanwhile.
     pub fn watch(&mut self, watched: &WatchSet) {
-        // All that it remembers stays: with other translations a guest may fault at other times.
+        // Do not flush the TLB: with different cached translations, the guest could fault at
+        // different times.
         self.system.dr = watched.registers();
         self.host_breakpoints = Some(watched.code.clone().into());
         self.update_tables();
         self.update_needs_checks();
     }
 
-    /// Notes from now on whether anything is written to the pages of these linear addresses, in whatever
-    /// address space, until the CPU is put back or its state is set. It goes on as fast as ever.
+    /// Tracks writes to the pages that contain these linear addresses, in any address space, until
+    /// the next [`Cpu::restore`] or [`Cpu::set_state`]. Unlike [`Cpu::watch`], this does not
+    /// single-step, so execution stays fast.
     pub fn track_writes(&mut self, addresses: &[u64]) {
         let pages = addresses.iter().map(|address| address & !(PAGE_SIZE - 1));
         self.tracked_pages = pages.collect();
@@ -77,7 +79,7 @@ impl Cpu {
         }
     }
 
-    /// Whether something was written there since the last time, perhaps.
+    /// Whether a tracked page may have been written since the last call.
     pub fn take_tracked_write(&mut self) -> bool {
         std::mem::take(&mut self.tracked_page_written)
     }
@@ -86,7 +88,7 @@ impl Cpu {
         self.tracked_pages.contains(&(linear & !(PAGE_SIZE - 1)))
     }
 
-    /// Whether the instruction at `rip` is waited for. It is executed the next time.
+    /// Whether `rip` is at a host breakpoint. The instruction executes normally on the next run.
     pub(crate) fn hits_host_breakpoint(&mut self) -> bool {
         let Some(watched) = &self.host_breakpoints else {
             return false;
@@ -94,12 +96,13 @@ impl Cpu {
         if self.rflags & flags::RF != 0 || !watched.contains(&self.code_linear(self.rip)) {
             return false;
         }
-        // Which holds for one instruction.
+        // RF suppresses the breakpoint for one instruction.
         self.rflags |= flags::RF;
         true
     }
 
-    /// The place with data that the last instruction has used, if that is why a #DB would be delivered.
+    /// If the pending #DB comes from a host watchpoint, cancels it and returns the watchpoint's
+    /// index.
     pub(crate) fn take_watchpoint_hit(&mut self) -> Option<u8> {
         let hits = self.system.dr[6] & 0xf;
         if self.host_breakpoints.is_none() || hits == 0 {

@@ -1,4 +1,4 @@
-//! The four operand widths, so that one handler body serves all of them.
+//! A trait over the four integer operand widths, so that one generic handler serves all of them.
 
 /// An unsigned integer of operand width.
 pub(crate) trait OperandInt:

@@ -1,4 +1,4 @@
-//! The memory that blocks live in.
+//! Arena allocator for decoded blocks.
 
 use std::cell::Cell;
 
@@ -6,18 +6,18 @@ use super::decoded::DecodedBlock;
 use crate::block::BasicBlock;
 use crate::op::Op;
 
-/// A line of the host's caches.
+/// One host cache line.
 #[repr(C, align(64))]
 #[derive(Clone, Copy)]
 struct CacheLine([u8; LINE]);
 
 const LINE: usize = 64;
 
-/// Lines that are allocated at once. The longest block has fewer.
+/// Cache lines per chunk. The largest block needs fewer.
 const CHUNK: usize = 4096;
 
-/// Blocks one behind the other, in the order in which they were decoded, which is about the order in
-/// which they are executed. They do not move, and go all at once.
+/// Bump allocator that stores blocks in decode order, which approximates execution order. Blocks
+/// never move, and are all freed at once.
 pub(super) struct BlockArena {
     chunks: Vec<Box<[CacheLine]>>,
     /// Lines of the last chunk that are in use.
@@ -32,7 +32,7 @@ impl BlockArena {
         }
     }
 
-    /// The bytes that are taken from the host.
+    /// Bytes allocated from the host.
     pub(super) fn bytes(&self) -> usize {
         self.chunks.len() * CHUNK * LINE
     }
@@ -42,11 +42,11 @@ impl BlockArena {
         *self = Self::new();
     }
 
-    /// Gives a block its place.
+    /// Copies a block into the arena.
     pub(super) fn add(&mut self, block: &DecodedBlock, jit_countdown: u8) -> *const BasicBlock {
         assert!(
             !block.ops.is_empty() && block.ops.len() <= u8::MAX.into(),
-            "a block has a terminator, and its header says how many operations it has"
+            "a block must have between 1 and 255 ops"
         );
         let size = size_of::<BasicBlock>() + size_of_val(block.ops.as_slice());
         let slot = self.alloc_lines(size.div_ceil(LINE)).cast::<BasicBlock>();
@@ -60,8 +60,8 @@ impl BlockArena {
             valid: Cell::new(true),
             jit_countdown: Cell::new(jit_countdown),
         };
-        // SAFETY: the place is aligned for both, large enough for the header and the operations behind
-        // it, and nobody else's.
+        // SAFETY: the allocation is unused, suitably aligned, and large enough for the header and
+        // the ops.
         unsafe {
             slot.write(header);
             let ops = slot.add(1).cast::<Op>();
@@ -70,9 +70,9 @@ impl BlockArena {
         slot
     }
 
-    /// Free lines.
+    /// Allocates `lines` consecutive cache lines.
     fn alloc_lines(&mut self, lines: usize) -> *mut CacheLine {
-        assert!(lines <= CHUNK, "a block fits into a chunk");
+        assert!(lines <= CHUNK, "a block must fit into one chunk");
         if self.used + lines > CHUNK {
             let chunk = vec![CacheLine([0; LINE]); CHUNK].into_boxed_slice();
             self.chunks.push(chunk);
@@ -80,10 +80,7 @@ impl BlockArena {
         }
         let first = self.used;
         self.used += lines;
-        let chunk = self
-            .chunks
-            .last_mut()
-            .expect("a chunk was added if none had room");
+        let chunk = self.chunks.last_mut().expect("a chunk was just added");
         // SAFETY: `used` is at most the length of the chunk.
         unsafe { chunk.as_mut_ptr().add(first) }
     }

@@ -1,4 +1,4 @@
-//! Decoding bytes into a block.
+//! The block builder: decodes guest machine code into a basic block of ops.
 
 use iced_x86::{
     Code, Decoder, DecoderError, DecoderOptions, Formatter, Instruction, IntelFormatter,
@@ -12,9 +12,9 @@ use crate::memory::PAGE_SIZE;
 use crate::mode::CpuMode;
 use crate::op::{DECODED, Op, OpFn, OpPtr, plain};
 
-/// Decodes at most `most` instructions of a block out of `code`, which starts at the block's first
-/// byte and ends with its page (or holds one instruction that spans two pages). `fuse` allows pairs
-/// of instructions to become one operation. `None` if not even one instruction is complete.
+/// Decodes a block of at most `max_len` instructions. `code` starts at the block's first byte and
+/// ends at the end of its page (or holds one instruction that spans two pages). `fuse` allows a
+/// comparison and a branch to become one op. Returns `None` if the first instruction is incomplete.
 pub(crate) fn build(
     code: &[u8],
     key: u64,
@@ -32,7 +32,8 @@ pub(crate) fn build(
     let mut instruction = Instruction::default();
     let mut count = 0;
     let mut end = None;
-    // What was looked at: a block is what these bytes make it, so that none of them may change.
+    // The number of bytes that the decoder examined. The block depends on all of them, so a write
+    // to any of them must invalidate it.
     let mut examined = 0;
     let max_len = max_len.min(MAX_LEN);
     while count < max_len && decoder.can_decode() {
@@ -81,10 +82,10 @@ struct BlockBuilder {
     ops: Vec<Op>,
     #[expect(
         clippy::vec_box,
-        reason = "operations point to the elements, so they must not move"
+        reason = "ops point to the elements, so they must not move"
     )]
     instructions: Vec<Box<DecodedInsn>>,
-    /// The instruction of the last operation.
+    /// The instruction of the most recent op.
     last: Instruction,
 }
 
@@ -93,7 +94,7 @@ impl BlockBuilder {
         let mut op = lowered.op;
         op.at = instruction.ip() as u16;
         op.len = instruction.len() as u8;
-        // The number of instructions for now; `finish` turns it around.
+        // Holds the op's own instruction count until `finish` turns it into a suffix sum.
         op.rest = 1;
         if let Some((func, extra)) = lowered.decoded {
             let decoded = Box::new(DecodedInsn::new(func, extra, *instruction));
@@ -108,8 +109,8 @@ impl BlockBuilder {
         self.last = *instruction;
     }
 
-    /// Puts what has to be looked at before an instruction in front of it, if there is anything: whether to
-    /// pause, and its segments.
+    /// Pushes the check ops that must precede an instruction, if any: the preemption point and the
+    /// segment check.
     fn push_checks(&mut self, instruction: &Instruction, mode: CpuMode) {
         self.ops.extend(pause::pause_op(instruction, mode));
         if let Some((mut op, guarded)) = segment_check::check_op(instruction, mode) {
@@ -121,7 +122,7 @@ impl BlockBuilder {
         }
     }
 
-    /// Completes a direct branch: chooses between the page's own links and the way out of it.
+    /// Selects the handler of a direct branch, depending on whether the target is in the same page.
     fn set_branch_handler(&self, op: &mut Op, near: Option<(OpFn, OpFn)>, next: usize) {
         let Some((inside, outside)) = near else {
             return;
@@ -139,7 +140,7 @@ impl BlockBuilder {
         self.page_position.wrapping_add(target) < PAGE_SIZE
     }
 
-    /// Joins a conditional branch with the comparison in front of it.
+    /// Fuses a conditional branch with the preceding comparison, if possible.
     fn fuse(&mut self, lowered: &LoweredInsn, instruction: &Instruction, next: usize) -> bool {
         let Some(last) = self.ops.last_mut() else {
             return false;
@@ -194,26 +195,27 @@ impl BlockBuilder {
     }
 }
 
-/// The beginning of a block, cut to a number of instructions.
+/// A prefix of a block, used when the instruction budget ends inside the block.
 pub(crate) struct TruncatedBlock {
     ops: Vec<Op>,
-    /// Keeps the decoded instructions alive that `ops` point to, if they are not the block's.
+    /// Owns the decoded instructions that `ops` point to if the prefix had to be decoded again.
     _decoded: Option<DecodedBlock>,
 }
 
 impl TruncatedBlock {
-    /// Where to start.
+    /// Returns a pointer to the first op.
     pub(crate) fn start(&self) -> OpPtr {
-        // SAFETY: `cut` ends the operations with a terminator.
+        // SAFETY: `truncate` ends the ops with a terminator.
         unsafe { OpPtr::new(self.ops.as_ptr()) }
     }
 }
 
-/// The first `count` instructions of `block`, fewer than it has, as operations that return to the
-/// run loop behind them. `all` are the block's operations as they were decoded.
+/// Returns ops that execute the first `count` instructions of `block` and then return to the run
+/// loop. `count` must be less than the block's length. `all` holds the block's ops with their
+/// interpreter handlers.
 ///
 /// # Safety
-/// `block` is a block of the cache.
+/// `block` must point to a block in the cache.
 pub(crate) unsafe fn truncate(
     block: *const BasicBlock,
     all: &[Op],
@@ -221,10 +223,10 @@ pub(crate) unsafe fn truncate(
     ram: *const u8,
     mode: CpuMode,
 ) -> TruncatedBlock {
-    // SAFETY: the caller's promise; the cache is not cleared in here.
+    // SAFETY: guaranteed by the caller; this function does not clear the cache.
     let block = unsafe { &*block };
     let skipped = block.len - count;
-    // `rest` falls from the block's length to zero; a fused pair skips one value.
+    // `rest` counts down from the block's length to zero; a fused pair skips one value.
     if let Some(position) = all.iter().position(|op| op.rest == skipped) {
         let mut ops = all[..position].to_vec();
         let at = all[position].at;
@@ -242,13 +244,13 @@ pub(crate) unsafe fn truncate(
     let code = unsafe {
         std::slice::from_raw_parts(ram.add((block.key >> 4) as usize), block.bytes.into())
     };
-    let decoded =
-        build(code, block.key, mode, count.into(), false).expect("the block was decoded before");
+    let decoded = build(code, block.key, mode, count.into(), false)
+        .expect("the block decoded successfully before");
     let mut ops = decoded.ops.clone();
     for op in &mut ops {
         op.rest += skipped;
     }
-    let last = ops.last_mut().expect("a block has a terminator");
+    let last = ops.last_mut().expect("every block has a terminator");
     last.func = crate::exec::end_truncated;
     TruncatedBlock {
         ops,
@@ -256,7 +258,7 @@ pub(crate) unsafe fn truncate(
     }
 }
 
-/// An instruction in Intel syntax.
+/// Formats an instruction in Intel syntax.
 pub(crate) fn disassemble(instruction: &Instruction) -> String {
     let mut text = String::new();
     IntelFormatter::new().format(instruction, &mut text);

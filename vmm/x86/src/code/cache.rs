@@ -1,4 +1,4 @@
-//! The decoded blocks of a machine.
+//! The block cache: a machine's decoded basic blocks, indexed by RAM offset and CPU mode.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -15,10 +15,10 @@ const SLOTS: usize = 1 << 14;
 /// Slots for blocks that span two pages.
 const SPANNING: usize = 256;
 
-/// What the blocks may occupy before all are dropped and decoding starts afresh.
+/// The size in bytes above which the whole cache is flushed.
 const CAPACITY_BYTES: usize = 24 << 20;
 
-/// A block that a page has bytes of, and its key.
+/// A block that has bytes in a given page, with its key.
 #[derive(Clone, Copy)]
 struct PageBlock {
     key: u64,
@@ -26,7 +26,7 @@ struct PageBlock {
 }
 
 impl PageBlock {
-    /// Takes its place among others, which are in the order of their keys.
+    /// Inserts the entry into a list that is sorted by key.
     fn insert_sorted(self, others: &mut Vec<Self>) {
         others.insert(others.partition_point(|other| other.key < self.key), self);
     }
@@ -41,32 +41,33 @@ struct CrossPageBlock {
 
 /// All decoded blocks of a machine.
 ///
-/// A block's key is the offset of its first byte in the host mapping, shifted left by four, and the
-/// mode that it was decoded for in the low four bits. Blocks are dropped only by [`Self::clear`],
-/// so that a pointer to an invalidated block stays good until then.
+/// A block's key is the RAM offset of its first byte, shifted left by four, with the CPU mode in
+/// the low four bits. Only [`Self::clear`] frees blocks, so a pointer to an invalidated block stays
+/// safe to dereference until then.
 pub(crate) struct BlockCache {
-    /// The key is in the block, which is needed next anyway, so that the table stays small.
+    /// The direct-mapped first level. Keys are read from the blocks, which are needed next anyway;
+    /// this keeps the table small.
     slots: Box<[*const BasicBlock; SLOTS]>,
-    /// The same for blocks that span two pages, which whoever executes a loop across their end needs each
-    /// time.
+    /// The first level for blocks that span two pages. A loop across a page boundary needs one in
+    /// every iteration.
     spanning: [CrossPageBlock; SPANNING],
-    /// What an empty slot points to: it has no block's key.
+    /// The block that empty slots point to. Its key matches no lookup.
     sentinel: Box<BasicBlock>,
     arena: BlockArena,
     #[expect(
         clippy::vec_box,
-        reason = "operations point to the elements, so they must not move"
+        reason = "ops point to the elements, so they must not move"
     )]
     instructions: Vec<Box<DecodedInsn>>,
-    /// The blocks by the pages that they have bytes in, each with its key beside it, so that looking
-    /// for one touches none of the others.
+    /// For each page, the blocks that have bytes in it, sorted by key. Keys are stored inline so
+    /// that a search does not touch other blocks.
     pages: BTreeMap<u64, Vec<PageBlock>>,
-    /// The second pages of the blocks that have one, by their first bytes' addresses.
+    /// The RAM offset of the second page of each block that spans two pages.
     second_pages: BTreeMap<*const BasicBlock, u64>,
 }
 
 impl BlockCache {
-    /// None.
+    /// Creates an empty cache.
     pub(crate) fn new() -> Self {
         let sentinel = Box::new(BasicBlock {
             key: u64::MAX,
@@ -97,18 +98,18 @@ impl BlockCache {
         }
     }
 
-    /// The block with `key`, if the first level has it. Never a block that spans two pages.
+    /// Looks `key` up in the first level only. Never returns a block that spans two pages.
     #[inline(always)]
     pub(crate) fn find_fast(&self, key: u64) -> Option<*const BasicBlock> {
         let block = self.slots[slot(key)];
-        // SAFETY: slots point to blocks of the arena or to `nothing`.
+        // SAFETY: slots point to blocks in the arena or to `sentinel`.
         (unsafe { (*block).key } == key).then_some(block)
     }
 
     /// The block with `key`, if there is one.
     pub(crate) fn find(&mut self, key: u64) -> Option<*const BasicBlock> {
         let cached = self.spanning[slot(key) % SPANNING].block;
-        // SAFETY: as in `fast`.
+        // SAFETY: as in `find_fast`.
         if unsafe { (*cached).key } == key {
             return Some(cached);
         }
@@ -123,18 +124,18 @@ impl BlockCache {
         self.arena.bytes() + self.instructions.len() * size_of::<DecodedInsn>() > CAPACITY_BYTES
     }
 
-    /// Adds a block that is to be executed `heat` times until it is compiled.
+    /// Adds a block, which the JIT compiles after `jit_countdown` executions.
     pub(crate) fn insert(&mut self, decoded: DecodedBlock, jit_countdown: u8) -> *const BasicBlock {
         let first = decoded.key >> 4 & !(PAGE_SIZE - 1);
         let block = self.arena.add(&decoded, jit_countdown);
         let key = decoded.key;
         let entry = PageBlock { key, block };
         let blocks = self.pages.entry(first).or_default();
-        // Links might lead to one and the cache to the other, and the store of compiled code has one for a
-        // place.
+        // With duplicates, links and lookups could find different blocks, while the code store has
+        // one block per address.
         debug_assert!(
             blocks.iter().all(|other| other.key != key),
-            "a place has one block for each mode"
+            "duplicate block for one address and mode"
         );
         entry.insert_sorted(blocks);
         if let Some(second) = decoded.second_page {
@@ -146,7 +147,7 @@ impl BlockCache {
         block
     }
 
-    /// The offset of the page that the rest of a block's only instruction is in.
+    /// The RAM offset of the second page, if the block's only instruction spans two pages.
     pub(crate) fn second_page(&self, block: *const BasicBlock) -> Option<u64> {
         // SAFETY: callers pass blocks of the arena.
         let (key, spans) = unsafe { ((*block).key, (*block).spans) };
@@ -169,7 +170,8 @@ impl BlockCache {
         }
     }
 
-    /// Invalidates all blocks that have bytes in the page at `page` (an offset), and calls `gone` with each.
+    /// Invalidates all blocks that have bytes in the page at RAM offset `page`, and calls
+    /// `on_invalidate` for each.
     pub(crate) fn invalidate_page(
         &mut self,
         page: u64,
@@ -200,7 +202,7 @@ impl BlockCache {
         }
     }
 
-    /// Drops everything. No pointer to a block may be used afterwards.
+    /// Frees all blocks. No pointer to a block may be used afterwards.
     pub(crate) fn clear(&mut self) {
         self.slots.fill(&raw const *self.sentinel);
         for cached in &mut self.spanning {

@@ -1,4 +1,4 @@
-//! DecodedBlock code: basic blocks, and what finds them by physical address.
+//! Decoding of guest code into basic blocks, and the cache that finds them by physical address.
 
 mod arena;
 mod build;

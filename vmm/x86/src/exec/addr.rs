@@ -1,10 +1,10 @@
-//! Effective addresses.
+//! Addressing modes of memory operands, and register access by byte offset.
 
 use crate::cpu::Cpu;
 use crate::op::OpPtr;
 use crate::word::OperandInt;
 
-/// A form of memory operand.
+/// An addressing mode. Handlers are generic over it.
 pub(crate) trait AddressMode {
     /// The linear address of the operand.
     fn linear(cpu: &Cpu, at: OpPtr) -> u64;
@@ -16,7 +16,7 @@ pub(crate) trait AddressMode {
 pub(crate) struct BaseDisp;
 /// 64-bit base, scaled index and displacement in a flat segment.
 pub(crate) struct BaseIndexDisp;
-/// Everything: address size, segment base, wrapping.
+/// The general case: any address size, segment base and wrap-around.
 pub(crate) struct AnyAddress;
 
 impl AddressMode for BaseDisp {
@@ -64,7 +64,8 @@ impl Cpu {
     #[inline(always)]
     pub(crate) fn reg<T: OperandInt>(&self, offset: u8) -> T {
         debug_assert!(usize::from(offset) + T::SIZE as usize <= size_of_val(&self.regs));
-        // SAFETY: lowering makes offsets of registers and slots only, all of which lie in `regs`.
+        // SAFETY: lowering produces only offsets of registers and slots, all of which lie in
+        // `regs`.
         unsafe {
             self.regs
                 .as_ptr()

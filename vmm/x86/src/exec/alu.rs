@@ -1,4 +1,4 @@
-//! Two-operand arithmetic and logic, and the unary forms of it.
+//! Interpreter handlers for unary and binary integer arithmetic and logic.
 
 use super::addr::{AddressMode, AnyAddress};
 use crate::cpu::Cpu;
@@ -10,13 +10,13 @@ use crate::word::OperandInt;
 pub(crate) trait BinaryAlu {
     /// Whether the result replaces the first operand.
     const WRITES: bool = true;
-    /// The result; sets the flags.
+    /// Computes the result and sets the flags.
     fn apply<T: OperandInt>(cpu: &mut Cpu, a: T, b: T) -> T;
 }
 
 /// An operation on one operand.
 pub(crate) trait UnaryAlu {
-    /// The result; sets the flags.
+    /// Computes the result and sets the flags.
     fn apply<T: OperandInt>(cpu: &mut Cpu, a: T) -> T;
 }
 
@@ -137,7 +137,7 @@ operation!(
     test Test, cpu, a, b, logic(cpu, a & b)
 );
 operation!(
-    /// INC: CF stays.
+    /// INC; preserves CF.
     unary Inc, cpu, a, {
         let r = sum(a, T::low(1), false);
         let of = (!a & r).wide() >> T::TOP & 1 != 0;
@@ -147,7 +147,7 @@ operation!(
     }
 );
 operation!(
-    /// DEC: CF stays.
+    /// DEC; preserves CF.
     unary Dec, cpu, a, {
         let r = difference(a, T::low(1), false);
         let of = (a & !r).wide() >> T::TOP & 1 != 0;
@@ -318,7 +318,7 @@ pub(crate) extern "sysv64-unwind" fn m<
     next_after::<P>(cpu, at)
 }
 
-/// `xor reg, reg` with one register: the usual way to make a zero.
+/// `xor reg, reg` on a single register: the zeroing idiom.
 pub(crate) extern "sysv64-unwind" fn zero(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     cpu.lazy = LazyFlags::logic(0u64);
     cpu.set_reg(at.dst, 0u64);

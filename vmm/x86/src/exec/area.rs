@@ -1,4 +1,4 @@
-//! Areas of memory that an instruction reads or writes as a whole.
+//! Access to multi-byte memory operands, such as vectors and FXSAVE areas.
 
 use crate::cpu::Cpu;
 use crate::memory::PAGE_SIZE;
@@ -11,7 +11,7 @@ impl Cpu {
         self.load_units(linear, bytes, 8)
     }
 
-    /// Reads bytes in units that may each have to be aligned.
+    /// Reads bytes in accesses of `unit` bytes, each of which is checked for alignment.
     pub(super) fn load_units(
         &mut self,
         linear: u64,
@@ -40,7 +40,8 @@ impl Cpu {
         self.store_units(linear, bytes, 8)
     }
 
-    /// Writes bytes in units that may each have to be aligned; all of them or none.
+    /// Writes bytes in accesses of `unit` bytes, each of which is checked for alignment. Writes
+    /// nothing if any access faults.
     pub(super) fn store_units(&mut self, linear: u64, bytes: &[u8], unit: usize) -> ExecResult<()> {
         if let Some(offset) =
             self.contiguous_offset(linear, bytes.len() as u64, AccessKind::Write)?
@@ -77,8 +78,9 @@ impl Cpu {
         Ok(())
     }
 
-    /// The offset of an area that lies in a page of RAM, if nobody looks at its addresses one by one. All
-    /// units have the same translation then, and the first one's fault is the area's.
+    /// Returns the RAM offset of an area that lies in one page of RAM and needs no per-access
+    /// checks (breakpoints, alignment). One translation then serves the whole area, and its fault
+    /// is the area's fault.
     fn contiguous_offset(
         &mut self,
         linear: u64,

@@ -1,4 +1,4 @@
-//! Bit tests, bit scans, byte swaps and the multiplications that compilers emit.
+//! Interpreter handlers for bit tests, BSWAP, two- and three-operand IMUL, CMPXCHG and XADD.
 
 use super::addr::{AddressMode, AnyAddress};
 use crate::cpu::Cpu;
@@ -25,7 +25,7 @@ fn set_carry(cpu: &mut Cpu, cf: bool) {
     cpu.lazy = cpu.lazy.replace_carry(cf, of);
 }
 
-/// What BTS, BTR and BTC do to the bit.
+/// Applies BT (0), BTS (1), BTR (2) or BTC (3) to `bit`.
 #[inline(always)]
 fn change<const K: u8>(value: u64, bit: u64) -> u64 {
     match K {
@@ -93,8 +93,8 @@ pub(crate) extern "sysv64-unwind" fn btx_mi<
     next_after::<P>(cpu, at)
 }
 
-/// `bt`/`bts`/`btr`/`btc mem, reg`: the index reaches beyond the operand (Intel SDM vol. 2, BT). In
-/// 64-bit addressing only.
+/// `bt`/`bts`/`btr`/`btc mem, reg`, where the bit index can address memory outside the operand
+/// (Intel SDM vol. 2, BT). Only for 64-bit addressing.
 pub(crate) extern "sysv64-unwind" fn btx_mr<
     const K: u8,
     T: OperandInt,
@@ -125,7 +125,7 @@ pub(crate) extern "sysv64-unwind" fn bswap<T: OperandInt>(cpu: &mut Cpu, at: OpP
     next(cpu, at)
 }
 
-/// The signed product; CF and OF say whether it was truncated.
+/// Returns the signed product. CF and OF are set if it was truncated.
 #[inline(always)]
 fn multiply<T: OperandInt>(cpu: &mut Cpu, a: T, b: T) -> T {
     let wide = i128::from(a.sign()) * i128::from(b.sign());

@@ -1,4 +1,5 @@
-//! Near branches outside of 64-bit mode, and those of all modes that are executed from their decoded form.
+//! Near branches without a specialized handler: all those outside 64-bit mode, and rare ones such
+//! as LOOP.
 
 use iced_x86::{Instruction, Mnemonic, OpKind};
 
@@ -19,13 +20,13 @@ impl Cpu {
         }
     }
 
-    /// The instruction pointer behind an instruction that is executed from its decoded form.
+    /// The instruction pointer after a decoded instruction.
     pub(crate) fn next_rip(&self, ins: &Instruction) -> u64 {
         self.mode
             .wrap(self.regs[slot::RIP].wrapping_add(ins.next_ip()))
     }
 
-    /// The target of an indirect near branch, checked.
+    /// Reads the target of an indirect near branch and checks that it is canonical.
     fn indirect_target(&mut self, ins: &Instruction) -> ExecResult<u64> {
         let target = self.read_operand(ins, 0)?;
         self.check_near(target)

@@ -1,4 +1,5 @@
-//! Branches.
+//! Interpreter handlers for branches, calls and returns in 64-bit mode, and transitions between
+//! blocks.
 
 use std::sync::atomic::Ordering;
 
@@ -18,17 +19,14 @@ const RSP: u8 = gpr::RSP as u8 * 8;
 pub(crate) fn enter(cpu: &mut Cpu, block: *const BasicBlock, rip: u64) -> BlockFlow {
     // SAFETY: callers pass a block of the cache, which is not cleared while a chain runs.
     let next = unsafe { &*block };
-    debug_assert!(
-        next.valid.get(),
-        "a block is entered as long as its code is what it was"
-    );
+    debug_assert!(next.valid.get(), "entered an invalidated block");
     debug_assert_eq!(
         next.key,
         cpu.code_linear(cpu.mode.wrap(rip))
             .wrapping_add(cpu.code_add)
             << 4
             | cpu.mode_key,
-        "the block is that of the place and the mode that it is entered at"
+        "the block's key does not match the current address and mode"
     );
     if cpu.budget < i64::from(next.len) {
         cpu.rip = rip;
@@ -43,7 +41,7 @@ pub(crate) fn enter(cpu: &mut Cpu, block: *const BasicBlock, rip: u64) -> BlockF
     dispatch(cpu, unsafe { BasicBlock::start(block) })
 }
 
-/// Counts an execution of `block`, and has it compiled when it was executed often enough.
+/// Counts an execution of `block`, and compiles the block when it reaches the JIT threshold.
 #[inline(always)]
 pub(crate) fn count_execution(cpu: &mut Cpu, block: *const BasicBlock) {
     // SAFETY: callers pass a block of the cache.
@@ -56,7 +54,7 @@ pub(crate) fn count_execution(cpu: &mut Cpu, block: *const BasicBlock) {
     }
 }
 
-/// Goes on in the same page, `at.imm` bytes from the start of the block.
+/// Continues in the same page, `at.imm` bytes from the start of the block.
 #[inline(always)]
 pub(crate) fn follow(cpu: &mut Cpu, at: OpPtr, link: usize) -> BlockFlow {
     let rip = cpu.regs[slot::RIP].wrapping_add(at.imm);
@@ -71,7 +69,8 @@ pub(crate) fn follow(cpu: &mut Cpu, at: OpPtr, link: usize) -> BlockFlow {
     BlockFlow::Block
 }
 
-/// Goes on anywhere in 64-bit mode; `links[link]` of the block `from` says where that was the last time.
+/// Continues at any `rip` in 64-bit mode. `links[link]` of the block `from` caches the previous
+/// target.
 #[inline(always)]
 fn transfer(cpu: &mut Cpu, rip: u64, from: *const BasicBlock, link: usize) -> BlockFlow {
     match destination(cpu, rip, from, link) {
@@ -83,10 +82,10 @@ fn transfer(cpu: &mut Cpu, rip: u64, from: *const BasicBlock, link: usize) -> Bl
     }
 }
 
-/// The block at `rip`, if it can be found without the page tables and without decoding.
+/// Returns the block at `rip` if it can be found without a page walk or decoding.
 ///
-/// Most branches always lead to the same block, which is then found without looking into the cache. Its
-/// key says that it has not been mapped elsewhere meanwhile.
+/// Most branches always reach the same block, so the link avoids a cache lookup. Comparing the key
+/// detects that the page has been remapped.
 #[inline(always)]
 pub(crate) fn destination(
     cpu: &mut Cpu,
@@ -107,7 +106,7 @@ pub(crate) fn destination(
     Some(block)
 }
 
-/// Goes on at `rip`, where the block is if it is known.
+/// Enters `block` if it is known; otherwise returns to the run loop at `rip`.
 pub(crate) fn enter_or_exit(
     cpu: &mut Cpu,
     block: Option<*const BasicBlock>,
@@ -129,7 +128,8 @@ fn leave_page(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     transfer(cpu, rip, cpu.block, 1)
 }
 
-/// Ends a block at the end of its page. In 64-bit mode the next page may be known.
+/// Terminates a block at the end of its page. In 64-bit mode, continues directly in the next page
+/// if possible.
 pub(crate) extern "sysv64-unwind" fn end_of_page(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     let rip = cpu.regs[slot::RIP].wrapping_add(at.imm);
     if cpu.mode.bits == 64 {
@@ -149,8 +149,8 @@ pub(crate) extern "sysv64-unwind" fn jmp_far(cpu: &mut Cpu, at: OpPtr) -> BlockF
     leave_page(cpu, at)
 }
 
-/// Where a conditional branch goes when it is not taken: behind itself, which `at.disp` says
-/// relative to the block's start.
+/// Continues after a conditional branch that is not taken. `at.disp` holds that address relative to
+/// the block's start.
 #[inline(always)]
 fn fall_through(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     let rip = cpu.regs[slot::RIP].wrapping_add(at.disp as u64);
@@ -168,13 +168,14 @@ fn fall_through(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     BlockFlow::Block
 }
 
-/// Counts which way a branch went, if it is one of those that are looked at.
+/// Counts the edge of a conditional branch if the coverage scope includes the current code.
 #[cold]
 fn record_edge(cpu: &mut Cpu, at: OpPtr, taken: bool) {
     if cpu.code().jit.store().covered().counts(cpu.cpl == 3) {
         let next_rip = cpu.regs[slot::RIP].wrapping_add(at.disp as u64);
         let number = edge_id(next_rip, at.imm.wrapping_sub(at.disp as u64), taken);
-        // SAFETY: it has a counter for each number, and lives as long as the code that is being executed.
+        // SAFETY: the coverage map has a counter for every edge ID, and lives as long as the code
+        // being executed.
         let counter = unsafe { &*cpu.coverage_counters.add(number) };
         counter.store(
             counter.load(Ordering::Relaxed).wrapping_add(1),
@@ -242,8 +243,7 @@ pub(crate) extern "sysv64-unwind" fn cmp_rr_jcc<const C: u8, const NEAR: bool, T
     cmp_jcc::<C, NEAR, T>(cpu, at, a, b)
 }
 
-/// `cmp reg, imm` and `jcc`; the immediate is in the fields of the memory operand that a fused pair
-/// does not have.
+/// `cmp reg, imm` and `jcc`. The immediate is stored in the op's unused memory operand fields.
 pub(crate) extern "sysv64-unwind" fn cmp_ri_jcc<const C: u8, const NEAR: bool, T: OperandInt>(
     cpu: &mut Cpu,
     at: OpPtr,
@@ -304,13 +304,14 @@ macro_rules! push_return {
     }};
 }
 
-/// Ends a branch whose slow path may want to stop.
+/// Returns to the run loop at `$rip` if the branch's slow path asked to end the block.
 macro_rules! stop_if_asked {
     ($cpu:ident, $path:ident, $rip:expr) => {
         if $path::SLOW && $cpu.exit_block {
             $cpu.exit_block = false;
             $cpu.rip = $rip;
-            // As the branch does that does not stop: why it stops may depend on what is compiled.
+            // Update the current code page as the non-stopping branch would, because whether it
+            // stops can depend on what is compiled.
             $cpu.block_key_at($rip);
             return BlockFlow::Block;
         }
@@ -374,8 +375,8 @@ pub(crate) extern "sysv64-unwind" fn jmp_m<A: AddressMode, P: AccessPath>(
     transfer(cpu, rip, cpu.block, 1)
 }
 
-/// Calls `rip` in 64-bit mode. Processors write the return address before they look at the target: it is in
-/// memory, below the stack pointer, when a target that is not canonical raises #GP(0).
+/// Calls `rip` in 64-bit mode. Intel CPUs write the return address before they check the target, so
+/// it is in memory below the stack pointer when a non-canonical target raises #GP(0).
 macro_rules! call_to {
     ($cpu:ident, $at:ident, $path:ident, $slow:expr, $rip:expr) => {
         let rsp = $cpu.reg::<u64>(RSP);

@@ -1,4 +1,4 @@
-//! Moves, extensions, addresses, the stack.
+//! Interpreter handlers for data movement: MOV, extensions, LEA, XCHG, PUSH, POP, SETcc and CMOVcc.
 
 use super::addr::{AddressMode, AnyAddress};
 use crate::cpu::{Cpu, gpr};

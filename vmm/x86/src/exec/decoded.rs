@@ -1,22 +1,22 @@
-//! Instructions that are executed from their decoded form.
+//! The representation of instructions that have no specialized handler.
 
 use iced_x86::Instruction;
 
 use super::DecodedFn;
 
-/// An instruction that is executed from its decoded form, because it is too rare for a handler of its own.
+/// An instruction that is too rare for a specialized handler. Its handler inspects the decoded
+/// operands on every execution.
 ///
-/// It dereferences to the decoded instruction, whose IP is relative to the start of the block.
+/// Dereferences to the iced-x86 instruction, whose IP is relative to the start of the block.
 pub(crate) struct DecodedInsn {
-    /// What executes it.
+    /// The handler.
     pub func: DecodedFn,
-    /// What else was found out when it was decoded.
+    /// Data precomputed at decode time.
     pub extra: InsnData,
     instruction: Instruction,
 }
 
 impl DecodedInsn {
-    /// An instruction and what executes it.
     pub(crate) fn new(func: DecodedFn, extra: InsnData, instruction: Instruction) -> Self {
         Self {
             func,
@@ -34,7 +34,7 @@ impl std::ops::Deref for DecodedInsn {
     }
 }
 
-/// What a family of such instructions finds out when they are decoded.
+/// Data that an instruction family precomputes at decode time.
 #[derive(Clone, Copy)]
 pub(crate) enum InsnData {
     /// Nothing.
@@ -43,6 +43,6 @@ pub(crate) enum InsnData {
     Fpu(crate::fpu::FpuOp),
     /// An MMX or SSE instruction.
     Simd(crate::simd::SimdPrim, crate::simd::SimdShape),
-    /// An instruction that the host executes.
+    /// An x86-64-v3 instruction that the host CPU executes natively.
     Native(crate::native::NativeInsn),
 }

@@ -91,7 +91,7 @@ impl Cpu {
             self.system.segments[index] = null_stack(self.cpl);
             self.system.segments[index].selector = selector;
         } else {
-            // Intel processors clear the base; the address space stays flat for the others.
+            // Intel CPUs clear the base when a null selector is loaded.
             self.system.segments[index] = SegmentRegister {
                 selector,
                 ..SegmentRegister::default()
@@ -101,8 +101,8 @@ impl Cpu {
         Ok(())
     }
 
-    /// Checks a far transfer within the privilege level to a code segment and returns it with its
-    /// descriptor's address.
+    /// Reads the target code segment of a far transfer. Returns the segment, its descriptor's
+    /// address and the descriptor.
     fn code_segment(
         &mut self,
         selector: u16,
@@ -122,7 +122,7 @@ impl Cpu {
         ))
     }
 
-    /// The code segment that a far jump or call to `selector:target` leads to, checked.
+    /// Checks a far jump or call to `selector:target` and returns the new code segment.
     fn check_far(&mut self, selector: u16, target: u64) -> ExecResult<SegmentRegister> {
         if !self.mode.protected {
             let old = self.system.segments[seg::CS];
@@ -162,8 +162,8 @@ impl Cpu {
         Ok(cs)
     }
 
-    /// A far transfer to a system descriptor: call gates and tasks are not implemented, everything
-    /// else is a #GP.
+    /// Rejects a far transfer to a system descriptor: call gates and tasks are unimplemented, and
+    /// anything else raises #GP.
     fn reject_gate(&mut self, kind: u16, code: u32) -> FaultRaised {
         let transfers = if self.long_mode() {
             kind == 12
@@ -234,7 +234,7 @@ pub(crate) fn store_segment(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<Insn
 }
 
 impl Cpu {
-    /// Holds interrupts off for one instruction.
+    /// Starts an interrupt shadow, which blocks interrupts for one instruction.
     pub(crate) fn shadow(&mut self, bit: u8) {
         if self.system.interrupt_shadow == 0 {
             self.system.interrupt_shadow = bit;
@@ -252,7 +252,7 @@ pub(crate) fn push_pop_segment(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<I
         cpu.push_selector(selector, size)?;
         return Ok(InsnOutcome::Sync);
     }
-    // Whatever the operand size is, no more than the selector is read.
+    // Only the 16-bit selector is read, regardless of the operand size.
     let selector = cpu.peek(0, 2)? as u16;
     cpu.load_segment(index, selector)?;
     cpu.set_stack_pointer(cpu.stack_pointer().wrapping_add(size));
@@ -342,8 +342,9 @@ pub(crate) fn ret(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
 }
 
 impl Cpu {
-    /// Returns to `selector:target`. `stack` reads the selector and the pointer of the new stack, if there is
-    /// one, once the code segment is known to be good (Intel SDM vol. 2, IRET); the pointer is given back.
+    /// Returns to `selector:target`. After the code segment has been checked, `stack` reads the new
+    /// stack's selector and pointer, if any (Intel SDM vol. 2, IRET). Returns the new stack
+    /// pointer.
     fn return_to(
         &mut self,
         selector: u16,
@@ -387,7 +388,7 @@ impl Cpu {
         Ok(stack.map(|(_, pointer)| pointer))
     }
 
-    /// The stack segment for a privilege level that is being returned to.
+    /// Checks and returns the stack segment for a return to privilege level `level`.
     fn stack_segment(
         &mut self,
         selector: u16,
@@ -498,8 +499,8 @@ pub(crate) fn iret(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> 
 }
 
 impl Cpu {
-    /// Reads the selector and the pointer of the stack that IRET returns to. AC is in force by then as IRET
-    /// has popped it, so that a misaligned frame in user mode raises #AC, with the old flags.
+    /// Reads the selector and pointer of the stack that IRET returns to. The popped AC flag already
+    /// applies to these reads, so a misaligned frame in user mode raises #AC with the old flags.
     fn returned_stack(&mut self, size: u64, new_flags: u64) -> ExecResult<(u16, u64)> {
         let old = self.rflags & flags::AC;
         if size > 2 {
@@ -553,7 +554,7 @@ pub(crate) fn probe(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome>
 }
 
 impl Cpu {
-    /// What LAR or LSL load, or some value if VERR or VERW succeed.
+    /// The value that LAR or LSL loads, or an arbitrary value if VERR or VERW succeeds.
     fn probe_selector(&mut self, mnemonic: Mnemonic, selector: u16) -> ExecResult<Option<u64>> {
         if selector & 0xfffc == 0 {
             return Ok(None);

@@ -1,4 +1,5 @@
-//! x87 instructions: access checks and operands; `crate::fpu` has the arithmetic.
+//! Interpreter handlers for x87 instructions, FXSAVE and XSAVE: access checks and operands. The
+//! arithmetic is in `crate::fpu`.
 
 use iced_x86::{Code, Instruction};
 
@@ -27,7 +28,7 @@ impl Cpu {
 /// An x87 instruction with or without a memory operand.
 pub(crate) fn x87(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let InsnData::Fpu(op) = ins.extra else {
-        unreachable!("lowering pairs them")
+        unreachable!("lowering attaches x87 data to this handler")
     };
     cpu.check_fpu()?;
     if op.waits {
@@ -46,7 +47,7 @@ pub(crate) fn x87(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
             cpu.load_bytes(linear, &mut operand.bytes[..size])?;
         }
     }
-    // An unmasked exception keeps a store from happening, and so from faulting.
+    // An unmasked exception suppresses the store, so the store cannot fault.
     let before = (!op.reads_mem && op.mem_size != 0).then_some(cpu.x87);
     let (ip, flags) = (
         cpu.next_rip(ins).wrapping_sub(ins.len() as u64),
@@ -86,7 +87,7 @@ pub(crate) fn emms(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_fpu()?;
     cpu.check_pending()?;
     fpu::emms(&mut cpu.x87);
-    // Processors also reset the top of the stack, which the SDM leaves open.
+    // Real CPUs also reset the top of the stack, which the SDM leaves unspecified.
     cpu.x87.status &= !(7 << 11);
     Ok(InsnOutcome::Next)
 }
@@ -158,7 +159,7 @@ impl Cpu {
     }
 }
 
-/// How long the area is that has these components.
+/// The size in bytes of an XSAVE area with these components.
 fn size_of_area(components: u64) -> usize {
     match components & fpu::AVX_COMPONENT {
         0 => XSAVE_SIZE,
@@ -219,7 +220,7 @@ fn environment(cpu: &Cpu, ins: &Instruction) -> EnvFormat {
     }
 }
 
-/// The size of an environment's fields, which is also how it has to be aligned.
+/// The size of an environment's fields, which is also their required alignment.
 fn unit(format: EnvFormat) -> usize {
     if format.wide { 4 } else { 2 }
 }

@@ -1,5 +1,4 @@
-//! Instructions of the base instruction set that are executed from their decoded form, as are those outside
-//! of 64-bit mode, and encodings that are refused.
+//! Interpreter handlers for rare integer instructions and for invalid encodings.
 
 use iced_x86::{Instruction, Mnemonic, OpKind, Register};
 
@@ -57,7 +56,7 @@ pub(crate) fn is_segment_stack(ins: &Instruction) -> bool {
     ins.op0_register().is_segment_register()
 }
 
-/// MOV in forms whose address does not fit into an operation.
+/// MOV forms whose address does not fit into an op.
 pub(crate) fn mov(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let value = cpu.read_operand(ins, 1)?;
     cpu.write_operand(ins, 0, value)?;
@@ -104,9 +103,9 @@ pub(crate) fn shift_double(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnO
     Ok(InsnOutcome::Next)
 }
 
-/// The result of SHLD and the last bit shifted out. For 16-bit operands and counts above 16, which
-/// are undefined, the first operand follows the second, as on Intel's processors. An EPYC of family 25
-/// repeats the second instead.
+/// The result of SHLD and the last bit shifted out. For 16-bit operands, counts above 16 are
+/// undefined: like Intel CPUs, this shifts in the first operand after the second. An EPYC of family
+/// 25 repeats the second instead.
 fn double_left(a: u64, b: u64, bits: u32, count: u32) -> (u64, bool) {
     if bits == 64 {
         let wide = u128::from(a) << 64 | u128::from(b);
@@ -130,8 +129,8 @@ fn double_right(a: u64, b: u64, bits: u32, count: u32) -> (u64, bool) {
     ((wide >> count) as u64, wide >> (count - 1) & 1 != 0)
 }
 
-/// BSF and BSR. A source of zero leaves the destination. LZCNT and TZCNT, which the CPU model does
-/// not have, are these instructions with a prefix that is ignored.
+/// BSF and BSR. A zero source leaves the destination unchanged. On the x86-64-v2 model, TZCNT and
+/// LZCNT execute as these instructions with an ignored prefix.
 pub(crate) fn bit_scan(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let value = cpu.read_operand(ins, 1)?;
     let forward = matches!(ins.mnemonic(), Mnemonic::Bsf | Mnemonic::Tzcnt);
@@ -147,7 +146,7 @@ pub(crate) fn bit_scan(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutco
     Ok(InsnOutcome::Next)
 }
 
-/// BT, BTS, BTR and BTC in forms that have no handler of their own.
+/// BT, BTS, BTR and BTC in forms without a specialized handler.
 pub(crate) fn bit_test(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let size = operand_size(ins, 0);
     let bits = 8 * size as i64;
@@ -192,7 +191,7 @@ pub(crate) fn bit_test(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutco
     Ok(InsnOutcome::Next)
 }
 
-/// BSWAP of 16 bits, which is undefined; processors clear the register's low half.
+/// BSWAP of 16 bits, which is undefined; real CPUs clear the 16-bit register.
 pub(crate) fn bswap16(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.write_operand(ins, 0, 0)?;
     Ok(InsnOutcome::Next)
@@ -275,7 +274,8 @@ pub(crate) fn cmpxchg_wide(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnO
         return Err(cpu.raise_gp());
     }
     if cpu.checks_alignment() && !linear.is_multiple_of(2 * half) {
-        // The operand is one of eight bytes, though its halves are accessed here.
+        // Alignment applies to the whole eight-byte operand, although it is accessed in halves
+        // here.
         cpu.probe_write(linear, 2 * half)?;
     }
     let upper = cpu.wrap_linear(linear.wrapping_add(half));
@@ -433,7 +433,7 @@ pub(crate) fn bound(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome>
     };
     let low = sign(cpu.load_slow(linear, size)?);
     let index = sign(cpu.read_operand(ins, 0)?);
-    // An index below the lower bound is out of range whatever the other bound is, which is not read then.
+    // If the index is below the lower bound, the upper bound is not read.
     if index < low {
         return Err(cpu.raise(vector::BR));
     }

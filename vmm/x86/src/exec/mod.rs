@@ -1,8 +1,9 @@
-//! What instructions do.
+//! The interpreter's instruction handlers.
 //!
-//! The files with generic handlers (`alu`, `data`, `control`, `shift`, `bits`) hold what is
-//! executed all the time: every operand form has a function of its own. The others hold what is
-//! executed from the decoded form of the instruction, which they look at each time.
+//! Frequent instructions have *specialized* handlers: one monomorphized function per operand form
+//! and width, with the operands stored in the op (`alu`, `data`, `control`, `shift`, `bits`). The
+//! other modules handle rare instructions, which keep their [`DecodedInsn`] and inspect it on every
+//! execution.
 
 pub(crate) mod addr;
 pub(crate) mod alu;
@@ -33,32 +34,34 @@ use crate::mmu::ExecResult;
 use crate::op::{BlockFlow, OpPtr, fault, leave_after, next};
 pub(crate) use decoded::{DecodedInsn, InsnData};
 
-/// How an instruction ends that is executed from its decoded form.
+/// The outcome of executing a [`DecodedInsn`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum InsnOutcome {
-    /// Go on with the next instruction.
+    /// Continue with the next instruction.
     Next,
-    /// Go on with the next instruction, but not within this block: the mode, the privileges, the
-    /// flags that the run loop watches or the time left may have changed.
+    /// Continue with the next instruction, but through the run loop: the mode, the privilege level,
+    /// the flags that the run loop checks or the remaining budget may have changed.
     Sync,
-    /// Go on at this instruction pointer.
+    /// Continue at this instruction pointer.
     Jump(u64),
-    /// Not finished: the same instruction goes on later. It has not retired.
+    /// The instruction is incomplete and has not retired; it is restarted later.
     Restart,
-    /// Not finished, but what was done counts as an instruction: the same instruction goes on.
+    /// The instruction is incomplete and is restarted, but this step counts as one retired
+    /// instruction.
     Repeat,
     /// HLT.
     Halt,
 }
 
-/// What executes an instruction from its decoded form.
+/// The handler of a [`DecodedInsn`].
 pub(crate) type DecodedFn = fn(&mut Cpu, &DecodedInsn) -> ExecResult<InsnOutcome>;
 
-/// Executes an instruction from its decoded form.
+/// The op handler that executes a [`DecodedInsn`].
 pub(crate) extern "sysv64-unwind" fn execute_decoded(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     cpu.rest = at.rest;
     cpu.next_is_specialized = at.next_is_specialized();
-    // SAFETY: lowering puts the address of a `DecodedInsn` of the same block here, which lives as long.
+    // SAFETY: the block builder stores the address of a `DecodedInsn` here, which lives as long as
+    // the block.
     let decoded = unsafe { &*(at.imm as *const DecodedInsn) };
     match (decoded.func)(cpu, decoded) {
         Ok(InsnOutcome::Next) if !cpu.exit_block => next(cpu, at),
@@ -91,21 +94,20 @@ pub(crate) extern "sysv64-unwind" fn execute_decoded(cpu: &mut Cpu, at: OpPtr) -
 }
 
 impl Cpu {
-    /// A repeated instruction has done some of its iterations: whatever comes before the next one finds RF
-    /// set (Intel SDM vol. 3, 18.3.1.1).
+    /// Sets RF because a repeated instruction is interrupted between iterations (Intel SDM vol. 3,
+    /// 18.3.1.1).
     fn interrupt_repetition(&mut self) {
         self.rflags |= crate::flags::RF;
         self.update_needs_checks();
     }
 }
 
-/// Ends a block that has no branch: the next one starts behind it.
+/// Terminates a block that does not end with a branch, and falls through to the next block.
 pub(crate) extern "sysv64-unwind" fn end(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     control::follow(cpu, at, 0)
 }
 
-/// Ends a block that was cut short to a given number of instructions; `rest` says how many of its
-/// instructions were not executed.
+/// Terminates a truncated block. `rest` is the number of its instructions that were not executed.
 pub(crate) extern "sysv64-unwind" fn end_truncated(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     cpu.rip = cpu.rip_at(at);
     cpu.budget += i64::from(at.rest);

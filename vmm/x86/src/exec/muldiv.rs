@@ -80,7 +80,7 @@ pub(crate) fn imul(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> 
     Ok(InsnOutcome::Next)
 }
 
-/// DIV. The flags, which are undefined, stay.
+/// DIV. The flags are undefined; this CPU preserves them.
 pub(crate) fn div(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let size = operand_size(ins, 0);
     let b = u128::from(cpu.read_operand(ins, 0)?);
@@ -93,7 +93,7 @@ pub(crate) fn div(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     Ok(InsnOutcome::Next)
 }
 
-/// IDIV. The flags, which are undefined, stay.
+/// IDIV. The flags are undefined; this CPU preserves them.
 pub(crate) fn idiv(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let size = operand_size(ins, 0);
     let b = i128::from(sign_extend(cpu.read_operand(ins, 0)?, size));

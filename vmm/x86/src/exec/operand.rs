@@ -1,4 +1,4 @@
-//! Operands, read from the decoded form of an instruction.
+//! Operand and stack access for handlers that inspect a decoded instruction.
 
 use iced_x86::{ConditionCode, Instruction, MemorySize, OpKind, Register};
 
@@ -107,12 +107,12 @@ impl Cpu {
         }
     }
 
-    /// The stack pointer, cut to the stack's width.
+    /// The stack pointer, truncated to the stack's width.
     pub(crate) fn stack_pointer(&self) -> u64 {
         self.regs[gpr::RSP] & mask(self.mode.stack_bits / 8)
     }
 
-    /// Moves the stack pointer, leaving the bits beyond the stack's width.
+    /// Sets the stack pointer, preserving the bits above the stack's width.
     pub(crate) fn set_stack_pointer(&mut self, value: u64) {
         let offset = gpr::RSP as u8 * 8;
         match self.mode.stack_bits {
@@ -139,8 +139,8 @@ impl Cpu {
         Ok(())
     }
 
-    /// Pushes a selector as `size` bytes. Of 32 bits the upper half stays as it is in memory, since all
-    /// processors of the last years write 16 bits only (Intel SDM vol. 2, PUSH); of 64 bits it is written.
+    /// Pushes a selector into a slot of `size` bytes. Like recent Intel CPUs, this writes only 16
+    /// bits of a 32-bit slot (Intel SDM vol. 2, PUSH). A 64-bit slot is written in full.
     pub(crate) fn push_selector(&mut self, selector: u16, size: u64) -> ExecResult<()> {
         let pointer = self.stack_pointer().wrapping_sub(size);
         let linear = self.stack_linear(pointer);
@@ -224,7 +224,7 @@ pub(crate) fn in_stack_segment(ins: &Instruction, bits: u8) -> bool {
     stack_base && !matches!(ins.memory_segment(), Register::FS | Register::GS)
 }
 
-/// The condition's number in opcodes.
+/// The condition's number as encoded in opcodes.
 pub(crate) fn condition(code: ConditionCode) -> u8 {
     match code {
         ConditionCode::None | ConditionCode::o => 0,

@@ -1,8 +1,9 @@
-//! Stops in front of atomic instructions of programs, and of their calls of futex.
+//! Preemption points before atomic instructions and futex calls in user code.
 //!
-//! Threads that share memory without locks, and those that take them, differ in what they do by the order of
-//! their atomic instructions. So that is where another order is worth trying. Where it is wanted, an
-//! operation of its own stands in front of each of them.
+//! The outcome of concurrent code, with or without locks, depends on the order of its atomic
+//! instructions, so these are the most useful places for the vCPU scheduler to switch. When
+//! preemption points are enabled, the block builder inserts a pause op before each such
+//! instruction.
 
 use iced_x86::{Instruction, Mnemonic, OpKind};
 
@@ -14,7 +15,8 @@ use crate::op::{BlockFlow, Op, OpPtr, next, plain};
 /// `futex_requeue`.
 const FUTEX: [u32; 5] = [202, 449, 454, 455, 456];
 
-/// What stands in front of an instruction, if it may be such a one and pauses are wanted.
+/// Returns the pause op to insert before `ins`, if preemption points are enabled and `ins` is
+/// atomic or a SYSCALL.
 pub(crate) fn pause_op(ins: &Instruction, mode: CpuMode) -> Option<Op> {
     // XCHG with memory is locked without the prefix (Intel SDM vol. 3, 9.1.2.1).
     let exchanges = ins.mnemonic() == Mnemonic::Xchg
@@ -37,7 +39,8 @@ extern "sysv64-unwind" fn pause_if_futex(cpu: &mut Cpu, at: OpPtr) -> BlockFlow 
     }
 }
 
-/// Leaves the block in front of the instruction, if the processor is to pause there.
+/// Exits the block before the next instruction if a pause was requested and the CPU is in user
+/// mode.
 extern "sysv64-unwind" fn pause(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     if !cpu.pause_on_atomics || cpu.cpl != 3 {
         return next(cpu, at);

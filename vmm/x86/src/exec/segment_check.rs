@@ -1,9 +1,9 @@
-//! Segments that may not be used for everything, outside of 64-bit mode (Intel SDM vol. 3, 5.3 to 5.5).
+//! Segment limit and access checks outside 64-bit mode (Intel SDM vol. 3, 5.3 to 5.5).
 //!
-//! Nearly all programs have flat segments, so that handlers add bases and look at nothing else. In front of
-//! an instruction that accesses memory outside of 64-bit mode there is an operation of its own, the guard,
-//! which knows the segments that the instruction uses. It has something to do only if one of them is not
-//! flat: null, limited, or not writable. String instructions check each iteration themselves.
+//! Nearly all programs use flat segments, so handlers only add the segment base. In 16- and 32-bit
+//! protected mode, each instruction that accesses memory is preceded by a check op, which knows the
+//! segments that the instruction uses. The op does real work only if one of them is not flat: null,
+//! limited or read-only. String instructions check each iteration themselves.
 
 use iced_x86::{Instruction, InstructionInfoFactory, OpAccess, Register, UsedMemory};
 
@@ -14,7 +14,8 @@ use crate::mode::{CODE, CpuMode, EXPAND_DOWN, WRITABLE, access};
 use crate::op::{BlockFlow, Op, OpPtr, fault, next, plain};
 use crate::state::SegmentRegister;
 
-/// The guard of an instruction, if it needs one, and what it points to.
+/// Returns the check op for an instruction that needs one, and the decoded instruction that the op
+/// must point to.
 pub(crate) fn check_op(ins: &Instruction, mode: CpuMode) -> Option<(Op, DecodedInsn)> {
     if mode.bits == 64 || !mode.protected || ins.is_string_instruction() {
         return None;
@@ -47,7 +48,7 @@ fn writes(memory: &UsedMemory) -> bool {
     )
 }
 
-/// Checks the accesses of the operation behind it.
+/// Checks the memory accesses of the next op.
 extern "sysv64-unwind" fn check_segments(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     if at.dst & cpu.non_flat_segments == 0 {
         return next(cpu, at);
@@ -59,7 +60,8 @@ extern "sysv64-unwind" fn check_segments(cpu: &mut Cpu, at: OpPtr) -> BlockFlow 
 #[inline(never)]
 fn check_all(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     cpu.rest = at.rest;
-    // SAFETY: the builder puts the address of a `DecodedInsn` of the same block here, which lives as long.
+    // SAFETY: the block builder stores the address of a `DecodedInsn` here, which lives as long as
+    // the block.
     let guarded = unsafe { &*(at.imm as *const DecodedInsn) };
     let mut factory = InstructionInfoFactory::new();
     for memory in factory.info(guarded).used_memory() {
@@ -114,7 +116,7 @@ impl Cpu {
 
 fn permits(segment: &SegmentRegister, offset: u64, size: u64, write: bool) -> bool {
     let kind = segment.access;
-    // A null selector leaves nothing of a descriptor.
+    // A null selector leaves the access rights zero.
     if kind & access::PRESENT == 0 {
         return false;
     }

@@ -8,7 +8,7 @@ use crate::word::OperandInt;
 
 /// A shift or rotate by a count that is already masked to 5 or 6 bits and not zero.
 pub(crate) trait ShiftAlu {
-    /// The result; sets the flags.
+    /// Computes the result and sets the flags.
     fn apply<T: OperandInt>(cpu: &mut Cpu, a: T, count: u32) -> T;
 }
 
@@ -169,8 +169,8 @@ pub(crate) extern "sysv64-unwind" fn rc<O: ShiftAlu, T: OperandInt>(
     next(cpu, at)
 }
 
-/// `shift mem, imm` and `shift mem, cl` (if `at.aux` is 255). With a count of zero the memory is
-/// read and written all the same.
+/// `shift mem, imm` and `shift mem, cl` (if `at.aux` is 255). Memory is read and written even if
+/// the count is zero.
 pub(crate) extern "sysv64-unwind" fn m<
     O: ShiftAlu,
     T: OperandInt,

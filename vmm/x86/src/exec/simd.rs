@@ -1,4 +1,5 @@
-//! MMX and SSE instructions: access checks and operands; `crate::simd` has the arithmetic.
+//! Interpreter handlers for MMX and SSE instructions: access checks and operands. The arithmetic is
+//! in `crate::simd`.
 
 use iced_x86::{Instruction, OpKind};
 
@@ -11,7 +12,7 @@ use crate::mode::{cr0, cr4};
 use crate::op::{AccessPath, BlockFlow, OpPtr, SlowAccess, access, next, next_after};
 use crate::simd::{ImplicitSource, SimdFault, SimdFrame, SimdLocation, SimdOutput, SimdShape};
 
-/// The check that precedes every SSE instruction, as a cheap test.
+/// Raises #UD or #NM if SSE is disabled; the inline fast form of `check_sse`.
 macro_rules! sse_on {
     ($cpu:ident, $at:ident) => {
         if $cpu.system.cr0 & (cr0::EM | cr0::TS) != 0 || $cpu.system.cr4 & cr4::OSFXSR == 0 {
@@ -33,14 +34,14 @@ macro_rules! aligned {
     };
 }
 
-/// MOVAPS and its kind between registers.
+/// MOVAPS and similar moves between registers.
 pub(crate) extern "sysv64-unwind" fn mov_xx(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     sse_on!(cpu, at);
     cpu.xmm[usize::from(at.dst & 15)] = cpu.xmm[usize::from(at.src & 15)];
     next(cpu, at)
 }
 
-/// MOVAPS, MOVUPS and their kind from memory.
+/// MOVAPS, MOVUPS and similar loads.
 pub(crate) extern "sysv64-unwind" fn load_x<A: AddressMode, P: AccessPath>(
     cpu: &mut Cpu,
     at: OpPtr,
@@ -76,7 +77,7 @@ pub(crate) extern "sysv64-unwind" fn load_x<A: AddressMode, P: AccessPath>(
     next_after::<P>(cpu, at)
 }
 
-/// MOVAPS, MOVUPS and their kind to memory.
+/// MOVAPS, MOVUPS and similar stores.
 pub(crate) extern "sysv64-unwind" fn store_x<A: AddressMode, P: AccessPath>(
     cpu: &mut Cpu,
     at: OpPtr,
@@ -110,9 +111,8 @@ pub(crate) extern "sysv64-unwind" fn store_x<A: AddressMode, P: AccessPath>(
             cpu.store::<u64, P>(linear, low)
         );
     }
-    // The fast body writes the upper half first: if that succeeds and the lower half does not, the
-    // slow body either writes both or finds that the lower one faults, in which case the upper half
-    // must not have been written; so the lower half is tried first there.
+    // A store that crosses a page boundary takes the slow path, so that a fault on one half cannot
+    // leave the other half written.
     if !P::SLOW && linear & 0xfff > 0xff0 {
         return crate::op::slow(cpu, at, store_x::<AnyAddress, SlowAccess>);
     }
@@ -225,7 +225,7 @@ impl Cpu {
 /// Any MMX or SSE instruction.
 pub(crate) fn execute(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let FormExtra::Simd(prim, shape) = &ins.extra else {
-        unreachable!("lowering pairs them")
+        unreachable!("lowering attaches SIMD data to this handler")
     };
     cpu.check_simd(shape)?;
     let masked = shape.output == SimdOutput::Masked;

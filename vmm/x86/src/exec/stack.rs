@@ -1,5 +1,4 @@
-//! The stack, for instructions that are executed from their decoded form: among them all outside of 64-bit
-//! mode.
+//! Interpreter handlers for rare stack instructions, including all those outside 64-bit mode.
 
 use iced_x86::{Instruction, Mnemonic};
 
@@ -9,7 +8,7 @@ use crate::cpu::{Cpu, gpr, slot};
 use crate::flags;
 use crate::mmu::ExecResult;
 
-/// The size of what a PUSH or POP moves.
+/// The operand size of a PUSH or POP in bytes.
 pub(super) fn stack_size(ins: &Instruction) -> u64 {
     ins.stack_pointer_increment().unsigned_abs().into()
 }

@@ -1,11 +1,11 @@
-//! String instructions.
+//! String instructions (MOVS, STOS, LODS, CMPS, SCAS, INS, OUTS) and how they are charged to the
+//! instruction budget.
 //!
-//! A repeated MOVS or STOS does many iterations in one step. It is charged one instruction for
-//! itself when it completes, and one more for every 64 bytes that such instructions have processed
-//! since the last charge; the count of uncharged bytes is part of the state. So the charge does not
-//! depend on where a run was interrupted, and a step ends exactly when the budget is used up. The
-//! other repeated instructions are charged one per iteration, and so are iterations that access a
-//! device.
+//! REP MOVS and REP STOS execute many iterations per step. Each is charged one instruction when it
+//! completes, plus one for every 64 bytes processed. The count of uncharged bytes carries over
+//! between instructions and is part of the CPU state. The total charge is therefore independent of
+//! where a run was interrupted, and a step ends exactly when the budget runs out. Other repeated
+//! instructions, and iterations that access a device, are charged one instruction per iteration.
 
 use iced_x86::{Instruction, Mnemonic, Register};
 
@@ -21,11 +21,11 @@ use crate::word::OperandInt;
 /// Bytes per charged instruction.
 const BYTES_PER_INSTRUCTION: u64 = 64;
 
-/// A string instruction, resolved.
+/// The operand size, addressing and REP prefix of a string instruction.
 #[derive(Clone, Copy)]
 struct StringOp {
     size: u64,
-    /// Bytes of the address, which is also the width of the count.
+    /// The address size in bytes, which is also the width of the count.
     address: u8,
     /// Slot of the source's segment base.
     segment: usize,
@@ -88,8 +88,8 @@ impl Cpu {
         }
     }
 
-    /// In 64-bit mode with 32-bit addresses, a repeated instruction writes registers even if it is over
-    /// before its first iteration, which clears their upper halves.
+    /// In 64-bit mode with 32-bit addresses, a repeated instruction writes these registers, and so
+    /// clears their upper halves, even if it ends before its first iteration.
     fn narrow_registers(&mut self, shape: &StringOp, indices: &[usize]) {
         if shape.address != 4 || self.mode.bits != 64 {
             return;
@@ -137,26 +137,27 @@ impl Cpu {
         self.set_string_reg(index, shape, value);
     }
 
-    /// Whether a debug trap may come between two iterations. Then all repeated instructions are
-    /// charged by iterations, so that a trap is never between an iteration and its charge. Not so if somebody
-    /// outside of the machine waits for data, which must not change what a run costs.
+    /// Whether a debug trap can occur between iterations. If so, all repeated instructions are
+    /// charged per iteration, so that a trap never separates an iteration from its charge.
+    /// Watchpoints set by the host do not count, because they must not change a run's instruction
+    /// count.
     fn steps_iterations(&self) -> bool {
         self.rflags & TF != 0 || self.watches_data() && self.host_breakpoints.is_none()
     }
 
-    /// The instructions that may still be charged, the one being executed included.
+    /// The remaining budget, including the current instruction.
     fn remaining_budget(&self) -> i64 {
         self.budget + self.reserve + 1
     }
 
-    /// The iterations after which the budget is used up to the last instruction.
+    /// The number of iterations that would exhaust the remaining budget exactly.
     fn iterations_in_budget(&self, shape: &StringOp) -> u64 {
         let bytes = (self.remaining_budget() as u64).saturating_mul(BYTES_PER_INSTRUCTION)
             - self.string_bytes;
         bytes.div_ceil(shape.size)
     }
 
-    /// Charges bytes that iterations have processed.
+    /// Charges the budget for `bytes` processed bytes.
     fn charge(&mut self, bytes: u64) {
         let bytes = self.string_bytes + bytes;
         self.string_bytes = bytes % BYTES_PER_INSTRUCTION;
@@ -164,8 +165,8 @@ impl Cpu {
     }
 }
 
-/// The registers that a repeated instruction writes when its count is zero, as Intel's processors were seen
-/// to do.
+/// The registers that a repeated instruction writes when its count is zero, as observed on Intel
+/// CPUs.
 fn written_on_zero_count(ins: &Instruction) -> &'static [usize] {
     use Mnemonic::*;
     match ins.mnemonic() {
@@ -175,7 +176,8 @@ fn written_on_zero_count(ins: &Instruction) -> &'static [usize] {
     }
 }
 
-/// The registers that a repeated instruction writes when its first access faults, likewise.
+/// The registers that a repeated instruction writes when its first access faults, as observed on
+/// Intel CPUs.
 fn written_on_fault(ins: &Instruction) -> &'static [usize] {
     use Mnemonic::*;
     match ins.mnemonic() {
@@ -189,12 +191,12 @@ fn written_on_fault(ins: &Instruction) -> &'static [usize] {
 /// One iteration of an instruction. Returns whether the condition of REPE or REPNE still holds.
 type Iteration = fn(&mut Cpu, &StringOp) -> ExecResult<bool>;
 
-/// Many iterations at once; returns how many, at least one, at most the given number; or zero if
-/// only single ones will do. Among those are stores to decoded code: the instruction may overwrite
-/// itself, and the iteration behind that must not depend on where a run was interrupted.
+/// Executes up to the given number of iterations at once and returns how many, or zero if they must
+/// run singly. Stores to decoded code always run singly: the instruction may overwrite itself, and
+/// the next iteration must not depend on where a run was interrupted.
 type Bulk = fn(&mut Cpu, &StringOp, u64) -> ExecResult<u64>;
 
-/// MOVS and STOS, which only their count ends.
+/// Runs MOVS or STOS, whose repetition ends only when the count reaches zero.
 fn run_counted(
     cpu: &mut Cpu,
     ins: &DecodedInsn,
@@ -214,7 +216,7 @@ fn run_counted(
     finish_repetition(cpu, ins, &shape, result)
 }
 
-/// What the end of a repeated instruction does besides.
+/// Applies the register side effects of a repeated instruction that completed or faulted.
 fn finish_repetition(
     cpu: &mut Cpu,
     ins: &DecodedInsn,
@@ -224,7 +226,8 @@ fn finish_repetition(
     match result {
         Ok(InsnOutcome::Sync) => {
             cpu.narrow_registers(shape, written_on_zero_count(ins));
-            // It is alone in its block, and the next one looks by itself at what is left of the budget.
+            // The instruction is alone in its block, and the next block checks the remaining budget
+            // itself.
             return Ok(InsnOutcome::Next);
         }
         Ok(_) => {}
@@ -256,8 +259,8 @@ fn repeat_in_bulk(
         }
         cpu.set_string_reg(gpr::RCX, shape, count - done);
         if cpu.bus_calls != calls {
-            // An access to a device takes its time, so that no guest can make millions of them for
-            // nothing.
+            // Each device access costs a whole instruction, so that a guest cannot make millions of
+            // them in almost no virtual time.
             cpu.budget -= 1;
         } else {
             cpu.charge(done * shape.size);
@@ -265,8 +268,7 @@ fn repeat_in_bulk(
     }
 }
 
-/// The others, which a comparison may end or which talk to devices: every iteration is charged as
-/// an instruction.
+/// Runs LODS, CMPS, SCAS, INS or OUTS, charging one instruction per iteration.
 fn run_single(cpu: &mut Cpu, ins: &DecodedInsn, one: Iteration) -> ExecResult<InsnOutcome> {
     let shape = string_op(cpu, ins);
     if shape.repeat == RepPrefix::Once {
@@ -282,16 +284,16 @@ fn run_single(cpu: &mut Cpu, ins: &DecodedInsn, one: Iteration) -> ExecResult<In
             | Mnemonic::Outsw
             | Mnemonic::Outsd
     ) {
-        // The permission is checked even if there is nothing to do.
+        // The I/O permission is checked even if the count is zero.
         cpu.check_port(cpu.regs[gpr::RDX] as u16, shape.size as u8)?;
     }
     let result = iterate(cpu, &shape, one);
     finish_repetition(cpu, ins, &shape, result)
 }
 
-/// Iterates with a charge of one instruction each time. The flags of a comparison appear with the last
-/// iteration: whoever interrupts the instruction before sees those from before it, as the SDM says of a page
-/// fault (vol. 2, REP).
+/// Iterates, charging one instruction each time. A comparison updates the flags only in its last
+/// iteration, so an interruption sees the flags from before the instruction, as the SDM specifies
+/// for page faults (vol. 2, REP).
 fn iterate(cpu: &mut Cpu, shape: &StringOp, one: Iteration) -> ExecResult<InsnOutcome> {
     loop {
         let count = cpu.string_reg(gpr::RCX, shape);
@@ -361,7 +363,7 @@ fn movs_bulk(cpu: &mut Cpu, shape: &StringOp, max_count: u64) -> ExecResult<u64>
         return Ok(0);
     }
     let user = cpu.cpl == 3;
-    // The source's faults come first, as those of a single iteration do.
+    // Faults of the source take priority, as in a single iteration.
     cpu.check_string(from)?;
     let source = cpu.translate(from, AccessKind::Read, user)?;
     cpu.check_string(to)?;
@@ -370,7 +372,7 @@ fn movs_bulk(cpu: &mut Cpu, shape: &StringOp, max_count: u64) -> ExecResult<u64>
         return Ok(0);
     };
     let bytes = count * shape.size;
-    // An overlapping copy that moves upwards repeats a pattern; single iterations get it right.
+    // An overlapping copy to a higher address replicates a pattern, so it needs single iterations.
     if target > source && target < source + bytes {
         return Ok(0);
     }
@@ -451,7 +453,7 @@ fn lods_one(cpu: &mut Cpu, shape: &StringOp) -> ExecResult<bool> {
     Ok(true)
 }
 
-/// Sets the flags of `a - b` and returns whether the repetition goes on.
+/// Sets the flags of `a - b` and returns whether the repetition continues.
 fn compare(cpu: &mut Cpu, shape: &StringOp, a: u64, b: u64) -> bool {
     fn flags<T: OperandInt>(a: u64, b: u64) -> LazyFlags {
         let (a, b) = (T::low(a), T::low(b));
@@ -514,8 +516,10 @@ fn outs_one(cpu: &mut Cpu, shape: &StringOp) -> ExecResult<bool> {
 }
 
 impl Cpu {
-    /// All of REP MOVS or REP STOS with addresses of 64 bits and no segment, if it goes upwards within pages
-    /// of data and the budget covers it. Else nothing is done but what the handler would begin with.
+    /// Fast path for JIT code: executes a whole REP MOVS or REP STOS with 64-bit addresses and no
+    /// segment override. It must run forwards, stay within single data pages and fit into the
+    /// budget. Otherwise this returns `None`, having done at most the translations that the
+    /// interpreter would start with.
     #[inline]
     pub(crate) fn try_fast_rep(&mut self, size: u64, copies: bool) -> Option<()> {
         let bytes = self.regs[gpr::RCX].saturating_mul(size);

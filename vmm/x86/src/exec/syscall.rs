@@ -30,8 +30,8 @@ fn rights(code: bool, long: bool, level: u16) -> u16 {
 }
 
 impl Cpu {
-    /// SYSCALL and SYSRET trap at once if they leave TF set, whatever it was before them, so that a
-    /// system call under a debugger is one step.
+    /// SYSCALL and SYSRET trap based on the new value of TF, not the old one, so that a debugger
+    /// steps over a system call in one step.
     fn step_by_new_flags(&mut self) {
         self.no_step_trap = true;
         self.trap_due = self.rflags & flags::TF != 0;

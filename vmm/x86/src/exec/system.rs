@@ -1,4 +1,5 @@
-//! System instructions.
+//! Interpreter handlers for system instructions: control and debug registers, descriptor tables,
+//! port I/O, MSRs, CPUID and the TSC.
 
 use iced_x86::{Code, Instruction, Mnemonic, OpKind};
 
@@ -177,7 +178,7 @@ impl Cpu {
         }
     }
 
-    /// With DR7.GD set an access raises #DB and says so in DR6.BD.
+    /// Raises #DB and sets DR6.BD if DR7.GD (general detect) is set.
     fn check_debug_access(&mut self) -> ExecResult<()> {
         if self.system.dr[7] & 1 << 13 == 0 {
             return Ok(());
@@ -299,7 +300,7 @@ pub(crate) fn load_system(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOu
     };
     let mut found = SegmentRegister::from_descriptor(selector, descriptor);
     let kind = found.access & 0x1f;
-    // An available TSS, 32- or 64-bit; an LDT.
+    // Type 9 is an available 32- or 64-bit TSS; type 2 is an LDT.
     if kind != if is_task { 9 } else { 2 } {
         return Err(cpu.raise_error(vector::GP, code));
     }
@@ -329,8 +330,9 @@ pub(crate) fn load_system(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOu
 }
 
 impl Cpu {
-    /// The upper half of the base in a system descriptor of long mode, which has sixteen bytes: all of them
-    /// have to be in the table, and the type of the second eight is zero (Intel SDM vol. 3, 9.2.3).
+    /// Reads the upper half of the base from a 16-byte system descriptor in long mode. All 16 bytes
+    /// must be within the table, and the type field of the second half must be zero (Intel SDM vol.
+    /// 3, 9.2.3).
     fn upper_base(&mut self, selector: u16, linear: u64) -> ExecResult<u64> {
         let code = u32::from(selector & 0xfffc);
         if u64::from(selector & 0xfff8) + 15 > u64::from(self.system.gdtr.limit) {
@@ -403,7 +405,8 @@ pub(crate) fn xgetbv(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> 
     Ok(InsnOutcome::Next)
 }
 
-/// XSETBV: x87 always, SSE if wanted, and AVX with it if the processor has that.
+/// XSETBV. x87 state is mandatory and SSE state optional. AVX state requires SSE state and the
+/// x86-64-v3 model.
 pub(crate) fn xsetbv(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     if cpu.system.cr4 & cr4::OSXSAVE == 0 {
         return Err(cpu.raise(vector::UD));
@@ -434,15 +437,16 @@ impl Cpu {
     }
 }
 
-/// CLI. That interrupts are off now is nothing that the run loop has to look at.
+/// CLI. Disabling interrupts needs no return to the run loop.
 pub(crate) fn clear_interrupt_flag(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_interrupt_flag()?;
     cpu.rflags &= !flags::IF;
     Ok(InsnOutcome::Next)
 }
 
-/// STI. Interrupts are held off for one more instruction. If no interrupt waits and that instruction is
-/// executed for certain before anybody looks, nobody can tell, and nothing has to be done about it.
+/// STI, which blocks interrupts for one more instruction. The shadow is skipped if it is
+/// unobservable: no interrupt is waiting, and the next instruction is certain to execute before the
+/// run loop checks again.
 pub(crate) fn set_interrupt_flag(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_interrupt_flag()?;
     if cpu.rflags & flags::IF != 0 {
@@ -495,8 +499,8 @@ pub(crate) fn port(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> 
     Ok(InsnOutcome::Sync)
 }
 
-/// VMCALL and VMMCALL: where programs may use ports of whoever runs the machine, the same as EAX written to
-/// the first of them. On all other processors that run no machines they are undefined.
+/// VMCALL and VMMCALL. If the model has open ports, they write EAX to the first one. Otherwise they
+/// raise #UD, as on hardware outside VMX or SVM operation.
 pub(crate) fn hypercall(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let Some(port) = cpu.model.open_ports.as_ref().map(|open| open.from) else {
         return Err(cpu.raise(vector::UD));
@@ -513,7 +517,7 @@ pub(crate) fn cpuid(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let osxsave = cpu.system.cr4 & cr4::OSXSAVE != 0;
     let mut values = crate::cpuid::cpuid(&cpu.model, cpu.id, leaf, subleaf, osxsave);
     if leaf == 1 && !cpu.with_bus(|bus, at| bus.apic_enabled(at)) {
-        // A processor whose local APIC is off looks like one without (Intel SDM vol. 3, 11.4.3).
+        // A CPU whose local APIC is disabled reports that it has none (Intel SDM vol. 3, 11.4.3).
         values[3] &= !crate::cpuid::APIC;
     }
     for (index, value) in [gpr::RAX, gpr::RBX, gpr::RCX, gpr::RDX]
@@ -534,7 +538,7 @@ pub(crate) fn rdtsc(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome>
 }
 
 impl Cpu {
-    /// Does what RDTSC or RDTSCP does. Returns `false` if it is forbidden.
+    /// Executes RDTSC or RDTSCP. Returns `false` if CR4.TSD forbids it.
     pub(crate) fn try_rdtsc(&mut self, with_aux: bool) -> bool {
         if self.system.cr4 & cr4::TSD != 0 && self.cpl != 0 {
             return false;
@@ -577,8 +581,8 @@ pub(crate) fn wrmsr(cpu: &mut Cpu, _: &DecodedInsn) -> ExecResult<InsnOutcome> {
     Ok(InsnOutcome::Sync)
 }
 
-/// RDRAND and RDSEED, which CPUID does not report: answered from the tape all the same, always
-/// successfully.
+/// RDRAND and RDSEED. CPUID does not advertise them, but they always succeed, with a deterministic
+/// value from the bus.
 pub(crate) fn random(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let value = cpu.with_bus(|bus, at| bus.random(at));
     cpu.write_operand(ins, 0, value)?;

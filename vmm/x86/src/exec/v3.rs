@@ -1,5 +1,8 @@
-//! What x86-64-v3 has beyond x86-64-v2: the operands of instructions that the host executes, and what it
-//! can't execute on copies of operands.
+//! Interpreter handlers for the x86-64-v3 extensions.
+//!
+//! Most of these instructions run natively on copies of their operands (see `crate::native`); this
+//! module loads and stores the operands. It also implements the instructions that cannot run that
+//! way, such as gathers and masked moves.
 
 use iced_x86::{Mnemonic, OpKind, Register};
 
@@ -11,12 +14,12 @@ use crate::mode::{cr0, cr4};
 use crate::native::{NativeFrame, NativeInsn, NativeOperand, RequiredFeature, Vector};
 use crate::simd::MXCSR_MASK;
 
-/// The flags of MXCSR's exceptions, and those of them that are found before anything is computed.
+/// The exception flags of MXCSR, and the subset that is detected before computation.
 const EXCEPTIONS: u32 = 0x3f;
 const EARLY: u32 = 7;
-/// Their masks.
+/// The exception masks of MXCSR.
 const MASKS: u32 = EXCEPTIONS << 7;
-/// XCR0 with the state of SSE and AVX.
+/// The XCR0 bits for SSE and AVX state.
 pub(crate) const AVX_STATE: u64 = 6;
 
 impl Cpu {
@@ -55,10 +58,10 @@ impl Cpu {
     }
 }
 
-/// An instruction that the host executes.
+/// Executes an instruction natively on copies of its operands.
 pub(crate) fn execute(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let InsnData::Native(native) = &ins.extra else {
-        unreachable!("lowering pairs them")
+        unreachable!("lowering attaches a `NativeInsn` to this handler")
     };
     cpu.check_v3(native.effects.needs)?;
     let bytes = usize::from(native.effects.bytes);
@@ -84,7 +87,7 @@ pub(crate) fn execute(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcom
         }
     }
     native.run(ins, &mut frame);
-    // They stay in MXCSR if the result can't be stored, as on Intel's processors.
+    // As on Intel CPUs, the exception flags are recorded even if storing the result then faults.
     if native.effects.needs != RequiredFeature::Nothing {
         cpu.take_exceptions(frame.mxcsr & EXCEPTIONS)?;
     }
@@ -123,8 +126,8 @@ fn write_results(
 }
 
 impl Cpu {
-    /// Notes the exceptions that an instruction raised while all were masked, and raises #XM if one is not
-    /// (Intel SDM vol. 1, 11.5.2).
+    /// Records the exceptions that an instruction raised with all exceptions masked, and raises #XM
+    /// if the guest has unmasked one of them (Intel SDM vol. 1, 11.5.2).
     fn take_exceptions(&mut self, raised: u32) -> ExecResult<()> {
         let unmasked = !(self.mxcsr >> 7) & EXCEPTIONS;
         if raised & unmasked == 0 {
@@ -136,7 +139,7 @@ impl Cpu {
         Err(self.raise_simd())
     }
 
-    /// Raises #XM, or #UD if the system does not know of that.
+    /// Raises #XM, or #UD if CR4.OSXMMEXCPT is clear.
     fn raise_simd(&mut self) -> FaultRaised {
         self.raise(match self.system.cr4 & cr4::OSXMMEXCPT {
             0 => vector::UD,
@@ -145,7 +148,7 @@ impl Cpu {
     }
 }
 
-/// An instruction that does what its SSE form does, with no other operands.
+/// Executes a VEX instruction that behaves like its SSE form and has the same operands.
 pub(crate) fn as_sse(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_v3(RequiredFeature::Avx)?;
     let done = simd::execute(cpu, ins)?;
@@ -169,11 +172,11 @@ pub(crate) fn zero(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> 
     Ok(InsnOutcome::Next)
 }
 
-/// Instructions that processors of different makes do not execute alike, so that they are not the host's:
-/// what their SSE forms do, on each half. These are approximations and dot products.
+/// Executes VEX reciprocal approximations and dot products by applying the SSE implementation to
+/// each 128-bit lane. Their results differ between CPU vendors, so they cannot run natively.
 pub(crate) fn by_halves(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     let InsnData::Simd(prim, _) = &ins.extra else {
-        unreachable!("lowering pairs them")
+        unreachable!("lowering attaches SIMD data to this handler")
     };
     cpu.check_v3(RequiredFeature::Avx)?;
     let has_immediate = ins.op_kind(ins.op_count() - 1) == OpKind::Immediate8;
@@ -243,12 +246,12 @@ fn set_element(vector: &mut Vector, index: usize, size: usize, value: u64) {
     }
 }
 
-/// Whether a mask has the element: its top bit is set.
+/// Whether `mask` selects the element, that is, whether the element's top bit is set.
 fn is_selected(mask: &Vector, index: usize, size: usize) -> bool {
     element(mask, index, size) >> (8 * size - 1) & 1 != 0
 }
 
-/// VMASKMOVPS, VMASKMOVPD, VPMASKMOVD and VPMASKMOVQ. Elements that are not chosen are not accessed.
+/// VMASKMOVPS, VMASKMOVPD, VPMASKMOVD and VPMASKMOVQ. Unselected elements are not accessed.
 pub(crate) fn masked_move(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_v3(RequiredFeature::Avx)?;
     let size = match ins.mnemonic() {
@@ -263,7 +266,7 @@ pub(crate) fn masked_move(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOu
         |cpu: &Cpu, index: usize| cpu.wrap_linear(linear.wrapping_add((index * size) as u64));
     if ins.op0_kind() == OpKind::Memory {
         let source = cpu.ymm(number(ins.op2_register()));
-        // All of them can be written, or none is.
+        // Probe first, so that a fault leaves all elements unwritten.
         for index in chosen.clone() {
             cpu.probe_write(place(cpu, index), size as u64)?;
         }
@@ -282,8 +285,8 @@ pub(crate) fn masked_move(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOu
     Ok(InsnOutcome::Next)
 }
 
-/// The gathers of AVX2. What was loaded before a fault stays, and its mask is cleared, so that the
-/// instruction goes on where it was (Intel SDM vol. 2, VPGATHERDD).
+/// The AVX2 gathers. Elements loaded before a fault are kept and their mask elements cleared, so
+/// that the instruction resumes where it stopped (Intel SDM vol. 2, VPGATHERDD).
 pub(crate) fn gather(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_v3(RequiredFeature::Avx)?;
     let [into, index, mask] =
@@ -299,7 +302,7 @@ pub(crate) fn gather(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome
     };
     let count = (ins.op0_register().size() / size).min(ins.memory_index().size() / index_size);
     let indices = cpu.ymm(index);
-    // Elements are wanted or not, and no other bit of the mask is left.
+    // Normalize each mask element to all ones or all zeros, and clear the rest of the mask.
     let mut wanted = [0; 4];
     let elements = ins.op0_register().size() / size;
     for at in (0..elements).filter(|at| is_selected(&cpu.ymm(mask), *at, size)) {
@@ -321,7 +324,7 @@ pub(crate) fn gather(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome
         set_element(&mut left, at, size, 0);
         cpu.set_ymm(mask, left);
     }
-    // What is above the elements is zero.
+    // Zero the destination above the gathered elements.
     let mut gathered = cpu.ymm(into);
     for above in count..32 / size {
         set_element(&mut gathered, above, size, 0);
@@ -348,7 +351,7 @@ impl Cpu {
     }
 }
 
-/// LZCNT and TZCNT, which a processor without them executes as BSR and BSF.
+/// LZCNT and TZCNT. The x86-64-v2 model executes them as BSR and BSF.
 pub(crate) fn count_zeros(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     if !cpu.v3 {
         return super::integer::bit_scan(cpu, ins);
@@ -360,13 +363,13 @@ pub(crate) fn count_zeros(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOu
         _ => value.leading_zeros() - (64 - bits),
     };
     cpu.write_operand(ins, 0, count.into())?;
-    // The others are undefined, and zero here.
+    // The other flags are undefined; this CPU clears them.
     let flags = if value == 0 { CF } else { 0 } | if count == 0 { ZF } else { 0 };
     cpu.lazy = LazyFlags::from_bits(flags);
     Ok(InsnOutcome::Next)
 }
 
-/// ADCX and ADOX, which carry by CF and by OF, and leave all other flags.
+/// ADCX and ADOX, which use CF and OF respectively as the carry and preserve all other flags.
 pub(crate) fn add_by_flag(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_v3(RequiredFeature::Nothing)?;
     let flag = match ins.mnemonic() {
@@ -382,7 +385,7 @@ pub(crate) fn add_by_flag(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOu
     Ok(InsnOutcome::Next)
 }
 
-/// RDPID, which unlike RDTSCP can't be forbidden.
+/// RDPID. Unlike RDTSCP, it is not restricted by CR4.TSD.
 pub(crate) fn rdpid(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> {
     cpu.check_v3(RequiredFeature::Nothing)?;
     cpu.write_operand(ins, 0, cpu.system.msrs.tsc_aux)?;

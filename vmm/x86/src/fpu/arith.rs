@@ -1,5 +1,5 @@
-//! Addition, multiplication, division, square root and comparison, in integers: every result is
-//! the exact one rounded once, as IEEE 754 and the SDM want, so no host arithmetic is involved.
+//! x87 addition, multiplication, division, square root and comparison in software. Each result is
+//! computed exactly in integers and rounded once, as IEEE 754 requires, without the host's FPU.
 
 use super::number::{
     BIAS, FiniteF80, FloatClass, FpuResult, both_normal, class, denormal_flag, flag, infinity,
@@ -205,7 +205,8 @@ pub(super) enum FpuOrdering {
     Unordered,
 }
 
-/// Compares; `quiet` comparisons do not signal for quiet NaNs. The second value is the exceptions.
+/// Compares two values and returns their ordering and the exceptions. A `quiet` comparison does not
+/// signal on quiet NaNs.
 pub(super) fn compare(a: F80, b: F80, quiet: bool) -> (FpuOrdering, u16) {
     if let Some(out) = special_two(a, b) {
         let flags = if quiet { out.flags } else { flag::INVALID };

@@ -35,13 +35,13 @@ pub(super) fn to_m80(value: F80, bytes: &mut [u8; 16]) {
     bytes[8..10].copy_from_slice(&value.sign_exponent.to_le_bytes());
 }
 
-/// Widens a single. The value of a signaling NaN stays signaling; the flags say whether the source
-/// is a denormal, which the wider format no longer shows.
+/// Widens a single. A signaling NaN stays signaling. The flags report a denormal source, which is a
+/// normal number in the wider format.
 pub(super) fn from_single(bits: u32) -> FpuResult {
     widen(u64::from(bits), &SINGLE)
 }
 
-/// Widens a double, with the same remarks.
+/// Widens a double; see [`from_single`].
 pub(super) fn from_double(bits: u64) -> FpuResult {
     widen(bits, &DOUBLE)
 }
@@ -180,8 +180,8 @@ fn round_to_integer(value: F80, control: u16) -> RoundedInteger {
     }
 }
 
-/// Rounds to a signed integer of `bits` (16, 32 or 64). Everything that does not fit is the
-/// integer indefinite, the most negative one.
+/// Rounds to a signed integer of `bits` (16, 32 or 64). A value that does not fit becomes the
+/// integer indefinite (the most negative integer).
 pub(super) fn to_integer(value: F80, bits: u32, control: u16) -> NarrowResult {
     let limit = 1u64 << (bits - 1);
     let invalid = NarrowResult {
@@ -216,7 +216,8 @@ pub(super) fn from_bcd(bytes: &[u8; 16]) -> F80 {
     }
 }
 
-/// Writes 18 packed decimal digits, or the packed indefinite; gives exceptions and rounding.
+/// Writes 18 packed decimal digits, or the packed indefinite. Returns the exceptions and whether
+/// the magnitude was rounded up.
 pub(super) fn to_bcd(value: F80, bytes: &mut [u8; 16], control: u16) -> (u16, bool) {
     let integer = if class(value).is_finite() {
         round_to_integer(value, control)

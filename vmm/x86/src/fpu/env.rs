@@ -9,7 +9,8 @@ use crate::state::X87;
 pub(crate) struct EnvFormat {
     /// Four-byte fields (the 28- and 108-byte forms) instead of two-byte ones.
     pub wide: bool,
-    /// Real-address or virtual-8086 mode, where pointers are linear and the opcode is always there.
+    /// Real-address or virtual-8086 mode, where pointers are linear and the opcode is always
+    /// stored.
     pub real: bool,
 }
 
@@ -61,8 +62,8 @@ pub(crate) fn store_environment(fpu: &mut X87, format: EnvFormat, image: &mut [u
     fpu.update_summary();
 }
 
-/// FLDENV: loads the first [`EnvFormat::size`] bytes of `image`. Of the tags only the emptiness of
-/// a register counts. An exception that is pending and unmasked then is reported later.
+/// FLDENV: loads the first [`EnvFormat::size`] bytes of `image`. Tags are used only to tell empty
+/// from non-empty registers. A pending unmasked exception is reported by a later instruction.
 pub(crate) fn load_environment(fpu: &mut X87, format: EnvFormat, image: &[u8]) {
     let width = if format.wide { 4 } else { 2 };
     let field = |i: usize| {
@@ -91,7 +92,7 @@ pub(crate) fn load_environment(fpu: &mut X87, format: EnvFormat, image: &[u8]) {
 }
 
 /// FNSAVE: stores the environment and ST(0) to ST(7) into the first [`EnvFormat::save_size`] bytes
-/// of `image` and initialises the unit.
+/// of `image`, and initializes the FPU.
 pub(crate) fn save(fpu: &mut X87, format: EnvFormat, image: &mut [u8]) {
     let registers: [_; 8] = std::array::from_fn(|i| fpu.st(i as u8));
     let (environment, stack) = image.split_at_mut(format.size());

@@ -1,4 +1,4 @@
-//! The execution of one x87 instruction on the state.
+//! Execution of x87 instructions on the FPU state.
 
 use super::arith::{FpuOrdering, binary, compare, sqrt};
 use super::convert::{
@@ -26,9 +26,9 @@ const ZERO: u64 = 1 << 6;
 const SIGN: u64 = 1 << 7;
 const OVERFLOW: u64 = 1 << 11;
 
-/// Executes one instruction. A memory operand that is read must be in `mem`; one that is written
-/// comes back there. `ip` is the offset of the instruction in its code segment, prefixes included.
-/// The caller has dealt with #NM and, for waiting instructions, with a pending #MF.
+/// Executes one instruction. `mem` supplies a memory source and receives a memory result. `ip` is
+/// the offset of the instruction in its code segment, including prefixes. The caller has checked
+/// for #NM and, for waiting instructions, for a pending #MF.
 pub(crate) fn execute(
     fpu: &mut X87,
     instr: &FpuOp,
@@ -95,7 +95,7 @@ pub(crate) fn execute(
     FpuEffect::None
 }
 
-/// FNINIT: everything but the contents of the registers.
+/// FNINIT: resets everything except the contents of the registers.
 pub(super) fn initialize(fpu: &mut X87) {
     *fpu = X87 {
         regs: fpu.regs,
@@ -108,13 +108,13 @@ fn store_word(value: u16, mem: &mut FpuMemOperand) -> FpuEffect {
     FpuEffect::StoreMem(2)
 }
 
-/// The first so many bytes of an operand as an unsigned integer.
+/// The first `N` bytes of a memory operand.
 fn low_bytes<const N: usize>(mem: &FpuMemOperand) -> [u8; N] {
     std::array::from_fn(|i| mem.bytes[i])
 }
 
-/// A memory operand as a register would hold it. Only denormal sources have a flag; a signaling NaN
-/// stays one.
+/// Converts a memory operand to register format. Only a denormal source sets a flag; a signaling
+/// NaN stays signaling.
 fn read(format: MemFormat, mem: &FpuMemOperand) -> FpuResult {
     match format {
         MemFormat::Single => from_single(u32::from_le_bytes(low_bytes(mem))),
@@ -205,15 +205,15 @@ fn comparison(
         )
     };
     let effect = if to_flags {
-        // FCOMI and its kind write the status word only to record exceptions: C1 stays, unless it tells a
-        // stack fault, and so does the last opcode.
+        // FCOMI and its variants write the status word only to record exceptions. They preserve the
+        // last opcode, and also C1 unless there is a stack fault.
         if !empty {
             fpu.set_conditions(C1, before);
         }
         let invalid = fpu.status & !fpu.control & flag::INVALID != 0;
         flags_effect(relation, completes || !invalid)
     } else {
-        // The condition codes tell the relation even if the comparison signals.
+        // The condition codes report the relation even if the comparison signals.
         let codes = match relation {
             FpuOrdering::Greater => 0,
             FpuOrdering::Less => C0,
@@ -256,7 +256,7 @@ fn push(fpu: &mut X87, value: F80) {
     push_out(fpu, &FpuResult::exact(value));
 }
 
-/// Pushes with a check of the stack; without room, the masked response is a NaN.
+/// Pushes a result after checking for stack overflow, whose masked response is a NaN.
 fn push_out(fpu: &mut X87, out: &FpuResult) {
     if !fpu.is_empty(7) {
         if fpu.stack_fault(true) {
@@ -314,7 +314,8 @@ fn store_memory(
     FpuEffect::StoreMem(format.size())
 }
 
-/// Converts into the operand's bytes; gives the exceptions and whether the magnitude grew.
+/// Converts `value` into the memory operand. Returns the exceptions and whether the magnitude was
+/// rounded up.
 fn write(
     format: MemFormat,
     value: F80,

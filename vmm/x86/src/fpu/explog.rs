@@ -1,4 +1,4 @@
-//! F2XM1, FYL2X and FYL2XP1 in software, because processors differ in them.
+//! F2XM1, FYL2X and FYL2XP1 in software, because their results differ between CPU models.
 
 use super::number::{
     BIAS, FloatClass, FpuResult, ONE, class, denormal_flag, flag, infinity, negative, pack,
@@ -27,8 +27,8 @@ const SQRT_2: u128 = 0xb504_f333_f9de_6484_597d_89b3_754a_be9f;
 /// Terms of the exponential series; its argument is at most ln 2.
 const EXP_TERMS: u128 = 28;
 
-/// F2XM1: `2^a - 1` for `a` from -1 to 1. Outside of that range, where the result is undefined, the
-/// operand stays as it is; infinities give the limits.
+/// F2XM1: `2^a - 1` for `a` from -1 to 1. Outside that range the result is undefined, and the
+/// operand is returned unchanged. Infinities give the limits.
 pub(super) fn exp2_minus_1(a: F80, control: u16) -> FpuResult {
     if let Some(out) = special_one(a) {
         return out;

@@ -1,4 +1,4 @@
-//! Which instruction forms there are, and what each of them does.
+//! Classification of x87 instruction forms into the operations that they perform.
 
 use super::arith::FpuArith;
 use iced_x86::Code;
@@ -92,7 +92,7 @@ pub(super) enum Constant {
     Zero,
 }
 
-/// The work of an instruction, with everything about its form but the register number resolved.
+/// The operation of an x87 instruction, fully resolved except for the register number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FpuOperation {
     Arith(FpuArith, ArithOperands),
@@ -111,7 +111,7 @@ pub(super) enum FpuOperation {
         truncate: bool,
     },
     LoadRegister,
-    /// `unchecked` for FSTPNCE, which is silent about an empty ST(0).
+    /// `unchecked` for FSTPNCE, which does not signal an empty ST(0).
     StoreRegister {
         pop: bool,
         unchecked: bool,
@@ -144,8 +144,8 @@ pub(super) enum FpuOperation {
 }
 
 impl FpuOperation {
-    /// The memory operand's size in bytes and whether it is read or written: `None` for the forms
-    /// without one.
+    /// The memory operand's size in bytes and whether it is written, or `None` if there is no
+    /// memory operand.
     pub(super) fn memory(self) -> Option<(u8, bool)> {
         match self {
             Self::Arith(_, ArithOperands::Memory(mem)) | Self::LoadMemory(mem) => {
@@ -182,7 +182,7 @@ impl FpuOperation {
     }
 }
 
-/// What the form does, for those that [`super::execute`] handles.
+/// The operation of an instruction form, if [`super::execute`] handles it.
 pub(super) fn operation(code: Code) -> Option<FpuOperation> {
     arithmetic(code)
         .or_else(|| comparison(code))
@@ -399,5 +399,5 @@ pub(super) const IMAGE_FORMS: [Code; 18] = [
     Code::Xsaveopt64_mem,
 ];
 
-/// The compacting forms and EMMS, which this module provides functions for as well.
+/// XSAVEC and EMMS, which this module also implements.
 pub(super) const MORE_IMAGE_FORMS: [Code; 3] = [Code::Xsavec_mem, Code::Xsavec64_mem, Code::Emms];

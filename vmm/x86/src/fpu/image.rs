@@ -31,7 +31,7 @@ impl FxsaveFormat {
     }
 }
 
-/// The parts of a processor that the images hold.
+/// Mutable access to the CPU registers that FXSAVE and XSAVE images hold.
 #[derive(Debug)]
 pub(crate) struct FpStateMut<'a> {
     /// The x87 and MMX state.
@@ -44,7 +44,7 @@ pub(crate) struct FpStateMut<'a> {
     pub mxcsr: &'a mut u32,
 }
 
-/// Why an image is refused. Every cause is a #GP(0).
+/// The reason why FXRSTOR or XRSTOR rejects an image. Each raises #GP(0).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FxrstorError {
     /// A reserved bit of MXCSR is set.
@@ -63,7 +63,7 @@ fn put(area: &mut [u8], at: usize, bytes: &[u8]) {
     area[at..at + bytes.len()].copy_from_slice(bytes);
 }
 
-/// Bytes 0 to 23 and the eight registers.
+/// Stores the x87 state: bytes 0 to 23 and the eight registers.
 pub(super) fn store_x87(fpu: &X87, format: FxsaveFormat, area: &mut [u8]) {
     put(area, 0, &fpu.control.to_le_bytes());
     put(area, 2, &fpu.status.to_le_bytes());
@@ -102,13 +102,13 @@ pub(super) fn load_x87(fpu: &mut X87, format: FxsaveFormat, area: &[u8]) {
     fpu.load_control(fpu.control);
 }
 
-/// MXCSR and its mask.
+/// Stores MXCSR and its mask.
 pub(super) fn store_mxcsr(mxcsr: u32, area: &mut [u8]) {
     put(area, MXCSR_AT, &mxcsr.to_le_bytes());
     put(area, MXCSR_AT + 4, &MXCSR_MASK.to_le_bytes());
 }
 
-/// The MXCSR of an image, if it is a valid one.
+/// Reads MXCSR from an image and rejects reserved bits.
 pub(super) fn checked_mxcsr(area: &[u8]) -> Result<u32, FxrstorError> {
     let mxcsr = u32::from_le_bytes(get(area, MXCSR_AT));
     if mxcsr & !MXCSR_MASK == 0 {
@@ -118,12 +118,12 @@ pub(super) fn checked_mxcsr(area: &[u8]) -> Result<u32, FxrstorError> {
     }
 }
 
-/// The XMM registers that the mode has.
+/// Stores the XMM registers that exist in the current mode.
 pub(super) fn store_xmm(xmm: &[[u64; 2]; 16], format: FxsaveFormat, area: &mut [u8]) {
     store_halves(xmm, format, &mut area[XMM_AT..]);
 }
 
-/// Halves of the vector registers that the mode has, one behind the other.
+/// Stores consecutive 128-bit halves of the vector registers that exist in the current mode.
 pub(super) fn store_halves(halves: &[[u64; 2]; 16], format: FxsaveFormat, area: &mut [u8]) {
     for (i, [low, high]) in halves.iter().take(format.xmm_count()).enumerate() {
         put(area, 16 * i, &low.to_le_bytes());
@@ -149,9 +149,9 @@ pub(super) fn load_halves(halves: &mut [[u64; 2]; 16], format: FxsaveFormat, are
     }
 }
 
-/// FXSAVE into the first [`FXSAVE_SIZE`] bytes of `area`, which must hold what memory held before,
-/// because reserved bytes keep their values. `sse` is CR4.OSFXSR: without it XMM and MXCSR are left
-/// out.
+/// FXSAVE into the first [`FXSAVE_SIZE`] bytes of `area`. The buffer must hold the current memory
+/// contents, because reserved bytes are preserved. `sse` is CR4.OSFXSR; without it, XMM and MXCSR
+/// are omitted.
 pub(crate) fn fxsave(state: &FpStateMut<'_>, format: FxsaveFormat, sse: bool, area: &mut [u8]) {
     store_x87(state.x87, format, area);
     if sse {

@@ -2,8 +2,8 @@
 
 use crate::state::{F80, X87};
 
-/// What every MMX instruction but EMMS does to the x87 state first: the stack starts at R0 and all
-/// registers become full. FIP, FDP and FOP keep their values.
+/// Enters MMX mode, as every MMX instruction except EMMS does: TOP becomes 0 and all registers
+/// become valid. FIP, FDP and FOP are preserved.
 pub(crate) fn mmx_enter(fpu: &mut X87) {
     if fpu.top() != 0 || fpu.full_registers() != 0xff {
         fpu.set_top(0);

@@ -1,17 +1,17 @@
-//! The x87 unit: the semantics of every D8-DF instruction, EMMS, and the memory images of the x87
-//! and SSE state (Intel SDM vol. 1, chapters 8, 10.5 and 13).
+//! The x87 FPU: all instructions with opcodes D8-DF, EMMS, and the memory images of the x87 and SSE
+//! state (Intel SDM vol. 1, chapters 8, 10.5 and 13).
 //!
-//! Everything is computed in integers, nothing on the host's floating-point units, so that results,
-//! flags and condition codes are the same on every host. The tests compare with a real x87.
+//! All arithmetic uses integers rather than the host's FPU, so results, flags and condition codes
+//! are identical on every host. The tests compare them with a real x87.
 //!
 //! Where the architecture leaves a choice:
-//! - FIP, FDP and FOP tell of the last non-control instruction, whether it signaled or not; FDP
-//!   keeps its value over instructions without a memory operand. FCS and FDS are deprecated
-//!   (CPUID.7.0:EBX bit 13) and are stored as zero.
-//! - Condition codes that the SDM calls undefined keep their values, except that C1 is cleared by
-//!   whatever may set it.
-//! - Partial remainders, the pi of the trigonometric functions and operands outside the domain of a
-//!   transcendental: see [`remainder`], [`trig`] and [`explog`].
+//! - FIP, FDP and FOP describe the last non-control instruction, whether or not it signaled. FDP is
+//!   preserved by instructions without a memory operand. FCS and FDS are deprecated (CPUID.7.0:EBX
+//!   bit 13) and are stored as zero.
+//! - Condition codes that the SDM calls undefined are preserved, except that every instruction that
+//!   can set C1 also clears it.
+//! - For partial remainders, the value of pi in trigonometric functions and operands outside the
+//!   domain of a transcendental function, see [`remainder`], [`trig`] and [`explog`].
 
 mod arith;
 mod convert;
@@ -48,20 +48,20 @@ pub(crate) struct FpuMemOperand {
     pub address: u64,
 }
 
-/// What an instruction does outside of the x87 state.
+/// The effect of an x87 instruction outside the x87 state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FpuEffect {
     /// Nothing; also when an unmasked exception suppresses a store.
     None,
-    /// The first so many bytes of the operand are to be written to memory.
+    /// Write this many bytes of the operand to memory.
     StoreMem(u8),
     /// FNSTSW AX.
     SetAx(u16),
-    /// FCOMI and its kind: the bits of RFLAGS in `mask` become those of `value`.
+    /// FCOMI and its variants: the bits of RFLAGS in `mask` become those of `value`.
     SetFlags {
         /// The bits that change.
         mask: u64,
-        /// Their values.
+        /// The new values of these bits.
         value: u64,
     },
 }
@@ -76,8 +76,8 @@ pub(crate) struct FpuOp {
     pub mem_size: u8,
     /// The memory operand is to be read before [`execute`].
     pub reads_mem: bool,
-    /// The memory operand is to be written if [`execute`] says so. It must be known to be writable
-    /// before, since the stack has been popped by then.
+    /// Whether [`execute`] may produce a result for the memory operand. The caller must handle a
+    /// fault of that store, because `execute` has already popped the stack.
     pub writes_mem: bool,
     /// The instruction first raises #MF if [`pending_exception`].
     pub waits: bool,
@@ -85,9 +85,9 @@ pub(crate) struct FpuOp {
     opcode: u16,
 }
 
-/// Resolves a decoded x87 instruction. `bytes` are those of the whole instruction, prefixes
-/// included. `None` for everything that is not an x87 instruction and for those with images, which
-/// have functions of their own (see [`forms`]).
+/// Resolves a decoded x87 instruction. `bytes` is its whole encoding, including prefixes. Returns
+/// `None` for non-x87 instructions and for those that save or load state images, which have
+/// separate functions (see [`forms`]).
 pub(crate) fn lower(instruction: &Instruction, bytes: &[u8]) -> Option<FpuOp> {
     let op = forms::operation(instruction.code())?;
     let opcode = fop(bytes);
@@ -112,8 +112,8 @@ fn operand_register(code: Code, opcode: u16) -> u8 {
     }
 }
 
-/// The opcode as FOP keeps it: three bits of the first byte, and the ModRM byte. No prefix lies in
-/// the range of the first byte.
+/// The opcode as stored in FOP: three bits of the first byte, and the ModRM byte. No prefix is in
+/// the range D8-DF, so searching for the first byte is unambiguous.
 fn fop(bytes: &[u8]) -> u16 {
     let start = bytes.iter().position(|byte| (0xd8..=0xdf).contains(byte));
     let pair = start.and_then(|at| Some((bytes[at], *bytes.get(at + 1)?)));
@@ -132,8 +132,8 @@ pub fn forms() -> impl Iterator<Item = Code> {
         .chain(images)
 }
 
-/// An unmasked exception waits to be reported as #MF by the next waiting instruction (all but the
-/// FN forms), FWAIT or MMX instruction.
+/// Whether an unmasked exception is pending. The next waiting x87 instruction (all but the FN
+/// forms), FWAIT or MMX instruction reports it as #MF.
 pub(crate) fn pending_exception(fpu: &X87) -> bool {
     fpu.status & stack::SUMMARY != 0
 }

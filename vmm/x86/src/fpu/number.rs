@@ -1,9 +1,9 @@
-//! Extended-precision numbers taken apart and put together again: classes, NaN rules, and the one
-//! place where a result is rounded (Intel SDM vol. 1, 4.2, 4.8 and 8.5).
+//! 80-bit extended-precision numbers: classification, packing and unpacking, NaN propagation and
+//! rounding (Intel SDM vol. 1, 4.2, 4.8 and 8.5).
 
 use crate::state::F80;
 
-/// Exception flags, at their places in the status word.
+/// Exception flags, at their positions in the status word.
 pub(super) mod flag {
     pub const INVALID: u16 = 0x01;
     pub const DENORMAL: u16 = 0x02;
@@ -17,7 +17,7 @@ pub(super) mod flag {
 /// The exponent bias of the extended format.
 pub(super) const BIAS: i32 = 16383;
 
-/// What an unmasked overflow or underflow of a register result moves the exponent by.
+/// The exponent adjustment of a register result after an unmasked overflow or underflow.
 const WRAP: i32 = 24576;
 
 /// The quiet NaN that stands for an invalid result ("real indefinite").
@@ -42,7 +42,7 @@ pub(super) enum FloatClass {
     Infinity,
     QuietNan,
     SignalingNan,
-    /// Unnormals, pseudo-infinities and pseudo-NaNs, which no processor since the 387 accepts.
+    /// Unnormals, pseudo-infinities and pseudo-NaNs, which no FPU since the 387 accepts.
     Unsupported,
 }
 
@@ -63,8 +63,8 @@ impl FiniteF80 {
     }
 }
 
-/// The outcome of an operation: the value that goes to the destination if the exceptions in `flags`
-/// let it, and whether rounding made its magnitude larger.
+/// The result of an operation: its value, which is written unless an exception in `flags` prevents
+/// that, and whether rounding increased its magnitude.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct FpuResult {
     pub value: F80,
@@ -141,7 +141,7 @@ pub(super) fn infinity(neg: bool) -> F80 {
     }
 }
 
-/// Puts sign, biased exponent (0 to 0x7fff) and significand together.
+/// Builds a number from its sign, biased exponent (0 to 0x7fff) and significand.
 pub(super) fn pack(neg: bool, exp: i32, mantissa: u64) -> F80 {
     F80 {
         mantissa,
@@ -149,7 +149,7 @@ pub(super) fn pack(neg: bool, exp: i32, mantissa: u64) -> F80 {
     }
 }
 
-/// Takes a denormal or normal number apart.
+/// Unpacks and normalizes a denormal or normal number.
 pub(super) fn unpack(x: F80) -> FiniteF80 {
     let shift = x.mantissa.leading_zeros();
     let exp = i32::from(x.sign_exponent & 0x7fff).max(1) - shift as i32;
@@ -167,8 +167,8 @@ pub(super) fn quiet(x: F80) -> F80 {
     }
 }
 
-/// The exceptions of a lone operand that is not a number that the operation can compute with: an
-/// unsupported pattern or a NaN. `None` for everything else.
+/// The result of a unary operation on a NaN or an unsupported encoding, or `None` for any other
+/// operand.
 pub(super) fn special_one(a: F80) -> Option<FpuResult> {
     match class(a) {
         FloatClass::Unsupported => Some(FpuResult::invalid()),
@@ -178,7 +178,8 @@ pub(super) fn special_one(a: F80) -> Option<FpuResult> {
     }
 }
 
-/// The same for two operands, with the choice between two NaNs (Intel SDM vol. 1, table 4-7).
+/// Like [`special_one`] for two operands, including the choice between two NaNs (Intel SDM vol. 1,
+/// table 4-7).
 pub(super) fn special_two(a: F80, b: F80) -> Option<FpuResult> {
     let (ca, cb) = (class(a), class(b));
     if ca == FloatClass::Unsupported || cb == FloatClass::Unsupported {
@@ -221,7 +222,7 @@ pub(super) fn both_normal(a: F80, b: F80) -> bool {
     normal(a) && normal(b)
 }
 
-/// Shifts right and keeps in bit 0 whether anything was lost.
+/// Shifts right, and sets bit 0 (the sticky bit) if any set bit was shifted out.
 pub(super) fn shift_right_sticky(x: u128, by: u32) -> u128 {
     match by {
         0 => x,
@@ -411,8 +412,8 @@ fn round_extreme(neg: bool, exp: i32, sig: u128, bits: u32, control: u16) -> Fpu
     }
 }
 
-/// The register result of an unmasked overflow or underflow. FSCALE can go so far that even the
-/// wrapped exponent does not fit: then the result is an infinity or a zero.
+/// The register result of an unmasked overflow or underflow. With FSCALE even the wrapped exponent
+/// can be out of range; the result is then an infinity or a zero.
 fn round_wrapped(neg: bool, exp: i32, free: &RoundedSignificand, flags: u16) -> FpuResult {
     if exp > 0x7ffe {
         return FpuResult {

@@ -7,7 +7,7 @@ use super::number::{
 };
 use crate::state::F80;
 
-/// A remainder and the part of the quotient that the condition codes tell.
+/// A remainder and the quotient bits that the condition codes report.
 pub(super) struct PartialRemainder {
     pub out: FpuResult,
     /// The reduction is incomplete (C2).
@@ -26,9 +26,9 @@ impl PartialRemainder {
     }
 }
 
-/// FPREM (`nearest` false: the quotient is truncated) and FPREM1 (`nearest` true: rounded to
-/// nearest even). When the exponents differ by 64 or more, one step reduces the difference D by
-/// N = (D mod 32) + 32, which is the processor's choice in the range that the SDM allows.
+/// FPREM (`nearest` is false: the quotient is truncated) and FPREM1 (`nearest` is true: it is
+/// rounded to nearest even). If the exponents differ by D >= 64, one step reduces the difference by
+/// (D mod 32) + 32. The SDM allows a range; this is what real CPUs choose.
 pub(super) fn remainder(a: F80, b: F80, nearest: bool, control: u16) -> PartialRemainder {
     if let Some(out) = special_two(a, b) {
         return PartialRemainder::plain(out);
@@ -84,7 +84,7 @@ pub(super) fn remainder(a: F80, b: F80, nearest: bool, control: u16) -> PartialR
     }
 }
 
-/// An unchanged operand as a result: it still signals an unmasked underflow if it is tiny.
+/// Returns the operand as the result. A tiny operand still signals an unmasked underflow.
 fn unchanged(a: F80, control: u16) -> FpuResult {
     let x = unpack(a);
     round(x.neg, x.exp, u128::from(x.sig) << 64, 64, control)
@@ -108,7 +108,7 @@ pub(super) fn scale(a: F80, b: F80, control: u16) -> FpuResult {
     let x = unpack(a);
     let power = truncated(b);
     if power == 0 {
-        // Nothing is computed, so that nothing underflows. Pseudo-denormals become what they stand for.
+        // Nothing is computed, so nothing underflows. Pseudo-denormals are normalized.
         let value = if x.exp == 1 { pack(x.neg, 1, x.sig) } else { a };
         return FpuResult::exact(value).with(flags);
     }
@@ -116,8 +116,8 @@ pub(super) fn scale(a: F80, b: F80, control: u16) -> FpuResult {
     round(x.neg, exp, u128::from(x.sig) << 64, 64, control).with(flags)
 }
 
-/// The integer part of a scale factor, limited to what makes every result overflow or underflow
-/// beyond even a wrapped exponent.
+/// The integer part of a scale factor, clamped to a value at which every result overflows or
+/// underflows even after exponent wrapping.
 fn truncated(b: F80) -> i32 {
     const LIMIT: i32 = 0x1_0000;
     if class(b) == FloatClass::Zero {

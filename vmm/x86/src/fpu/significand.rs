@@ -1,6 +1,6 @@
-//! Floating point with 128-bit significands and fixed point with 128-bit fractions: enough room
-//! for the transcendental functions to be wrong only in their last rounding. All results are
-//! truncated, with relative errors of a few units of 2^-127.
+//! 128-bit floating-point and fixed-point arithmetic for the x87 transcendental functions, precise
+//! enough that only their final rounding can be wrong. All results are truncated, with relative
+//! errors of a few units of 2^-127.
 
 use super::number::{BIAS, FiniteF80, FpuResult, round, shift_right_sticky};
 
@@ -49,7 +49,7 @@ impl WideFloat {
         sig: ONE_127,
     };
 
-    /// The same value, exactly.
+    /// Widens a number exactly.
     pub(super) fn new(x: FiniteF80) -> Self {
         Self {
             neg: x.neg,
@@ -141,7 +141,8 @@ impl WideFloat {
         }
     }
 
-    /// Rounds an irrational result to a register: it is inexact whatever its bits look like.
+    /// Rounds an irrational result to register precision. It is always inexact, even if its low
+    /// bits are zero.
     pub(super) fn round_irrational(self, control: u16) -> FpuResult {
         round(
             self.neg,

@@ -1,4 +1,4 @@
-//! The register stack, its tags, the status word, and what an exception does to them.
+//! The x87 register stack, tag word and status word, and how exceptions update them.
 
 use super::number::{FloatClass, FpuResult, INDEFINITE, class, flag};
 use crate::state::{F80, X87};
@@ -62,7 +62,8 @@ impl X87 {
         self.set_top(self.top().wrapping_add(1));
     }
 
-    /// Pushes without a check; the caller made sure that the register is empty or may be lost.
+    /// Pushes without an overflow check. The caller has ensured that the register is empty or may
+    /// be overwritten.
     pub(super) fn push(&mut self, value: F80) {
         self.set_top(self.top().wrapping_sub(1));
         self.set_st(0, value);
@@ -144,8 +145,8 @@ impl X87 {
         self.raise(out.flags, out.up, ResultDestination::Register)
     }
 
-    /// A stack fault; C1 tells overflow from underflow. True if the response of the masked
-    /// exception is to be carried out.
+    /// Raises a stack fault, with C1 set for overflow and clear for underflow. Returns whether the
+    /// exception is masked, in which case the caller performs the masked response.
     pub(super) fn stack_fault(&mut self, overflow: bool) -> bool {
         let completes = self.raise(
             flag::INVALID | flag::STACK_FAULT,
@@ -166,7 +167,7 @@ impl X87 {
     }
 }
 
-/// The tag of a register with this content that is not empty.
+/// The tag of a non-empty register with this value.
 fn tag_of(value: F80) -> u16 {
     match class(value) {
         FloatClass::Normal => 0,

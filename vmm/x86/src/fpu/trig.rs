@@ -1,8 +1,9 @@
-//! FSIN, FCOS, FSINCOS, FPTAN and FPATAN in software, because processors differ in them.
+//! FSIN, FCOS, FSINCOS, FPTAN and FPATAN in software, because their results differ between CPU
+//! models.
 //!
-//! Arguments are reduced by the 66-bit approximation of pi that x87 units have used since the 387
-//! (Intel SDM vol. 1, 8.3.8): the remainder modulo that number is exact, so that results agree with
-//! hardware close to multiples of pi/2, where the true function would differ.
+//! Arguments are reduced by the 66-bit approximation of pi that x87 FPUs have used since the 387
+//! (Intel SDM vol. 1, 8.3.8). The remainder modulo that number is exact, so results match hardware
+//! near multiples of pi/2, where the true function would differ.
 
 use super::number::{
     FiniteF80, FloatClass, FpuResult, ONE, class, denormal_flag, flag, negative, round,
@@ -97,8 +98,8 @@ impl ReducedAngle {
     }
 }
 
-/// Arguments below this power of two are their own sine and tangent, whatever the rounding control says:
-/// the next term of the series is not even in the precision in which processors compute.
+/// For arguments below 2^TINY, sine and tangent return the argument in every rounding mode: the
+/// next term of the series is below the internal precision of real CPUs.
 const TINY: i32 = -68;
 
 /// The sine or tangent of a tiny argument. It is inexact, and tiny itself if the argument is.
@@ -228,7 +229,7 @@ fn arctangent(q: WideFloat) -> WideFloat {
     WideFloat::from_127(false, if below { base - arc } else { base + arc })
 }
 
-/// A quarter turn multiple `quarters * pi / 4`.
+/// The angle `quarters * pi / 4`.
 fn quarter_turns(quarters: u128) -> WideFloat {
     let sig = PI_126 / 4 * quarters;
     let shift = sig.leading_zeros();

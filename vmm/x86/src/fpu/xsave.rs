@@ -1,5 +1,5 @@
-//! XSAVE, XSAVEOPT, XSAVEC and XRSTOR for the components x87 and SSE, both of which live in the legacy
-//! region, and AVX behind the header (Intel SDM vol. 1, 13.4 to 13.10).
+//! XSAVE, XSAVEOPT, XSAVEC and XRSTOR for the x87 and SSE components (in the legacy region) and the
+//! AVX component (after the header). See Intel SDM vol. 1, 13.4 to 13.10.
 
 use super::image::{
     FXSAVE_SIZE, FpStateMut, FxrstorError, FxsaveFormat, MXCSR_INITIAL, checked_mxcsr, load_halves,
@@ -9,25 +9,25 @@ use crate::state::X87;
 
 /// The size of the area in bytes: the legacy region and the header.
 pub(crate) const XSAVE_SIZE: usize = FXSAVE_SIZE + 64;
-/// The same with AVX, which is in the same place in the standard and in the compacted format, since it is the
-/// only extended component.
+/// The size of the area with AVX state. AVX is the only extended component, so its offset is the
+/// same in the standard and compacted formats.
 pub(crate) const XSAVE_AVX_SIZE: usize = XSAVE_SIZE + 256;
 
 const X87_COMPONENT: u64 = 1;
 const SSE_COMPONENT: u64 = 2;
-/// Asking for it makes XSAVE store MXCSR, too.
+/// The AVX component. Requesting it makes XSAVE store MXCSR too.
 pub(crate) const AVX_COMPONENT: u64 = 4;
 const COMPACTED: u64 = 1 << 63;
 const XSTATE_BV_AT: usize = FXSAVE_SIZE;
 const XCOMP_BV_AT: usize = FXSAVE_SIZE + 8;
 
-/// The three ways to save.
+/// The XSAVE variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum XsaveKind {
     /// XSAVE: every requested component.
     Standard,
-    /// XSAVEOPT: components in their initial state are not written. The modified optimisation is
-    /// not used, so that what is written depends on nothing hidden.
+    /// XSAVEOPT: components in their initial state are not written. The modified optimization is
+    /// not used, so the output depends on no hidden state.
     Optimized,
     /// XSAVEC: as XSAVEOPT, with a compacted header.
     Compacted,
@@ -53,8 +53,9 @@ fn in_use(state: &FpStateMut<'_>) -> u64 {
     u64::from(*state.x87 != X87::default()) | sse | avx
 }
 
-/// Saves the components in `request` (EDX:EAX and XCR0) into `area`, [`XSAVE_SIZE`] bytes or, with AVX,
-/// [`XSAVE_AVX_SIZE`], that must hold what memory held before. The caller has checked the alignment of 64.
+/// Saves the components in `request` (EDX:EAX masked by XCR0) into `area`. The buffer has
+/// [`XSAVE_SIZE`] bytes, or [`XSAVE_AVX_SIZE`] with AVX, and must hold the current memory contents.
+/// The caller has checked 64-byte alignment.
 pub(crate) fn xsave(
     state: &FpStateMut<'_>,
     kind: XsaveKind,
@@ -96,7 +97,7 @@ pub(crate) fn xsave(
     }
 }
 
-/// Checks the header; gives XSTATE_BV and whether the format is the compacted one.
+/// Validates the header. Returns XSTATE_BV and whether the format is compacted.
 fn checked_header(area: &[u8], xcr0: u64) -> Result<(u64, bool), FxrstorError> {
     let (present, layout) = (header(area, XSTATE_BV_AT), header(area, XCOMP_BV_AT));
     let compacted = layout & COMPACTED != 0;
@@ -132,7 +133,7 @@ pub(crate) fn xrstor(
 ) -> Result<(), FxrstorError> {
     let (present, compacted) = checked_header(area, xcr0)?;
     let request = requested & xcr0;
-    // The standard format carries MXCSR even for a component that it does not have.
+    // In the standard format, MXCSR is loaded even if the SSE component is absent.
     let mxcsr = match (compacted, request & SSE_COMPONENT, present & SSE_COMPONENT) {
         (true, 0, _) => None,
         (true, _, 0) => Some(MXCSR_INITIAL),

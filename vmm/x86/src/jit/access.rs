@@ -15,7 +15,7 @@ use crate::memory::PAGE_SIZE;
 use crate::op::{Op, plain};
 use crate::tlb::{AccessKind, ENTRIES, FastTlbEntry};
 
-/// What is done to memory.
+/// The direction of a memory access.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum MemAccess {
     Read,
@@ -23,21 +23,21 @@ pub(super) enum MemAccess {
 }
 
 impl MemAccess {
-    /// Where a field of its shortcut is from where both are.
+    /// The offset of a field of this access's entry within a read/write pair of fast TLB entries.
     fn field(self, offset: usize) -> i8 {
         (self as usize * size_of::<FastTlbEntry>() + offset) as i8
     }
 }
 
-/// An operand in memory.
+/// A guest memory operand.
 #[derive(Clone, Copy)]
 pub(super) struct MemOperand {
-    /// It has the fields of the address.
+    /// An op that holds the address fields.
     pub at: Op,
     pub access: MemAccess,
-    /// In bytes.
+    /// The size in bytes.
     pub size: u16,
-    /// Whether its address has to be a multiple of its size.
+    /// Whether the address must be a multiple of the size.
     pub is_aligned: bool,
 }
 
@@ -51,7 +51,7 @@ impl MemOperand {
         }
     }
 
-    /// So many values that are about to be pushed or popped by `op` and those behind it.
+    /// The stack slots of `values` consecutive pushes or pops, starting with `op`.
     pub(super) fn stack(op: &Op, access: MemAccess, values: usize) -> Self {
         let size = 8 * values as i32;
         let disp = if access == MemAccess::Write { -size } else { 0 };
@@ -67,17 +67,18 @@ impl MemOperand {
     }
 }
 
-/// The bytes of both shortcuts with one index.
+/// The size of a read/write pair of fast TLB entries in bytes.
 const ENTRY_PAIR_SIZE: usize = 2 * size_of::<FastTlbEntry>();
 
-/// RAX, a linear address, becomes its distance from the page of the shortcut at RDX. The host's flags say
-/// "above" unless `size` bytes are in that page.
+/// Emits a fast TLB lookup of the linear address in RAX. Afterwards RDX is the entry's offset in
+/// the table and RAX the distance from the entry's page. The host flags say "above" on a miss, that
+/// is, unless all `size` bytes are in that page.
 pub(super) fn emit_tlb_lookup(asm: &mut Asm, access: MemAccess, size: u64) {
     emit_page_offset(asm, access);
     dynasm!(asm ; .arch x64 ; cmp rax, DWORD (PAGE_SIZE - size) as i32);
 }
 
-/// The same without the flags.
+/// Like [`emit_tlb_lookup`], without the final comparison.
 fn emit_page_offset(asm: &mut Asm, access: MemAccess) {
     dynasm!(asm
         ; .arch x64
@@ -88,16 +89,17 @@ fn emit_page_offset(asm: &mut Asm, access: MemAccess) {
     );
 }
 
-/// RAX becomes the host address, behind a lookup that has not missed.
+/// Emits the step after a successful lookup, which turns RAX into the host address.
 pub(super) fn emit_host_address(asm: &mut Asm, access: MemAccess) {
     dynasm!(asm ; .arch x64 ; add rax, QWORD [BYTE r10 + rdx + access.field(offset_of!(FastTlbEntry, host))]);
 }
 
-/// RCX, RDX, RSI, RDI and R8 to R11.
+/// The caller-saved registers except RAX: RCX, RDX, RSI, RDI and R8 to R11.
 const SAVED: [u8; 8] = [1, 2, 6, 7, 8, 9, 10, 11];
 
-/// A stub that calls a function with the CPU and the other `arguments`, and fails if that returns zero. Only
-/// RAX changes. Compiled code has the stack as it is at the start of a function, so that it is aligned here.
+/// Emits a stub that calls `function` with the CPU and the other `arguments`, and fails (sets ZF)
+/// if that returns zero. Clobbers only RAX. JIT code keeps the stack aligned as at function entry,
+/// so it is correctly aligned for this call.
 fn emit_helper_stub(
     asm: &mut Asm,
     vectors: VectorStubs,
@@ -117,7 +119,7 @@ fn emit_helper_stub(
     dynasm!(asm ; .arch x64 ; test rax, rax ; ret);
 }
 
-/// See [`SharedStubs::emit_tlb_miss_stub`](super::stubs::Stubs::missed).
+/// Emits the stub [`SharedStubs::tlb_miss`](super::stubs::SharedStubs::tlb_miss).
 pub(super) fn emit_tlb_miss_stub(asm: &mut Asm, access: MemAccess, vectors: VectorStubs) {
     emit_helper_stub(asm, vectors, fill_data_entry as *const (), |asm| {
         dynasm!(asm
@@ -131,7 +133,7 @@ pub(super) fn emit_tlb_miss_stub(asm: &mut Asm, access: MemAccess, vectors: Vect
     });
 }
 
-/// See [`SharedStubs::emit_code_miss_stub`](super::stubs::Stubs::missed_code).
+/// Emits the stub [`SharedStubs::code_miss`](super::stubs::SharedStubs::code_miss).
 pub(super) fn emit_code_miss_stub(asm: &mut Asm, vectors: VectorStubs) {
     emit_helper_stub(
         asm,
@@ -141,11 +143,12 @@ pub(super) fn emit_code_miss_stub(asm: &mut Asm, vectors: VectorStubs) {
     );
 }
 
-/// 1 if there is a new shortcut to the page of `linear`, which is executed next. After each switch between
-/// processes there is none.
+/// Tries to add a fast TLB code entry for the page of `linear`, which executes next. Returns 1 on
+/// success. These entries are missing after every process switch.
 extern "sysv64" fn fill_code_entry(cpu: &mut Cpu, linear: u64) -> u64 {
     let (user, linear) = (cpu.cpl == 3, linear & !(PAGE_SIZE - 1));
-    // A jump within the page does not ask the TLB, and compiled code counts on the pages that it has seen.
+    // A jump within the page must not consult the TLB, and no entry may be evicted, because JIT
+    // code relies on pages that it has already checked.
     if linear == cpu.jit_state.page_end & !(PAGE_SIZE - 1)
         || !cpu.tlb.is_vacant(AccessKind::Execute, user, linear)
     {
@@ -162,7 +165,8 @@ extern "sysv64" fn fill_code_entry(cpu: &mut Cpu, linear: u64) -> u64 {
     (page != 0).into()
 }
 
-/// The host address of an access that has no shortcut, or null if it is left to the handler.
+/// Handles a fast TLB miss. Returns the host address, or null if the interpreter must perform the
+/// access.
 extern "sysv64" fn fill_data_entry(
     cpu: &mut Cpu,
     linear: u64,
@@ -170,7 +174,8 @@ extern "sysv64" fn fill_data_entry(
     write: bool,
     cached: &CachedPointers,
 ) -> *mut u8 {
-    // A pointer is good as long as the TLB has its page, so that it must not be displaced behind its back.
+    // A trace's cached host pointers are valid only while their pages are in the TLB, so never
+    // evict such a page here.
     let kind = if write {
         AccessKind::Write
     } else {
@@ -189,8 +194,8 @@ extern "sysv64" fn fill_data_entry(
 }
 
 impl Emitter<'_> {
-    /// RAX, a linear address, becomes the host's; if there is more to it, the handler of operation `index`
-    /// takes over. Changes RCX and RDX.
+    /// Translates the linear address in RAX to a host address, or falls back to the interpreter for
+    /// op `index` if the access is not a simple one. Clobbers RCX and RDX.
     pub(super) fn translate(&mut self, index: usize, access: MemAccess, size: u64) {
         emit_tlb_lookup(&mut self.asm, access, size);
         self.finish_lookup(JA, index, access, SlowPath::TlbMiss(access, size as u16));
@@ -217,7 +222,8 @@ impl Emitter<'_> {
         self.in_rax = None;
     }
 
-    /// Where the host has the memory of operation `index`: near RAX. Changes RCX and RDX.
+    /// Translates the memory operand of op `index` and returns it as a host operand relative to
+    /// RAX. Clobbers RCX and RDX.
     pub(super) fn operand(&mut self, index: usize, mem: MemOperand) -> HostOperand {
         if let Some(&Some(share)) = self.lookups.get(index) {
             return self.shared_operand(index, mem, share);
@@ -226,7 +232,7 @@ impl Emitter<'_> {
         self.address(&mem.at, true);
         if mem.is_aligned {
             emit_page_offset(&mut self.asm, access);
-            // One test tells that it is in the page, and that it is aligned.
+            // One test checks both that the access is in the page and that it is aligned.
             asm!(self, test rax, !(PAGE_SIZE - u64::from(size)) as i32);
             self.finish_lookup(JNE, index, access, SlowPath::AlignedTlbMiss(access, size));
         } else {
@@ -235,7 +241,7 @@ impl Emitter<'_> {
         AT_RAX
     }
 
-    /// The same if one lookup is for several operations.
+    /// Like [`Self::operand`], for an access that shares its TLB lookup with other ops of a trace.
     fn shared_operand(
         &mut self,
         index: usize,
@@ -244,7 +250,7 @@ impl Emitter<'_> {
     ) -> HostOperand {
         assert!(
             (mem.access, mem.size) == (share.access, share.size),
-            "an operation accesses what was looked up for it"
+            "the access differs from the planned lookup"
         );
         if share.is_first {
             let disp = mem.at.disp - i32::from(share.distance);
@@ -268,7 +274,7 @@ impl Emitter<'_> {
         HostOperand::At(RAX, share.distance.into())
     }
 
-    /// The same for the operand that the operation has the fields of.
+    /// Like [`Self::operand`], for the memory operand stored in the op itself.
     pub(super) fn own_operand(
         &mut self,
         index: usize,
@@ -278,7 +284,7 @@ impl Emitter<'_> {
         self.operand(index, MemOperand::new(self.ops[index], access, size))
     }
 
-    /// RAX becomes the host address of an operand.
+    /// Loads the host address of a memory operand into RAX.
     pub(super) fn load_host_address(&mut self, index: usize, mem: MemOperand) {
         let place = self.operand(index, mem);
         if place != AT_RAX {
@@ -287,12 +293,12 @@ impl Emitter<'_> {
         }
     }
 
-    /// The same for the operand that the operation has the fields of.
+    /// Loads the host address of the op's own memory operand into RAX.
     pub(super) fn load_own_host_address(&mut self, index: usize, access: MemAccess, size: u64) {
         self.load_host_address(index, MemOperand::new(self.ops[index], access, size));
     }
 
-    /// Where the host has the lowest of so many values to push, which RSP leads to then.
+    /// Translates the stack slots for `values` pushes and decrements RSP. Returns the lowest slot.
     pub(super) fn reserve_push_slots(&mut self, index: usize, values: usize) -> HostOperand {
         let slots = self.operand(
             index,
@@ -302,7 +308,7 @@ impl Emitter<'_> {
         slots
     }
 
-    /// Where the host has so many values to pop, which RSP leads behind then.
+    /// Translates the stack slots for `values` pops and increments RSP. Returns the lowest slot.
     pub(super) fn release_pop_slots(&mut self, index: usize, values: usize) -> HostOperand {
         let slots = self.operand(
             index,

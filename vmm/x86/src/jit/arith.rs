@@ -1,4 +1,4 @@
-//! Shifts, products and bits.
+//! JIT code generation for shifts, rotates, multiplications and bit tests.
 
 use dynasmrt::{DynasmApi, DynasmLabelApi};
 
@@ -8,7 +8,7 @@ use super::emit::{Emitter, R11, RAX, RCX, RDX, asm};
 use super::encode::HostOperand;
 use crate::flags::CF;
 
-/// A shift by a constant.
+/// The kind of a shift.
 #[derive(Clone, Copy)]
 pub(super) enum ShiftKind {
     Left,
@@ -16,7 +16,7 @@ pub(super) enum ShiftKind {
     Arithmetic,
 }
 
-/// What is done to a bit that is tested.
+/// The modification of a tested bit: BT, BTS, BTR or BTC.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum BitOp {
     Test,
@@ -26,7 +26,7 @@ pub(super) enum BitOp {
 }
 
 impl Emitter<'_> {
-    /// RDX = RAX shifted by `count`, which is not zero and less than the operand is wide.
+    /// RDX = RAX shifted by `count`, which is nonzero and less than the operand width.
     pub(super) fn shift(&mut self, shift: ShiftKind, count: u8, size: u64, flags: bool) {
         let count = count as i8;
         asm!(self, mov rdx, rax);
@@ -49,7 +49,7 @@ impl Emitter<'_> {
         }
     }
 
-    /// An operand is shifted by a constant, without flags.
+    /// Shifts `operand` in place by a constant, without storing flags.
     pub(super) fn shift_operand(
         &mut self,
         shift: ShiftKind,
@@ -57,7 +57,7 @@ impl Emitter<'_> {
         size: u64,
         operand: HostOperand,
     ) {
-        // The number of the host's instruction among the eight of its kind (Intel SDM vol. 2, table A-6).
+        // The opcode extension within the shift group (Intel SDM vol. 2, table A-6).
         let number = match shift {
             ShiftKind::Left => 4,
             ShiftKind::Right => 5,
@@ -85,13 +85,14 @@ impl Emitter<'_> {
         asm!(self, =>done);
     }
 
-    /// A register of the host is rotated by a constant.
+    /// Rotates a host register by a constant.
     pub(super) fn rotate(&mut self, left: bool, count: u8, size: u64, host: u8) {
         self.instruction(size, &[0xc1], u8::from(!left), HostOperand::Host(host));
         self.asm.push(count);
     }
 
-    /// The flags of a rotation, whose result is in R11: CF and OF change as they do by its last step.
+    /// Stores the flags of a rotation whose result is in R11, by undoing and redoing its last
+    /// one-bit step, which defines CF and OF.
     pub(super) fn rotate_flags(&mut self, left: bool, size: u64) {
         self.instruction(size, &[0xd1], u8::from(left), HostOperand::Host(R11));
         self.restore_flags();
@@ -109,7 +110,7 @@ impl Emitter<'_> {
         }
     }
 
-    /// A register of the guest becomes RAX * RCX, signed; 4 or 8 bytes.
+    /// Guest register `dst` = RAX * RCX, signed; 4 or 8 bytes.
     pub(super) fn multiply(&mut self, dst: u8, size: u64, flags: bool) {
         self.instruction(size, &[0x0f, 0xaf], RAX, HostOperand::Host(RCX));
         self.put(dst, RAX, size);
@@ -118,7 +119,7 @@ impl Emitter<'_> {
         }
     }
 
-    /// CF becomes the bit of RAX that the low bits of RCX say; the other flags stay.
+    /// Sets the guest's CF to bit RCX of RAX, and preserves the other flags.
     pub(super) fn bit_test(&mut self, size: u64) {
         match size {
             2 => asm!(self, bt ax, cx),
@@ -128,7 +129,7 @@ impl Emitter<'_> {
         self.replace_flag(CF, CARRY);
     }
 
-    /// RDX = RAX with the bit changed that the low bits of RCX say. Keeps RAX and RCX.
+    /// RDX = RAX with bit RCX modified. Preserves RAX and RCX.
     pub(super) fn change_bit(&mut self, change: BitOp, size: u64) {
         asm!(self, mov rdx, rax);
         match (change, size) {
@@ -160,7 +161,7 @@ impl Emitter<'_> {
         }
     }
 
-    /// The same by the low bits of CL. A count of zero leaves the flags alone.
+    /// Like [`Self::shift_double`], by the low bits of CL. A count of zero leaves the flags alone.
     pub(super) fn shift_double_by_cl(&mut self, left: bool, size: u64) {
         let done = self.asm.new_dynamic_label();
         asm!(self, mov rdx, rax; test cl, BYTE top(size) as i8; jz =>done);
@@ -174,7 +175,7 @@ impl Emitter<'_> {
         asm!(self, =>done);
     }
 
-    /// Puts the result away.
+    /// Stores the result in RDX to guest register `dst`.
     pub(super) fn finish(&mut self, dst: u8, size: u64) {
         self.put(dst, RDX, size);
     }

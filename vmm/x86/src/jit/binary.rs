@@ -1,4 +1,5 @@
-//! Arithmetic and logic of two operands: the host's instruction, on where the guest's operands are.
+//! JIT code generation for two-operand arithmetic and logic. The matching host instruction is
+//! applied directly to the guest operands.
 
 use super::access::MemAccess;
 use super::emit::{Emitter, RCX, RDX, dest_register, pinned_whole};
@@ -23,7 +24,7 @@ impl BinaryKind {
         !matches!(self, Self::Cmp | Self::Test)
     }
 
-    /// What it does to its first operand.
+    /// The kind of access to the first operand.
     pub(super) fn access(self) -> MemAccess {
         if self.writes() {
             MemAccess::Write
@@ -32,13 +33,13 @@ impl BinaryKind {
         }
     }
 
-    /// Whether it works bit by bit, so that there are no carries.
+    /// Whether the operation is bitwise and so has no carries.
     pub(super) fn is_logic(self) -> bool {
         !matches!(self, Self::Add | Self::Sub | Self::Cmp)
     }
 
-    /// The opcode of the host's instruction on a byte and a register, and on a byte and a constant with its
-    /// extension (Intel SDM vol. 2, tables ).
+    /// The host opcodes of the byte-sized forms: with a register, and with an immediate (opcode and
+    /// extension). See Intel SDM vol. 2, tables.
     fn opcodes(self) -> (u8, (u8, u8)) {
         let number = match self {
             Self::Test => return (0x84, (0xf6, 0)),
@@ -56,9 +57,9 @@ impl BinaryKind {
 /// The second operand of an operation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum SecondOperand {
-    /// The guest's register at this offset.
+    /// The guest register at this byte offset.
     Register(u8),
-    /// Memory of the host.
+    /// Host memory.
     Memory(HostOperand),
     /// A constant that is sign-extended from 32 bits or from the operand's size.
     Constant(i32),
@@ -95,7 +96,7 @@ impl Emitter<'_> {
         }
     }
 
-    /// The first operand is a register.
+    /// Emits a binary operation whose first operand is a guest register.
     pub(super) fn with_register(
         &mut self,
         kind: BinaryKind,
@@ -117,7 +118,7 @@ impl Emitter<'_> {
         }
     }
 
-    /// The first operand is in memory.
+    /// Emits a binary operation whose first operand is in memory.
     fn with_memory(
         &mut self,
         index: usize,
@@ -133,8 +134,8 @@ impl Emitter<'_> {
         }
     }
 
-    /// Has `change` emit an instruction of the host on `size` bytes of a register of the guest. The host's
-    /// flags go to it and come from it as they are. Changes RDX.
+    /// Lets `change` emit a host instruction that modifies `size` bytes of a guest register. The
+    /// surrounding moves preserve the host flags. Clobbers RDX.
     pub(super) fn change_register(
         &mut self,
         register: u8,
@@ -149,15 +150,15 @@ impl Emitter<'_> {
         self.put(register, RDX, size);
     }
 
-    /// The host's instruction. Changes RCX.
+    /// Emits the host instruction. Clobbers RCX.
     fn combine(&mut self, kind: BinaryKind, size: u64, first: HostOperand, second: SecondOperand) {
         let ((by_register, by_constant), long) = (kind.opcodes(), u8::from(size > 1));
         let second = match second {
             SecondOperand::Constant(value) => {
                 return self.with_constant(by_constant, size, first, value);
             }
-            // A plain load gets what was just stored at once on some hosts, and one within an operation does
-            // not.
+            // Use a separate load: some hosts forward a recent store to a plain load without
+            // latency, but not to a load-and-operate instruction.
             SecondOperand::Register(from) => HostOperand::Host(self.source(from, size, RCX)),
             SecondOperand::Memory(place) => place,
         };
@@ -176,7 +177,8 @@ impl Emitter<'_> {
         }
     }
 
-    /// An instruction on an operand and a constant, by the opcode for a byte and its extension.
+    /// Emits an instruction with an immediate, given the opcode of its byte form and the opcode
+    /// extension.
     pub(super) fn with_constant(
         &mut self,
         (opcode, extension): (u8, u8),
@@ -193,7 +195,7 @@ impl Emitter<'_> {
         self.asm.extend(&value.to_le_bytes()[..bytes]);
     }
 
-    /// A register of the guest becomes zero.
+    /// Zeroes a guest register.
     pub(super) fn zero(&mut self, dst: u8, flags: bool) {
         let host = dest_register(dst, 8, RDX);
         self.instruction(4, &[0x31], host, HostOperand::Host(host));

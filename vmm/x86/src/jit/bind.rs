@@ -1,9 +1,9 @@
-//! What a machine has of the code in the store.
+//! Per-machine JIT state: the bindings between guest pages and pages of the shared code store.
 //!
-//! A page of the machine's memory is *bound* to a page of the store while their contents are equal. Whoever
-//! writes to it unbinds it, and has the CPU leave the code of the page before the next block. A page that is
-//! written again and again, or whose content is elsewhere in the machine, too, gets a page of the store for
-//! itself, of which only what was decoded has to stay as it is.
+//! A guest page is *bound* to a store page while their contents are equal, and may then execute
+//! that page's code. A write unbinds it and makes the CPU leave its code before the next block. A
+//! guest page that is rewritten often, or whose content also occurs elsewhere in the same machine,
+//! gets a private store page instead, which only writes to decoded bytes unbind.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,63 +17,62 @@ use crate::block::BasicBlock;
 use crate::memory::{PAGE_SIZE, PageBytes};
 use crate::op::Op;
 
-/// How often a page is bound to a page that others may have, too.
+/// The number of times a guest page may be unbound before it only gets private store pages.
 const MAX_SHARED_BINDINGS: u8 = 4;
 
-/// After how many executions a block is compiled that was before.
+/// The JIT threshold for a block that was compiled before the store was flushed.
 const RECOMPILE_AFTER: u8 = 4;
 
-/// The compiled code of a machine.
+/// One machine's view of the code store.
 pub(crate) struct JitBindings {
     store: CodeStore,
-    /// The store's generation that all this is about. It is compared whenever the CPU gets the right to
-    /// execute code, and does not change as long as it has that.
+    /// The store generation that this state refers to. The CPU compares it whenever it acquires the
+    /// store's execution lock, and it cannot change while the lock is held.
     generation: u64,
-    /// Changes whenever a page is unbound, and is no other machine's.
+    /// Changes whenever a page is unbound. Values are unique across machines.
     binding_epoch: u64,
-    /// The store's page that a page of the machine's memory is bound to; 0 for none.
+    /// For each guest page, the store page that it is bound to, or 0.
     bound: Vec<u32>,
-    /// The other way round: the pages of the machine's memory. The two are changed together, by
-    /// [`Self::bind`] and [`Self::unbind`].
+    /// The inverse of `bound`. [`Self::bind`] and [`Self::unbind`] update both together.
     guest_pages: BTreeMap<u32, u64>,
-    /// How often pages were unbound. It says what is worth while and nothing else.
+    /// How often each guest page was unbound. Used only as a heuristic.
     unbind_counts: BTreeMap<u64, u8>,
-    /// The machine's blocks by the store's numbers; null for those that nobody asked for yet. Those
-    /// whose page was unbound stay until the next page is bound, for the block that did it to come to
-    /// its end; only code of a page that is bound asks for its block, and a page is bound by
-    /// [`Self::bind`].
+    /// The machine's decoded blocks by store block number; null for blocks not needed yet. Entries
+    /// of an unbound page stay until the next [`Self::bind`], so that the block that overwrote the
+    /// page can finish. This is safe because only code of a bound page looks up its block.
     blocks: Vec<*const BasicBlock>,
-    /// The other way round, as long as the blocks are valid. They live longer than that.
+    /// The inverse of `blocks`, for valid blocks only. Invalid blocks stay allocated but are
+    /// removed here.
     attached: BTreeMap<*const BasicBlock, AttachedCode>,
-    /// Numbers whose blocks are not valid any more.
+    /// Store block numbers whose entries in `blocks` are invalid.
     stale: Vec<u32>,
-    /// How traces have fared lately.
+    /// Recent bailouts from traces.
     pub(super) bailouts: BailoutCounts,
-    /// What was done.
+    /// Statistics.
     pub(crate) counts: JitStats,
-    /// After how many executions a block is compiled.
+    /// The number of executions after which a block is compiled; 0 disables the JIT.
     threshold: u8,
 }
 
-/// What a block of the machine has from the store.
+/// The JIT code that is attached to a decoded block.
 struct AttachedCode {
-    /// Its number there.
+    /// The block's number in the store.
     number: u32,
-    /// They have the handlers of its operations from before.
+    /// The compiled ops, which also record the original interpreter handlers.
     ops: Arc<[CompiledOp]>,
 }
 
-/// What a page of the machine's memory has become.
+/// How a guest page was bound, which determines the writes that unbind it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PageBinding {
-    /// Nothing may be written to it.
+    /// Bound to a shared store page: any write unbinds it.
     Whole,
-    /// Nothing may be written to what was decoded.
+    /// Bound to a private store page: only writes to decoded bytes unbind it.
     Decoded,
 }
 
 impl JitBindings {
-    /// For a memory without pages: see [`Self::resize`].
+    /// Creates the state for a memory of zero pages; see [`Self::resize`].
     pub(crate) fn new() -> Self {
         let store = CodeStore::default();
         Self {
@@ -92,22 +91,21 @@ impl JitBindings {
         }
     }
 
-    /// After how many executions a block is compiled.
+    /// The number of executions after which a block is compiled.
     pub(crate) fn threshold(&self) -> u8 {
         self.threshold
     }
 
-    /// Sets after how many executions blocks that are decoded from now on are compiled; 0 for never.
+    /// Sets the JIT threshold for blocks decoded from now on; 0 disables the JIT.
     pub(crate) fn set_threshold(&mut self, threshold: u8) {
         self.threshold = threshold;
     }
 
-    /// Where the code is.
     pub(crate) fn store(&self) -> &CodeStore {
         &self.store
     }
 
-    /// Forgets everything, for a memory of so many pages.
+    /// Clears all state and resizes it for a memory of `pages` pages.
     pub(crate) fn resize(&mut self, pages: usize) {
         self.clear();
         if self.bound.len() != pages {
@@ -115,34 +113,36 @@ impl JitBindings {
         }
     }
 
-    /// Uses another store. What it has of other code is outdated then.
+    /// Switches to another store. Existing bindings become outdated unless the two stores share
+    /// their code.
     pub(crate) fn set_store(&mut self, store: &CodeStore) {
         self.store = store.clone();
     }
 
-    /// The store's generation that this is about.
+    /// The store generation that this state refers to.
     pub(crate) fn generation(&self) -> u64 {
         self.generation
     }
 
-    /// What says that no page was unbound meanwhile as long as it is the same.
+    /// A value that stays the same as long as no page is unbound.
     #[inline]
     pub(crate) fn binding_epoch(&self) -> u64 {
         self.binding_epoch
     }
 
-    /// Whether the store has forgotten what this is about.
+    /// Whether the store has been flushed or replaced since this state was built.
     pub(crate) fn is_outdated(&self) -> bool {
         self.generation != self.store.generation()
     }
 
-    /// Gives all blocks their handlers back, since the store has forgotten their code. Those that were
-    /// compiled once will soon be again if they are executed.
+    /// Restores the interpreter handlers of all blocks after the store was flushed. Blocks that had
+    /// been compiled get a low threshold, so they are soon recompiled if they still execute.
     pub(crate) fn detach_all(&mut self) {
         self.counts.starts_over += 1;
         for (block, adopted) in std::mem::take(&mut self.attached) {
             for (index, compiled_op) in adopted.ops.iter().enumerate() {
-                // SAFETY: the block is valid, so that it is in the cache, and it has as many operations.
+                // SAFETY: the block is valid and therefore in the cache, and it has one op per
+                // compiled op.
                 unsafe { (*operation(block, index)).func = compiled_op.handler };
             }
             // SAFETY: as above.
@@ -155,7 +155,7 @@ impl JitBindings {
         self.clear();
     }
 
-    /// Forgets everything, as all blocks go.
+    /// Clears all state. Called when the block cache is cleared.
     pub(crate) fn clear(&mut self) {
         self.generation = self.store.generation();
         self.binding_epoch = new_generation();
@@ -167,12 +167,12 @@ impl JitBindings {
         self.stale.clear();
     }
 
-    /// The store's page that the page with an index is bound to; 0 for none.
+    /// The store page that guest page `index` is bound to, or 0.
     pub(crate) fn bound(&self, index: u64) -> u32 {
         self.bound.get(index as usize).copied().unwrap_or(0)
     }
 
-    /// The operations of a block with the handlers that they had when it was decoded.
+    /// Returns a block's ops with their original interpreter handlers.
     pub(crate) fn original_ops(&self, block: *const BasicBlock, ops: &[Op]) -> Vec<Op> {
         let mut ops = ops.to_vec();
         if let Some(adopted) = self.attached.get(&block) {
@@ -183,13 +183,13 @@ impl JitBindings {
         ops
     }
 
-    /// The content of the page with an index has changed. [`Self::invalidate`] follows for each of its
-    /// blocks.
+    /// Unbinds guest page `index` because its content changed. The caller then calls
+    /// [`Self::invalidate`] for each of its blocks.
     pub(crate) fn unbind(&mut self, index: u64) {
         let page = std::mem::take(&mut self.bound[index as usize]);
         if page != 0 {
             let holder = self.guest_pages.remove(&page);
-            assert_eq!(holder, Some(index), "a page is bound by its holder");
+            assert_eq!(holder, Some(index), "`bound` and `guest_pages` disagree");
             self.binding_epoch = new_generation();
             self.counts.unbound += 1;
             let lost = self.unbind_counts.entry(index).or_default();
@@ -197,15 +197,15 @@ impl JitBindings {
         }
     }
 
-    /// A block is not valid any more.
+    /// Detaches a block that has been invalidated.
     pub(crate) fn invalidate(&mut self, block: *const BasicBlock) {
-        // The CPU may be in the middle of it and still need it.
+        // The CPU may still be executing the block, so its entry in `blocks` is cleared later.
         let adopted = self.attached.remove(&block);
         self.stale.extend(adopted.map(|adopted| adopted.number));
     }
 
-    /// Gives a block that was just decoded the code that there is for it, and tells if its page was bound
-    /// for that.
+    /// Attaches existing JIT code, if any, to a newly decoded block. Returns the binding if this
+    /// bound the block's page.
     pub(crate) fn attach_existing(
         &mut self,
         block: *const BasicBlock,
@@ -234,8 +234,9 @@ impl JitBindings {
         binding
     }
 
-    /// Compiles a block, or gives it the code that there is for it, and tells if its page was bound for
-    /// that. `is_program` says whether it is a program's, and not the kernel's: no page is of both.
+    /// Compiles a block, or attaches existing code to it. Returns the binding if this bound the
+    /// block's page. `is_user` distinguishes user from kernel code; a page is assumed never to hold
+    /// both.
     pub(crate) fn compile(
         &mut self,
         block: *const BasicBlock,
@@ -269,9 +270,9 @@ impl JitBindings {
         binding
     }
 
-    /// The code for an instruction that ends in the page with index `second`, if both pages are bound. The
-    /// block does not adopt it: it is for jumps, and leaves everything to the run loop if another page is
-    /// behind its own, or a handler would have to take over.
+    /// Returns code for an instruction that ends in guest page `second`, if both pages are bound.
+    /// The code is not attached to the block and is reached only by chained jumps. It exits to the
+    /// run loop if a different page follows the first one, or if it would need the interpreter.
     pub(super) fn compile_cross_page(
         &mut self,
         block: *const BasicBlock,
@@ -291,7 +292,8 @@ impl JitBindings {
         Some(inner.block(number).target)
     }
 
-    /// The number of the code at a block's place, which is made of these bytes if there is none yet.
+    /// Returns the number of the store block at this block's address, compiling `code` if there is
+    /// none yet.
     fn code_for(
         &mut self,
         block: *const BasicBlock,
@@ -329,19 +331,19 @@ impl JitBindings {
         Some(subject.number)
     }
 
-    /// Forgets which pages were unbound again and again.
+    /// Resets the counts of how often pages were unbound.
     pub(super) fn reset_unbind_counts(&mut self) {
         self.unbind_counts.clear();
     }
 
-    /// The machine's block with a number, if it has one yet.
+    /// The decoded block for a store block number, if the machine has one yet.
     #[inline]
     pub(crate) fn block(&self, number: u32) -> Option<*const BasicBlock> {
         let block = self.blocks.get(number as usize).copied();
         block.filter(|block| !block.is_null())
     }
 
-    /// Gives a block the code with a number.
+    /// Attaches store block `number` to a decoded block.
     pub(crate) fn attach(&mut self, block: *const BasicBlock, number: u32) {
         let store = self.store.clone();
         self.attach_locked(block, number, &store.inner());
@@ -352,18 +354,25 @@ impl JitBindings {
         let block_ref = unsafe { &*block };
         block_ref.jit_countdown.set(0);
         let compiled = inner.block(number);
-        // What is written to the block's operations below must be theirs, and what is executed instead of
-        // them must be what they do.
-        assert!(block_ref.valid.get(), "the block's code is what it was");
+        // The handlers patched below must belong to this block, and the JIT code must implement the
+        // same instructions.
+        assert!(
+            block_ref.valid.get(),
+            "attaching JIT code to an invalidated block"
+        );
         assert_eq!(
             self.store_addr(block_ref),
             compiled.target.store_addr,
-            "the block's place"
+            "the JIT code is for another address"
         );
-        assert_eq!(block_ref.shape(), compiled.shape, "the block's code");
+        assert_eq!(
+            block_ref.shape(),
+            compiled.shape,
+            "the JIT code is for different instructions"
+        );
         for (index, compiled_op) in compiled.ops.iter().enumerate() {
-            // SAFETY: the block has as many operations as the one that was compiled, whose bytes were the
-            // same, and nobody else looks at them now.
+            // SAFETY: the block has the same bytes, and so the same number of ops, as the one that
+            // was compiled. No other reference to its ops is live.
             unsafe { (*operation(block, index)).func = compiled_op.entry };
         }
         let pieces = Arc::clone(&compiled.ops);
@@ -381,12 +390,12 @@ impl JitBindings {
         );
     }
 
-    /// Whether the page with an index may be bound to a page that others may have, too.
+    /// Whether guest page `index` may be bound to the shared store page `page`.
     fn may_share(&self, index: u64, page: u32) -> bool {
         !self.guest_pages.contains_key(&page) && self.is_stable(index)
     }
 
-    /// Whether the page with an index was seldom written to while it was bound.
+    /// Whether guest page `index` has rarely been written while bound.
     fn is_stable(&self, index: u64) -> bool {
         self.unbind_counts
             .get(&index)
@@ -394,7 +403,7 @@ impl JitBindings {
     }
 
     fn bind(&mut self, index: u64, page: u32) {
-        // Nobody is in the middle of a block now.
+        // No block is executing now, so the stale entries can be cleared.
         for number in std::mem::take(&mut self.stale) {
             self.blocks[number as usize] = std::ptr::null();
         }
@@ -402,39 +411,41 @@ impl JitBindings {
         let holder = self.guest_pages.insert(page, index);
         assert!(
             before == 0 && holder.is_none(),
-            "a page is bound to one page, which nobody else in the machine is bound to"
+            "bindings between guest pages and store pages must be one-to-one"
         );
         self.counts.bound += 1;
     }
 
-    /// Where a block of a bound page is in the store.
+    /// The store address of a block in a bound page.
     fn store_addr(&self, block: &BasicBlock) -> u32 {
         let offset = block.key >> 4;
         self.bound(offset / PAGE_SIZE) << PAGE_SIZE.trailing_zeros() | (offset % PAGE_SIZE) as u32
     }
 }
 
-/// Whether the block behind a branch that is taken will be compiled sooner than the other one.
+/// Predicts whether the block's taken successor will be compiled before its fall-through successor.
 fn taken_follows(block: &BasicBlock) -> bool {
     let [other, taken] = block.links.each_ref().map(|link| {
         // SAFETY: links lead to blocks of the cache, which is not cleared meanwhile.
         let heat = unsafe { link.get().as_ref() }.map(|next| next.jit_countdown.get());
-        // What was never executed comes late, and what is compiled already does not come at all.
+        // Rank last both a successor that never executed and one that is already compiled (0 wraps
+        // around).
         heat.unwrap_or(u8::MAX).wrapping_sub(1)
     });
     taken < other
 }
 
-/// An operation of a block.
+/// Returns a pointer to op `index` of a block.
 ///
 /// # Safety
-/// `block` is a block of the cache with more than `index` operations.
+/// `block` must point to a block in the cache with more than `index` ops.
 pub(super) unsafe fn operation(block: *const BasicBlock, index: usize) -> *mut Op {
-    // SAFETY: the operations follow the header.
+    // SAFETY: the ops follow the header.
     unsafe { block.add(1).cast::<Op>().cast_mut().add(index) }
 }
 
-/// The index of a block's page, if the block can be compiled.
+/// The index of the block's guest page, or `None` if the block spans two pages or is not 64-bit
+/// code.
 fn compilable_page(block: &BasicBlock) -> Option<u64> {
     (!block.spans && block.key & 15 == MODE).then_some(block.key >> 4 >> PAGE_SIZE.trailing_zeros())
 }

@@ -1,4 +1,4 @@
-//! The code of what ends a block.
+//! JIT code generation for block terminators: jumps, conditional branches, calls and returns.
 
 use std::mem::offset_of;
 
@@ -20,12 +20,12 @@ use crate::memory::PAGE_SIZE;
 use crate::op::Op;
 use crate::tlb::{BlockCounters, FastTlb};
 
-/// LEA to RCX and to R11 relative to RIP, whose operands are those of jumps.
+/// RIP-relative LEA into RCX and R11. Their 32-bit operands are patched like those of jumps.
 const LEA_RCX: &[u8] = &[0x48, 0x8d, 0x0d];
 const LEA_R11: &[u8] = &[0x4c, 0x8d, 0x1d];
 
 impl Emitter<'_> {
-    /// Emits the code of the block's last operation.
+    /// Emits the block's last op.
     pub(super) fn terminator(&mut self, index: usize, jit_op: JitOp) {
         let op = self.ops[index];
         match jit_op {
@@ -70,7 +70,8 @@ impl Emitter<'_> {
                 asm!(self, mov r11, rax);
                 self.push_return(index);
                 landing_slot(&mut self.asm);
-                // The host hears of the call also if its target has to be looked for.
+                // Execute a host CALL even if the target must be looked up, to keep the host's
+                // return predictor in sync.
                 let call = self.jump_unresolved(CALL);
                 self.return_landing(index);
                 self.patches.push((call, self.here()));
@@ -81,8 +82,8 @@ impl Emitter<'_> {
         }
     }
 
-    /// RAX becomes the target of an indirect branch; one that is not canonical is left to the handler.
-    /// Changes RCX.
+    /// Loads the target of an indirect branch into RAX. A non-canonical target falls back to the
+    /// interpreter. Clobbers RCX.
     fn target(&mut self, index: usize, memory: bool) {
         if memory {
             self.load_own_host_address(index, MemAccess::Read, 8);
@@ -94,15 +95,16 @@ impl Emitter<'_> {
         self.jump(JA, ColdPath::Exit(BlockExit::Handler(index)));
     }
 
-    /// Pushes the address behind the operation.
+    /// Pushes the address of the next instruction onto the guest stack.
     pub(super) fn push_return(&mut self, index: usize) {
         let room = self.reserve_push_slots(index, 1);
         self.rip(RCX, self.ops[index].end_offset());
         self.save(RCX, 8, room);
     }
 
-    /// The landing to which the return from a call is to go, with RAX its target. It is behind a call of the
-    /// host, so that the host foresees the return; nothing stays on its stack.
+    /// Emits the landing pad for the return from a call, which expects the guest's return address
+    /// in RAX. The pad directly follows a host CALL, so the host predicts the return. Nothing
+    /// remains on the host stack.
     fn return_landing(&mut self, index: usize) {
         let position = self.origin.position(self.ops[index].end_offset());
         let start = self.here();
@@ -115,20 +117,22 @@ impl Emitter<'_> {
         );
     }
 
-    /// Goes on at RAX: straight, if the block that the jump is aimed at is there.
+    /// Emits an indirect jump to RAX, which goes directly to the chained block if the target
+    /// matches it.
     fn jump_indirect(&mut self) {
         let link = ColdPath::Link(self.exits.len());
         let start = self.here();
         asm!(self, mov ecx, DWORD 0);
         let distance = self.here();
-        // Zero stands for a page that has no shortcut.
+        // Zero would match an empty fast TLB code entry.
         asm!(self, add rcx, rax);
         self.jump(JE, link);
         self.jump_cross_page(JMP, StaticTarget::Anywhere, (start, Some(distance)), link);
     }
 
-    /// Goes on in the page whose last byte is at RCX, if that is the one that the jump is aimed at, and else
-    /// at `link`. Until it is aimed, it looks at page 0 of the store, which is nowhere.
+    /// Emits a chained jump to the guest page whose last byte is at RCX. If the fast TLB does not
+    /// map the expected store page there, the code goes to `link` instead. An unchained jump checks
+    /// store page 0, which is never mapped.
     fn jump_cross_page(
         &mut self,
         jump: &[u8],
@@ -153,7 +157,8 @@ impl Emitter<'_> {
         )));
     }
 
-    /// Goes on at the operation's target if the host's condition `code` holds, else behind it.
+    /// Emits a jump to the op's target if host condition `code` holds, and to the next instruction
+    /// otherwise.
     fn conditional_branch(&mut self, index: usize, code: u8) {
         let op = self.ops[index];
         let (taken, after) = (op.imm as i64, i64::from(op.disp));
@@ -164,7 +169,7 @@ impl Emitter<'_> {
         };
         self.chain_if(code, first);
         if let Some((counter, step)) = self.counter {
-            // ADD, in its short form.
+            // ADD to the edge counter, in its short encoding.
             let last_way =
                 HostOperand::At(R10, counter + offset_of!(BlockCounters, last_edge) as i32);
             self.with_constant((0x80, 0), 2, last_way, step.into());
@@ -172,7 +177,8 @@ impl Emitter<'_> {
         self.chain(JMP, last);
     }
 
-    /// Goes on at a distance from the block's start if the host's condition `code` holds.
+    /// Emits a chainable jump, taken if host condition `code` holds, to `distance` bytes from the
+    /// block's start.
     pub(super) fn chain_if(&mut self, code: u8, distance: i64) {
         if self.origin.in_page(distance) {
             self.chain(&jump_if(code), distance);
@@ -183,7 +189,8 @@ impl Emitter<'_> {
         }
     }
 
-    /// Notes which way the block's branch goes by the host's condition `code`, if that is noted. Flags stay.
+    /// Emits the coverage counter update for a branch on host condition `code`, if coverage is on.
+    /// Preserves the flags.
     pub(super) fn count_edge(&mut self, index: usize, code: u8) {
         if self.origin.counts_edges {
             let op = self.ops[index];
@@ -198,12 +205,12 @@ impl Emitter<'_> {
         }
     }
 
-    /// Goes on at a distance from the block's start, by the instruction with the operation code `jump`, which
-    /// may have a condition within the page only.
+    /// Emits a chainable jump with opcode `jump` to `distance` bytes from the block's start. The
+    /// jump may be conditional only if the target is in the same page.
     pub(super) fn chain(&mut self, jump: &[u8], distance: i64) {
         assert_eq!(
             self.origin.page, 0,
-            "jumps are from the page that the CPU knows"
+            "chained jumps must start in the current code page"
         );
         let exit = self.exits.len();
         if self.origin.in_page(distance) {
@@ -224,7 +231,7 @@ impl Emitter<'_> {
         }
     }
 
-    /// Leaves it to the handler.
+    /// Emits an unconditional fallback to the interpreter for op `index`.
     pub(super) fn fall_back(&mut self, index: usize) {
         self.jump(JMP, ColdPath::Exit(BlockExit::Handler(index)));
     }
@@ -236,25 +243,25 @@ impl BlockOrigin {
         u64::from(self.position(0)).wrapping_add_signed(distance) < PAGE_SIZE
     }
 
-    /// The position in its page of what is at a distance from the block's start.
+    /// The page offset of the address `distance` bytes from the block's start.
     pub(super) fn position(&self, distance: i64) -> u32 {
         self.store_addr.wrapping_add(distance as u32) % PAGE_SIZE as u32
     }
 
-    /// Whether the code of the block's `branch` has the way last on which it is taken. That one may lead to
-    /// another page, and takes no jump if its block follows.
+    /// Whether the taken edge of `branch` is emitted last. Only the last edge can leave the page
+    /// without an extra jump, and it needs no jump at all if its target block is emitted next.
     pub(super) fn has_taken_last(&self, branch: &Op) -> bool {
         !self.in_page(branch.imm as i64) || self.taken_follows && self.in_page(branch.disp.into())
     }
 }
 
-/// The operation code of Jcc.
+/// The opcode of `Jcc rel32`.
 pub(super) fn jump_if(code: u8) -> [u8; 2] {
     [0x0f, 0x80 | code]
 }
 
-/// RDX becomes where the landing for the return address at RSP is among all, in bytes. Those of one stack lie
-/// together, and different stacks begin at different places.
+/// Loads RDX with the byte offset of the return cache slot for the guest's RSP. The hash keeps the
+/// slots of one stack together and starts different stacks at different slots.
 pub(super) fn landing_slot(asm: &mut Asm) {
     dynasm!(asm
         ; .arch x64
@@ -265,7 +272,7 @@ pub(super) fn landing_slot(asm: &mut Asm) {
     );
 }
 
-/// The host's flags say "above" unless RAX is canonical. Changes RCX.
+/// Sets the host flags to "above" if RAX is not canonical. Clobbers RCX.
 pub(super) fn compare_canonical(asm: &mut Asm) {
     dynasm!(asm ; .arch x64 ; mov rcx, rax ; sar rcx, BYTE 47 ; inc ecx ; cmp ecx, BYTE 1);
 }

@@ -1,4 +1,4 @@
-//! The code of a machine: what was decoded of its memory, and what of that is compiled.
+//! The per-machine code cache, which combines decoded blocks with their JIT code.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -10,25 +10,26 @@ use crate::block::BasicBlock;
 use crate::code::{BlockCache, DecodedBlock};
 use crate::memory::{CpuMemory, PAGE_SIZE, PageBytes};
 
-/// After how many executions at the latest a kernel's block is compiled once it has booted: what it executes
-/// then, other nodes and later lives will execute, too, and need not even decode.
+/// The maximum JIT threshold for kernel code after boot. Other nodes and later boots will execute
+/// the same code, and need not even decode it once it is in the shared store.
 const KERNEL_THRESHOLD: u8 = 1;
 
-/// What the CPUs of a machine have made of the code in its memory. They share it.
+/// A machine's cache of decoded and JIT-compiled guest code, shared by its vCPUs.
 ///
-/// It is no state of the machine: without it everything is decoded and compiled anew, and nothing changes but
-/// the time that things take. It belongs to one [`CpuMemory`] at a time, which tells it what was overwritten. A
-/// CPU that is lent another one, or one whose code was forgotten, drops all that there is.
+/// The cache is not machine state: discarding it affects only speed. It is tied to one
+/// [`GuestMemory`] at a time, which reports overwritten code. The cache is flushed when it is used
+/// with another memory, or after [`GuestMemory::forget_code`].
 pub struct CodeCache {
     pub(crate) blocks: BlockCache,
     pub(crate) jit: JitBindings,
-    /// What memory knows it by.
+    /// The ID by which the memory identifies this cache.
     id: u64,
-    /// Whether a program was executed, so that the kernel has booted.
+    /// Whether user code has executed, which means that the kernel has booted.
     has_booted: bool,
 }
 
-// SAFETY: its pointers lead to what it owns, and only the CPU that borrows it follows them.
+// SAFETY: its pointers refer to data that it owns, and only the CPU that borrows it dereferences
+// them.
 unsafe impl Send for CodeCache {}
 
 impl std::fmt::Debug for CodeCache {
@@ -44,11 +45,11 @@ impl Default for CodeCache {
 }
 
 impl CodeCache {
-    /// After how many executions a block is compiled unless [`Self::compile_after`] says otherwise: often
-    /// enough that it pays for code that goes on being executed.
+    /// The default JIT threshold: the number of executions after which a block is compiled. It is
+    /// high enough that compiling usually pays off. See [`Self::compile_after`].
     pub const COMPILE_AFTER: u8 = 24;
 
-    /// One that has no code yet.
+    /// Creates an empty cache with its own [`CodeStore`].
     pub fn new() -> Self {
         Self {
             blocks: BlockCache::new(),
@@ -58,47 +59,46 @@ impl CodeCache {
         }
     }
 
-    /// Sets after how many executions a block of the guest's code is compiled to the host's; 0 for never.
-    /// It holds for code that is decoded from now on. It changes nothing but the time that things take.
+    /// Sets the JIT threshold for code decoded from now on; 0 disables the JIT. This affects only
+    /// speed.
     pub fn compile_after(&mut self, executions: u8) {
         self.jit.set_threshold(executions);
     }
 
-    /// Keeps the compiled code in `store`, which other machines may use, too. It changes nothing but the time
-    /// that things take.
+    /// Keeps JIT code in `store`, which other machines may share. This affects only speed.
     pub fn share(&mut self, store: &CodeStore) {
         self.jit.set_store(store);
         if self.jit.is_outdated() {
             self.blocks.clear();
             self.jit.clear();
-            // What memory has noted is about what was just dropped.
+            // The memory's record of decoded code refers to the blocks that were just dropped.
             self.id = next_cache_id();
         }
     }
 
-    /// Whether its compiled code is what `store` has, so that nothing is dropped if it shares that.
+    /// Whether the cache's JIT code is in `store`, so that [`Self::share`] would drop nothing.
     pub fn is_backed_by(&self, store: &CodeStore) -> bool {
         self.jit.generation() == store.generation()
     }
 
-    /// Tells that memory was put back to another moment. That changes code, but does not mean that the
-    /// guest keeps doing so, for which pages would be compiled apart.
+    /// Notes that memory was restored from a snapshot. A restore overwrites code, but must not
+    /// count as self-modification, which would give the pages private store pages.
     pub fn note_restore(&mut self) {
         self.jit.reset_unbind_counts();
     }
 
-    /// What [`Self::compile_after`] has set.
+    /// The current JIT threshold; see [`Self::compile_after`].
     pub fn compiles_after(&self) -> u8 {
         self.jit.threshold()
     }
 
-    /// What was done with compiled code so far.
+    /// JIT statistics since the cache was created.
     pub fn counts(&self) -> JitStats {
         self.jit.counts
     }
 
-    /// Catches up with `memory`: drops what was overwritten since the last time, and everything if it was
-    /// decoded of another memory.
+    /// Synchronizes with `memory`: invalidates the code overwritten since the last call, or
+    /// everything if the cache was built from another memory.
     pub(crate) fn sync(&mut self, memory: &mut CpuMemory) {
         if memory.cache_id() == self.id {
             self.drop_overwritten(memory);
@@ -109,12 +109,12 @@ impl CodeCache {
         }
         debug_assert!(
             memory.cache_id() == self.id && !memory.has_overwritten(),
-            "what is executed is what memory has"
+            "the code cache is out of sync with memory"
         );
     }
 
-    /// Drops what was decoded of pages that were overwritten. The blocks stay where they are, for one of them
-    /// may be in the middle of being executed.
+    /// Invalidates the blocks of overwritten pages. They stay allocated, because one of them may be
+    /// executing.
     pub(crate) fn drop_overwritten(&mut self, memory: &mut CpuMemory) {
         if memory.has_overwritten() {
             for page in memory.take_overwritten() {
@@ -123,7 +123,7 @@ impl CodeCache {
         }
     }
 
-    /// Drops what was decoded of the page at `page` (an offset).
+    /// Invalidates the blocks of the page at RAM offset `page`.
     pub(crate) fn invalidate_page(&mut self, page: u64) {
         self.jit.unbind(page / PAGE_SIZE);
         let jit = &mut self.jit;
@@ -138,7 +138,7 @@ impl CodeCache {
         memory.set_cache_id(self.id);
     }
 
-    /// Adds a block, and gives it the code that there is for it.
+    /// Adds a block, and attaches existing JIT code to it if there is any.
     pub(crate) fn insert(
         &mut self,
         block: DecodedBlock,
@@ -162,23 +162,26 @@ impl CodeCache {
         block
     }
 
-    /// Compiles a block of the cache, which is a program's or the kernel's.
+    /// Compiles a cached block of user or kernel code.
     pub(crate) fn compile(
         &mut self,
         block: *const BasicBlock,
         memory: &mut CpuMemory,
         is_user: bool,
     ) {
-        // Compiled code is shared by the content of its page, so that a stale block would spoil others' as
-        // well. SAFETY: callers pass a block of the cache.
+        // JIT code is shared by page content, so compiling a stale block would corrupt other
+        // machines too.
+        //
+        // SAFETY: callers pass a block in the cache.
         let valid = unsafe { (*block).valid.get() };
-        assert!(valid, "what is compiled is what memory has");
+        assert!(valid, "compiling an invalidated block");
         self.with_content(block, memory, |jit, block, content| {
             jit.compile(block, content, is_user)
         });
     }
 
-    /// The code for the block with `key`, if that spans two pages and was executed often enough.
+    /// Returns JIT code for the block with `key` if it spans two pages and has reached the JIT
+    /// threshold.
     pub(super) fn compile_cross_page(
         &mut self,
         key: u64,
@@ -186,7 +189,7 @@ impl CodeCache {
         is_user: bool,
     ) -> Option<JumpTarget> {
         let block = self.blocks.find(key)?;
-        // SAFETY: it is a block of the cache.
+        // SAFETY: the block is in the cache.
         let (jit_countdown, bytes) = unsafe { (&(*block).jit_countdown, (*block).bytes) };
         let second = self
             .blocks
@@ -223,7 +226,7 @@ impl CodeCache {
     }
 }
 
-/// A number that no other code cache of this process has; it is never 0.
+/// Returns a nonzero cache ID that is unique within the process.
 fn next_cache_id() -> u64 {
     static LAST: AtomicU64 = AtomicU64::new(0);
     LAST.fetch_add(1, Ordering::Relaxed) + 1

@@ -1,4 +1,4 @@
-//! The cold code of a block or a trace, and how both kinds of its code are put together.
+//! Emission of the cold code of a block or trace, and final assembly of its hot and cold code.
 
 use dynasmrt::{DynasmApi, DynasmLabelApi};
 
@@ -8,23 +8,23 @@ use super::patch::{PatchSite, StaticTarget, to_page_end};
 use super::region::MAX_CODE_SIZE;
 use crate::memory::PAGE_SIZE;
 
-/// Code that is ready for its place.
+/// The assembled code of a block or trace, ready to be installed.
 pub(super) struct AssembledCode {
-    /// What is usually executed.
+    /// The code of the common path.
     pub hot: Vec<u8>,
-    /// What is not.
+    /// The code of slow paths and exits.
     pub cold: Vec<u8>,
-    /// Positions behind jumps in the hot code, and where they lead in the cold code.
+    /// Jumps from hot to cold code, as (end of the jump, position in the cold code).
     pub jumps: Vec<(usize, usize)>,
     /// Jumps to other blocks.
     #[expect(
         clippy::vec_box,
-        reason = "code points to the elements, so they must not move"
+        reason = "JIT code points to the elements, so they must not move"
     )]
     pub exits: Vec<Box<PatchSite>>,
 }
 
-/// Emits the cold code by which compiled code is left.
+/// A callback that emits the cold code for an exit.
 type ExitEmitter<'a> = &'a mut dyn FnMut(&mut Emitter<'_>, BlockExit);
 
 impl Emitter<'_> {
@@ -33,7 +33,7 @@ impl Emitter<'_> {
         (self.base + 1) as *const u8
     }
 
-    /// Emits where jumps to cold code lead. `None` if the code is too long.
+    /// Emits the cold code and finalizes both buffers. Returns `None` if the code is too long.
     pub(super) fn assemble(mut self, leave: ExitEmitter<'_>) -> Option<AssembledCode> {
         let mut last = None;
         let jumps = std::mem::take(&mut self.jumps);
@@ -94,7 +94,7 @@ impl Emitter<'_> {
         }
     }
 
-    /// Behind a lookup that has missed, RAX has the position in the page in its lowest bits.
+    /// Emits a slow path. After a missed lookup, the low bits of RAX still hold the page offset.
     fn slow_path(
         &mut self,
         slow_path: SlowPath,
@@ -132,7 +132,7 @@ impl Emitter<'_> {
         }
     }
 
-    /// Leaves for a stub whose function takes a [`JumpTarget`].
+    /// Emits an exit through `stub`, whose function takes a [`JumpTarget`].
     pub(super) fn exit_with(&mut self, stub: usize, target: JumpTarget) {
         let first = i64::from(target.len) << 32 | i64::from(target.store_addr);
         aside!(self, mov r11, QWORD first; mov rdx, QWORD target.entry as i64; jmp extern stub);

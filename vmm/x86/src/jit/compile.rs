@@ -1,4 +1,4 @@
-//! A block, from its operations to its code.
+//! Compilation of one basic block from ops to host code.
 
 use dynasmrt::{DynasmApi, DynasmLabelApi};
 use iced_x86::{Decoder, DecoderOptions};
@@ -18,24 +18,24 @@ use crate::memory::PAGE_SIZE;
 use crate::op::{Op, OpFn};
 use crate::tlb::FastTlb;
 
-/// A block that is to be compiled.
+/// A block to compile.
 pub(super) struct CompileRequest<'a> {
-    /// Its number in the store.
+    /// The block's number in the store.
     pub number: u32,
     pub origin: BlockOrigin,
     pub block: &'a BasicBlock,
-    /// Its operations.
+    /// The block's ops.
     pub ops: &'a [Op],
-    /// Its instructions.
+    /// The guest machine code.
     pub code: &'a [u8],
-    /// The page of the store in which its only instruction ends, if that is another one.
+    /// The store page in which the block's only instruction ends, if it spans two pages.
     pub second: Option<u32>,
     /// What each execution adds to its [heat](crate::tlb::BlockCounters).
     pub step: i8,
 }
 
-/// Compiles a block for these places of its hot and its cold code. `None` if this host does not allow that,
-/// or the code is too long.
+/// Compiles a block for the given addresses of its hot and cold code. Returns `None` if the host
+/// cannot run JIT code or the code is too long.
 pub(super) fn compile(
     request: &CompileRequest,
     buffers: (*mut u8, *mut u8),
@@ -83,7 +83,9 @@ pub(super) fn compile(
         }
         BlockExit::OutOfBudget(_) => this.exit_with(stubs.out_of_budget, target),
         BlockExit::Hot => this.exit_with(stubs.hot, target),
-        BlockExit::GuardFailed(_) | BlockExit::CrossesPage(_) => unreachable!("it is no trace"),
+        BlockExit::GuardFailed(_) | BlockExit::CrossesPage(_) => {
+            unreachable!("only traces have this exit")
+        }
     })?;
     let compiled = CompiledBlock {
         target,
@@ -98,7 +100,7 @@ pub(super) fn compile(
     Some((assembled, compiled))
 }
 
-/// What the operations become; `None` for those that stay with their handlers.
+/// Selects the [`JitOp`] for each op, or `None` for an op that stays with the interpreter.
 pub(super) fn select_ops(ops: &[Op], code: &[u8]) -> Vec<Option<JitOp>> {
     let mut decoder = Decoder::with_ip(64, code, 0, DecoderOptions::NONE);
     ops.iter()
@@ -116,20 +118,21 @@ pub(super) fn select_ops(ops: &[Op], code: &[u8]) -> Vec<Option<JitOp>> {
 }
 
 impl Emitter<'_> {
-    /// Takes so many instructions from the budget, in front of operation `index`.
+    /// Emits code that charges `len` instructions to the budget before op `index`, and exits if the
+    /// budget does not cover them.
     pub(super) fn charge(&mut self, index: usize, len: u8) {
-        let len = i8::try_from(len).expect("blocks and traces are short");
+        let len = i8::try_from(len).expect("blocks and traces have at most 127 instructions");
         asm!(self, sub r9, BYTE len);
         self.jump(JS, ColdPath::Exit(BlockExit::OutOfBudget(index)));
     }
 
-    /// Emits the cold code that leads to the handler of an operation.
+    /// Emits the cold code that falls back to an op's interpreter handler.
     pub(super) fn emit_fallback(&mut self, fallback: Fallback, handler: OpFn) {
         aside!(self, mov r11, QWORD fallback.bits(); mov rdx, QWORD handler as *const () as i64);
         aside!(self, jmp extern self.stubs.fallback);
     }
 
-    /// Emits the entry from other blocks.
+    /// Emits the entry point for chained jumps.
     fn begin(&mut self, request: &CompileRequest) {
         self.charge(0, request.block.len);
         if let Some(second) = request.second {
@@ -144,7 +147,8 @@ impl Emitter<'_> {
         }
     }
 
-    /// Emits the operations, and the entries from handlers in the code that will be at `cold`.
+    /// Emits the ops, and the interpreter's entry points into them. Those go into the cold code,
+    /// whose address will be `cold`.
     fn body(
         &mut self,
         jit_ops: &[Option<JitOp>],
@@ -157,13 +161,13 @@ impl Emitter<'_> {
             code: 0,
         };
         let mut compiled_ops: Vec<_> = self.ops.iter().map(piece).collect();
-        // Handlers may come in at the first operation, and behind those that they may take over.
+        // The interpreter can enter at the first op, and after any op that may fall back to it.
         let mut enterable = true;
         let mut index = 0;
         while let Some(jit_op) = jit_ops.get(index) {
             compiled_ops[index].code = self.base + self.here();
-            // What depends on flags that are at hand cannot be entered, and stays with its handler for those
-            // who come from one.
+            // An op that relies on live host flags cannot be an entry point, so the interpreter
+            // keeps its own handler for it.
             let depends = self.flags_in_host && jit_op.is_some_and(JitOp::uses_host_flags);
             if enterable && !depends {
                 compiled_ops[index].entry = self.handler_entry(cold);
@@ -175,7 +179,7 @@ impl Emitter<'_> {
         compiled_ops
     }
 
-    /// Emits operation `index` and those that go with it, and tells how many they are.
+    /// Emits op `index` and any ops merged with it. Returns the number of ops emitted.
     pub(super) fn emit(
         &mut self,
         index: usize,
@@ -195,15 +199,15 @@ impl Emitter<'_> {
         1
     }
 
-    /// Emits what handlers call to get to the current position.
+    /// Emits a trampoline through which the interpreter enters the code at the current position.
     fn handler_entry(&mut self, cold: *mut u8) -> OpFn {
         let start = cold.wrapping_add(self.cold.offset().0);
         let has = |part: JitFeature| usize::from(self.usable & part as u8 != 0);
         let enter = self.stubs.enter[has(JitFeature::Xmm) | has(JitFeature::Ymm) << 1];
         let here = self.base + self.here();
         aside!(self, mov rax, QWORD here as i64; jmp extern enter);
-        // SAFETY: the code keeps to the calling convention of handlers, and nobody gets it before it is
-        // there.
+        // SAFETY: the trampoline follows the handlers' calling convention, and is not called before
+        // it has been installed.
         unsafe { std::mem::transmute::<*mut u8, OpFn>(start) }
     }
 }

@@ -1,5 +1,5 @@
-//! What becomes of instructions that the interpreter executes from their decoded form. Their operations do
-//! not have the operands.
+//! JIT instruction selection for instructions without a specialized interpreter handler. Their ops
+//! hold no operands, so these come from the decoded instruction.
 
 use iced_x86::{Instruction, Mnemonic, OpKind};
 
@@ -11,12 +11,12 @@ use crate::exec::operand::{offset, operand_size};
 use crate::lower;
 use crate::op::Op;
 
-/// Where an operand of up to 8 bytes is.
+/// The location of an operand of up to 8 bytes.
 #[derive(Clone, Copy)]
 pub(super) enum RegOrMem {
     /// The general register at this offset.
     Register(u8),
-    /// Memory, which the operation has the fields of.
+    /// Memory, addressed by the fields of this op.
     Memory(Op),
 }
 
@@ -31,13 +31,13 @@ impl RegOrMem {
         }
     }
 
-    /// Whether it may not be at hand.
+    /// Whether the operand is in memory, so that accessing it may fall back to the interpreter.
     pub(super) fn in_memory(self) -> bool {
         matches!(self, Self::Memory(_))
     }
 }
 
-/// The code of such an operation; `None` if its handler does it.
+/// Selects the [`JitOp`] for a decoded instruction, or `None` if it stays with the interpreter.
 pub(super) fn select(ins: &Instruction) -> Option<JitOp> {
     if let Some(native) = NativeOp::of(ins) {
         return Some(JitOp::Native(native));
@@ -65,7 +65,7 @@ fn general(ins: &Instruction) -> Option<JitOp> {
         }),
         Mnemonic::Shld | Mnemonic::Shrd if large => shift_double(ins),
         Mnemonic::Tzcnt | Mnemonic::Lzcnt if !crate::native::host_has_v3() => None,
-        // A processor that does not have LZCNT and TZCNT ignores their prefix.
+        // The x86-64-v2 model ignores the prefix of LZCNT and TZCNT.
         Mnemonic::Bsf | Mnemonic::Tzcnt | Mnemonic::Bsr | Mnemonic::Lzcnt if large => {
             Some(JitOp::Scan {
                 forward: matches!(ins.mnemonic(), Mnemonic::Bsf | Mnemonic::Tzcnt),

@@ -1,8 +1,9 @@
-//! The arithmetic flags of compiled code.
+//! The guest's arithmetic flags in JIT code.
 //!
-//! They are taken from the host behind an instruction that did what the guest's does, and kept as SETO and
-//! LAHF leave them in AX. Flags that the instruction leaves undefined differ between hosts, and are
-//! computed as the interpreter has them. All that sets flags changes RAX and RCX.
+//! Flags are captured from the host after the equivalent host instruction, and stored in the format
+//! that SETO and LAHF produce in AX. Flags that an instruction leaves undefined differ between
+//! hosts, so they are recomputed to match the interpreter. Code that stores flags clobbers RAX and
+//! RCX.
 
 use dynasmrt::{DynasmApi, dynasm};
 
@@ -12,13 +13,14 @@ use super::encode::HostOperand;
 use super::field::{self, FLAGS};
 use crate::flags::{self, AF, CF, OF, PF, SF, ZF};
 
-/// Whether the host clears AF in logical instructions, as the guest's processor does. It is undefined
-/// there, but no make is known that does otherwise, and they are too frequent to correct it.
+/// Whether the host clears AF in logical instructions, as the emulated CPU does. AF is undefined
+/// there, but no known vendor behaves differently, and these instructions are too frequent for a
+/// fix-up. The JIT is disabled if this check fails.
 pub(super) fn host_clears_af() -> bool {
     macro_rules! clears {
         ($instruction:literal, $a:expr, $b:expr) => {{
             let mut ax = u32::MAX;
-            // SAFETY: it changes nothing but flags and the registers that are named.
+            // SAFETY: the code changes only the flags and the named registers.
             unsafe {
                 std::arch::asm!(
                     "sahf", concat!($instruction, " {0:e}, {1:e}"), "lahf",
@@ -34,18 +36,18 @@ pub(super) fn host_clears_af() -> bool {
     })
 }
 
-/// Where flags of the lowest byte of RFLAGS are kept.
+/// Maps flags in the low byte of RFLAGS to their positions in the stored format.
 const fn stored_position(flags: u64) -> i32 {
     (flags << 8) as i32
 }
 
-/// The guest's flags become the host's. Changes RAX.
+/// Stores the host flags as the guest flags. Clobbers RAX.
 pub(super) fn store_flags(asm: &mut Asm) {
     dynasm!(asm ; .arch x64 ; lahf ; seto al ; mov DWORD [BYTE rdi + FLAGS], eax);
 }
 
 impl Emitter<'_> {
-    /// All flags are the host's, and stay so. Changes RAX only.
+    /// Takes all guest flags from the host flags, which stay live. Clobbers only RAX.
     pub(super) fn capture_flags(&mut self) {
         if !self.skip_flag_store {
             store_flags(&mut self.asm);
@@ -54,7 +56,7 @@ impl Emitter<'_> {
         self.flags_in_host = true;
     }
 
-    /// These flags are the host's, and the others clear.
+    /// Takes `flags` from the host and clears the other guest flags.
     pub(super) fn capture_only(&mut self, flags: u64) {
         asm!(self, lahf; and eax, stored_position(flags));
         self.store_eax_flags();
@@ -64,19 +66,20 @@ impl Emitter<'_> {
         asm!(self, mov DWORD [BYTE rdi + FLAGS], eax);
     }
 
-    /// The host's flags become the guest's. Changes RAX.
+    /// Loads the guest flags into the host flags. Clobbers RAX.
     pub(super) fn restore_flags(&mut self) {
         asm!(self, mov eax, DWORD [BYTE rdi + FLAGS]; add al, 0x7f; sahf);
     }
 
-    /// The host's CF becomes the guest's. Changes RDX.
+    /// Loads the guest's CF into the host's CF. Clobbers RDX.
     pub(super) fn restore_carry(&mut self) {
         if !self.flags_in_host {
             asm!(self, mov edx, DWORD [BYTE rdi + FLAGS]; shr edx, 9);
         }
     }
 
-    /// The flags of a shift from RAX to RDX, or with none of one that shifts bits in. AF is clear.
+    /// Stores the flags of a shift with input RAX and result RDX. `None` means a double shift (SHLD
+    /// or SHRD). AF is cleared.
     pub(super) fn shift_flags(&mut self, shift: Option<ShiftKind>, size: u64) {
         let top = size as i8 * 8 - 1;
         asm!(self, mov rcx, rax; lahf);
@@ -93,7 +96,8 @@ impl Emitter<'_> {
         self.store_eax_flags();
     }
 
-    /// The flags of a product whose lower half is RAX: the host's CF is CF and OF.
+    /// Stores the flags of a multiplication whose low half is in RAX. The host's CF gives both CF
+    /// and OF.
     pub(super) fn product_flags(&mut self, size: u64) {
         asm!(self, setc cl);
         self.instruction(size, &[0x85], RAX, HostOperand::Host(RAX));
@@ -101,7 +105,7 @@ impl Emitter<'_> {
         self.store_eax_flags();
     }
 
-    /// A flag of the lowest byte becomes whether the host's condition `code` holds; the others stay.
+    /// Sets one guest flag of the low byte to host condition `code`, and preserves the others.
     pub(super) fn replace_flag(&mut self, flag: u64, code: u8) {
         self.set(code);
         asm!(self, movzx ecx, al; shl ecx, stored_position(flag).trailing_zeros() as i8);
@@ -109,14 +113,15 @@ impl Emitter<'_> {
         self.store_eax_flags();
     }
 
-    /// RCX becomes RFLAGS as PUSHF pushes it. Changes RDX.
+    /// Loads RCX with the value that PUSHF pushes. Clobbers RDX.
     pub(super) fn pushed_flags(&mut self) {
         asm!(self, mov edx, DWORD [BYTE rdi + FLAGS]; movzx ecx, dh; movzx edx, dl);
         asm!(self, shl edx, OF.trailing_zeros() as i8; or ecx, edx);
         asm!(self, or ecx, DWORD [rdi + field::RFLAGS]; and ecx, !(flags::RF | flags::VM) as i32);
     }
 
-    /// Evaluates condition `code`, as in the opcodes of Jcc; the condition of the host to go by. Changes RCX.
+    /// Evaluates guest condition `code` (as encoded in Jcc) and returns the host condition to test.
+    /// Clobbers RCX.
     pub(super) fn condition(&mut self, code: u8) -> u8 {
         if self.flags_in_host {
             return code;
@@ -125,7 +130,7 @@ impl Emitter<'_> {
         match code >> 1 {
             0 => asm!(self, test BYTE [BYTE rdi + FLAGS], 1),
             1..=5 => asm!(self, test BYTE [BYTE rdi + FLAGS + 1], any_of as i8),
-            // In the place of SF is whether it differs from OF.
+            // Replace SF with SF xor OF before testing.
             _ => {
                 asm!(self, mov ecx, DWORD [BYTE rdi + FLAGS]; shl cl, 7; xor cl, ch; test cl, any_of as i8)
             }
@@ -134,7 +139,7 @@ impl Emitter<'_> {
     }
 }
 
-/// Conditions, as in the opcodes of Jcc.
+/// Condition codes, as encoded in Jcc.
 pub(super) const CARRY: u8 = 2;
 pub(super) const ZERO: u8 = 4;
 const NOT_ZERO: u8 = 5;

@@ -21,7 +21,7 @@ use crate::op::Op;
 /// An assembler.
 pub(super) type Asm = VecAssembler<X64Relocation>;
 
-/// Appends instructions.
+/// Appends instructions to the hot code.
 macro_rules! asm {
     ($emitter:expr, $($code:tt)*) => {
         dynasmrt::dynasm!($emitter.asm ; .arch x64 ; $($code)*)
@@ -37,14 +37,14 @@ macro_rules! aside {
 }
 pub(super) use aside;
 
-/// The host's registers that operations are made of, by their encoding.
+/// Encodings of the scratch registers and of R10, which points to the fast TLB.
 pub(super) const RAX: u8 = 0;
 pub(super) const RCX: u8 = 1;
 pub(super) const RDX: u8 = 2;
 pub(super) const R10: u8 = 10;
 pub(super) const R11: u8 = 11;
 
-/// Jumps and CALL with an operand of 32 bits.
+/// Opcodes of jumps and CALL with a 32-bit displacement.
 pub(super) const CALL: &[u8] = &[0xe8];
 pub(super) const JB: &[u8] = &[0x0f, 0x82];
 pub(super) const JAE: &[u8] = &[0x0f, 0x83];
@@ -62,106 +62,113 @@ const ZERO: u8 = slot::ZERO as u8 * 8;
 const RIP: u8 = slot::RIP as u8 * 8;
 const SEGMENT_FS: u8 = (slot::SEGMENTS + seg::FS) as u8 * 8;
 
-/// Where a jump leads that is not taken usually, or not for long.
+/// The cold code that a jump from the hot code leads to: a rare case, or a jump that is not chained
+/// yet.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ColdPath {
     Exit(BlockExit),
-    /// To a stub and `back` to a position, or to the handler of operation `index` if the stub fails.
+    /// Calls a stub and resumes at position `back`. If the stub fails, falls back to the
+    /// interpreter for op `index`.
     Slow {
         slow_path: SlowPath,
         index: usize,
         back: usize,
     },
-    /// `back` to the guard with an index if its page gets a shortcut, and else astray.
+    /// A trace's page guard missed. Retries it at position `back` if the fast TLB entry can be
+    /// filled, and leaves the trace otherwise.
     PageGuardMiss {
         index: usize,
         back: usize,
     },
-    /// To what finds the block that the exit with this index leads to. If it is to another page, RAX is its
-    /// target.
+    /// Looks up the target block of the exit with this index. For a jump to another page, RAX holds
+    /// the target address.
     Link(usize),
-    /// The same with RCX the last byte of the target's page.
+    /// Like `Link`, but RCX holds the address of the last byte of the target page.
     LinkPage(usize),
 }
 
-/// Why compiled code is left, mostly with the index of an operation.
+/// The reason for leaving JIT code, usually with the index of an op.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum BlockExit {
-    /// Its handler takes over.
+    /// The op falls back to its interpreter handler.
     Handler(usize),
-    /// The budget does not cover what begins there.
+    /// The budget does not cover the instructions that start at the op.
     OutOfBudget(usize),
-    /// The block is worth a trace.
+    /// The block has become hot enough for a trace.
     Hot,
-    /// A joint of a trace leads elsewhere than it used to.
+    /// A guard of a trace failed.
     GuardFailed(usize),
-    /// What was to share its lookup is in two pages.
+    /// Accesses that share a TLB lookup straddle a page boundary.
     CrossesPage(usize),
 }
 
-/// What a stub does that may fail.
+/// The work of a slow-path stub, which may fail.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum SlowPath {
-    /// It finds so many bytes that have no shortcut.
+    /// Translates an access of this size after a fast TLB miss.
     TlbMiss(MemAccess, u16),
-    /// The same, and fails unless they are aligned.
+    /// Like `TlbMiss`, but fails if the access is misaligned.
     AlignedTlbMiss(MemAccess, u16),
-    /// The same for several operations.
+    /// Like `TlbMiss`, for a lookup shared by several ops.
     SharedTlbMiss(MemAccess, u16),
-    /// The one at this address makes a [`JitFeature`] usable.
+    /// Calls the stub at this address to enable a [`JitFeature`].
     Enable(usize),
 }
 
-/// The block that an operation is of.
+/// Information about the block that the current op belongs to.
 #[derive(Clone, Copy)]
 pub(super) struct BlockOrigin {
-    /// Its place in the store.
+    /// The block's address in the code store.
     pub store_addr: u32,
-    /// The distance to its page from the one that the CPU knows to be executed, in bytes.
+    /// The distance in bytes from the CPU's current code page to the block's page. Nonzero only
+    /// within traces.
     pub page: i64,
-    /// Whether it is noted which ways its branch goes.
+    /// Whether the block's branch updates the coverage counters.
     pub counts_edges: bool,
-    /// Whether the block that its branch leads to if it is taken is likely to be compiled next.
+    /// Whether the target of the taken branch is likely to be compiled next.
     pub taken_follows: bool,
 }
 
-/// Code for a block or a trace, as it is being made: what is usually executed, and the rest, which lies
-/// elsewhere so that the usual lies close together.
+/// Generates the host code of a block or trace. Rarely executed code goes into a separate cold
+/// buffer, which keeps the hot code dense.
 pub(super) struct Emitter<'a> {
     pub asm: Asm,
     pub cold: Asm,
     pub stubs: &'a SharedStubs,
-    /// Where the code of `asm` will be.
+    /// The address at which the hot code will be installed.
     pub base: usize,
     pub origin: BlockOrigin,
-    /// Where among the shortcuts the block counts its executions, and by how much; a trace does not.
+    /// The offset of the block's counters within the fast TLB, and their increment. `None` for
+    /// traces.
     pub counter: Option<(i32, i8)>,
-    /// For each operation of a trace, how it shares its lookup.
+    /// For each op of a trace, its part in a shared TLB lookup.
     pub lookups: &'a [Option<SharedLookup>],
-    /// The number of the kept pointer that RAX has.
+    /// The number of the cached host pointer that RAX currently holds.
     pub in_rax: Option<u8>,
-    /// Whether the operation's flags are only for a branch that takes them from the host.
+    /// Whether the op's flags are used only by a branch that reads the host flags, and so need not
+    /// be stored.
     pub skip_flag_store: bool,
-    /// The operations.
+    /// The ops being compiled.
     pub ops: &'a [Op],
-    /// Jumps to the cold code, by the positions behind them.
+    /// Jumps to cold code, each with the position of the jump's end.
     pub jumps: Vec<(usize, ColdPath)>,
-    /// Jumps within the code that have no target yet, and their targets.
+    /// Forward jumps within the hot code to fix up, as (end of the jump, target).
     pub patches: Vec<(usize, usize)>,
     /// Jumps to other blocks.
     #[expect(
         clippy::vec_box,
-        reason = "code points to the elements, so they must not move"
+        reason = "JIT code points to the elements, so they must not move"
     )]
     pub exits: Vec<Box<PatchSite>>,
-    /// Whether the host's flags are the guest's.
+    /// Whether the host flags currently equal the guest flags.
     pub flags_in_host: bool,
-    /// The parts of the processor that can be used if code gets here, a bit for each.
+    /// One bit per [`JitFeature`] that is known to be enabled at this point of the code.
     pub usable: u8,
 }
 
 impl<'a> Emitter<'a> {
-    /// One for these places of hot and cold code, at the entry. `None` if this host does not allow code.
+    /// Creates an emitter for the given addresses of hot and cold code. Returns `None` if the host
+    /// cannot run JIT code.
     pub(super) fn new(
         ops: &'a [Op],
         origin: BlockOrigin,
@@ -188,12 +195,13 @@ impl<'a> Emitter<'a> {
         Some(new)
     }
 
-    /// The current position.
+    /// The current position in the hot code.
     pub(super) fn here(&self) -> usize {
         self.asm.offset().0
     }
 
-    /// Where the guest's register at a byte offset is, or the part of it that begins there.
+    /// Returns the host operand that holds the guest register (or high byte register) at byte
+    /// offset `from`.
     pub(super) fn guest_operand(&mut self, from: u8) -> HostOperand {
         match pinned_register(from) {
             None => slot_of(from),
@@ -212,13 +220,14 @@ impl<'a> Emitter<'a> {
         self.load(host, size, place);
     }
 
-    /// The same, sign-extended to 64 bits.
+    /// Like [`Self::get`], but sign-extends to 64 bits.
     pub(super) fn get_signed(&mut self, host: u8, from: u8, size: u64) {
         let place = self.guest_operand(from);
         self.load_signed(host, 8, size, place);
     }
 
-    /// A register of the host whose lowest `size` bytes are those of the guest's: its home, or `spare`.
+    /// Returns a host register whose low `size` bytes hold the guest register: its pinned register,
+    /// or `scratch` after a load.
     pub(super) fn source(&mut self, from: u8, size: u64, scratch: u8) -> u8 {
         pinned_whole(from).unwrap_or_else(|| {
             self.get(scratch, from, size);
@@ -226,7 +235,8 @@ impl<'a> Emitter<'a> {
         })
     }
 
-    /// Writes the guest's register. With 4 bytes the host's upper half is zero.
+    /// Writes `host` to a guest register. For a 4-byte write, the upper half of `host` must be
+    /// zero.
     pub(super) fn put(&mut self, to: u8, host: u8, size: u64) {
         match pinned_register(to) {
             None => self.save(host, if size == 4 { 8 } else { size }, slot_of(to)),
@@ -235,8 +245,11 @@ impl<'a> Emitter<'a> {
                 self.save(host, 1, feature);
                 self.load(own, 8, slot_of(to & !7));
             }
-            // It was made there.
-            Some(own) if own == host => assert!(size >= 4, "a part leaves the rest alone"),
+            // The result was computed in the pinned register itself.
+            Some(own) if own == host => assert!(
+                size >= 4,
+                "an 8- or 16-bit result cannot be computed in place"
+            ),
             Some(own) => {
                 let opcode = 0x8a | u8::from(size > 1);
                 self.instruction(size, &[opcode], own, HostOperand::Host(host));
@@ -244,7 +257,7 @@ impl<'a> Emitter<'a> {
         }
     }
 
-    /// MOV or MOVZX to a register of the host.
+    /// MOV or MOVZX into a host register.
     pub(super) fn load(&mut self, host: u8, size: u64, from: HostOperand) {
         let opcode: &[u8] = match size {
             1 => &[0x0f, 0xb6],
@@ -254,7 +267,7 @@ impl<'a> Emitter<'a> {
         self.instruction(size.max(4), opcode, host, from);
     }
 
-    /// MOV, MOVSX or MOVSXD to the lowest `to` bytes of a register of the host, 4 or 8.
+    /// MOV, MOVSX or MOVSXD into the low `to` bytes (4 or 8) of a host register.
     pub(super) fn load_signed(&mut self, host: u8, to: u64, size: u64, from: HostOperand) {
         let opcode: &[u8] = match size {
             1 => &[0x0f, 0xbe],
@@ -265,7 +278,7 @@ impl<'a> Emitter<'a> {
         self.instruction(to, opcode, host, from);
     }
 
-    /// MOV from a register of the host.
+    /// MOV from a host register.
     pub(super) fn save(&mut self, host: u8, size: u64, to: HostOperand) {
         let opcode = if size == 1 { 0x88 } else { 0x89 };
         self.instruction(size, &[opcode], host, to);
@@ -276,7 +289,7 @@ impl<'a> Emitter<'a> {
         encode::instruction(&mut self.asm, size, opcode, host, operand);
     }
 
-    /// Puts a constant into a register of the host. Flags stay.
+    /// Loads a constant into a host register. Preserves the flags.
     pub(super) fn constant(&mut self, host: u8, value: u64) {
         if let Ok(value) = u32::try_from(value) {
             if host >= 8 {
@@ -291,8 +304,8 @@ impl<'a> Emitter<'a> {
         }
     }
 
-    /// RAX becomes the effective address of the operation's memory operand, with the segment's base if
-    /// that is asked for. Changes RCX.
+    /// Loads RAX with the effective address of the op's memory operand, plus the segment base if
+    /// `with_segment`. Clobbers RCX.
     pub(super) fn address(&mut self, op: &Op, with_segment: bool) {
         self.effective(op, RAX, 8);
         if with_segment && op.seg >= SEGMENT_FS {
@@ -301,14 +314,14 @@ impl<'a> Emitter<'a> {
         }
     }
 
-    /// A register of the host becomes the lowest `size` bytes, 4 or 8, of an effective address. Changes RAX
-    /// and RCX.
+    /// Loads host register `to` with the low `size` bytes (4 or 8) of an effective address.
+    /// Clobbers RAX and RCX.
     pub(super) fn effective(&mut self, op: &Op, to: u8, size: u64) {
         let size = if op.asize & 3 == 1 { 4 } else { size };
         let disp = op.disp;
         let base = op.base != ZERO;
         if op.base == RIP {
-            // The slot is not kept up by compiled code.
+            // JIT code does not keep the RIP slot up to date.
             self.rip(to, disp.into());
             if size == 4 {
                 self.load(to, 4, HostOperand::Host(to));
@@ -337,7 +350,8 @@ impl<'a> Emitter<'a> {
         }
     }
 
-    /// A register of the host becomes the linear address so many bytes from the start of the block.
+    /// Loads host register `to` with the linear address `distance` bytes from the start of the
+    /// block.
     pub(super) fn rip(&mut self, to: u8, distance: i64) {
         let position = u64::from(self.origin.store_addr) % PAGE_SIZE;
         let from_end = self.origin.page + distance + position as i64 - (PAGE_SIZE as i64 - 1);
@@ -350,16 +364,17 @@ impl<'a> Emitter<'a> {
         );
     }
 
-    /// Has the handler of operation `index` take over if a part of the processor can't be used. Nothing
-    /// within a block changes that, and whoever gets behind the first operation that asks has got an
-    /// answer: so the others need not ask.
+    /// Emits a check that falls back to the interpreter for op `index` if `feature` is unavailable.
+    /// Availability cannot change within a block, and execution only gets past this op if the
+    /// feature is available, so later ops omit the check.
     pub(super) fn require(&mut self, index: usize, feature: JitFeature) {
         self.require_or_retry(index, feature);
         self.usable |= feature as u8;
     }
 
-    /// The same for a part without which the handler may succeed, so that the next operation has to ask
-    /// again if handlers lead back to it. Changes RDX.
+    /// Like [`Self::require`], for a feature without which the interpreter may still succeed.
+    /// Execution can then re-enter the code after this op, so later ops of a block must check
+    /// again. Clobbers RDX.
     pub(super) fn require_or_retry(&mut self, index: usize, feature: JitFeature) {
         if self.usable & feature as u8 != 0 {
             return;
@@ -383,13 +398,13 @@ impl<'a> Emitter<'a> {
         self.jumps.push((back, cold_path));
     }
 
-    /// Jumps to cold code.
+    /// Emits a jump to cold code.
     pub(super) fn jump(&mut self, opcode: &[u8], cold_path: ColdPath) {
         let jump_end = self.jump_unresolved(opcode);
         self.jumps.push((jump_end, cold_path));
     }
 
-    /// A jump that has no target yet. Returns the position behind it.
+    /// Emits a jump whose target is filled in later. Returns the position of its end.
     pub(super) fn jump_unresolved(&mut self, opcode: &[u8]) -> usize {
         self.asm.extend(opcode);
         self.asm.push_i32(0);
@@ -407,18 +422,19 @@ impl<'a> Emitter<'a> {
     }
 }
 
-/// Where the CPU has a register or a part of it.
+/// The location of a guest register, or part of one, in the `Cpu` struct.
 fn slot_of(offset: u8) -> HostOperand {
     HostOperand::At(field::CPU, field::register(offset).into())
 }
 
-/// The host's register that has all of the guest's register at a byte offset, and not of a part of it.
+/// The pinned host register for the guest register at a byte offset. `None` if it is not pinned or
+/// is a high byte register.
 pub(super) fn pinned_whole(offset: u8) -> Option<u8> {
     pinned_register(offset).filter(|_| offset.is_multiple_of(8))
 }
 
-/// The host's register in which `size` bytes for the guest's register are best made before they are put
-/// there.
+/// The best host register in which to compute `size` bytes for guest register `to`: its pinned
+/// register if possible, otherwise `scratch`.
 pub(super) fn dest_register(to: u8, size: u64, scratch: u8) -> u8 {
     pinned_whole(to).filter(|_| size >= 4).unwrap_or(scratch)
 }

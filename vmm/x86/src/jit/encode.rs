@@ -1,37 +1,39 @@
-//! Instructions of the host whose registers are chosen when code is made, in their short forms, which the
-//! assembler does not know for such (Intel SDM vol. 2, 2.1 and 2.2).
+//! A small x86-64 encoder for host instructions whose registers are chosen at JIT time. It produces
+//! the short encodings that dynasm cannot use with dynamic registers (Intel SDM vol. 2, 2.1 and
+//! 2.2).
 
 use dynasmrt::DynasmApi;
 
 use super::emit::Asm;
 
-/// What an instruction works on besides a register.
+/// The r/m operand of a host instruction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HostOperand {
-    /// A register of the host.
+    /// A host register.
     Host(u8),
-    /// Memory at a register of the host and a displacement.
+    /// Memory at a host register plus a displacement.
     At(u8, i32),
 }
 
 impl HostOperand {
-    /// The memory so many bytes behind this.
+    /// The memory operand `bytes` bytes after this one.
     pub(super) fn plus(self, bytes: usize) -> Self {
         match self {
             Self::At(base, displacement) => Self::At(base, displacement + bytes as i32),
-            Self::Host(_) => unreachable!("it is in memory"),
+            Self::Host(_) => unreachable!("the operand must be in memory"),
         }
     }
 }
 
-/// The encodings of RSP and RBP, and of R12 and R13, in their lowest bits: as bases they mean something else.
+/// The low three bits of RSP/R12 and of RBP/R13, which have special meanings as a base in ModRM.
 const STACK: u8 = 4;
 const FRAME: u8 = 5;
 
-/// MOVZX and MOVSX of a byte, whose first register is longer.
+/// MOVZX and MOVSX from a byte: their r/m operand is a byte even though the operand size is larger.
 const FROM_BYTE: [&[u8]; 2] = [&[0x0f, 0xb6], &[0x0f, 0xbe]];
 
-/// An instruction on a register, or an extension of the opcode in its place, and an operand of `size` bytes.
+/// Encodes an instruction with operand size `size`. `register` is a register or an opcode
+/// extension.
 pub(super) fn instruction(
     asm: &mut Asm,
     size: u64,
@@ -46,7 +48,7 @@ pub(super) fn instruction(
         HostOperand::Host(host) | HostOperand::At(host, _) => host,
     };
     let mut prefix = u8::from(size == 8) << 3 | (register >> 3) << 2 | base >> 3;
-    // The low bytes of four registers need a prefix, and are high bytes of others without.
+    // SPL, BPL, SIL and DIL need a REX prefix; without one, their encodings mean AH, CH, DH and BH.
     let is_low = |host: u8| (4..8).contains(&host);
     let bytes = size == 1 || FROM_BYTE.contains(&opcode);
     let of_operand = matches!(operand, HostOperand::Host(host) if is_low(host));
@@ -60,7 +62,7 @@ pub(super) fn instruction(
     address(asm, register, operand);
 }
 
-/// The ModRM byte and what belongs to it.
+/// Encodes the ModRM byte, the SIB byte and the displacement.
 pub(super) fn address(asm: &mut Asm, register: u8, operand: HostOperand) {
     let register = (register & 7) << 3;
     match operand {
@@ -75,7 +77,7 @@ pub(super) fn address(asm: &mut Asm, register: u8, operand: HostOperand) {
     }
 }
 
-/// LEA of up to two registers, of which the second is scaled by a power of two.
+/// Encodes LEA with an optional base and a scaled index.
 pub(super) fn lea(
     asm: &mut Asm,
     size: u64,
@@ -84,7 +86,7 @@ pub(super) fn lea(
     (index, scale): (u8, u8),
     displacement: i32,
 ) {
-    // Without a base the encoding of RBP stands for that, and the displacement has 32 bits.
+    // In a SIB byte with mod 0, the encoding of RBP means no base and a 32-bit displacement.
     let own = base.unwrap_or(FRAME);
     let prefix = u8::from(size == 8) << 3 | (to >> 3) << 2 | (index >> 3) << 1 | own >> 3;
     if prefix != 0 {
@@ -99,7 +101,7 @@ pub(super) fn lea(
     }
 }
 
-/// How long a displacement is, in the upper bits of ModRM.
+/// The mod field of ModRM, which selects the displacement size.
 fn mode(base: u8, displacement: i32) -> u8 {
     match (displacement, i8::try_from(displacement)) {
         (0, _) if base & 7 != FRAME => 0,

@@ -1,5 +1,5 @@
-//! Where compiled code finds what it needs in the CPU: byte offsets from RDI, which points [`BIAS`] bytes
-//! into it, so that all that is needed often is within reach of a displacement of one byte.
+//! Offsets of the `Cpu` fields that JIT code accesses, relative to RDI. RDI points [`BIAS`] bytes
+//! into the struct, so that all frequently used fields are reachable with an 8-bit displacement.
 
 use std::mem::offset_of;
 
@@ -7,16 +7,16 @@ use super::{JitState, JumpCache};
 use crate::cpu::{Cpu, SystemRegisters, seg, slot as slots};
 use crate::state::{Msrs, SegmentRegister};
 
-/// What compiled code adds to the address of the CPU.
+/// The distance from the start of the `Cpu` struct to the address in RDI.
 pub(super) const BIAS: i32 = 128;
-/// The host's register that points there: RDI.
+/// The encoding of RDI.
 pub(super) const CPU: u8 = 7;
 
 const fn field(offset: usize) -> i32 {
     offset as i32 - BIAS
 }
 
-/// The same for a field that is near.
+/// The offset of a field that must be reachable with an 8-bit displacement.
 const fn near(offset: usize) -> i8 {
     let offset = field(offset);
     assert!(offset >= i8::MIN as i32 && offset <= i8::MAX as i32);
@@ -42,25 +42,25 @@ pub(super) const FLAGS: i8 = near(offset_of!(Cpu, jit_state) + offset_of!(JitSta
 pub(super) const USABLE: i8 = near(offset_of!(Cpu, jit_state) + offset_of!(JitState, usable));
 /// The operand of the last shift by a constant.
 pub(super) const SHIFTED: i8 = near(offset_of!(Cpu, shift_operand));
-/// Instructions left.
+/// The remaining instruction budget.
 pub(super) const BUDGET: i8 = near(offset_of!(Cpu, budget));
-/// Where returns to compiled code arrive.
+/// The return cache.
 pub(super) const RETURN_CACHE: i32 =
     field(offset_of!(Cpu, jump_cache) + offset_of!(JumpCache, returns));
-/// Blocks by their places.
+/// The indirect jump cache.
 pub(super) const JUMP_TARGETS: i32 =
     field(offset_of!(Cpu, jump_cache) + offset_of!(JumpCache, targets));
-/// Where coverage is noted.
+/// The pointer to the coverage counters.
 pub(super) const COVERED: i32 = field(offset_of!(Cpu, coverage_counters));
-/// RFLAGS but for the arithmetic flags.
+/// RFLAGS without the arithmetic flags.
 pub(super) const RFLAGS: i32 = field(offset_of!(Cpu, rflags));
-/// Whether the processor has what x86-64-v3 has.
+/// Whether the CPU model is x86-64-v3.
 pub(super) const V3: i32 = field(offset_of!(Cpu, v3));
 /// MXCSR.
 pub(super) const MXCSR: i32 = field(offset_of!(Cpu, mxcsr));
 /// The base of GS that SWAPGS swaps.
 pub(super) const GS_BASE: i32 = segment(seg::GS) + offset_of!(SegmentRegister, base) as i32;
-/// What it swaps it with.
+/// IA32_KERNEL_GS_BASE.
 pub(super) const KERNEL_GS_BASE: i32 = field(
     offset_of!(Cpu, system) + offset_of!(SystemRegisters, msrs) + offset_of!(Msrs, kernel_gs_base),
 );

@@ -1,5 +1,5 @@
-//! Instructions for which compiled code calls a function and goes on, since they are executed all the
-//! time. To leave for their handlers and to come back would take several times as long.
+//! Helper calls: frequent instructions that JIT code executes by calling a Rust function. Falling
+//! back to the interpreter and re-entering JIT code would take several times as long.
 
 use dynasmrt::{DynasmApi, DynasmLabelApi, dynasm};
 use iced_x86::{Instruction, Mnemonic, OpKind, Register};
@@ -11,24 +11,25 @@ use super::{field, pinned};
 use crate::cpu::Cpu;
 use crate::native::sha;
 
-/// What a function does. None of them looks at the arithmetic flags, or at where the instruction is.
+/// An instruction implemented by a helper. No helper uses the arithmetic flags or the instruction
+/// pointer.
 #[derive(Clone, Copy)]
 pub(super) enum HelperCall {
     /// RDTSC, or RDTSCP.
     ReadTime { with_aux: bool },
-    /// REP STOS of elements of so many bytes.
+    /// REP STOS with this element size in bytes.
     Fill(u8),
-    /// REP MOVS, likewise.
+    /// REP MOVS with this element size in bytes.
     Copy(u8),
-    /// An instruction of SHA on a host without: its [number](digest::number), its two registers, and its
-    /// immediate.
+    /// A SHA instruction on a host that lacks SHA: its [number](sha::number), its two registers and
+    /// its immediate.
     Digest([u8; 4]),
 }
 
-/// Returns `false` if it is left to the handler.
+/// A helper function. Returns `false` to fall back to the interpreter.
 type HelperFn = extern "sysv64" fn(&mut Cpu, u32) -> bool;
 
-/// By the numbers of their stubs.
+/// The helper functions, indexed like their stubs.
 pub(super) const HELPERS: [HelperFn; 5] = [
     read_time::<false>,
     read_time::<true>,
@@ -79,7 +80,7 @@ extern "sysv64" fn digest(cpu: &mut Cpu, instruction: u32) -> bool {
     true
 }
 
-/// See [`SharedStubs::helpers`](super::stubs::Stubs::errands).
+/// Emits one of the stubs [`SharedStubs::helpers`](super::stubs::SharedStubs::helpers).
 pub(super) fn stub(asm: &mut Asm, function: HelperFn, vectors: VectorStubs) {
     vectors.before_call(asm);
     pinned::store(asm);

@@ -1,5 +1,6 @@
-//! Integer instructions that the interpreter executes from their decoded form: products and quotients of the
-//! accumulator pair, scans for bits, CMPXCHG16B, segment registers.
+//! JIT code generation for integer instructions without a specialized interpreter handler:
+//! one-operand multiplication and division, bit scans and counts, CRC32, ADCX, ADOX, CMPXCHG16B and
+//! segment register reads.
 
 use dynasmrt::{DynasmApi, DynasmLabelApi};
 
@@ -18,13 +19,13 @@ use crate::op::Op;
 const LOW: u8 = gpr::RAX as u8 * 8;
 const HIGH: u8 = gpr::RDX as u8 * 8;
 
-/// The second bytes of opcodes behind F3.
+/// The final opcode bytes of the instructions encoded as `F3 0F xx`.
 pub(super) const POPCNT: u8 = 0xb8;
 const TZCNT: u8 = 0xbc;
 const LZCNT: u8 = 0xbd;
 
 impl Emitter<'_> {
-    /// Reads an operand into a register of the host, zero-extended. Changes RAX, RCX and RDX.
+    /// Loads an operand into a host register, zero-extended. Clobbers RAX, RCX and RDX.
     pub(super) fn load_operand(&mut self, index: usize, host: u8, from: RegOrMem, size: u64) {
         match from {
             RegOrMem::Register(register) => self.get(host, register, size),
@@ -54,7 +55,8 @@ impl Emitter<'_> {
         }
     }
 
-    /// Divides, unless the quotient may not fit, which the handler finds out. The flags stay.
+    /// Emits DIV or IDIV, with a fallback to the interpreter if the quotient might overflow.
+    /// Preserves the guest flags.
     pub(super) fn quotient(&mut self, index: usize, signed: bool, by: RegOrMem, size: u64) {
         self.load_operand(index, RCX, by, size);
         self.get(RAX, LOW, size);
@@ -66,7 +68,7 @@ impl Emitter<'_> {
                 4 => asm!(self, cmp edx, ecx),
                 _ => asm!(self, cmp rdx, rcx),
             }
-            // That includes divisors of zero.
+            // This also catches division by zero.
             self.jump(JAE, ColdPath::Exit(BlockExit::Handler(index)));
             match size {
                 4 => asm!(self, div ecx),
@@ -77,8 +79,9 @@ impl Emitter<'_> {
         self.put(HIGH, RDX, size);
     }
 
-    /// RAX, RDX = the pair of RAX and the guest's register divided by RCX. The quotient fits if the upper
-    /// half is the lower one's sign, as compilers have it, and the divisor is neither 0 nor -1.
+    /// Divides the guest's RDX and the low half in RAX by RCX, leaving the quotient in RAX and the
+    /// remainder in RDX. It handles only the case that compilers generate and that cannot overflow:
+    /// the high half is the sign extension of the low half, and the divisor is neither 0 nor -1.
     fn divide_signed(&mut self, index: usize, size: u64) {
         match size {
             4 => asm!(self, cdq),
@@ -97,7 +100,7 @@ impl Emitter<'_> {
         }
     }
 
-    /// A source of zero leaves the destination, even the upper half of 64 bits.
+    /// Emits BSF or BSR. A zero source leaves the destination unchanged, including its upper half.
     pub(super) fn scan(
         &mut self,
         index: usize,
@@ -121,7 +124,8 @@ impl Emitter<'_> {
         }
     }
 
-    /// LZCNT or TZCNT if the processor has x86-64-v3, or else BSR or BSF, which have the same bytes there.
+    /// Emits LZCNT or TZCNT for the x86-64-v3 model, and BSR or BSF for the v2 model, which decodes
+    /// the same bytes that way. The choice is made at run time.
     pub(super) fn count_or_scan(
         &mut self,
         index: usize,
@@ -139,7 +143,7 @@ impl Emitter<'_> {
         asm!(self, =>done);
     }
 
-    /// An instruction that counts bits.
+    /// Emits POPCNT, LZCNT or TZCNT.
     pub(super) fn count(
         &mut self,
         index: usize,
@@ -151,7 +155,7 @@ impl Emitter<'_> {
         self.load_operand(index, RAX, from, size);
         self.asm.push(0xf3);
         self.instruction(size, &[0x0f, opcode], RAX, HostOperand::Host(RAX));
-        // That leaves the flags as they are.
+        // The store preserves the host flags.
         self.put(dst, RAX, 8);
         if flags {
             self.capture_only(CF | ZF);
@@ -218,7 +222,7 @@ impl Emitter<'_> {
         }
     }
 
-    /// CMP of a register of the host with a whole one of the guest.
+    /// Compares a host register with a guest register.
     fn compare(&mut self, host: u8, with: u8, size: u64) {
         let place = self.guest_operand(with);
         self.instruction(size, &[0x3b], host, place);

@@ -1,41 +1,44 @@
-//! Where jumps of compiled code lead that may lead to many places.
+//! Per-CPU caches for indirect control flow in JIT code: the return cache and the jump cache (like
+//! QEMU's TB jump cache).
 
 use crate::memory::PAGE_SIZE;
 
-/// What a CPU remembers of that. It holds addresses of code, which are the same for all machines that share
-/// it, and nothing that a guest could see.
+/// The return cache and jump cache of one CPU. They hold addresses of JIT code, which are the same
+/// for all machines that share a store, and nothing that a guest can observe.
 #[repr(C)]
 pub(crate) struct JumpCache {
-    /// The code that they are in: see `CodeStore::generation`.
+    /// The store generation that the entries belong to; see `CodeStore::generation`.
     generation: u64,
-    /// The bindings that the CPU's shortcuts to code are right for: see `JitBindings::binding_epoch`.
+    /// The binding epoch for which the CPU's fast TLB code entries are valid; see
+    /// `JitBindings::binding_epoch`.
     pub(crate) binding_epoch: u64,
-    /// How many of the store's traces it has heard of.
+    /// The number of the store's traces that [`Self::retarget_to_traces`] has processed.
     traces_seen: usize,
-    /// The block at which the budget of the last chain ended.
+    /// The block at which the last chain ran out of budget.
     pub(super) last: JumpTarget,
-    /// Where compiled code goes on behind its calls, by a hash of where the return address is on the stack.
-    /// What is found is a guess, for nothing keeps a guest from returning elsewhere, so that every landing
-    /// looks whether it leads where the return does.
+    /// The return cache: the landing pads of calls, indexed by a hash of the guest stack address of
+    /// the return address. An entry is only a prediction, since the guest can return anywhere, so
+    /// every landing pad verifies the return address.
     pub(super) returns: [*const u8; Self::COUNT],
-    /// Blocks that are looked for again and again, by a hash of their linear addresses: see [`Self::slot`].
-    /// Whoever finds one looks whether its place is the one that is at that address now.
+    /// The jump cache: recently used blocks, indexed by a hash of their linear address (see
+    /// [`Self::slot`]). A hit must be verified against the store address that is currently mapped
+    /// at that linear address.
     pub(super) targets: [JumpTarget; Self::COUNT],
 }
 
-/// A block of the store in 64-bit mode.
+/// A compiled block in the code store. Only 64-bit code is compiled.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub(crate) struct JumpTarget {
-    /// Its place in the store: the number of its page times the size of a page, and its position there.
+    /// The store address: the store page number times the page size, plus the offset in the page.
     pub store_addr: u32,
-    /// Instructions that it takes from the budget when it is entered.
+    /// The number of instructions charged on entry.
     pub len: u32,
-    /// Where jumps from other blocks lead.
+    /// The entry point for chained jumps.
     pub entry: *const u8,
 }
 
-/// It is in page 0 of the store, where no code is.
+/// An empty entry. It is in store page 0, which holds no code.
 const NO_TARGET: JumpTarget = JumpTarget {
     store_addr: 0,
     len: 0,
@@ -43,9 +46,9 @@ const NO_TARGET: JumpTarget = JumpTarget {
 };
 
 impl JumpCache {
-    /// How many of each kind; a power of two.
+    /// The number of entries in each cache; a power of two.
     pub(super) const COUNT: usize = 2048;
-    /// An address is hashed by folding it over so many bits.
+    /// The shift of the XOR fold that hashes an address.
     pub(super) const FOLD: i8 = 9;
 
     pub(crate) const fn new() -> Self {
@@ -59,7 +62,7 @@ impl JumpCache {
         }
     }
 
-    /// Forgets all unless they are in the code of this generation.
+    /// Clears the caches unless they belong to store generation `generation`.
     #[inline]
     pub(crate) fn sync(&mut self, generation: u64) {
         if self.generation != generation {
@@ -70,13 +73,15 @@ impl JumpCache {
         }
     }
 
-    /// Lets targets lead straight to the traces that they have got, instead of by way of their blocks.
+    /// Redirects jump cache entries to the traces built since the last call, which saves the jump
+    /// through their first blocks.
     pub(super) fn retarget_to_traces(&mut self, traces: &[JumpTarget]) {
         for trace in traces
             .iter()
             .skip(std::mem::replace(&mut self.traces_seen, traces.len()))
         {
-            // Whatever its page's address is, it leaves the lowest bits of the slot alone.
+            // The page's linear address is unknown, but it does not affect the lowest bits of the
+            // slot index.
             let apart = PAGE_SIZE as usize >> Self::FOLD;
             let slots = self
                 .targets
@@ -89,12 +94,12 @@ impl JumpCache {
         }
     }
 
-    /// Remembers a block of the page at a linear address.
+    /// Caches a block of the guest page at linear address `page`.
     pub(crate) fn insert(&mut self, page: u64, target: JumpTarget) {
         self.targets[Self::slot(page | (u64::from(target.store_addr) % PAGE_SIZE))] = target;
     }
 
-    /// The block at a linear address, which is at this place, if that is remembered.
+    /// Looks up the block at `linear`, and returns it if its store address is `store_addr`.
     #[inline]
     pub(crate) fn target(&self, linear: u64, store_addr: u64) -> Option<JumpTarget> {
         let known = [&self.last, &self.targets[Self::slot(linear)]];
@@ -104,7 +109,7 @@ impl JumpCache {
             .copied()
     }
 
-    /// Where the block at a linear address would be; compiled code calculates the same.
+    /// The jump cache slot of a linear address. JIT code computes the same hash.
     fn slot(linear: u64) -> usize {
         (linear >> Self::FOLD ^ linear) as usize & (Self::COUNT - 1)
     }

@@ -1,4 +1,5 @@
-//! Where compiled code goes on when it is left: at a handler, or at a block that has to be looked for.
+//! Rust entry points for exits from JIT code: falling back to the interpreter, running out of
+//! budget, and finding and chaining the next block.
 
 use super::patch::{PatchSite, StaticTarget};
 use super::{JumpTarget, bind};
@@ -8,32 +9,32 @@ use crate::exec::control;
 use crate::memory::PAGE_SIZE;
 use crate::op::{BlockFlow, OpFn, OpPtr};
 
-/// In bytes (Intel SDM vol. 2, 2.3.11).
+/// The maximum instruction length in bytes (Intel SDM vol. 2, 2.3.11).
 const LONGEST_INSTRUCTION: u64 = 15;
 
-/// An operation that is left to its handler.
+/// Identifies an op that falls back to its interpreter handler.
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub(super) struct Fallback {
-    /// The number of its block in the store.
+    /// The number of the op's block in the store.
     pub number: u32,
-    /// The position of that in its page.
+    /// The block's offset in its page.
     pub position: u16,
-    /// Its index in the block.
+    /// The op's index in the block.
     pub index: u8,
-    /// Whether flags have to be computed first.
+    /// Whether deferred flags must be computed first.
     pub has_deferred_flags: bool,
 }
 
 impl Fallback {
-    /// As it is passed to a function.
+    /// Packs the value for passing in a register.
     pub(super) fn bits(self) -> i64 {
-        // SAFETY: it has eight bytes, none of which is padding.
+        // SAFETY: the struct has eight bytes and no padding.
         unsafe { std::mem::transmute::<Self, i64>(self) }
     }
 }
 
-/// The handler of an operation takes over.
+/// Continues in the interpreter at the given op.
 pub(super) extern "sysv64-unwind" fn run_fallback(
     cpu: &mut Cpu,
     fallback: Fallback,
@@ -45,18 +46,18 @@ pub(super) extern "sysv64-unwind" fn run_fallback(
     }
     let rip = cpu.code_page | u64::from(fallback.position);
     cpu.regs[slot::RIP] = rip;
-    // What ends a block looks at it.
+    // Terminator handlers read `cpu.block`.
     cpu.block = match cpu.code().jit.block(number) {
         Some(block) => block,
         None => decode(cpu, number, rip),
     };
-    // SAFETY: the block has as many operations as the one that was compiled, and lives as long as it is
-    // executed.
+    // SAFETY: the block has as many ops as the one that was compiled, and stays allocated while it
+    // executes.
     let at = unsafe { OpPtr::new(bind::operation(cpu.block, index)) };
     handler(cpu, at)
 }
 
-/// Computes the flags that are owed in front of an operation.
+/// Computes the deferred flags that are pending before op `index`.
 #[cold]
 #[inline(never)]
 fn materialize_flags(cpu: &mut Cpu, number: u32, index: usize) {
@@ -68,7 +69,8 @@ fn materialize_flags(cpu: &mut Cpu, number: u32, index: usize) {
         .for_each(|(_, deferred)| deferred.materialize(cpu));
 }
 
-/// The machine's block with a number: compiled code may get to blocks that the machine has not decoded.
+/// Decodes the block for a store block number. Chained JIT code can reach blocks that this machine
+/// has never decoded.
 #[cold]
 #[inline(never)]
 fn decode(cpu: &mut Cpu, number: u32, rip: u64) -> *const BasicBlock {
@@ -77,8 +79,8 @@ fn decode(cpu: &mut Cpu, number: u32, rip: u64) -> *const BasicBlock {
     block
 }
 
-/// The budget does not cover a block, which has taken its instructions from it. One without an entry
-/// is to be interpreted in any case.
+/// Exits to the run loop because the budget does not cover `block`, and refunds the block's charge.
+/// A target with a null entry must be interpreted, so it is not cached.
 pub(super) extern "sysv64-unwind" fn out_of_budget(cpu: &mut Cpu, block: JumpTarget) -> BlockFlow {
     cpu.budget += i64::from(block.len);
     cpu.rip = rip_of(cpu, block.store_addr);
@@ -88,39 +90,41 @@ pub(super) extern "sysv64-unwind" fn out_of_budget(cpu: &mut Cpu, block: JumpTar
     BlockFlow::Block
 }
 
-/// Where a place in the page that is executed is.
+/// Converts a store address in the current code page to an instruction pointer.
 fn rip_of(cpu: &Cpu, store_addr: u32) -> u64 {
     let rip = u64::from(store_addr).wrapping_sub(cpu.store_delta);
     assert!(
         rip & !(PAGE_SIZE - 1) == cpu.code_page,
-        "compiled code is executed where its page is"
+        "JIT code is executing outside the current code page"
     );
     rip
 }
 
-/// Goes on at `rip`, where compiled code returns to a place that was not noted at any call.
+/// Continues at `rip` after a return or indirect jump that missed the caches.
 pub(super) extern "sysv64-unwind" fn search(cpu: &mut Cpu, rip: u64) -> BlockFlow {
     continue_at(cpu, None, rip)
 }
 
-/// Goes on behind a jump within the page that leads to no compiled block yet.
+/// Continues after a jump within the page that is not chained yet.
 pub(super) extern "sysv64-unwind" fn near(cpu: &mut Cpu, site: &PatchSite) -> BlockFlow {
     let StaticTarget::Near(store_addr) = site.target else {
-        unreachable!("a jump within the page has a place");
+        unreachable!("a jump within the page has a static target");
     };
     continue_at(cpu, Some(site), rip_of(cpu, store_addr))
 }
 
-/// Goes on behind a jump to another page that is not aimed at `rip`, or has no shortcut there.
+/// Continues after a jump to another page that is not chained to `rip`, or whose page has no fast
+/// TLB entry.
 pub(super) extern "sysv64-unwind" fn far(cpu: &mut Cpu, site: &PatchSite, rip: u64) -> BlockFlow {
-    // A return may belong to another call: its own was interpreted, or two stacks have the same hash.
+    // A return can reach another call's landing pad if its own call was interpreted, or if two
+    // stacks collide in the return cache.
     let foreign =
         matches!(site.target, StaticTarget::Position(at) if u64::from(at) != rip % PAGE_SIZE);
     cpu.code().jit.counts.foreign_returns += u64::from(foreign);
     continue_at(cpu, (!foreign).then_some(site), rip)
 }
 
-/// Goes on at `rip`, and sees to it that the jump gets there sooner the next time.
+/// Continues at `rip`, and requests that `site` be chained to the target.
 #[inline(always)]
 pub(super) fn continue_at(cpu: &mut Cpu, site: Option<&PatchSite>, rip: u64) -> BlockFlow {
     let Some(key) = cpu.block_key_at(rip) else {
@@ -130,7 +134,7 @@ pub(super) fn continue_at(cpu: &mut Cpu, site: Option<&PatchSite>, rip: u64) -> 
         if let Some(site) = site {
             cpu.code().jit.store().chain(site, target);
         }
-        // The block looks by itself whether the budget covers it.
+        // The block checks the budget itself.
         return super::start(cpu, target);
     }
     let block = cpu.code().blocks.find_fast(key);
@@ -142,7 +146,7 @@ pub(super) fn continue_at(cpu: &mut Cpu, site: Option<&PatchSite>, rip: u64) -> 
     control::enter_or_exit(cpu, block, rip)
 }
 
-/// Aims a jump at the instruction with `key`, if that spans two pages and can be compiled.
+/// Chains `site` to the instruction with `key`, if that spans two pages and can be compiled.
 #[inline(never)]
 fn chain_cross_page(cpu: &mut Cpu, site: &PatchSite, key: u64) {
     let is_user = cpu.cpl == 3;

@@ -1,8 +1,9 @@
-//! Flags that compiled code owes.
+//! Flag liveness analysis and deferred flags for JIT code.
 //!
-//! Most flags are replaced before anybody asks for them. But a handler may have to take over in between,
-//! because an access to memory fails, and whoever it calls sees them. As that is rare, the flags are computed
-//! then, from what the operations have left in the registers.
+//! Most flags are overwritten before they are read, and need not be stored. But an op in between
+//! may fall back to the interpreter, for example for a page fault, and the guest's handler then
+//! sees them. Because that is rare, such flags are recomputed at the fallback from the values left
+//! in the registers.
 
 use super::arith::ShiftKind;
 use super::binary::BinaryKind;
@@ -15,33 +16,33 @@ use crate::lower::OperandForm;
 use crate::op::Op;
 use crate::word::OperandInt;
 
-/// What becomes of the flags that an operation sets.
+/// How the flags that an op sets are handled.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum FlagLiveness {
-    /// They are stored.
+    /// The flags may be read, so they are stored.
     Live,
-    /// They are computed if a handler takes over.
+    /// The flags are computed only on a fallback to the interpreter.
     Deferred,
-    /// Nobody sees them.
+    /// The flags are never observed.
     Dead,
 }
 
-/// An operation whose flags are owed.
+/// An op whose flags are computed only on a fallback.
 #[derive(Clone, Copy)]
 pub(super) struct DeferredFlags {
     jit_op: JitOp,
     op: Op,
 }
 
-/// Registers of the guest, a bit for each.
+/// A bit set of guest general registers.
 type RegisterSet = u16;
 
 fn register(offset: u8) -> RegisterSet {
     1 << (offset / 8)
 }
 
-/// What becomes of the flags of operations in a row. Those for whose index `is_safe` holds never need their
-/// handlers, whatever they are.
+/// Computes the flag liveness of a sequence of ops. `is_safe` identifies ops that never fall back,
+/// even though their kind can.
 pub(super) fn analyze(
     jit_ops: &[Option<JitOp>],
     ops: &[Op],
@@ -62,14 +63,15 @@ pub(super) fn analyze(
         } else if jit_op.sets_flags() {
             live = false;
         } else if jit_op.changes_flags() {
-            // What is stored of some flags is stored beside the others.
+            // A partial flag update merges with the stored flags, so the earlier ones must be
+            // stored too.
             live |= liveness[index] == FlagLiveness::Live;
         }
     }
     liveness
 }
 
-/// What becomes of the flags of operation `index`, which nobody asks for but handlers that take over.
+/// Classifies the flags of op `index`, given that only a fallback could observe them.
 fn classify(
     index: usize,
     jit_ops: &[Option<JitOp>],
@@ -96,13 +98,15 @@ fn classify(
     result
 }
 
-/// The registers by which the flags of an operation can be computed behind it, if they can.
+/// The registers from which an op's flags can be recomputed afterwards, or `None` if that is
+/// impossible.
 fn recovery_registers(jit_op: JitOp, op: &Op) -> Option<RegisterSet> {
     let own = register(op.dst);
     match jit_op {
         JitOp::Binary(kind, form, _) => match form {
             OperandForm::RI => Some(own),
-            // The result and the second operand say what the first one was, unless it was the same.
+            // The first operand can be derived from the result and the second operand, unless they
+            // are the same register.
             OperandForm::RR if kind.is_logic() && kind.writes() => Some(own),
             OperandForm::RR if kind.writes() && register(op.src) == own => None,
             OperandForm::RR => Some(own | register(op.src)),
@@ -118,7 +122,7 @@ fn recovery_registers(jit_op: JitOp, op: &Op) -> Option<RegisterSet> {
     }
 }
 
-/// The registers that an operation may change.
+/// The registers that an op may change.
 pub(super) fn clobbers(jit_op: JitOp, op: &Op) -> RegisterSet {
     const STACK: RegisterSet = 1 << gpr::RSP;
     match jit_op {
@@ -174,8 +178,7 @@ pub(super) fn clobbers(jit_op: JitOp, op: &Op) -> RegisterSet {
     }
 }
 
-/// What is owed where the handler of operation `index` takes over, in the order in which it is to be
-/// computed.
+/// The deferred flags to compute, in order, when op `index` falls back to the interpreter.
 pub(super) fn deferred_before(
     index: usize,
     liveness: &[FlagLiveness],
@@ -205,7 +208,7 @@ pub(super) fn deferred_before(
 }
 
 impl DeferredFlags {
-    /// Sets the flags as the operation would have. Doing so again changes nothing.
+    /// Sets the flags as the op would have. Idempotent.
     pub(super) fn materialize(&self, cpu: &mut Cpu) {
         let size = match self.jit_op {
             JitOp::Binary(_, _, size)
@@ -271,7 +274,7 @@ impl DeferredFlags {
                 return;
             }
             JitOp::Zero => LazyFlags::logic(own),
-            _ => unreachable!("its flags are stored"),
+            _ => unreachable!("the flags of this op are never deferred"),
         };
     }
 }

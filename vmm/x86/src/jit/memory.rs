@@ -1,21 +1,20 @@
-//! Memory for code.
+//! Executable memory for JIT code.
 //!
-//! All of it lies in one range of addresses that is reserved once, within reach of a relative jump from
-//! the handlers, which are this program's own code. A machine takes pieces of it as it compiles and gives
-//! them back when it forgets its code.
+//! One address range is reserved per process, close enough to chaosrun's own code for 32-bit
+//! relative jumps to reach the handlers. Code stores take chunks of it as they grow, and return
+//! them when they are flushed.
 //!
-//! The range is mapped twice: where code is executed nobody can write, and where it is written it can't be
-//! executed.
+//! The range is mapped twice (W^X): the executable mapping is not writable, and the writable one is
+//! not executable.
 
 use std::fs::File;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::sync::{Mutex, OnceLock};
 
-/// The size of a piece in bytes, which is that of a huge page of the host.
+/// The size of a chunk in bytes: one host huge page.
 pub(super) const CHUNK_SIZE: usize = 2 << 20;
 
-/// The largest range that is reserved, in bytes. It costs addresses only; what machines do not take is not
-/// backed by memory.
+/// The maximum size of the reserved range in bytes. Unused chunks consume only address space.
 const MAX_RANGE: usize = 1 << 30;
 
 /// The size of the range in a process with `address_space` bytes. Under `ulimit -v`, the two mappings must
@@ -36,33 +35,33 @@ fn address_space() -> u64 {
     limit.rlim_cur
 }
 
-/// How far a relative jump reaches, less than it does so that the program's own size need not be known.
+/// The range of a 32-bit relative jump, minus a margin for the size of chaosrun's own code.
 const JUMP_RANGE: usize = (1 << 31) - (1 << 28);
 
-/// The range, and the pieces of it that nobody has.
+/// The reserved range and its free chunks.
 struct ChunkPool {
-    /// Where code is executed.
+    /// The start of the executable mapping.
     start: usize,
-    /// Where it is written.
+    /// The start of the writable mapping.
     writable: usize,
     free: Mutex<Vec<usize>>,
 }
 
 static POOL: OnceLock<Option<ChunkPool>> = OnceLock::new();
 
-/// A piece of memory of [`CHUNK_SIZE`] bytes for code.
+/// A chunk of executable memory of [`CHUNK_SIZE`] bytes.
 pub(super) struct CodeChunk {
     start: *mut u8,
     index: usize,
 }
 
-// SAFETY: the piece is its owner's alone.
+// SAFETY: a chunk has a single owner.
 unsafe impl Send for CodeChunk {}
-// SAFETY: a shared piece gives out its address only.
+// SAFETY: a shared reference exposes only the chunk's address.
 unsafe impl Sync for CodeChunk {}
 
 impl CodeChunk {
-    /// A piece, unless all are taken or the host has none to give.
+    /// Takes a free chunk. Returns `None` if none is left or the host refuses executable memory.
     pub(super) fn take() -> Option<Self> {
         let pool = POOL.get_or_init(ChunkPool::reserve).as_ref()?;
         let index = pool.free.lock().ok()?.pop()?;
@@ -70,16 +69,16 @@ impl CodeChunk {
         Some(Self { start, index })
     }
 
-    /// Asks the host to have it in one huge page from now on: a cluster executes more pages than the host's
-    /// TLB has entries. Linux can since 6.1, and nothing but speed depends on it.
+    /// Asks the host to back the chunk with a huge page, because a cluster's JIT code spans more
+    /// pages than the host's TLB holds. This needs Linux 6.1 and affects only speed.
     pub(super) fn make_huge(&self) {
         /// See madvise(2); not all C libraries name it.
         const MADV_COLLAPSE: i32 = 25;
-        // SAFETY: the piece is ours, and its content stays.
+        // SAFETY: the chunk is owned by `self`, and the call preserves its content.
         unsafe { libc::madvise(self.start.cast(), CHUNK_SIZE, MADV_COLLAPSE) };
     }
 
-    /// Its first byte, where it is executed.
+    /// The start of the chunk in the executable mapping.
     pub(super) fn start(&self) -> *mut u8 {
         self.start
     }
@@ -91,30 +90,31 @@ impl Drop for CodeChunk {
             && let Ok(mut free) = pool.free.lock()
         {
             let written = pool.writable + self.index * CHUNK_SIZE;
-            // SAFETY: the piece is ours; its content goes back to the host.
+            // SAFETY: the chunk is owned by `self`; the call releases its memory to the host.
             unsafe { libc::madvise(written as *mut _, CHUNK_SIZE, libc::MADV_REMOVE) };
             free.push(self.index);
         }
     }
 }
 
-/// Writes code.
+/// Writes code to the executable address `at`, through the writable mapping.
 ///
 /// # Safety
-/// `at` is in a piece with room for the bytes, and nobody executes them.
+/// The destination must lie within a chunk, and no thread may be executing it.
 pub(super) unsafe fn write(at: *const u8, bytes: &[u8]) {
     let pool = POOL.get().and_then(Option::as_ref);
-    let pool = pool.expect("a piece was taken");
+    let pool = pool.expect("the pool exists once a chunk has been taken");
     let written = (at as usize - pool.start + pool.writable) as *mut u8;
-    // SAFETY: the caller's promise, for the other mapping of the same memory.
+    // SAFETY: guaranteed by the caller; both mappings cover the same memory.
     unsafe { std::ptr::copy_nonoverlapping(bytes.as_ptr(), written, bytes.len()) };
 }
 
 impl ChunkPool {
-    /// Reserves the range near the program. A hardened host may not give memory for code; the interpreter
-    /// does without.
+    /// Reserves the range near chaosrun's code. A hardened host may refuse executable memory, in
+    /// which case only the interpreter runs.
     fn reserve() -> Option<Self> {
-        // SAFETY: a new file, which nobody else has; the name is for people who look at mappings.
+        // SAFETY: the descriptor is new and has no other owner. The name only appears in
+        // `/proc/self/maps`.
         let file = unsafe {
             let file = libc::memfd_create(c"chaosrun-code".as_ptr(), libc::MFD_CLOEXEC);
             (file >= 0).then(|| OwnedFd::from_raw_fd(file))?
@@ -125,14 +125,14 @@ impl ChunkPool {
         let writable = libc::PROT_READ | libc::PROT_WRITE;
         let written = map(&file, range, std::ptr::null_mut(), writable, 0)?;
         let program = Self::reserve as *const () as usize;
-        // Below the program there is usually nothing, above it is the heap.
+        // The addresses below the executable are usually free; the heap is above it.
         let below = (1..8).map(|n| program.checked_sub(range + n * (1 << 27)));
         let above = (1..8).map(|n| program.checked_add(n * (1 << 27)));
         let mut hints = below.chain(above).flatten();
         let found = hints
             .find_map(|hint| Self::reserve_at(hint & !(CHUNK_SIZE - 1), range, program, &file));
         let Some(start) = found else {
-            // SAFETY: the mapping was just made, and nobody knows of it.
+            // SAFETY: the mapping was just created and is unused.
             unsafe { libc::munmap(written as *mut _, range) };
             return None;
         };
@@ -143,7 +143,7 @@ impl ChunkPool {
         })
     }
 
-    /// Where the range is executed, if it can be near the program there.
+    /// Tries to create the executable mapping at `hint`, within jump range of `program`.
     fn reserve_at(hint: usize, range: usize, program: usize, file: &File) -> Option<usize> {
         let protection = libc::PROT_READ | libc::PROT_EXEC;
         let first = map(
@@ -157,7 +157,7 @@ impl ChunkPool {
             .abs_diff(program)
             .max((first + range).abs_diff(program));
         if far > JUMP_RANGE || !first.is_multiple_of(CHUNK_SIZE) {
-            // SAFETY: the mapping was just made, and nobody knows of it.
+            // SAFETY: the mapping was just created and is unused.
             unsafe { libc::munmap(first as *mut _, range) };
             return None;
         }
@@ -165,7 +165,7 @@ impl ChunkPool {
     }
 }
 
-/// Maps all of the range.
+/// Maps the whole range.
 fn map(
     file: &File,
     range: usize,
@@ -174,7 +174,7 @@ fn map(
     more: i32,
 ) -> Option<usize> {
     let flags = libc::MAP_SHARED | libc::MAP_NORESERVE | more;
-    // SAFETY: a new mapping at an address where there is none.
+    // SAFETY: the call creates a new mapping and never replaces an existing one.
     let start = unsafe { libc::mmap(hint, range, protection, flags, file.as_raw_fd(), 0) };
     (start != libc::MAP_FAILED).then_some(start as usize)
 }
@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn executable_mapping_is_not_writable() {
-        let chunk = CodeChunk::take().expect("this host gives memory for code");
+        let chunk = CodeChunk::take().expect("the host provides executable memory");
         // MOV EAX, 7 and RET.
         // SAFETY: the piece is new.
         unsafe { write(chunk.start(), &[0xb8, 7, 0, 0, 0, 0xc3]) };

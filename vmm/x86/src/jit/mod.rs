@@ -1,80 +1,83 @@
-//! Compiling blocks that are executed often to the host's own instructions.
+//! The JIT: compiles frequently executed basic blocks to host x86-64 code.
 //!
-//! The code of an operation does the same to the CPU's state as its handler does, or jumps
-//! to the handler: everything that is rare or goes wrong is left to the interpreter. The two meet in the
-//! operations: the handler of an operation that was compiled is replaced by its code, so that whoever
-//! dispatches need not know. While compiled code runs, some of the guest's registers are in the host's
-//! ([`pinned`]), and flags are not stored that nobody will ask for ([`liveness`]). A block pays for its
-//! instructions when it starts, as it does when it is interpreted. So when a block is compiled changes
-//! nothing but the time that it takes.
+//! The code of each op either has exactly the effect of its interpreter handler, or jumps to that
+//! handler. Rare cases and faults always go to the interpreter. Compiling a block replaces its ops'
+//! handler pointers with entry points into the code, so dispatch is the same for both. A block is
+//! charged to the instruction budget on entry, as in the interpreter. When a block is compiled
+//! therefore affects only speed.
 //!
-//! What is usual takes no jump, since the host foresees few of them in as much code as a kernel is:
-//! accesses to memory are translated in line ([`access`]), and what is rare lies elsewhere.
+//! - Some guest registers are [`pinned`] to host registers, and dead flags are not stored
+//!   ([`liveness`]).
+//! - The common path takes few jumps, because the host predicts them poorly in a working set the
+//!   size of a kernel. Memory accesses are translated inline ([`access`]), and rare cases are in
+//!   cold code.
+//! - Hot blocks are recompiled together with their usual successors as a [`trace`].
+//! - JIT code is independent of any machine. Machines share it through the [`store`], and each has
+//!   its own page bindings ([`bind`]). Code finds per-machine data through tables in the `Cpu`.
+//! - Blocks are chained. A jump within a page needs no check, because a page's code is valid or
+//!   invalid as a whole. A jump to another page checks in the [`FastTlb`](crate::tlb::FastTlb) that
+//!   the expected store page is mapped at the target.
 //!
-//! Blocks that are executed still more often are compiled once more, together with those that usually follow
-//! them: see [`trace`].
+//! `docs/design/jit.md` has an overview.
 //!
-//! The code belongs to no machine: see [`store`] for what machines share, and [`bind`] for what each has of
-//! its own. Where code needs what is the machine's, it looks for it in tables of the CPU.
+//! # Invalidation
 //!
-//! Blocks jump to each other directly. A jump within a page is good as long as the block that it is in,
-//! because the code of a page stays good or goes as a whole. A jump to another page looks whether the
-//! page of the store that it is aimed at is where it goes ([`FastTlb`](crate::tlb::Shortcuts)).
+//! A guest page is unbound when its decoded bytes are written. References to its code are not
+//! searched for and removed. Instead, each kind of reference is safe for its own reason. A new
+//! table that outlives a page must be added to this list.
 //!
-//! # What outlives a page, and why what is found there is right
-//!
-//! A page of the machine's memory is unbound when what was decoded of it is written to. What leads to its
-//! code, or to what is known of it, is not looked for; each has its own reason why nobody is led astray:
-//!
-//! - **Code** stays where it is until the store is forgotten as a whole, which happens while nobody
-//!   executes any; whoever may execute some has the store's gate and has compared the generation
-//!   ([`store`]). A place in the store, a page's number there and a position, is not given out twice in a
-//!   generation, and belongs to a content that does not change: equal bytes for all who share the page, or
-//!   what one machine has decoded. So a place has one block at most, and that is right for whoever is bound
-//!   to the page.
-//! - **`bound` and `holders`** say the same in two directions and are changed together ([`JitBindings::unbind`]). A
-//!   page that is not bound has place 0, where nothing is.
-//! - **Aimed jumps** ([`PatchSite`]) of a page to itself are executed in that page only, which is bound then;
-//!   all others need a shortcut.
-//! - **Shortcuts** to code go with their entries of the TLB, and when their page is unbound, before the
-//!   next block is executed (`Cpu::sync_bindings`).
-//! - **An instruction that spans two pages** has its place in the first, and needs a shortcut to the second
-//!   ([`JitBindings::bridge`]).
-//! - **A trace** has the place of its first block. It goes on into another page, and back, only where it has
-//!   seen a shortcut since it was entered, and no handler leads into it.
-//! - **Sites** live as long as their code, and so do the **aims** that wait, which go with the store.
-//! - **Landings** and **targets** ([`JumpCache`]) may be of any page, bound or not. A landing is nothing but
-//!   a jump that needs a shortcut, and a target has its place beside its code.
-//! - **`blocks`** has the machine's blocks by the numbers of code that is being executed; those of a page
-//!   that was unbound are taken out before a page is bound, and compiled code asks only for blocks of its
-//!   own page, which is bound; one that nobody has asked for before is decoded.
-//! - **`adopted`** has valid blocks only ([`JitBindings::invalidate`]). A block gets code that was made from a
-//!   block of the same [shape](crate::block::Shape) at the same place: all bytes that a block depends on
-//!   are decoded ones.
-//! - **Handlers** in the operations of a block that is not valid lead to code that may be gone. Such a
-//!   block is not started: links and the cache of blocks look whether it is valid, and whoever overwrites
-//!   code leaves the block that it is in behind the instruction that did it, before anything looks at it
-//!   again.
-//! - **Links** of blocks are looked at when they are followed: whether the block is valid, and out of the
-//!   page, whether it has the right key.
-//! - **`leave`** of the CPU, which asks for a block to be left, is cleared before a block is looked for:
-//!   who wrote to code in between, as a walk of the page tables does or the delivery of an interrupt, was
-//!   in none. What was found while that happened is looked for again, since it may be what was overwritten.
-//! - **`code_place`** of the CPU is found anew when it enters a page, when code was bound, and before each
-//!   chain of blocks, which ends when code was overwritten.
-//! - **What memory has noted** as overwritten ([`CpuMemory::take_overwritten`](crate::Memory)) is dropped by
-//!   the CPU that wrote it, as part of the write, and before anything is executed by the CPU that runs
-//!   next, if a device wrote it or an interrupt was delivered. Nobody else writes while a CPU runs, for
-//!   memory is lent to that. Memory that has forgotten what was decoded of it
-//!   ([`forget_code`](crate::Memory::forget_code)), or is another one, goes by another number than the
-//!   cache, which drops everything then ([`CodeCache::follow`]).
-//! - **`lost`** and the counts decide what is worth while.
-//! - Several CPUs of a machine run one at a time, and each compares bindings and generation when it begins.
-//!   Several machines share the store alone, which is changed under its lock, and code, under its gate.
+//! - **Code** stays in place until the whole store is flushed, which happens only while no thread
+//!   executes any. A thread that executes code holds the store's execution lock and has compared
+//!   the generation ([`store`]). A store address (page number and offset) is never reused within a
+//!   generation, and its content is immutable: identical bytes for all who share the page, or the
+//!   bytes that one machine decoded. So a store address has at most one block, which is correct for
+//!   every guest page bound to it.
+//! - **`bound` and `guest_pages`** are inverses and are updated together ([`JitBindings::unbind`]).
+//!   An unbound page maps to store page 0, which is empty.
+//! - **Chained jumps** ([`PatchSite`]) within a page execute only in that page, which is then
+//!   bound. All others need a fast TLB code entry.
+//! - **Fast TLB code entries** are cleared with their TLB entries, and before the next block after
+//!   their page is unbound (`Cpu::sync_bindings`).
+//! - **An instruction that spans two pages** has its store address in the first page, and needs a
+//!   code entry for the second ([`JitBindings::compile_cross_page`]).
+//! - **A trace** has the store address of its first block. It enters another page, and returns from
+//!   it, only after checking that page's code entry since the trace was entered. The interpreter
+//!   never enters a trace in the middle.
+//! - **Patch sites** live as long as their code. So do **pending patches**, which are dropped with
+//!   the store.
+//! - **Return cache and jump cache entries** ([`JumpCache`]) may refer to any page, bound or not. A
+//!   landing pad is just a jump that needs a code entry, and a jump cache entry carries its store
+//!   address for verification.
+//! - **`blocks`** maps store block numbers to the machine's decoded blocks. Entries of an unbound
+//!   page are removed before any page is bound, and JIT code looks up only blocks of its own page,
+//!   which is bound. A missing block is decoded on demand.
+//! - **`attached`** holds only valid blocks ([`JitBindings::invalidate`]). A block gets only code
+//!   compiled from a block with the same [shape](crate::block::BlockShape) and store address, and
+//!   all bytes that a block depends on are marked as decoded.
+//! - **Handler pointers** in an invalid block may refer to freed code. Such a block is never
+//!   entered: links and the block cache check validity, and an instruction that overwrites code
+//!   ends its block immediately.
+//! - **Block links** are checked when they are followed: the target must be valid and, if it is in
+//!   another page, have the expected key.
+//! - **`Cpu::exit_block`** is cleared before each block lookup, because a write to code between
+//!   blocks (by a page walk or an interrupt delivery) has no block to end. If the lookup itself
+//!   overwrites code, it is repeated.
+//! - **`Cpu::store_delta`** is recomputed on entering a page, after binding a page, and before each
+//!   chain of blocks. Overwriting code ends the chain.
+//! - **Overwritten pages** ([`GuestMemory::take_overwritten`](crate::GuestMemory)) are invalidated
+//!   as part of the write if a CPU wrote them. After a write by a device or an interrupt injection,
+//!   the next CPU to run invalidates them first. Nothing else can write while a CPU runs, because
+//!   the CPU borrows the memory. A different memory, or one after
+//!   [`forget_code`](crate::GuestMemory::forget_code), has a cache ID that does not match, so the
+//!   cache is flushed ([`CodeCache::sync`]).
+//! - **`unbind_counts`** and the execution counters are only heuristics.
+//! - The vCPUs of a machine run one at a time, and each compares the binding epoch and the
+//!   generation when it starts. Machines share only the store, whose metadata is guarded by its
+//!   mutex and whose code by its execution lock.
 
 #![expect(
     clippy::useless_conversion,
-    reason = "the assembler converts registers that are numbers already"
+    reason = "dynasm converts register numbers that already have the right type"
 )]
 
 mod access;
@@ -124,13 +127,13 @@ pub(crate) use state::JitState;
 pub use stats::JitStats;
 pub use store::CodeStore;
 
-/// The key of the mode that code is compiled for: a place has one block, and nothing compiled is executed in
-/// another mode, as every change of the mode goes by way of the run loop.
+/// The key of the only mode that is compiled, 64-bit mode. A store address therefore has one block.
+/// JIT code never runs in another mode, because every mode change goes through the run loop.
 pub(crate) const MODE: u64 = CpuMode::LONG.key();
 
 impl Cpu {
-    /// The code for the block with `key`, which is at `linear` in the page that is executed. The machine
-    /// need not have decoded it.
+    /// Returns the JIT code for the block with `key`, at `linear` in the current code page. The
+    /// machine need not have decoded the block.
     #[inline]
     pub(crate) fn compiled_at(&mut self, linear: u64, key: u64) -> Option<JumpTarget> {
         let store_addr = linear.wrapping_add(self.store_delta);
@@ -142,7 +145,7 @@ impl Cpu {
     #[inline(never)]
     fn find_in_store(&mut self, store_addr: u64, key: u64) -> Option<JumpTarget> {
         let code = self.code();
-        // SAFETY: it is a block of the cache.
+        // SAFETY: the block is in the cache.
         let is_cold = |block: *const BasicBlock| unsafe { (*block).jit_countdown.get() != 0 };
         if store_addr < PAGE_SIZE
             || code.jit.threshold() == 0
@@ -155,7 +158,7 @@ impl Cpu {
         Some(target)
     }
 
-    /// Compiles a block that has been executed often enough.
+    /// Compiles a block that has reached the JIT threshold.
     #[cold]
     #[inline(never)]
     pub(crate) fn compile(&mut self, block: *const BasicBlock) {
@@ -166,12 +169,12 @@ impl Cpu {
     }
 }
 
-/// Enters a block of the store.
+/// Enters JIT code at `target`.
 pub(crate) fn start(cpu: &mut Cpu, target: JumpTarget) -> BlockFlow {
     type Start = extern "sysv64-unwind" fn(&mut Cpu, *const u8) -> BlockFlow;
-    let stubs = stubs::stubs().expect("what is in the store was compiled");
-    // SAFETY: the stub is a function of this type, and the target an entry of the code that the CPU has
-    // entered.
+    let stubs = stubs::stubs().expect("the stubs exist once any code is compiled");
+    // SAFETY: the stub is a function of this type, and the target is an entry point in the store
+    // whose execution lock the CPU holds.
     let start = unsafe { std::mem::transmute::<usize, Start>(stubs.start) };
     start(cpu, target.entry)
 }

@@ -1,8 +1,9 @@
-//! The guest's MXCSR, which is the host's from the first instruction of floating point on until compiled code
-//! is left (Intel SDM vol. 1, 10.2.3).
+//! Switching MXCSR in JIT code. The guest's MXCSR is loaded into the host at the first
+//! floating-point instruction, and stays until JIT code exits (Intel SDM vol. 1, 10.2.3).
 //!
-//! It may round in any way and flush denormals, as programs that were linked with `-ffast-math` have it.
-//! Whoever unmasks an exception is left to the interpreter. Functions never see any but the usual modes.
+//! The guest may use any rounding mode and flush denormals, as programs linked with `-ffast-math`
+//! do. If it unmasks an exception, its floating-point instructions fall back to the interpreter.
+//! Rust code always runs with the default modes.
 
 use dynasmrt::{DynasmApi, DynasmLabelApi, dynasm};
 
@@ -10,12 +11,12 @@ use super::emit::Asm;
 use super::field;
 use super::state::JitFeature;
 
-/// The masks of all exceptions. With nothing else it is MXCSR as it is after power-on, and while Rust runs.
+/// All exception masks. On its own, this is the default MXCSR, which Rust code requires.
 const MASKS: i32 = 0x1f80;
 /// Flush to zero, rounding control, and denormals are zeros.
 const MODES: i32 = 0xe040;
 
-/// See [`SharedStubs::floats`](super::stubs::Stubs::floats).
+/// Emits the stub [`SharedStubs::floats`](super::stubs::SharedStubs::floats).
 pub(super) fn load_guest(asm: &mut Asm) {
     dynasm!(asm
         ; .arch x64
@@ -25,7 +26,8 @@ pub(super) fn load_guest(asm: &mut Asm) {
         ; not edx
         ; test edx, MASKS
         ; jnz >fail
-        // With the guest's flags, since to raise one that is clear takes a host long.
+        // Load the guest's exception flags too, because hosts are slow to raise a flag that is
+        // clear.
         ; ldmxcsr DWORD [rdi + field::MXCSR]
         ; or BYTE [BYTE rdi + field::USABLE], JitFeature::Floats as i8
         ; ret
@@ -35,7 +37,8 @@ pub(super) fn load_guest(asm: &mut Asm) {
     );
 }
 
-/// In front of a call of a function: modes that are not the usual ones go back to the CPU.
+/// Before a call into Rust: if the guest uses non-default modes, saves its MXCSR and loads the
+/// default.
 pub(super) fn before_call(asm: &mut Asm) {
     if_non_default(asm, |asm| {
         dynasm!(asm
@@ -48,7 +51,7 @@ pub(super) fn before_call(asm: &mut Asm) {
     });
 }
 
-/// Behind it: the host has them again.
+/// After a call into Rust: reloads the guest's non-default MXCSR.
 pub(super) fn after_call(asm: &mut Asm) {
     if_non_default(
         asm,
@@ -56,8 +59,8 @@ pub(super) fn after_call(asm: &mut Asm) {
     );
 }
 
-/// Compiled code is left, behind [`before_call`]: the CPU gets the flags that the host has raised.
-/// Changes RAX.
+/// On exit from JIT code, after [`before_call`]: merges the exception flags that the host raised
+/// into the guest's MXCSR. Clobbers RAX.
 pub(super) fn leave(asm: &mut Asm) {
     dynasm!(asm
         ; .arch x64

@@ -1,5 +1,5 @@
-//! The code of what x86-64-v3 has beyond x86-64-v2: the host's own instructions, on
-//! [the same vector registers](super::vectors).
+//! JIT code generation for x86-64-v3 instructions. Each becomes the same host instruction, on [the
+//! same vector registers](super::vectors).
 
 use iced_x86::{Encoder, Instruction, Mnemonic, Register};
 
@@ -11,21 +11,21 @@ use crate::flags::{self, CF, SF, ZF};
 use crate::lower::{self, is_native};
 use crate::native::{InsnEffects, NativeOperand, RequiredFeature, host_has, set_memory_base};
 
-/// An instruction of the host, and what it does.
+/// An x86-64-v3 instruction that JIT code executes natively.
 #[derive(Clone, Copy)]
 pub(super) struct NativeOp {
     effects: InsnEffects,
-    /// The instruction on registers of the host, with its memory operand at RAX.
+    /// The instruction rewritten to host registers, with its memory operand at RAX.
     instruction: Instruction,
-    /// Its operand in memory.
+    /// The memory operand, if any.
     pub mem: Option<MemOperand>,
 }
 
-/// Whether there are only two kinds of flags: those that stay and those that are replaced as a whole.
+/// The supported sets of changed flags: none, or all arithmetic flags.
 const ALL_OR_NONE: [u64; 2] = [0, flags::ARITHMETIC];
 
 impl NativeOp {
-    /// The code of an instruction; `None` if its handler does it.
+    /// Prepares an instruction, or returns `None` if it stays with the interpreter.
     pub(super) fn of(ins: &Instruction) -> Option<Self> {
         if !is_native(ins) || !host_has(ins) {
             return None;
@@ -68,12 +68,12 @@ impl NativeOp {
         })
     }
 
-    /// Whether it replaces all arithmetic flags.
+    /// Whether the instruction overwrites all arithmetic flags.
     pub(super) fn sets_flags(&self) -> bool {
         self.effects.flags.0 != 0
     }
 
-    /// The general registers that it may change, a bit for each.
+    /// One bit per general register that the instruction may change.
     pub(super) fn changed_registers(&self) -> u16 {
         let operands = (0..).zip(self.effects.operands);
         operands.fold(0, |changed, (position, operand)| match operand {
@@ -88,7 +88,7 @@ impl NativeOp {
     fn code(&self) -> Vec<u8> {
         let mut encoder = Encoder::new(64);
         let encoded = encoder.encode(&self.instruction, 0);
-        encoded.expect("an instruction that was decoded can be encoded with other registers");
+        encoded.expect("a decoded instruction can be re-encoded with other registers");
         encoder.take_buffer()
     }
 }
@@ -131,7 +131,8 @@ impl Emitter<'_> {
         }
     }
 
-    /// The first operand of MULX wins if both results go to the same register. Flags stay as they are.
+    /// Stores the results to general registers, preserving the flags. The first operand of MULX
+    /// wins if both results go to the same register.
     fn store_operands(&mut self, op: &NativeOp) {
         for (position, operand) in (0..4).zip(op.effects.operands).rev() {
             if let NativeOperand::General(number) = operand
@@ -142,18 +143,18 @@ impl Emitter<'_> {
         }
     }
 
-    /// Stores the flags that the host's are.
+    /// Captures the flags after a native instruction.
     fn native_flags(&mut self, op: &NativeOp) {
         match op.effects.needs {
-            // What instructions of BMI leave undefined is clear.
+            // Clear the flags that BMI instructions leave undefined.
             RequiredFeature::Nothing => self.capture_only(CF | ZF | op.effects.flags.1 & SF),
             _ => self.capture_flags(),
         }
     }
 }
 
-/// The host's register for general operand `position`. An instruction that has three has none in memory at
-/// RAX.
+/// The host register for general operand `position`. The third one is RAX, which is free because an
+/// instruction with three register operands has no memory operand.
 fn general(effects: &InsnEffects, position: u8) -> u8 {
     let before = effects.operands[..position.into()].iter();
     [RCX, R11, RAX][before

@@ -1,4 +1,4 @@
-//! The code of operations that do not branch.
+//! JIT code generation for ops that do not branch.
 
 use dynasmrt::{DynasmApi, DynasmLabelApi};
 
@@ -19,10 +19,10 @@ const RBP: u8 = gpr::RBP as u8 * 8;
 const RSP: u8 = gpr::RSP as u8 * 8;
 
 impl Emitter<'_> {
-    /// Emits the code of operation `index`, which does not end the block.
+    /// Emits op `index`, which is not the block's terminator.
     pub(super) fn operation(&mut self, index: usize, jit_op: JitOp, liveness: FlagLiveness) {
         if let (JitOp::Shift(_, size), FlagLiveness::Deferred) = (jit_op, liveness) {
-            // That is lost otherwise.
+            // Save the input, which the deferred flags need and the shift destroys.
             let before = self.source(self.ops[index].dst, size, RAX);
             self.save(
                 before,
@@ -209,7 +209,7 @@ impl Emitter<'_> {
         }
     }
 
-    /// What the interpreter executes from its decoded form.
+    /// Instructions without a specialized interpreter handler.
     fn decoded_form(&mut self, index: usize, jit_op: JitOp, flags: bool) {
         match jit_op {
             JitOp::MultiplyPair { signed, by, size } => {
@@ -253,11 +253,12 @@ impl Emitter<'_> {
         }
     }
 
-    /// The stack.
+    /// Stack instructions.
     fn stack(&mut self, index: usize, jit_op: JitOp, flags: bool) {
         let op = self.ops[index];
         match jit_op {
-            // Other registers than RSP are pushed and popped in rows.
+            // Only PUSH RSP gets here; pushes and pops of other registers are emitted as a
+            // `StackRun`.
             JitOp::PushRegister => {
                 self.get(R11, op.src, 8);
                 let slots = self.reserve_push_slots(index, 1);
@@ -367,7 +368,7 @@ impl Emitter<'_> {
         self.capture_flags();
     }
 
-    /// RCX becomes the index of a bit.
+    /// Loads the bit index into RCX.
     fn bit_index(&mut self, index: usize, by_register: bool, size: u64) {
         let op = self.ops[index];
         if by_register {
@@ -392,7 +393,8 @@ impl Emitter<'_> {
         };
         self.address(&op, true);
         if by_register {
-            // The index reaches beyond the operand: so many operands, of so many bytes.
+            // The bit index can address memory outside the operand, so add the offset of the word
+            // that it selects.
             let (bits, bytes) = (size.trailing_zeros() + 3, size.trailing_zeros());
             self.bit_index(index, true, size);
             asm!(self, sar rcx, BYTE bits as i8; shl rcx, BYTE bytes as i8; add rax, rcx);
@@ -467,7 +469,7 @@ impl Emitter<'_> {
         }
     }
 
-    /// A constant of the operand's size, zero-extended.
+    /// Loads an immediate of `size` bytes, zero-extended.
     pub(super) fn immediate(&mut self, host: u8, value: u64, size: u64) {
         self.constant(host, value & u64::MAX >> (64 - 8 * size));
     }
@@ -488,7 +490,7 @@ impl Emitter<'_> {
         self.put(op.dst, host, to);
     }
 
-    /// INC or DEC, which leave CF as it is.
+    /// INC or DEC, which preserve CF.
     fn inc_dec(&mut self, index: usize, up: bool, memory: bool, size: u64, flags: bool) {
         if memory {
             self.load_own_host_address(index, MemAccess::Write, size);
@@ -506,7 +508,8 @@ impl Emitter<'_> {
         }
     }
 
-    /// An instruction on one register, by the opcode for a byte and its extension.
+    /// Emits a unary instruction on a guest register, given the opcode of its byte form and the
+    /// opcode extension.
     fn unary(&mut self, register: u8, size: u64, (opcode, extension): (u8, u8)) {
         self.change_register(register, size, |this, operand| {
             this.instruction(size, &[opcode | u8::from(size > 1)], extension, operand);
@@ -529,7 +532,7 @@ impl Emitter<'_> {
             self.guest_operand(op.src)
         };
         if size == 2 {
-            // The host's instruction is one of 4 bytes.
+            // The host instruction has a 4-byte operand size, so load the two bytes first.
             self.load(RAX, size, operand);
             operand = HostOperand::Host(RAX);
         }
@@ -538,12 +541,12 @@ impl Emitter<'_> {
         if to == RCX {
             self.get(RCX, op.dst, size);
         }
-        // CMOVcc, which clears the upper half of 64 bits also if the condition does not hold.
+        // CMOVcc, which clears the upper half of a 64-bit register even if the condition is false.
         self.instruction(size.max(4), &[0x0f, 0x40 | code], to, operand);
         self.put(op.dst, to, size);
     }
 
-    /// AL becomes whether the host's condition `code` holds: SETcc.
+    /// Emits SETcc AL with host condition `code`.
     pub(super) fn set(&mut self, code: u8) {
         self.asm.extend(&[0x0f, 0x90 | code, 0xc0]);
     }

@@ -1,4 +1,4 @@
-//! Jumps from compiled blocks to others, which are aimed once it is known where they lead.
+//! Block chaining: jumps between compiled blocks, which are patched once their target is known.
 
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering::Relaxed};
 
@@ -7,57 +7,62 @@ use super::memory;
 use crate::memory::PAGE_SIZE;
 use crate::tlb::FastTlb;
 
-/// How often a jump may be aimed: one that leads to many places is not worth it.
+/// The maximum number of times that a jump is patched. Chaining does not pay for a jump with many
+/// targets.
 const MAX_PATCHES: u8 = 8;
-/// In front of each entry is POP RCX. Calls lead there: they only tell the host where it will return to.
+/// POP RCX, which precedes every entry point. Guest calls are host CALLs to this byte: they only
+/// train the host's return predictor, so the pushed address is discarded.
 pub(super) const CALL_PROLOGUE: u8 = 0x59;
-/// As long as a jump, and a NOP together with the [`CALL_PROLOGUE`] behind it (Intel SDM vol. 2, NOP).
+/// Replaces a jump to the directly following block. These five bytes and that block's
+/// [`CALL_PROLOGUE`] form one NOP (Intel SDM vol. 2, NOP).
 const NOP: [u8; 5] = [0x66, 0x0f, 0x1f, 0x44, 0];
 const PAGE: u32 = PAGE_SIZE as u32;
 
-/// What is known of where a jump leads when it is compiled.
+/// The part of a jump's target that is known at compile time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StaticTarget {
-    /// To this place within the page.
+    /// This store address, in the same page.
     Near(u32),
-    /// To this position in whatever page is there.
+    /// This offset, in whichever page is mapped at the target.
     Position(u32),
-    /// Anywhere.
+    /// Nothing: the jump is indirect.
     Anywhere,
 }
 
-/// The operands by which a jump to another page looks whether it leads where it is aimed: the positions
-/// behind them.
+/// The location of the code that verifies the target of a jump to another page. Operands are given
+/// by the positions of their ends.
 #[derive(Clone, Copy)]
 pub(super) struct PageCheck {
-    /// The address of its first instruction.
+    /// The address of the check's first instruction.
     pub start: usize,
-    /// The distance from the target to the last byte of its page, unless the lead tells it.
+    /// For an indirect jump, the operand that holds the distance from the target to the last byte
+    /// of its page.
     pub distance: Option<usize>,
-    /// Where the shortcut to the target's page of the store is. The jump for other targets follows.
+    /// The operand that selects the fast TLB code entry of the target's store page. The jump taken
+    /// on a mismatch follows it.
     pub tlb_operand: usize,
 }
 
-/// See the module.
+/// A jump in JIT code that can be chained to another block.
 pub(crate) struct PatchSite {
-    /// What is known of where it leads.
+    /// The part of the target that is known statically.
     pub(super) target: StaticTarget,
-    /// The code of its block, from which positions count.
+    /// The start of the containing hot code. Positions are relative to it.
     pub(super) code: *const u8,
-    /// The address of the code that tries a jump to another page again, with RAX its target.
+    /// The address at which a jump to another page is retried, with the target in RAX.
     pub(super) retry: usize,
-    /// The position behind the jump.
+    /// The position of the end of the jump.
     jump_end: usize,
     /// The first byte of the jump.
     opcode: u8,
-    /// The bits of the target's address that the lead tells, for stubs.
+    /// The bits of the target address that are known statically. Read by stubs.
     pub(super) position_mask: u32,
-    /// What they are.
+    /// The value of the bits in `position_mask`.
     pub(super) position: u32,
     check: Option<PageCheck>,
-    /// How often it may be aimed yet.
+    /// How many more times the jump may be patched.
     pub(super) patches_left: AtomicU8,
-    /// The place that it is aimed at, or soon will be.
+    /// The store address that the jump is chained to, or for which a patch is pending.
     chained_to: AtomicU32,
 }
 
@@ -86,7 +91,8 @@ impl PatchSite {
         }
     }
 
-    /// Notes that it will be aimed at a place, unless it is, or has led to too many.
+    /// Records a request to chain to `store_addr`. Returns `false` if the jump is already chained
+    /// there or has been patched too often.
     pub(super) fn request_chain(&self, store_addr: u32) -> bool {
         let accepted = self.chained_to.load(Relaxed) != store_addr
             && self
@@ -99,33 +105,37 @@ impl PatchSite {
         accepted
     }
 
-    /// Whether it is a call of the host.
+    /// Whether the jump is a host CALL.
     pub(super) fn calls(&self) -> bool {
         self.opcode == CALL[0]
     }
 
-    /// Whether it is aimed at a place, or soon will be.
+    /// Whether the jump is chained to `store_addr`, or such a patch is pending.
     pub(super) fn is_chained_to(&self, store_addr: u32) -> bool {
         self.chained_to.load(Relaxed) == store_addr
     }
 
-    /// Lets it lead straight to the code of the block at a place.
+    /// Patches the jump to go directly to `entry`, the code of the block at `store_addr`.
     ///
     /// # Safety
-    /// Nobody executes the code of its block.
+    /// No thread may be executing the code that contains the jump.
     pub(super) unsafe fn chain(&self, store_addr: u32, entry: *const u8) {
         let matches_target = match self.target {
             StaticTarget::Near(near) => near == store_addr,
             StaticTarget::Position(position) => position == store_addr % PAGE,
             StaticTarget::Anywhere => true,
         };
-        assert!(matches_target, "a jump leads where it says");
-        // SAFETY: the caller's promise, and a site's positions are in its code.
+        assert!(
+            matches_target,
+            "chaining a jump to a target that it cannot have"
+        );
+        // SAFETY: guaranteed by the caller, and a site's positions lie within its code.
         unsafe {
             if let Some(check) = self.check {
                 if let Some(distance) = check.distance {
                     set_operand(self.code.add(distance), to_page_end(store_addr));
-                    // If it leads elsewhere from now on, nobody needs the site for that.
+                    // This was the last allowed patch, so a mismatch can go straight to the jump
+                    // cache.
                     if let (0, Some(stubs)) =
                         (self.patches_left.load(Relaxed), super::stubs::stubs())
                     {
@@ -142,7 +152,8 @@ impl PatchSite {
             }
             let end = self.code.add(self.jump_end);
             if self.opcode == JMP[0] {
-                // Blocks that follow each other are mostly compiled in that order.
+                // Consecutive blocks are usually compiled in order, so the jump can often become a
+                // fall-through.
                 if end.add(1) == entry {
                     return memory::write(end.sub(NOP.len()), &NOP);
                 }
@@ -153,38 +164,39 @@ impl PatchSite {
     }
 }
 
-/// Lets whoever comes to the entry `old` go on at `new`.
+/// Overwrites the entry point `old` with a jump to `new`.
 ///
 /// # Safety
-/// Nobody executes code, and nothing else leads to the first bytes of `old`.
+/// No thread may be executing JIT code, and no jump may target the inside of the first five bytes
+/// of `old`.
 pub(super) unsafe fn forward(old: *const u8, new: *const u8) {
-    // SAFETY: the caller's promise.
+    // SAFETY: guaranteed by the caller.
     unsafe {
         memory::write(old, JMP);
         set_jump(old.add(NOP.len()), new as usize);
     }
 }
 
-/// The distance from a place to the last byte of its page.
+/// The distance from a store address to the last byte of its page.
 pub(super) fn to_page_end(store_addr: u32) -> i32 {
     (PAGE - 1 - store_addr % PAGE) as i32
 }
 
-/// Sets the operand of 32 bits that ends at `behind`.
+/// Sets the 32-bit operand that ends at `end`.
 ///
 /// # Safety
-/// It is in code that nobody executes.
+/// The operand must be in JIT code that no thread is executing.
 unsafe fn set_operand(end: *const u8, value: i32) {
-    // SAFETY: the caller's promise.
+    // SAFETY: guaranteed by the caller.
     unsafe { memory::write(end.sub(4), &value.to_le_bytes()) };
 }
 
-/// Sets where a relative jump leads that ends at `behind`.
+/// Sets the target of the relative jump that ends at `end`.
 ///
 /// # Safety
-/// As [`set_operand`].
+/// As for [`set_operand`].
 pub(super) unsafe fn set_jump(end: *const u8, target: usize) {
     let distance = (target as i64).wrapping_sub(end as i64) as i32;
-    // SAFETY: the caller's promise.
+    // SAFETY: guaranteed by the caller.
     unsafe { set_operand(end, distance) };
 }

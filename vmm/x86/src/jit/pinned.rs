@@ -12,7 +12,7 @@ use super::vectors::VectorStubs;
 use super::{field, mxcsr, state};
 use crate::cpu::gpr;
 
-/// The encodings of registers of the host that functions leave as they were, but for RSI and R8.
+/// Encodings of the host registers used for pinning. All except RSI and R8 are callee-saved.
 const RBX: u8 = 3;
 const RBP: u8 = 5;
 const RSI: u8 = 6;
@@ -20,10 +20,11 @@ const R8: u8 = 8;
 const R12: u8 = 12;
 const R13: u8 = 13;
 const R14: u8 = 14;
-/// The host's register that holds RSP.
+/// The host register that holds the guest's RSP.
 pub(super) const STACK: u8 = 15;
 
-/// Registers of the guest, and of the host. What is used most in 32 bits needs no prefix.
+/// Pairs of guest and host register. The guest registers most used at 32 bits get host registers
+/// that need no REX prefix.
 const PINNED: [(usize, u8); 8] = [
     (gpr::RAX, RBX),
     (gpr::RDX, RSI),
@@ -35,25 +36,27 @@ const PINNED: [(usize, u8); 8] = [
     (gpr::RSP, STACK),
 ];
 
-/// The host's register that holds the guest's one at a byte offset, or the one whose part is there.
+/// The host register pinned to the guest register that contains byte offset `offset`, if any.
 pub(super) fn pinned_register(offset: u8) -> Option<u8> {
     let mut homes = PINNED.iter();
     let found = homes.find(|(register, _)| *register == usize::from(offset / 8));
     found.map(|(_, host)| *host)
 }
 
-/// How many host addresses a [trace](super::trace) can keep; an even number, for the stack's alignment.
+/// The number of host pointers that a [trace](super::trace) can cache. It is even, to keep the
+/// stack aligned.
 pub(super) const POINTERS: usize = 8;
-/// They are on top of the host's stack.
+/// The cached host pointers, which live on top of the host stack.
 pub(super) type CachedPointers = [usize; POINTERS];
 
-/// Where one of them is.
+/// The stack slot of cached pointer `number`.
 pub(super) fn pointer(number: u8) -> HostOperand {
     const RSP: u8 = 4;
     HostOperand::At(RSP, 8 * i32::from(number))
 }
 
-/// Begins code that is called as a function, with RDI the CPU. RAX stays.
+/// Emits the prologue of JIT code, which is called as a function with the CPU in RDI. Preserves
+/// RAX.
 pub(super) fn enter(asm: &mut Asm) {
     dynasm!(asm
         ; .arch x64
@@ -76,8 +79,8 @@ pub(super) fn enter(asm: &mut Asm) {
     }
 }
 
-/// Puts everything where it was when [`enter`] was called, adds floating-point flags that the host has raised
-/// to the guest's, and makes the CPU, R11 and RDX the arguments of a function.
+/// Emits the epilogue: undoes [`enter`], merges the host's floating-point exception flags into the
+/// guest's MXCSR, and sets up the CPU, R11 and RDX as the arguments of a tail call.
 pub(super) fn leave(asm: &mut Asm, vectors: VectorStubs) {
     vectors.before_call(asm);
     mxcsr::leave(asm);
@@ -102,7 +105,7 @@ pub(super) fn leave(asm: &mut Asm, vectors: VectorStubs) {
     );
 }
 
-/// Moves the registers and the budget from the CPU to their homes.
+/// Loads the pinned registers and the budget from the `Cpu` struct.
 pub(super) fn load(asm: &mut Asm) {
     dynasm!(asm ; .arch x64 ; mov r9, QWORD [BYTE rdi + field::BUDGET]);
     for (register, host) in PINNED {
@@ -110,7 +113,7 @@ pub(super) fn load(asm: &mut Asm) {
     }
 }
 
-/// The other way round.
+/// Stores the pinned registers and the budget to the `Cpu` struct.
 pub(super) fn store(asm: &mut Asm) {
     dynasm!(asm ; .arch x64 ; mov QWORD [BYTE rdi + field::BUDGET], r9);
     for (register, host) in PINNED {

@@ -1,31 +1,31 @@
-//! Room for code, piece by piece.
+//! A growable region of executable memory, allocated in chunks.
 
 use super::memory::{self, CHUNK_SIZE, CodeChunk};
 
-/// No code of a block or a trace is longer than that.
+/// The maximum size in bytes of the hot or cold code of one block or trace.
 pub(super) const MAX_CODE_SIZE: usize = 16 << 10;
 
-/// The most pieces of memory that a region of one machine takes.
+/// The maximum number of chunks in one region.
 const MAX_CHUNKS: usize = 24;
 
-/// With so many bytes of code a piece is likely to be filled, and worth a huge page.
+/// Once a chunk holds this many bytes, it is likely to fill up and is worth a huge page.
 const HUGE_PAGE_THRESHOLD: usize = 256 << 10;
 
-/// Where code is put.
+/// A bump allocator for JIT code.
 #[derive(Default)]
 pub(super) struct CodeRegion {
     chunks: Vec<CodeChunk>,
-    /// Bytes of the last piece that are in use.
+    /// Bytes in use in the last chunk.
     used: usize,
 }
 
 impl CodeRegion {
-    /// Whether there will be no more pieces.
+    /// Whether the region has reached [`MAX_CHUNKS`].
     pub(super) fn is_full(&self) -> bool {
         self.chunks.len() >= MAX_CHUNKS
     }
 
-    /// Room for the longest code of a block.
+    /// Ensures room for [`MAX_CODE_SIZE`] bytes and returns their address.
     pub(super) fn reserve(&mut self) -> Option<*mut u8> {
         if self.chunks.is_empty() || self.used + MAX_CODE_SIZE > CHUNK_SIZE {
             if self.is_full() {
@@ -34,15 +34,15 @@ impl CodeRegion {
             self.chunks.push(CodeChunk::take()?);
             self.used = 0;
         }
-        // SAFETY: `used` is within the piece.
+        // SAFETY: `used` is within the chunk.
         Some(unsafe { self.chunks.last()?.start().add(self.used) })
     }
 
-    /// Puts code where [`Self::reserve`] said.
+    /// Writes code at the address that [`Self::reserve`] returned.
     pub(super) fn fill(&mut self, code: &[u8]) {
-        let chunk = self.chunks.last().expect("`place` was called");
+        let chunk = self.chunks.last().expect("`reserve` must be called first");
         assert!(code.len() <= MAX_CODE_SIZE);
-        // SAFETY: `place` left room for the longest code, which nobody executes yet.
+        // SAFETY: `reserve` left room for the code, and no thread executes it yet.
         unsafe {
             memory::write(chunk.start().add(self.used), code);
         }

@@ -1,7 +1,8 @@
-//! The code of SSE instructions: the host executes them as they are, on [the same registers](super::vectors).
+//! JIT code generation for SSE instructions. Each becomes the same host instruction, on [the same
+//! registers](super::vectors).
 //!
-//! What they read and write is told by the [`SimdShape`] that the interpreter goes by, too. Those of floating
-//! point are executed under [the guest's MXCSR](super::mxcsr).
+//! Operands are described by the [`SimdShape`] that the interpreter also uses. Floating-point
+//! instructions run under [the guest's MXCSR](super::mxcsr).
 
 use dynasmrt::DynasmApi;
 use iced_x86::{
@@ -17,56 +18,58 @@ use crate::exec::operand::offset;
 use crate::lower;
 use crate::simd::{self, ImplicitSource, SimdOutput, SimdShape};
 
-/// What hosts of different makes compute differently (Intel SDM vol. 2, RCPPS and DPPS).
+/// Not compiled, because their results differ between CPU vendors (Intel SDM vol. 2, RCPPS and
+/// DPPS).
 const VENDOR_SPECIFIC: [Mnemonic; 6] = {
     use Mnemonic::*;
     [Rcpps, Rcpss, Rsqrtps, Rsqrtss, Dpps, Dppd]
 };
 
-/// What is about MXCSR itself, has an operand that is not named, or belongs to MMX by its other form.
+/// Not compiled, because they access MXCSR itself, have an implicit memory operand, or have a form
+/// that uses MMX registers.
 const SPECIAL: [Mnemonic; 5] = {
     use Mnemonic::*;
     [Ldmxcsr, Stmxcsr, Maskmovdqu, Cvtpi2ps, Cvtpi2pd]
 };
 
-/// An instruction, by the parts of its encoding (Intel SDM vol. 2, 2.1).
+/// An SSE instruction, split into the fields of its encoding (Intel SDM vol. 2, 2.1).
 #[derive(Clone, Copy)]
 pub(super) struct SseOp {
     prefix: Option<u8>,
-    /// The byte behind 0F of the opcodes that have three.
+    /// The byte after 0F in a three-byte opcode.
     escape: Option<u8>,
     opcode: u8,
-    /// Whether it has REX.W.
+    /// Whether REX.W is set.
     is_wide: bool,
-    /// What the field `reg` of ModRM stands for.
+    /// The operand in the `reg` field of ModRM.
     register: ModRmField,
-    /// What the field `r/m` does, if that is no memory.
+    /// The operand in the `r/m` field, unless that is memory.
     other: Option<ModRmField>,
     immediate: Option<u8>,
-    /// Whether MXCSR matters to it.
+    /// Whether the instruction uses MXCSR.
     floats: bool,
-    /// Whether RAX and RDX have the lengths of its strings.
+    /// Whether the instruction reads string lengths from RAX and RDX.
     takes_lengths: bool,
-    /// Whether it leaves a position in a string in RCX.
+    /// Whether the instruction writes a string index to RCX.
     gives_index: bool,
-    /// Its operand in memory.
+    /// The memory operand, if any.
     pub mem: Option<MemOperand>,
-    /// Whether it replaces all arithmetic flags.
+    /// Whether the instruction overwrites all arithmetic flags.
     pub sets_flags: bool,
 }
 
 #[derive(Clone, Copy)]
 enum ModRmField {
-    /// An XMM register, or a part of the opcode.
+    /// An XMM register or an opcode extension.
     Number(u8),
     /// The general register at this offset is read.
     From(u8),
-    /// All of it is written.
+    /// The general register at this offset is written in full.
     To(u8),
 }
 
 impl SseOp {
-    /// The code of an instruction; `None` if its handler does it.
+    /// Prepares an instruction, or returns `None` if it stays with the interpreter.
     pub(super) fn of(ins: &Instruction) -> Option<Self> {
         use Mnemonic::*;
         let (name, shape) = (ins.mnemonic(), simd::shape(ins)?);
@@ -87,8 +90,8 @@ impl SseOp {
                 OpCodeTableKind::T0F3A => Some(0x3a),
                 _ => None,
             },
-            // A store that passed the host's caches would not be ordered with others: it becomes MOVDQA,
-            // MOVAPS or MOVAPD.
+            // Non-temporal stores are weakly ordered on the host, so they become MOVDQA, MOVAPS or
+            // MOVAPD.
             opcode: match name {
                 Movntdq => 0x7f,
                 Movntps | Movntpd => 0x29,
@@ -102,7 +105,7 @@ impl SseOp {
             takes_lengths: shape.extra == ImplicitSource::Lengths,
             gives_index: shape.output == SimdOutput::Rcx,
             mem: None,
-            // Comparisons, which alone have no result in their first operand.
+            // Only the flag-setting comparisons do not write their first operand.
             sets_flags: shape.output != SimdOutput::Dst,
         };
         for n in 0..ins.op_count() {
@@ -116,7 +119,7 @@ impl SseOp {
         is_x86_feature_detected!("sse4.2").then_some(op)
     }
 
-    /// The offset of the general register that it writes.
+    /// The offset of the general register that the instruction writes, if any.
     pub(super) fn written(&self) -> Option<u8> {
         match (self.register, self.other) {
             (ModRmField::To(to), _) | (_, Some(ModRmField::To(to))) => Some(to),
@@ -154,7 +157,10 @@ impl Emitter<'_> {
         }
         let mut other = match (op.other, op.mem) {
             (Some(field), _) => HostOperand::Host(self.host_for(field)),
-            (None, touch) => self.operand(index, touch.expect("it has two operands")),
+            (None, touch) => self.operand(
+                index,
+                touch.expect("the second operand is a register or memory"),
+            ),
         };
         if op.takes_lengths {
             other = self.load_lengths(other);
@@ -182,7 +188,8 @@ impl Emitter<'_> {
         }
     }
 
-    /// The host's RAX and RDX become the guest's. Returns where an operand is then.
+    /// Loads the guest's RAX and RDX into the host's. Returns `operand`, rebased on R11 if it is in
+    /// memory.
     fn load_lengths(&mut self, mut operand: HostOperand) -> HostOperand {
         if let HostOperand::At(base, _) = &mut operand {
             self.load(R11, 8, HostOperand::Host(*base));
@@ -194,7 +201,8 @@ impl Emitter<'_> {
         operand
     }
 
-    /// What the host's instruction has in a field. At most one of them is a general register.
+    /// The host register or opcode extension for a ModRM field. At most one of the two fields is a
+    /// general register.
     fn host_for(&mut self, field: ModRmField) -> u8 {
         match field {
             ModRmField::Number(number) => number,
@@ -227,7 +235,7 @@ mod tests {
                 }
             }
         }
-        assert!(all.len() > 200, "{} were looked at", all.len());
+        assert!(all.len() > 200, "only {} mnemonics were checked", all.len());
         let expected = VENDOR_SPECIFIC.into_iter().chain(SPECIAL);
         assert_eq!(left, expected.collect());
     }

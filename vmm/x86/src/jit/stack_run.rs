@@ -1,16 +1,17 @@
-//! Pushes and pops in a row, as functions begin and end with: one look into the TLB for all of them.
+//! Consecutive pushes or pops, as in function prologues and epilogues, compiled with a single TLB
+//! lookup.
 
 use super::emit::{Emitter, RCX, dest_register};
 use super::select::JitOp;
 use crate::cpu::gpr;
 use crate::op::Op;
 
-/// The most that are taken together.
+/// The maximum number of pushes or pops in one run.
 const MAX_LEN: usize = 8;
 
 const RSP: u8 = gpr::RSP as u8 * 8;
 
-/// Operations in a row.
+/// A run of consecutive register pushes or pops, with its length.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum StackRun {
     Pushes(usize),
@@ -18,13 +19,14 @@ pub(super) enum StackRun {
 }
 
 impl StackRun {
-    /// How many there are.
+    /// The number of ops in the run.
     pub(super) fn len(self) -> usize {
         let (Self::Pushes(len) | Self::Pops(len)) = self;
         len
     }
 
-    /// What the operations begin with. RSP itself is left out, because it changes with each of them.
+    /// Finds the run at the start of `ops`, if any. Pushes and pops of RSP are excluded, because
+    /// RSP changes within the run.
     pub(super) fn at_start(jit_ops: &[Option<JitOp>], ops: &[Op]) -> Option<Self> {
         let both = || jit_ops.iter().zip(ops).take(MAX_LEN);
         let push = |&(jit_op, op): &(&Option<JitOp>, &Op)| {
@@ -46,8 +48,7 @@ impl StackRun {
 }
 
 impl Emitter<'_> {
-    /// Emits the code of operations in a row. If the stack is not at hand, the handler of the first takes
-    /// over, and those of the others follow.
+    /// Emits a run. If the stack lookup fails, the whole run falls back to the interpreter.
     pub(super) fn stack_run(&mut self, index: usize, run: StackRun) {
         let ops = &self.ops[index..index + run.len()];
         match run {

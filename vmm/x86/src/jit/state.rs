@@ -1,4 +1,5 @@
-//! What compiled code has in a form of its own, which is made when it is entered and undone when it is left.
+//! CPU state in the form that JIT code uses. It is derived on entry to JIT code and written back on
+//! exit.
 
 use crate::cpu::Cpu;
 use crate::exec::v3::AVX_STATE;
@@ -7,43 +8,44 @@ use crate::memory::PAGE_SIZE;
 use crate::mode::{cr0, cr4};
 use crate::tlb::FastTlb;
 
-/// See the module.
+/// The state that is valid only while JIT code runs.
 #[derive(Default)]
 #[repr(C)]
 pub(crate) struct JitState {
-    /// The linear address of the last byte of the page that is executed.
+    /// The linear address of the last byte of the current code page.
     pub(super) page_end: u64,
-    /// The arithmetic flags, as SETO and LAHF leave them in EAX; its upper half means nothing.
+    /// The arithmetic flags as SETO and LAHF leave them in EAX. The upper 16 bits are undefined.
     pub(super) flags: u32,
-    /// A bit for each [`JitFeature`] that can be used. Only handlers change what that depends on.
+    /// One bit per available [`JitFeature`]. Only interpreter handlers change the state that these
+    /// depend on.
     pub(super) usable: u8,
 }
 
-/// A part of the processor that may be off, or that there may not be.
+/// A run-time precondition of JIT code, such as a CPU feature that may be absent or disabled.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum JitFeature {
     Sse = 1,
     Avx = 2,
-    /// The general instructions of x86-64-v3.
+    /// The CPU model is x86-64-v3.
     V3 = 4,
-    /// What only the kernel may do for certain.
+    /// The CPU is at privilege level 0.
     Kernel = 8,
-    /// STI of the kernel, as long as nobody waits for it.
+    /// STI needs no exit: the CPU is at privilege level 0 and no interrupt window is requested.
     Sti = 16,
-    /// The host's floating-point instructions, once it has the guest's MXCSR.
+    /// The guest's MXCSR is loaded into the host.
     Floats = 32,
-    /// SSE, once the host has the [vector registers](super::vectors).
+    /// SSE is enabled and the [XMM registers](super::vectors) are loaded into the host.
     Xmm = 64,
-    /// AVX, likewise.
+    /// AVX is enabled and the YMM registers are loaded into the host.
     Ymm = 128,
 }
 
-/// Compiled code is entered. Returns what it looks into.
+/// Called on entry to JIT code. Sets up the [`JitState`] and returns the fast TLB to use.
 pub(super) extern "sysv64" fn begin(cpu: &mut Cpu) -> *const FastTlb {
     let page = (cpu.code_page.wrapping_add(cpu.store_delta) / PAGE_SIZE) as u32;
     assert!(
         cpu.code_page != u64::MAX && page != 0,
-        "compiled code is executed in a page that is bound"
+        "entered JIT code in an unbound page"
     );
     let bits = cpu.lazy.bits();
     cpu.jit_state = JitState {
@@ -55,18 +57,18 @@ pub(super) extern "sysv64" fn begin(cpu: &mut Cpu) -> *const FastTlb {
         .fast_tlb(cpu.cpl == 3, page, (cpu.code_page, cpu.code_add))
 }
 
-/// Compiled code is left.
+/// Called on exit from JIT code. Writes back the flags and the current code page.
 pub(super) extern "sysv64" fn end(cpu: &mut Cpu) {
     let [overflow, others, ..] = cpu.jit_state.flags.to_le_bytes();
     cpu.lazy = LazyFlags::from_bits((u64::from(overflow) * OF) | u64::from(others));
     let known = cpu.block_key_at(cpu.jit_state.page_end).is_some();
-    assert!(known, "a shortcut leads to a page that the TLB has");
+    assert!(known, "a fast TLB entry has no matching TLB entry");
 }
 
 fn usable(cpu: &Cpu) -> u8 {
     let system = &cpu.system;
     let sse = (system.cr0 & (cr0::EM | cr0::TS) == 0) & (system.cr4 & cr4::OSFXSR != 0);
-    // XCR0 has the state of AVX on no processor that has not AVX.
+    // The CPU model need not be checked: XCR0 can enable AVX state only if the model has AVX.
     let avx = (system.cr0 & cr0::TS == 0)
         & (system.cr4 & cr4::OSXSAVE != 0)
         & (system.xcr0 & AVX_STATE == AVX_STATE);

@@ -1,25 +1,25 @@
-//! How much was done, for tests and for whoever wants to know whether it pays.
+//! JIT statistics, for tests and performance analysis.
 
-/// What a machine did with compiled code since it was made. It depends on what other machines did, too,
-/// and has no effect on any.
+/// One machine's JIT statistics. They also depend on the machines that share its code store, and
+/// never influence execution.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct JitStats {
-    /// Blocks that it compiled.
+    /// Blocks compiled by this machine.
     pub compiled: u64,
-    /// Traces that it made.
+    /// Traces built by this machine.
     pub traces: u64,
-    /// Traces that it made anew, because what they counted on had failed too often.
+    /// Traces rebuilt because one of their guards failed too often.
     pub traces_mended: u64,
-    /// Blocks of its own that got compiled code, its own or another machine's.
+    /// Decoded blocks to which JIT code was attached, whichever machine compiled it.
     pub adopted: u64,
-    /// Pages that it bound to pages of the store.
+    /// Guest pages bound to store pages.
     pub bound: u64,
-    /// Pages that it unbound, because they were written to.
+    /// Guest pages unbound because they were written.
     pub unbound: u64,
-    /// Times that the store had forgotten all code.
+    /// Flushes of the code store that this machine observed.
     pub starts_over: u64,
-    /// Returns that arrived behind another call than their own.
+    /// Returns that reached the landing pad of a different call.
     pub foreign_returns: u64,
-    /// Shortcuts to pages that were forgotten because these were unbound.
+    /// Fast TLB code entries cleared because their pages were unbound.
     pub shortcuts_forgotten: u64,
 }

@@ -1,14 +1,13 @@
-//! Compiled code that machines share.
+//! The code store: JIT code shared by all machines of a cluster.
 //!
-//! The machines of a cluster boot the same kernel and run the same programs, each out of memory of its own.
-//! One copy of the compiled code for all of them takes a fraction of the host's caches, which is what the
-//! speed of a cluster depends on: its machines take turns every millisecond or so. So code knows nothing of
-//! the machine that it was made for. It belongs to a page of the guest's code, and pages are told apart by
-//! their content. A machine may execute the code of a page as long as the page that it executes has that
-//! content (see [`super::bind`]).
+//! The machines of a cluster run the same kernel and programs, each from its own RAM, and take
+//! turns about every millisecond. Their speed is limited by the host's caches, so one shared copy
+//! of the code is much faster than one per machine. JIT code therefore contains nothing
+//! machine-specific. It belongs to a *store page*, which is identified by the content of a guest
+//! code page. A machine may execute a store page's code while its own page has that content (see
+//! [`super::bind`]).
 //!
-//! Code that may be executed is changed only while nobody executes any. What wants to change it waits in a
-//! list until then.
+//! Installed code is patched only while no thread executes any. Patches are queued until then.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -26,97 +25,100 @@ use crate::memory::{PAGE_SIZE, PageBytes};
 use crate::op::OpFn;
 use crate::tlb::CODE_PAGES;
 
-/// How often changes are put off because others execute code, before these have to stop for them. With many
-/// threads there is always one that does.
+/// How often pending patches are deferred because other threads execute code, before those threads
+/// are made to stop. With many threads, one is always executing.
 const MAX_DEFERRALS: usize = 2048;
 
-/// Compiled code for all machines that it is given to, on any threads. Which machines share code, and when
-/// code is compiled, has no effect on what the machines do.
+/// JIT code that can be shared by any number of machines on any threads. Neither sharing nor the
+/// time of compilation affects what the machines do.
 #[derive(Clone, Default)]
 pub struct CodeStore {
     shared: Arc<SharedStore>,
-    /// Where code notes which ways branches go. All that share code look at the same ones.
+    /// The coverage counters. All machines that share code must use the same coverage scope.
     coverage: CoverageMap,
-    /// Whether CPUs may pause in front of atomic instructions.
+    /// Whether the code has preemption points before atomic instructions.
     pauses: bool,
 }
 
 struct SharedStore {
-    /// Held for reading by whoever executes code, and for writing by whoever changes it.
+    /// The execution lock: held for reading to execute code, and for writing to patch or flush it.
     exec_lock: RwLock<()>,
-    /// Whether a change waits for nobody to execute code.
+    /// Whether patches or a flush are pending.
     has_pending: AtomicBool,
-    /// What no other code has had.
+    /// Identifies the current code. It is unique in the process and changes at each flush.
     generation: AtomicU64,
-    /// How often the changes that wait were put off.
+    /// How often the pending patches have been deferred.
     deferrals: AtomicUsize,
     inner: Mutex<StoreInner>,
 }
 
-/// See [`CodeStore`].
+/// The mutex-protected contents of a [`CodeStore`].
 #[derive(Default)]
 pub(super) struct StoreInner {
-    /// What blocks usually execute.
+    /// The hot code of blocks.
     hot: CodeRegion,
-    /// What traces do, which is most of what is executed, and so has pages of its own.
+    /// The hot code of traces. It accounts for most execution time, so it gets separate pages.
     traces: CodeRegion,
-    /// What both seldom do.
+    /// The cold code of blocks and traces.
     cold: CodeRegion,
     #[expect(
         clippy::vec_box,
-        reason = "code points to the elements, so they must not move"
+        reason = "JIT code points to the elements, so they must not move"
     )]
     sites: Vec<Box<PatchSite>>,
-    /// Code points to these, too.
+    /// Bailout records, kept alive because JIT code points to them.
     bailouts: Vec<Arc<TraceBailout>>,
-    /// The pages that any machine may be bound to, by their content.
+    /// The shared store pages, by content.
     contents: BTreeMap<Box<PageBytes>, u32>,
-    /// The blocks by their numbers.
+    /// The compiled blocks, by block number.
     blocks: Vec<CompiledBlock>,
-    /// For each page from 1 on, the places of its blocks in ascending order, with their numbers.
+    /// For each store page from 1 on, its blocks as (store address, block number), sorted by
+    /// address.
     pages: Vec<Vec<(u32, u32)>>,
-    /// Jumps that are to lead to the blocks at places.
+    /// Jumps waiting to be chained, with the store addresses of their targets.
     pending_chains: Vec<(*const PatchSite, u32)>,
-    /// The numbers of blocks that have got a trace, and the entries that they had before.
+    /// Blocks waiting to be redirected to their new traces, as (block number, old entry point).
     pending_traces: Vec<(u32, *const u8)>,
-    /// All traces, in the order in which they were made.
+    /// All traces, in the order in which they were built.
     pub trace_log: Vec<JumpTarget>,
-    /// Whether all is to be forgotten.
+    /// Whether a flush is pending.
     flush_requested: bool,
 }
 
-// SAFETY: the pointers lead to what this owns.
+// SAFETY: the pointers refer to data that this struct owns.
 unsafe impl Send for StoreInner {}
 
-/// What is known of a compiled block.
+/// Metadata of a compiled block.
 pub(super) struct CompiledBlock {
-    /// As jumps know it: its trace, once it has one.
+    /// The target for jumps to this block: its trace, once it has one.
     pub target: JumpTarget,
-    /// What the block is like that it was made from, and every block that has its code.
+    /// The shape of the block that was compiled. Every block that this code is attached to has the
+    /// same shape.
     pub shape: BlockShape,
-    /// One for each of its operations.
+    /// One entry per op.
     pub ops: Arc<[CompiledOp]>,
-    /// The flags that have to be computed before handlers take over, with their operations'
-    /// indices.
+    /// The flags to compute before a fallback to the interpreter, each with the index of the op
+    /// that falls back.
     pub deferred_flags: Box<[(usize, DeferredFlags)]>,
-    /// Where it usually leads, unless it spans two pages.
+    /// The branch profile; `None` for a block that spans two pages.
     pub profile: Option<BranchProfile>,
-    /// The jumps that were aimed at it.
+    /// The jumps that have been chained to this block.
     pub incoming: Vec<*const PatchSite>,
 }
 
-/// What has become of an operation.
+/// The entry points of one compiled op.
 #[derive(Clone, Copy)]
 pub(super) struct CompiledOp {
-    /// Its handler before it is compiled.
+    /// The op's interpreter handler.
     pub handler: OpFn,
-    /// What is in its place then.
+    /// The handler to install instead: a trampoline into the code, or `handler` if the op is not an
+    /// entry point.
     pub entry: OpFn,
-    /// The address of its code, or 0 within a row.
+    /// The address of the op's code, or 0 inside a run of pushes or pops.
     pub code: usize,
 }
 
-/// A number that is given out once in this process.
+/// Returns a number that is unique within the process.
 pub(super) fn new_generation() -> u64 {
     static LAST: AtomicU64 = AtomicU64::new(0);
     LAST.fetch_add(1, Ordering::Relaxed) + 1
@@ -141,8 +143,8 @@ impl std::fmt::Debug for CodeStore {
 }
 
 impl CodeStore {
-    /// A store for machines of whose code so much is `covered`, and
-    /// which may [pause](crate::Cpu::pause_at_atomics).
+    /// Creates a store that collects coverage for the scope `covered`. If `pauses` is set, its code
+    /// has [preemption points](crate::Cpu::pause_at_atomics).
     pub fn new(covered: CoverageScope, pauses: bool) -> Self {
         Self {
             shared: Arc::default(),
@@ -151,7 +153,7 @@ impl CodeStore {
         }
     }
 
-    /// The same code for the machines of somebody else, whose coverage is noted apart.
+    /// Returns a handle that shares this store's code but has its own coverage counters.
     pub fn with_separate_coverage(&self) -> Self {
         Self {
             shared: Arc::clone(&self.shared),
@@ -160,19 +162,19 @@ impl CodeStore {
         }
     }
 
-    /// Whether the machines may pause.
+    /// Whether the code has preemption points.
     pub fn has_pauses(&self) -> bool {
         self.pauses
     }
 
-    /// Of what coverage is noted.
+    /// The coverage scope.
     pub fn covered(&self) -> CoverageScope {
         self.coverage.scope
     }
 
-    /// The ways that were gone since the last time, ascending. The same programs that do the same have the
-    /// same ones, wherever they are loaded. Counts are exact if machines ran one at a time; none runs
-    /// meanwhile.
+    /// Returns the edges hit since the last call, in ascending order, and resets their counters.
+    /// Edge IDs do not depend on where a program is loaded. Counts are exact if the machines ran
+    /// one at a time. No machine may run during the call.
     pub fn take_coverage(&self) -> Vec<EdgeHit> {
         self.coverage.take()
     }
@@ -181,7 +183,7 @@ impl CodeStore {
         &self.coverage
     }
 
-    /// Code is executed only by whoever has what this returns.
+    /// Acquires the execution lock, which must be held while executing JIT code.
     pub(crate) fn enter(&self) -> RwLockReadGuard<'_, ()> {
         self.shared
             .exec_lock
@@ -189,13 +191,14 @@ impl CodeStore {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether [`Self::apply_pending`] has something to do.
+    /// Whether [`Self::apply_pending`] has work to do.
     #[inline]
     pub(crate) fn has_pending_patches(&self) -> bool {
         self.shared.has_pending.load(Ordering::Relaxed)
     }
 
-    /// Makes the changes that wait, unless others execute code. The caller does not.
+    /// Applies pending patches or a pending flush. If other threads are executing code, defers the
+    /// work up to [`MAX_DEFERRALS`] times. The caller must not hold the execution lock.
     #[cold]
     pub(crate) fn apply_pending(&self) {
         let _gate = match self.shared.exec_lock.try_write() {
@@ -205,7 +208,8 @@ impl CodeStore {
                 if self.shared.deferrals.fetch_add(1, Ordering::Relaxed) != MAX_DEFERRALS {
                     return;
                 }
-                // The others let go of it behind their chains of blocks, since they see that changes wait.
+                // The other threads see the pending flag and release the lock at the end of their
+                // current chain of blocks.
                 self.shared
                     .exec_lock
                     .write()
@@ -222,28 +226,31 @@ impl CodeStore {
                 .store(new_generation(), Ordering::Relaxed);
             return;
         }
-        // SAFETY: nobody executes code without the gate.
+        // SAFETY: the execution lock is held for writing, so no thread is executing code.
         unsafe { inner.apply_patches() };
     }
 
-    /// Notes that changes wait.
+    /// Sets the flag that patches or a flush are pending.
     pub(super) fn mark_pending(&self) {
         self.shared.has_pending.store(true, Ordering::Relaxed);
     }
 
-    /// Forgets all code as soon as nobody executes any, as it does by itself when it is full.
+    /// Discards all code as soon as no thread executes any. This also happens automatically when
+    /// the store is full.
     pub fn flush(&self) {
         self.request_flush(&mut self.inner());
     }
 
-    /// Makes the changes that wait for nobody to execute code, if nobody does. The caller does not.
+    /// Applies pending patches, unless other threads are executing code. Must not be called from
+    /// within a run.
     pub fn flush_patches(&self) {
         if self.has_pending_patches() {
             self.apply_pending();
         }
     }
 
-    /// What changes when code is forgotten, and differs from any other store's.
+    /// The store's generation, which changes at each flush and differs from that of any other
+    /// store.
     pub(crate) fn generation(&self) -> u64 {
         self.shared.generation.load(Ordering::Relaxed)
     }
@@ -255,7 +262,7 @@ impl CodeStore {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Aims the jump at `site` straight at a block as soon as nobody executes code, if that is worth it.
+    /// Queues a patch that chains `site` to `target`, unless the site has been patched too often.
     pub(super) fn chain(&self, site: &PatchSite, target: JumpTarget) {
         if site.request_chain(target.store_addr) {
             self.inner().pending_chains.push((site, target.store_addr));
@@ -263,7 +270,7 @@ impl CodeStore {
         }
     }
 
-    /// Forgets everything as soon as nobody executes code: there may be no room for more.
+    /// Schedules a flush, typically because the store is full.
     pub(super) fn request_flush(&self, inner: &mut StoreInner) {
         inner.flush_requested = true;
         self.mark_pending();
@@ -271,12 +278,13 @@ impl CodeStore {
 }
 
 impl StoreInner {
-    /// The page with this content, if there is one.
+    /// The shared store page with this content, if there is one.
     pub(super) fn find_page(&self, content: &PageBytes) -> Option<u32> {
         self.contents.get(content).copied()
     }
 
-    /// The page with this content.
+    /// Finds or creates the shared store page with this content. Returns `None` if the store is
+    /// full.
     pub(super) fn page(&mut self, content: &PageBytes) -> Option<u32> {
         if let Some(page) = self.find_page(content) {
             return Some(page);
@@ -286,7 +294,7 @@ impl StoreInner {
         Some(page)
     }
 
-    /// A page for one machine alone.
+    /// Allocates a store page that is not indexed by content. Returns `None` if the store is full.
     pub(super) fn new_page(&mut self) -> Option<u32> {
         (self.pages.len() + 1 < CODE_PAGES).then(|| {
             self.pages.push(Vec::new());
@@ -294,7 +302,7 @@ impl StoreInner {
         })
     }
 
-    /// The number of the block at a place.
+    /// The number of the block at a store address.
     pub(super) fn number(&self, store_addr: u32) -> Option<u32> {
         let blocks = self
             .pages
@@ -307,38 +315,37 @@ impl StoreInner {
         )
     }
 
-    /// Where jumps to a place lead, if it has a block that is within its page.
+    /// The jump target at a store address, if a block that does not span two pages is there.
     pub(super) fn target(&self, store_addr: u32) -> Option<JumpTarget> {
         let block = self.block(self.number(store_addr)?);
         block.profile.is_some().then_some(block.target)
     }
 
-    /// Those of the block with a number.
+    /// The branch profile of block `number`.
     pub(super) fn profile(&mut self, number: u32) -> Option<&mut BranchProfile> {
         self.blocks[number as usize].profile.as_mut()
     }
 
-    /// The block with a number.
     pub(super) fn block(&self, number: u32) -> &CompiledBlock {
         &self.blocks[number as usize]
     }
 
-    /// The number of the next block.
+    /// The number that the next block will get.
     pub(super) fn next_number(&self) -> u32 {
         self.blocks.len() as u32
     }
 
-    /// Room for the hot and the cold code of a block.
+    /// Reserves space for the hot and cold code of a block.
     pub(super) fn reserve_block(&mut self) -> Option<(*mut u8, *mut u8)> {
         Some((self.hot.reserve()?, self.cold.reserve()?))
     }
 
-    /// The same for a trace.
+    /// Reserves space for the hot and cold code of a trace.
     pub(super) fn reserve_trace(&mut self) -> Option<(*mut u8, *mut u8)> {
         Some((self.traces.reserve()?, self.cold.reserve()?))
     }
 
-    /// Puts the code of a block into the room that there is for it.
+    /// Installs a block's code in the space reserved for it.
     pub(super) fn add(
         &mut self,
         assembled: AssembledCode,
@@ -349,7 +356,7 @@ impl StoreInner {
         let others = &mut self.pages[store_addr as usize / PAGE_SIZE as usize - 1];
         let position = others.binary_search_by_key(&store_addr, |block| block.0);
         others.insert(
-            position.expect_err("a place has one block"),
+            position.expect_err("duplicate block at one store address"),
             (store_addr, number),
         );
         self.blocks.push(block);
@@ -357,8 +364,8 @@ impl StoreInner {
         self.connect(assembled, buffers);
     }
 
-    /// The same for a trace, to which all that lead to its first block will lead as soon as code can be
-    /// changed.
+    /// Installs a trace. Jumps to its first block are redirected to it when patches are next
+    /// applied.
     pub(super) fn add_trace(
         &mut self,
         assembled: AssembledCode,
@@ -368,7 +375,7 @@ impl StoreInner {
     ) {
         let number = self
             .number(target.store_addr)
-            .expect("a trace is made of blocks");
+            .expect("a trace starts at a compiled block");
         let old = std::mem::replace(&mut self.blocks[number as usize].target, target);
         self.pending_traces.push((number, old.entry));
         self.trace_log.push(target);
@@ -377,11 +384,13 @@ impl StoreInner {
         self.connect(assembled, buffers);
     }
 
-    /// Adds the cold code, and lets the jumps of the hot code lead where they can.
+    /// Installs the cold code, resolves the jumps to it, and chains the jumps whose targets in the
+    /// same page are already compiled.
     fn connect(&mut self, assembled: AssembledCode, (hot, cold): (*mut u8, *mut u8)) {
         self.cold.fill(&assembled.cold);
         for (jump_end, cold_offset) in assembled.jumps {
-            // SAFETY: the positions are in the code, behind jumps, and nobody executes it yet.
+            // SAFETY: the positions are the ends of jumps in the new code, which no thread executes
+            // yet.
             unsafe { set_jump(hot.add(jump_end), cold as usize + cold_offset) };
         }
         for mut site in assembled.exits {
@@ -390,7 +399,7 @@ impl StoreInner {
             if let StaticTarget::Near(store_addr) = lead
                 && self.number(store_addr).is_some()
             {
-                // SAFETY: the site is kept, and nobody executes the new code yet.
+                // SAFETY: the store owns the site, and no thread executes the new code yet.
                 unsafe {
                     (*site).request_chain(store_addr);
                     self.chain(site, store_addr);
@@ -399,24 +408,27 @@ impl StoreInner {
         }
     }
 
-    /// Aims a jump at the block at a place.
+    /// Chains a jump to the block at `store_addr`.
     ///
     /// # Safety
-    /// The site is one of these, and nobody executes its code.
+    /// `site` must belong to this store, and no thread may be executing its code.
     unsafe fn chain(&mut self, site: *const PatchSite, store_addr: u32) {
-        let number = self.number(store_addr).expect("jumps are aimed at blocks");
+        let number = self
+            .number(store_addr)
+            .expect("the target of a chained jump is compiled");
         let block = &mut self.blocks[number as usize];
         block.incoming.push(site);
-        // SAFETY: the caller's promise.
+        // SAFETY: guaranteed by the caller.
         unsafe { (*site).chain(store_addr, block.target.entry) };
     }
 
-    /// Makes the changes that wait.
+    /// Applies the pending patches.
     ///
     /// # Safety
-    /// Nobody executes code.
+    /// No thread may be executing JIT code.
     unsafe fn apply_patches(&mut self) {
-        // SAFETY: the caller's promise; sites live as long as their code, and an entry begins with a payment.
+        // SAFETY: guaranteed by the caller. Sites live as long as their code, and each entry point
+        // starts with a budget charge, which no jump enters in the middle.
         unsafe {
             for (number, old) in self.pending_traces.drain(..) {
                 let CompiledBlock {

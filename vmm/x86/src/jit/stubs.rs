@@ -1,8 +1,8 @@
-//! What compiled blocks share: what is rare, and what is too long to be in every block.
+//! Assembly stubs shared by all JIT code, for paths that are rare or too long to inline.
 //!
-//! Stubs are no functions in the sense of any calling convention: each says what it takes and what it
-//! leaves in which register. RDI is the CPU (see [`field::BIAS`]) everywhere. One that may fail comes back
-//! with ZF set if it does, having changed nothing of the guest's.
+//! Stubs follow no calling convention; each documents its registers. RDI always points to the CPU
+//! (see [`field::BIAS`]). A stub that can fail returns with ZF set in that case, and leaves the
+//! guest state unchanged.
 
 use std::mem::offset_of;
 use std::sync::OnceLock;
@@ -21,43 +21,45 @@ use crate::tlb::FastTlb;
 
 /// The addresses of the stubs.
 pub(super) struct SharedStubs {
-    /// By [`MemAccess`], behind a lookup that has missed, with ECX the size; RAX host address. Changes RCX. May
-    /// fail.
+    /// Handle a fast TLB miss; indexed by [`MemAccess`]. In: RAX and RDX from the lookup, and the
+    /// size in ECX. Out: the host address in RAX. Clobbers RCX. May fail.
     pub tlb_miss: [usize; 2],
-    /// RCX an address in the page that is executed next. Changes RAX. Fails unless it makes a shortcut.
+    /// Adds a fast TLB code entry for the address in RCX, which executes next. Clobbers RAX. Fails
+    /// if no entry was added.
     pub code_miss: usize,
-    /// Call the [`helper::HELPERS`] with ECX. They change all that has no home, and may fail.
+    /// Call the [`helper::HELPERS`] with the argument in ECX. They clobber all unpinned registers,
+    /// and may fail.
     pub helpers: [usize; helper::HELPERS.len()],
-    /// Gives the host the guest's MXCSR; it has the vector registers already. Changes RDX. Fails if SSE is
-    /// off, or an exception is not masked.
+    /// Loads the guest's MXCSR into the host. The vector registers must be loaded already. Clobbers
+    /// RDX. Fails if SSE is disabled or an exception is unmasked.
     pub floats: usize,
-    /// Make [`JitFeature::Xmm`] and [`JitFeature::Ymm`] usable. May fail.
+    /// Enable [`JitFeature::Xmm`] and [`JitFeature::Ymm`]. May fail.
     pub vectors: [usize; 2],
-    /// Is jumped to: pops where code goes on, and goes on there; or at R11 if that is up to the handler.
+    /// Executes a guest RET; entered by a jump. Jumps to R11 to fall back to the interpreter.
     pub ret: usize,
-    /// R11 a site of a jump within the page. Goes on where that leads.
+    /// Resolves an unchained jump within the page. R11 points to its patch site.
     pub near: usize,
-    /// R11 a site of a jump that leads to RAX. Goes on there.
+    /// Resolves a jump to the address in RAX in another page. R11 points to its patch site.
     pub far: usize,
-    /// Goes on at RAX.
+    /// Continues at the guest address in RAX.
     pub search: usize,
-    /// R11 and RDX the arguments of [`link::hand_over`].
+    /// Exits to [`link::out_of_budget`] with the arguments in R11 and RDX.
     pub fallback: usize,
     /// R11 and RDX the arguments of [`link::out_of_budget`].
     pub out_of_budget: usize,
-    /// The same for [`trace::hot`].
+    /// Exits to [`trace::hot`] with the arguments in R11 and RDX.
     pub hot: usize,
-    /// R11 the argument of [`trace::bail`].
+    /// Exits to [`trace::bail_out`] with the argument in R11.
     pub bail: usize,
-    /// A function: enters the second argument, a block's entry, with the first, the CPU.
+    /// A function that enters JIT code. Its arguments are the CPU and a block's entry point.
     pub start: usize,
-    /// The beginning of a function with the arguments of handlers: goes on at RAX. By which of `vectors` it
-    /// calls before, a bit for each.
+    /// Prologues for entry from the interpreter, which take a handler's arguments and continue at
+    /// RAX. Bit n of the index says whether `vectors[n]` is called first.
     pub enter: [usize; 4],
     _chunk: CodeChunk,
 }
 
-/// The stubs, unless compiled code can't be executed on this host.
+/// Returns the stubs, or `None` if this host cannot run JIT code.
 pub(super) fn stubs() -> Option<&'static SharedStubs> {
     static STUBS: OnceLock<Option<SharedStubs>> = OnceLock::new();
     STUBS.get_or_init(build).as_ref()
@@ -120,18 +122,19 @@ fn build() -> Option<SharedStubs> {
         _chunk: chunk,
     };
     let code = asm.finalize().ok()?;
-    // SAFETY: the piece is larger than the stubs and nobody executes it yet.
+    // SAFETY: the chunk is larger than the stubs, and no thread executes it yet.
     unsafe { memory::write(stubs._chunk.start(), &code) };
     Some(stubs)
 }
 
-/// Leaves compiled code for a function whose arguments are the CPU, R11 and RDX.
+/// Emits an exit from JIT code that tail-calls `function` with the CPU, R11 and RDX.
 fn exit_to(asm: &mut Asm, function: *const (), vectors: VectorStubs) {
     pinned::leave(asm, vectors);
     dynasm!(asm ; .arch x64 ; jmp extern function as usize);
 }
 
-/// It ends with a return of the host, as calls have made one of the host, so that the host foresees where to.
+/// Emits the RET stub. It ends with a host RET that matches the host CALL of the guest's call, so
+/// that the host predicts the target.
 fn ret(asm: &mut Asm, tlb_miss: usize, search: usize) {
     dynasm!(asm ; .arch x64 ; mov rax, Rq(STACK));
     access::emit_tlb_lookup(asm, MemAccess::Read, 8);
@@ -144,7 +147,8 @@ fn ret(asm: &mut Asm, tlb_miss: usize, search: usize) {
     dynasm!(asm
         ; .arch x64
         ; ja >fail
-        // From the last page a landing could get to zero, which stands for no shortcut.
+        // For an address in the last page, a landing pad could compute zero, which matches an empty
+        // code entry.
         ; cmp rax, DWORD !IN_PAGE
         ; jae >fail
         ; add Rq(STACK), BYTE 8
@@ -162,8 +166,8 @@ fn ret(asm: &mut Asm, tlb_miss: usize, search: usize) {
     );
 }
 
-/// ZF is clear if the page of RAX has got a shortcut. Without budget nothing is fetched from there yet.
-/// Changes RCX.
+/// Tries to add a fast TLB code entry for the page of RAX, and clears ZF on success. Does nothing
+/// if the budget is zero, since no instruction is fetched then. Clobbers RCX.
 fn try_page(asm: &mut Asm, code_miss: usize) {
     dynasm!(asm
         ; .arch x64
@@ -185,8 +189,8 @@ fn search(asm: &mut Asm, code_miss: usize, vectors: VectorStubs) {
     exit_to(asm, link::search as *const (), vectors);
 }
 
-/// RAX where code goes on: does so if the CPU remembers the block, see `JumpCache::slot`, and has a shortcut
-/// to its page. Changes RCX and RDX.
+/// Jumps to the block at guest address RAX if the jump cache has it (see `JumpCache::slot`) and its
+/// page has a code entry. Otherwise falls through. Clobbers RCX and RDX.
 fn probe_jump_cache(asm: &mut Asm) {
     dynasm!(asm
         ; .arch x64
@@ -215,7 +219,8 @@ fn probe_jump_cache(asm: &mut Asm) {
 }
 
 fn far(asm: &mut Asm, code_miss: usize, vectors: VectorStubs) {
-    // A jump that may be aimed is better off with that, unless it is the landing of another call.
+    // Skip the jump cache if the jump can still be chained, unless this is the landing pad of a
+    // different call.
     dynasm!(asm
         ; .arch x64
         ; mov ecx, eax

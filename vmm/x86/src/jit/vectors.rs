@@ -1,7 +1,7 @@
-//! The guest's vector registers, which are the host's of the same numbers while compiled code runs.
+//! The guest's vector registers in JIT code, which live in the host registers of the same numbers.
 //!
-//! Kernels seldom use them, so that they are fetched when an operation first asks for them, and their upper
-//! halves when one of AVX does. Compiled code has no vector register for itself.
+//! Kernels seldom use them, so they are loaded lazily: the XMM registers at the first SSE op, and
+//! the upper halves at the first AVX op. JIT code has no scratch vector register.
 
 use dynasmrt::{DynasmApi, DynasmLabelApi, dynasm};
 
@@ -9,10 +9,10 @@ use super::emit::Asm;
 use super::state::JitFeature;
 use super::{field, mxcsr};
 
-/// The parts with either of which the host has the lower halves.
+/// The features of which either implies that the XMM registers are loaded.
 const LOADED: i8 = JitFeature::Xmm as i8 | JitFeature::Ymm as i8;
 
-/// The addresses of the stubs [`spill`] and [`reload`], which change nothing else but flags.
+/// The addresses of the stubs [`spill`] and [`reload`], which clobber only the host flags.
 #[derive(Clone, Copy)]
 pub(super) struct VectorStubs {
     pub spill: usize,
@@ -20,17 +20,18 @@ pub(super) struct VectorStubs {
 }
 
 impl VectorStubs {
-    /// In front of a call of a function: the CPU gets those that the host has.
+    /// Before a call into Rust: spills the vector registers if they are loaded.
     pub(super) fn before_call(self, asm: &mut Asm) {
         if_loaded(asm, self.spill);
     }
 
-    /// Behind it: the host has them again.
+    /// After a call into Rust: reloads the vector registers if they were loaded.
     pub(super) fn after_call(self, asm: &mut Asm) {
         if_loaded(asm, self.reload);
     }
 
-    /// A stub that makes a `part` usable, and fails unless the one that it `needs` is.
+    /// Emits a stub that enables `feature` and loads the registers. It fails if the feature `needs`
+    /// is unavailable.
     pub(super) fn enable(self, asm: &mut Asm, feature: JitFeature, needs: JitFeature) {
         dynasm!(asm ; .arch x64 ; test BYTE [BYTE rdi + field::USABLE], needs as i8 ; jz >fail);
         self.before_call(asm);
@@ -55,7 +56,7 @@ fn if_loaded(asm: &mut Asm, stub: usize) {
     );
 }
 
-/// From the host to the CPU.
+/// Emits the stub that stores the vector registers to the `Cpu` struct.
 pub(super) fn spill(asm: &mut Asm) {
     mxcsr::before_call(asm);
     dynasm!(asm ; .arch x64 ; test BYTE [BYTE rdi + field::USABLE], JitFeature::Ymm as i8 ; jz >low);
@@ -69,8 +70,9 @@ pub(super) fn spill(asm: &mut Asm) {
     dynasm!(asm ; .arch x64 ; ret);
 }
 
-/// From the CPU to the host. Upper halves that are all zero are cleared instead of loaded, since SSE is slow
-/// on some hosts while they are in use (Intel optimization manual, 15.3).
+/// Emits the stub that loads the vector registers from the `Cpu` struct. All-zero upper halves are
+/// cleared instead of loaded, because SSE is slow on some hosts while they are dirty (Intel
+/// optimization manual, 15.3).
 pub(super) fn reload(asm: &mut Asm) {
     mxcsr::after_call(asm);
     dynasm!(asm ; .arch x64 ; test BYTE [BYTE rdi + field::USABLE], JitFeature::Ymm as i8 ; jz >low);

@@ -1,4 +1,4 @@
-//! Arithmetic, logic, shifts and bit operations.
+//! Lowering of arithmetic, logic, shift and bit instructions to specialized handlers.
 
 use iced_x86::{Code, Instruction, Mnemonic, Register};
 
@@ -16,7 +16,7 @@ use crate::exec::shift::{self, Rcl, Rcr, Rol, Ror, Sar, ShiftAlu, Shl, Shr};
 use crate::mode::CpuMode;
 use crate::op::{FastAccess, Op, OpFn};
 
-/// Lowers an instruction of this family, if it is one with handlers of its own.
+/// Lowers an instruction of this family, if it has a specialized handler.
 pub(super) fn lower(ins: &Instruction, mem: &MemoryFields, mode: CpuMode) -> Option<Op> {
     match ins.mnemonic() {
         Mnemonic::Add => binary::<Add>(ins, mem),
@@ -97,7 +97,7 @@ fn binary<O: BinaryAlu>(ins: &Instruction, mem: &MemoryFields) -> Option<Op> {
     })
 }
 
-/// Whether an instruction is an XOR that clears a whole register, whatever that held.
+/// Whether an instruction is the zeroing idiom `xor reg, reg` on a 32- or 64-bit register.
 pub(crate) fn zeroes(ins: &Instruction) -> bool {
     ins.mnemonic() == Mnemonic::Xor
         && form(ins) == OperandForm::RR
@@ -128,7 +128,8 @@ fn shift_op<O: ShiftAlu>(ins: &Instruction, mem: &MemoryFields) -> Option<Op> {
     };
     let func: OpFn = match form(ins) {
         OperandForm::RR => by_width!(w, rc, O),
-        // A shift by nothing still clears the upper half of a 32-bit register, as `rc` does.
+        // A shift by zero still clears the upper half of a 32-bit register, so it is left to
+        // `shift_by_zero`.
         OperandForm::RI if count == 0 => return None,
         OperandForm::RI => by_width!(w, ri, O),
         OperandForm::MR | OperandForm::MI => by_width_and_kind!(w, mem.kind, m, O),

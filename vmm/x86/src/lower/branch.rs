@@ -1,4 +1,4 @@
-//! Branches in 64-bit mode.
+//! Lowering of near branches in 64-bit mode, including fused compare-and-branch pairs.
 
 use iced_x86::{Code, Instruction, Mnemonic, OpKind, Register};
 
@@ -11,7 +11,7 @@ use crate::exec::operand::{condition, offset, operand_size};
 use crate::mode::CpuMode;
 use crate::op::{FastAccess, Op, OpFn};
 
-/// Handlers for a target within the page and out of it, indexed by condition.
+/// The handlers for a target in the same page and in another page, indexed by condition.
 type ConditionTable = [(OpFn, OpFn); 16];
 
 macro_rules! table {
@@ -28,7 +28,7 @@ macro_rules! table {
 
 static JCC: ConditionTable = table!(jcc);
 
-/// What comparisons become when a branch follows, by the tag that `tag` gives.
+/// The handlers of fused compare-and-branch pairs, indexed by [`tag`].
 static FUSED: [ConditionTable; 16] = [
     table!(cmp_rr_jcc, u8),
     table!(cmp_ri_jcc, u8),
@@ -48,7 +48,7 @@ static FUSED: [ConditionTable; 16] = [
     table!(test_ri_jcc, u64),
 ];
 
-/// The tag of a comparison that a branch can be joined with: CMP or TEST of a register with a
+/// The index into [`FUSED`] for a comparison that can be fused: CMP or TEST of a register with a
 /// register or an immediate.
 fn tag(ins: &Instruction) -> Option<usize> {
     let test = match ins.mnemonic() {

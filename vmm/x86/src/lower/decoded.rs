@@ -1,4 +1,4 @@
-//! Instructions without handlers of their own.
+//! Lowering of instructions that have no specialized handler and are executed as a `DecodedInsn`.
 
 use iced_x86::{Code, CpuidFeature, Instruction, Mnemonic};
 
@@ -7,7 +7,7 @@ use crate::exec::{
     DecodedFn, branch, far, fpu, integer, muldiv, stack, string, syscall, system, v3,
 };
 
-/// Lowers anything: to its decoded form, to #UD, or to the end of the run.
+/// Lowers any remaining instruction: to a `DecodedInsn`, to #UD, or to an "unimplemented" exit.
 pub(super) fn lower(ins: &Instruction, bytes: &[u8], mem: Option<&MemoryFields>) -> LoweredInsn {
     if let Some((func, end)) = find(ins) {
         return LoweredInsn::decoded(func, end);
@@ -29,7 +29,7 @@ pub(super) fn lower(ins: &Instruction, bytes: &[u8], mem: Option<&MemoryFields>)
     }
 }
 
-/// Whether an instruction belongs to the CPU model; if not, it raises #UD as on the real one.
+/// Whether the CPU model has this instruction. If not, it raises #UD, as on hardware.
 fn is_in_cpu_model(ins: &Instruction) -> bool {
     use CpuidFeature::*;
     ins.cpuid_features().iter().all(|feature| {
@@ -76,7 +76,7 @@ fn is_in_cpu_model(ins: &Instruction) -> bool {
     })
 }
 
-/// What executes an instruction from its decoded form, and how it ends its block.
+/// The handler for a decoded instruction, and whether it ends its block.
 fn find(ins: &Instruction) -> Option<(DecodedFn, BlockEnd)> {
     general(ins)
         .or_else(|| control(ins))
@@ -119,7 +119,7 @@ fn general(ins: &Instruction) -> Option<(DecodedFn, BlockEnd)> {
         Salc => integer::salc,
         Bound => integer::bound,
         Arpl => integer::arpl,
-        // Hints, and what is a hint on processors without the extension (CET, MPX and others).
+        // Hints, and encodings that are NOPs on CPUs without the extension (CET, MPX and others).
         Reservednop | Rdsspd | Rdsspq | Cldemote | Prefetchwt1 | Prefetchit0 | Prefetchit1
         | Bndmov | Bndmk | Bndcl | Bndcu | Bndcn | Bndldx | Bndstx => integer::nop,
         Clflush => integer::clflush,

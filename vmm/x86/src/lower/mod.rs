@@ -1,4 +1,5 @@
-//! From a decoded instruction to an operation: the choice of the handler.
+//! Lowering: turns a decoded instruction into an op by selecting its handler and extracting its
+//! operands.
 
 mod arith;
 mod branch;
@@ -17,39 +18,39 @@ use crate::exec::{DecodedFn, InsnData};
 use crate::mode::CpuMode;
 use crate::op::{Op, OpFn, plain};
 
-/// The most bytes that an instruction has. One that is longer raises #GP(0), not #UD.
+/// The maximum instruction length in bytes. A longer instruction raises #GP(0), not #UD.
 const MAX_INSTRUCTION: usize = 15;
 
 /// How an instruction ends a block, if it does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BlockEnd {
-    /// It does not.
+    /// The block continues.
     No,
-    /// It is a terminator itself.
+    /// The instruction is the block's terminator.
     Branch,
-    /// The block ends behind it.
+    /// The block ends after the instruction.
     Block,
-    /// It has to be in a block of its own.
+    /// The instruction needs a block of its own.
     Alone,
 }
 
 /// A lowered instruction.
 #[derive(Clone, Copy)]
 pub(crate) struct LoweredInsn {
-    /// The operation, without its position.
+    /// The op, without its position in the block.
     pub op: Op,
-    /// What executes the instruction from its decoded form, which the operation's immediate is to point to;
-    /// `None` if the operation is all there is to it.
+    /// The handler and data of the `DecodedInsn` that the op's immediate must point to; `None` for
+    /// a specialized handler.
     pub decoded: Option<(DecodedFn, InsnData)>,
-    /// How it ends the block.
+    /// How the instruction ends the block.
     pub end: BlockEnd,
-    /// The handlers of a direct branch within the page and out of it.
+    /// For a direct branch, the handlers for a target in the same page and in another page.
     pub near: Option<(OpFn, OpFn)>,
 }
 
-/// A comparison and a conditional branch as one operation.
+/// A comparison and a conditional branch fused into one op.
 pub(crate) struct FusedBranch {
-    /// The handlers for a target within the page and out of it.
+    /// The handlers for a target in the same page and in another page.
     pub near: (OpFn, OpFn),
     /// The comparison's immediate.
     pub imm: Option<i32>,
@@ -79,7 +80,7 @@ impl LoweredInsn {
     }
 }
 
-/// Lowers one instruction; `bytes` are its own.
+/// Lowers one instruction, whose encoding is `bytes`.
 pub(crate) fn lower(ins: &Instruction, bytes: &[u8], mode: CpuMode) -> LoweredInsn {
     if ins.code() == Code::INVALID {
         let too_long = bytes.len() >= MAX_INSTRUCTION;
@@ -139,7 +140,7 @@ fn stores_through_code(ins: &Instruction, mode: CpuMode) -> bool {
     })
 }
 
-/// How the memory operand of an instruction is addressed; the kinds of `exec::addr`.
+/// The addressing mode of a memory operand; see `exec::addr`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AddressKind {
     Based,
@@ -147,7 +148,7 @@ pub(crate) enum AddressKind {
     General,
 }
 
-/// The memory operand, ready to be put into an operation, if there is one.
+/// A memory operand in the form of an op's fields.
 #[derive(Clone, Copy)]
 pub(crate) struct MemoryFields {
     kind: AddressKind,
@@ -160,8 +161,8 @@ pub(crate) struct MemoryFields {
 }
 
 impl MemoryFields {
-    /// `None` if the operand cannot be expressed in an operation's fields, so that the instruction
-    /// is executed from its decoded form.
+    /// Extracts the memory operand. Returns `None` if it does not fit into an op, in which case the
+    /// instruction is executed as a `DecodedInsn`.
     fn of(ins: &Instruction, mode: CpuMode) -> Option<Self> {
         let none = slot::ZERO as u8 * 8;
         let has_memory = (0..ins.op_count()).any(|n| ins.op_kind(n) == OpKind::Memory);
@@ -222,7 +223,7 @@ impl MemoryFields {
         self.kind
     }
 
-    /// Puts the operand into an operation.
+    /// Copies the operand into an op.
     pub(crate) fn put(&self, op: Op) -> Op {
         Op {
             base: self.base,
@@ -236,7 +237,7 @@ impl MemoryFields {
     }
 }
 
-/// An operation that has nothing but the memory operand of an instruction in 64-bit mode.
+/// Returns an op that holds only the memory operand of a 64-bit instruction.
 pub(crate) fn memory_operand(ins: &Instruction) -> Option<Op> {
     Some(MemoryFields::of(ins, CpuMode::LONG)?.put(plain(crate::exec::unimplemented)))
 }
@@ -260,7 +261,7 @@ fn width(bytes: u64) -> Option<OperandWidth> {
     }
 }
 
-/// What the first two operands are.
+/// The kinds of the first two operands: register (R), memory (M) or immediate (I).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OperandForm {
     R,
@@ -303,9 +304,9 @@ pub(crate) fn form(ins: &Instruction) -> OperandForm {
     }
 }
 
-/// Whether the CPU implements an instruction, decoded for a default operand size of `bits` (16, 32
-/// or 64). An encoding that is invalid, or that belongs to an extension that the CPU model does not
-/// have, is implemented in that it raises #UD.
+/// Whether the CPU implements an instruction that was decoded for `bits`-bit mode (16, 32 or 64).
+/// Invalid encodings, and extensions that the CPU model lacks, count as implemented because they
+/// correctly raise #UD.
 pub fn is_implemented(ins: &Instruction, bytes: &[u8], bits: u8) -> bool {
     let mode = CpuMode {
         bits,

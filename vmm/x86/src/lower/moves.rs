@@ -1,4 +1,4 @@
-//! Moves, extensions, the stack, conditions.
+//! Lowering of moves, extensions, stack instructions, SETcc and CMOVcc to specialized handlers.
 
 use iced_x86::{Code, Instruction, Mnemonic, OpKind};
 
@@ -11,7 +11,7 @@ use crate::exec::operand::{condition, offset, operand_size};
 use crate::mode::CpuMode;
 use crate::op::{FastAccess, Op, OpFn};
 
-/// Lowers an instruction of this family, if it is one with handlers of its own.
+/// Lowers an instruction of this family, if it has a specialized handler.
 pub(super) fn lower(ins: &Instruction, mem: &MemoryFields, mode: CpuMode) -> Option<Op> {
     match ins.mnemonic() {
         Mnemonic::Mov => mov(ins, mem),

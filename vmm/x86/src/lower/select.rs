@@ -1,6 +1,6 @@
-//! Macros that pick the instance of a generic handler.
+//! Macros that select the instantiation of a generic handler.
 
-/// The instance for a width.
+/// Selects by operand width.
 macro_rules! by_width {
     ($width:expr, $func:ident $(, $g:ty)*) => {
         match $width {
@@ -12,7 +12,8 @@ macro_rules! by_width {
     };
 }
 
-/// The instance for a kind of memory operand: the generic arguments end with it and the path.
+/// Selects by addressing mode. The last two generic arguments are the addressing mode and the
+/// access path.
 macro_rules! by_kind {
     ($kind:expr, $func:ident $(, $g:tt)*) => {
         match $kind {
@@ -23,7 +24,7 @@ macro_rules! by_kind {
     };
 }
 
-/// The instance for a width and a kind of memory operand.
+/// Selects by operand width and addressing mode.
 macro_rules! by_width_and_kind {
     ($width:expr, $kind:expr, $func:ident $(, $g:tt)*) => {
         match $width {

@@ -1,4 +1,4 @@
-//! MMX and SSE instructions.
+//! Lowering of MMX and SSE instructions.
 
 use iced_x86::{Code, Instruction, OpKind};
 

@@ -1,4 +1,4 @@
-//! What x86-64-v3 has beyond x86-64-v2.
+//! Lowering of x86-64-v3 instructions.
 
 use iced_x86::{Code, Instruction, Mnemonic};
 
@@ -6,8 +6,8 @@ use super::{BlockEnd, LoweredInsn};
 use crate::exec::{DecodedFn, InsnData, v3};
 use crate::native::{NativeInsn, is_v3};
 
-/// Lowers such an instruction. That a processor does not have it is found out when it is executed, since
-/// machines of both kinds share what was decoded.
+/// Lowers an x86-64-v3 instruction. The CPU model is checked at execution time, because v2 and v3
+/// machines share code.
 pub(super) fn lower(ins: &Instruction) -> Option<LoweredInsn> {
     if !is_v3(ins) {
         return None;
@@ -25,7 +25,8 @@ pub(super) fn lower(ins: &Instruction) -> Option<LoweredInsn> {
     Some(LoweredInsn::decoded_with(v3::execute, extra, BlockEnd::No))
 }
 
-/// Whether an instruction is one that the host executes itself. TZCNT is none, as it is BSF elsewhere.
+/// Whether an instruction runs natively on the host. TZCNT does not, because the x86-64-v2 model
+/// executes it as BSF.
 pub(crate) fn is_native(ins: &Instruction) -> bool {
     is_v3(ins)
         && ins.mnemonic() != Mnemonic::Tzcnt
@@ -33,7 +34,7 @@ pub(crate) fn is_native(ins: &Instruction) -> bool {
         && as_sse(ins.code()).is_none()
 }
 
-/// What executes an instruction whose operands can't be copied.
+/// The handler for an instruction that cannot run on copies of its operands.
 fn special_handler(mnemonic: Mnemonic) -> Option<DecodedFn> {
     use Mnemonic::*;
     Some(match mnemonic {
@@ -45,8 +46,8 @@ fn special_handler(mnemonic: Mnemonic) -> Option<DecodedFn> {
     })
 }
 
-/// Instructions whose operands are implicit, or whose results would be the host's own: what executes them,
-/// and the SSE instruction that has the arithmetic.
+/// For instructions with implicit operands or vendor-specific results: the handler, and the SSE
+/// form that provides the arithmetic.
 fn as_sse(code: Code) -> Option<(DecodedFn, Code)> {
     use Code::*;
     let same = |code| Some((v3::as_sse as DecodedFn, code));

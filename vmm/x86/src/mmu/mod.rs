@@ -1,4 +1,5 @@
-//! Linear memory: the fast path through the TLB, and everything behind it.
+//! The MMU: loads and stores by linear address, with a fast path through the TLB and a slow path
+//! for page walks, MMIO and faults.
 
 mod raise;
 mod walk;
@@ -10,7 +11,7 @@ use crate::word::OperandInt;
 
 pub(crate) use raise::{ExecResult, FaultRaised, vector};
 
-/// Where a linear address leads.
+/// The result of translating a linear address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PhysicalTarget {
     /// An offset in the host mapping.
@@ -19,16 +20,17 @@ pub(crate) enum PhysicalTarget {
     Device(u64),
 }
 
-/// Whether a handler may only use the translations at hand, or does everything.
+/// Selects at compile time whether a handler is the fast or the slow instantiation.
 ///
-/// The fast body gives up on the first access that it cannot do through the TLB and starts the
-/// operation over in the slow body, so it must not have changed anything before its last access.
+/// The fast one handles only TLB hits. On the first miss it restarts the op in the slow one, so it
+/// must not change any state before its last access.
 pub(crate) trait AccessPath {
-    /// The slow body: walks page tables, talks to devices, splits accesses.
+    /// Whether this is the slow path, which walks page tables, accesses devices and splits accesses
+    /// across pages.
     const SLOW: bool;
 }
 
-/// See [`AccessPath`].
+/// The [`AccessPath`] that handles every case.
 pub(crate) struct FastAccess;
 /// See [`AccessPath`].
 pub(crate) struct SlowAccess;
@@ -46,8 +48,8 @@ impl Cpu {
     fn hit<T: OperandInt>(&self, table: *const tlb::TlbEntry, linear: u64) -> Option<*mut T> {
         // SAFETY: the tables have `tlb::ENTRIES` entries and `index` is smaller than that.
         let entry = unsafe { &*table.add(tlb::index(linear)) };
-        // An access that reaches into the next page has another page number at its end, so that the
-        // comparison fails.
+        // Compare the page of the last byte, so that an access that crosses into the next page
+        // misses.
         if linear.wrapping_add(T::SIZE - 1) & !(PAGE_SIZE - 1) == entry.tag {
             let offset = linear.wrapping_add(entry.add);
             debug_assert!(
@@ -61,7 +63,8 @@ impl Cpu {
         }
     }
 
-    /// The key of the block at `rip`, if the TLB has its page.
+    /// Returns the key of the block at `rip` and makes its page the current code page, if the TLB
+    /// has that page.
     #[inline(always)]
     pub(crate) fn block_key_at(&mut self, rip: u64) -> Option<u64> {
         let page = rip & !(PAGE_SIZE - 1);
@@ -138,7 +141,7 @@ impl Cpu {
         }
     }
 
-    /// Reads `size` bytes (1 to 8) at `linear`, whatever is there.
+    /// Reads `size` bytes (1 to 8) at `linear`, from RAM or a device.
     #[inline(never)]
     pub(crate) fn load_slow(&mut self, linear: u64, size: u64) -> ExecResult<u64> {
         self.check_data(linear, size, AccessKind::Read)?;
@@ -176,7 +179,7 @@ impl Cpu {
         Ok(low | high << (8 * in_page))
     }
 
-    /// Writes `size` bytes (1 to 8) at `linear`, whatever is there.
+    /// Writes `size` bytes (1 to 8) at `linear`, to RAM or a device.
     #[inline(never)]
     pub(crate) fn store_slow(&mut self, linear: u64, size: u64, value: u64) -> ExecResult<()> {
         self.check_data(linear, size, AccessKind::Write)?;
@@ -217,7 +220,8 @@ impl Cpu {
         self.translate_write(linear, size, user).map(drop)
     }
 
-    /// Translates a write; the second place and the bytes before it if the write spans two pages.
+    /// Translates a write. If it spans two pages, also returns the second target and the number of
+    /// bytes in the first page.
     fn translate_write(
         &mut self,
         linear: u64,
@@ -237,7 +241,7 @@ impl Cpu {
         Ok((first, Some((second, in_page))))
     }
 
-    /// Cuts a linear address to the width that the mode has.
+    /// Truncates a linear address to the width of the current mode.
     #[inline(always)]
     pub(crate) fn wrap_linear(&self, linear: u64) -> u64 {
         linear & self.linear_mask
@@ -250,8 +254,9 @@ impl Cpu {
                 // page.
                 let target = unsafe { self.ram.add(offset as usize) };
                 if size == 8 {
-                    // Most are, and a length that is known needs no call.
-                    // SAFETY: as above; any bytes are an integer.
+                    // Most reads have 8 bytes, and a constant size avoids a `memcpy` call.
+                    //
+                    // SAFETY: as above; any bytes are a valid integer.
                     return unsafe { target.cast::<u64>().read_unaligned() };
                 }
                 let mut bytes = [0; 8];
@@ -278,7 +283,7 @@ impl Cpu {
     fn write_ram(&mut self, offset: u64, bytes: &[u8]) {
         debug_assert!(
             offset % PAGE_SIZE + bytes.len() as u64 <= PAGE_SIZE,
-            "the next page may be elsewhere"
+            "a RAM write must not cross a page boundary"
         );
         if self.memory().note_write(offset, bytes.len() as u64) {
             self.code_overwritten();
@@ -290,7 +295,7 @@ impl Cpu {
         }
     }
 
-    /// Writes bytes at `linear`, which `translate` found at `offset`, within the page.
+    /// Writes bytes within one page at `linear`, which `translate` resolved to `offset`.
     pub(crate) fn write_area(&mut self, linear: u64, offset: u64, bytes: &[u8]) {
         self.write_ram(offset, bytes);
         self.enable_fast_stores(linear, self.cpl == 3, PhysicalTarget::Ram(offset));
@@ -316,8 +321,8 @@ impl Cpu {
         }
     }
 
-    /// The host address of `size` bytes at `linear` if there is nothing to it but to translate the
-    /// address and to note that the page is written.
+    /// Returns the host address of `size` bytes at `linear` and fills the fast TLB. Returns `None`
+    /// if the access needs more than a translation and dirty tracking.
     pub(crate) fn host_address(&mut self, linear: u64, size: u64, write: bool) -> Option<*mut u8> {
         let spans = linear % PAGE_SIZE + size > PAGE_SIZE;
         if spans || !is_canonical(linear) || self.checks_alignment() || self.watches_data() {
@@ -342,7 +347,7 @@ impl Cpu {
         Some(unsafe { self.ram.add(offset as usize) })
     }
 
-    /// The same, by a shortcut if there is one.
+    /// Like [`Self::host_address`], but tries the fast TLB first.
     #[inline]
     pub(crate) fn host_address_cached(
         &mut self,
@@ -354,12 +359,13 @@ impl Cpu {
         known.or_else(|| self.host_address(linear, size, kind == AccessKind::Write))
     }
 
-    /// The offset in RAM of `linear` for compiled code, which goes on behind it.
+    /// Translates `linear` to a RAM offset for JIT code that continues afterwards. Fails rather
+    /// than overwrite decoded code.
     #[inline]
     pub(crate) fn translate_for_jit(&mut self, linear: u64, kind: AccessKind) -> Option<u64> {
-        // Page tables may lie beside instructions, so that to note the access changes code, perhaps
-        // that of the page which is executed, and the machine may not have decoded this block. So the
-        // handler does it: before that, its block is looked for, while the page is still what it was.
+        // Page tables can share a page with instructions, so setting an accessed bit can overwrite
+        // code, even that of the current block, which this machine may not have decoded. Leave that
+        // case to the interpreter: the fallback finds the block first, while the page is unchanged.
         self.walk_must_not_write_code = true;
         let target = self.translate(linear, kind, self.cpl == 3);
         self.walk_must_not_write_code = false;
@@ -368,12 +374,13 @@ impl Cpu {
         };
         assert!(
             !self.exit_block,
-            "compiled code is left when code was overwritten"
+            "a translation for JIT code must not overwrite code"
         );
         Some(offset)
     }
 
-    /// Lets later stores to the page take the fast path if nothing speaks against it.
+    /// Lets later stores to the page take the fast path, if it is dirty, has no code and is not
+    /// tracked.
     fn enable_fast_stores(&mut self, linear: u64, user: bool, target: PhysicalTarget) {
         if let PhysicalTarget::Ram(offset) = target
             && self.memory().is_dirty_data(offset)
@@ -403,7 +410,7 @@ impl Cpu {
         debug_assert_eq!(
             offset % PAGE_SIZE,
             linear % PAGE_SIZE,
-            "a page is translated as a whole"
+            "translation must preserve the page offset"
         );
         self.check_shared_store(offset, kind, user)?;
         let fast = kind != AccessKind::Write || self.memory().is_dirty_data(offset) && !tracked;
@@ -411,7 +418,8 @@ impl Cpu {
         Ok(PhysicalTarget::Ram(offset))
     }
 
-    /// Gives up an instruction, as a page fault would, in front of which the CPU is to pause.
+    /// Aborts the instruction, as a page fault would, if it is a user-mode store to a shared page
+    /// before which the CPU must pause.
     #[inline]
     fn check_shared_store(&mut self, offset: u64, kind: AccessKind, user: bool) -> ExecResult<()> {
         if user

@@ -1,9 +1,10 @@
-//! Exceptions: how an access or an instruction says that it did not happen.
+//! Raising exceptions: the result type of instructions and memory accesses, and the exception
+//! vectors.
 
 use crate::cpu::{Cpu, PendingFault};
 
-/// An access did not happen. In a fast body it has to be tried again in the slow body; in a slow
-/// body `Cpu::fault` says what is wrong.
+/// Marks a failed access or instruction. On the fast path it means "retry on the slow path". On the
+/// slow path, `Cpu::fault` describes the exception.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FaultRaised;
 
@@ -31,7 +32,7 @@ pub(crate) mod vector {
 }
 
 impl Cpu {
-    /// Says that a non-canonical address was the stack's.
+    /// Turns a pending non-canonical address fault into #SS, for a stack access.
     #[cold]
     pub(crate) fn convert_to_stack_fault(&mut self) {
         if self.fault == PendingFault::NotCanonical {

@@ -1,4 +1,4 @@
-//! Page tables (Intel SDM vol. 3, chapter 4).
+//! Page walks for 32-bit, PAE and 4-level paging (Intel SDM vol. 3, chapter 4).
 
 use super::is_canonical;
 use super::raise::{ExecResult, FaultRaised, vector};
@@ -60,9 +60,8 @@ impl PageWalk {
 }
 
 impl Cpu {
-    /// Translates by the page tables (Intel SDM vol. 3, chapter 4), setting accessed and dirty bits.
-    /// The physical address and the binary logarithm of the page's size, with [`tlb::GLOBAL`] if that
-    /// applies.
+    /// Walks the page tables and sets accessed and dirty bits. Returns the physical address and
+    /// log2 of the page size, combined with [`tlb::GLOBAL`] for a global page.
     #[inline]
     pub(crate) fn walk(
         &mut self,
@@ -76,8 +75,8 @@ impl Cpu {
         }
     }
 
-    /// The same in long mode if all entries allow it and have been used for it before, so that there is
-    /// nothing to write or to raise. After each switch between processes, hundreds of walks are like that.
+    /// The fast walk for long mode. It succeeds only if no entry needs updating and no fault
+    /// occurs, as in the hundreds of walks after each process switch.
     #[inline]
     fn walk_read_only(&mut self, linear: u64, kind: AccessKind, user: bool) -> Option<(u64, u8)> {
         let paging = self.system.cr0 & cr0::PG != 0 && self.system.cr4 & cr4::PAE != 0;
@@ -107,7 +106,8 @@ impl Cpu {
         None
     }
 
-    /// The same in any mode, with all that can come of it.
+    /// The complete walk for any paging mode, including faults and updates of accessed and dirty
+    /// bits.
     #[inline(never)]
     fn walk_fully(&mut self, linear: u64, kind: AccessKind, user: bool) -> ExecResult<(u64, u8)> {
         if self.system.cr0 & cr0::PG == 0 {
@@ -154,7 +154,8 @@ impl Cpu {
         }
     }
 
-    /// The byte at a linear address in long mode, of which neither the TLB nor the page tables learn.
+    /// Reads the byte at a linear address in long mode without affecting the TLB or the page
+    /// tables.
     pub(crate) fn peek_linear(&mut self, linear: u64) -> Option<u8> {
         let mut entry = self.system.cr3;
         for shift in [39, 30, 21, 12] {
@@ -173,7 +174,7 @@ impl Cpu {
         None
     }
 
-    /// [`tlb::GLOBAL`] if the entry of a page says so and that counts.
+    /// [`tlb::GLOBAL`] if the entry has its G bit set and CR4.PGE is enabled, otherwise 0.
     fn global(&self, entry: u64) -> u8 {
         if entry & pte::GLOBAL != 0 && self.system.cr4 & cr4::PGE != 0 {
             tlb::GLOBAL
@@ -209,7 +210,7 @@ impl Cpu {
             walk.entries[..walk.depth]
                 .iter()
                 .all(|(_, entry)| entry & pte::PRESENT != 0),
-            "a walk goes by way of entries that are there"
+            "a completed walk contains a non-present entry"
         );
         let write = walk.kind == AccessKind::Write;
         let denied = walk.user && walk.rights & pte::USER == 0
@@ -237,17 +238,17 @@ impl Cpu {
         Ok(())
     }
 
-    /// Whether instructions that were decoded lie beside an entry of a page table.
+    /// Whether the page that holds the page-table entry at `address` also holds decoded code.
     fn is_code(&mut self, address: u64) -> bool {
         let offset = self.memory().offset(address);
         offset.is_some_and(|offset| self.memory().has_code(offset))
     }
 
-    /// Writes an entry of a page table, which may be where code is.
+    /// Writes a page-table entry, which may overwrite decoded code.
     fn write_entry(&mut self, address: u64, bytes: &[u8]) {
         self.memory().write(address, bytes);
         if self.memory().has_overwritten() {
-            // What the entry was may be the rest of this very block.
+            // The overwritten bytes may be the rest of the current block.
             self.code_overwritten();
         }
     }
@@ -311,7 +312,7 @@ impl Cpu {
         if walk.user {
             code |= error::USER;
         }
-        // The fetch bit is reported only where fetches can be told apart from reads.
+        // The I/D (fetch) bit is reported only if no-execute protection is enabled.
         let nx = self.system.msrs.efer & efer::NXE != 0 && self.system.cr4 & cr4::PAE != 0;
         if walk.kind == AccessKind::Execute && nx {
             code |= error::FETCH;
@@ -331,14 +332,14 @@ mod tests {
     use super::*;
     use crate::{CpuMemory, CpuModel};
 
-    /// Four tables, of which each leads to the next.
+    /// One page table per level, each pointing to the next.
     #[repr(align(4096))]
     struct PageTables([[u64; 512]; 4]);
 
     #[test]
     fn read_only_walk_matches_the_full_walk() {
         let mut tables = Box::new(PageTables([[0; 512]; 4]));
-        // SAFETY: the tables outlive it, and are not used otherwise.
+        // SAFETY: the tables outlive the memory and are not accessed otherwise.
         let mut memory = unsafe { CpuMemory::new(tables.0.as_mut_ptr().cast(), 4 * 4096, 0) };
         let mut cpu = Cpu::new(0, CpuModel::default());
         let (mut random, mut short) = (ChaCha8Rng::seed_from_u64(1), [0; 64]);

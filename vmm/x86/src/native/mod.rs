@@ -1,10 +1,11 @@
-//! Instructions that the host executes itself, on copies of their operands: AVX and AVX2, FMA, F16C, BMI1 and
-//! BMI2, MOVBE, AES, PCLMULQDQ and SHA.
+//! Native execution of x86-64-v3 instructions on the host CPU: AVX, AVX2, FMA, F16C, BMI1, BMI2,
+//! MOVBE, AES, PCLMULQDQ and SHA.
 //!
-//! All of them are defined to the last bit by the architecture, so that the host's own instruction is the
-//! shortest right implementation. A [`NativeInsn`] says where the operands of one instruction come from and go;
-//! a *stub* is a piece of code that loads them from a [`NativeFrame`] into registers of its own choice, executes
-//! the instruction there, and puts the results back. Hosts without them compute the same in `soft`.
+//! The architecture defines these instructions bit for bit, so running the host's own instruction
+//! is deterministic and is the simplest correct implementation. A [`NativeInsn`] describes the
+//! operands of one instruction. A *stub* is generated code that loads copies of the operands from a
+//! [`NativeFrame`] into fixed registers, executes the instruction and stores the results back. On
+//! hosts that lack an instruction, `soft` computes the same results in software.
 
 mod soft;
 mod stubs;
@@ -21,7 +22,7 @@ pub(crate) use soft::sha;
 /// A vector register of 256 bits, the lowest quadword first.
 pub(crate) type Vector = [u64; 4];
 
-/// The operands of an instruction, then its results. Stubs know the layout.
+/// The operands of an instruction on input, and its results on output. Stubs depend on this layout.
 #[repr(C, align(64))]
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct NativeFrame {
@@ -37,12 +38,12 @@ pub(crate) struct NativeFrame {
     pub flags: u64,
     /// In: MXCSR, with all exceptions masked. Out: MXCSR.
     pub mxcsr: u32,
-    /// The host's own.
+    /// The host's MXCSR, saved while the stub runs.
     host_mxcsr: u32,
 }
 
 impl NativeFrame {
-    /// Without operands but for these.
+    /// Creates a frame with RDX and MXCSR set and all operands zero.
     pub(crate) fn new(rdx: u64, mxcsr: u32) -> Self {
         Self {
             rdx,
@@ -52,10 +53,10 @@ impl NativeFrame {
     }
 }
 
-/// Where an operand is.
+/// The location of an operand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NativeOperand {
-    /// There is none, or it is an immediate.
+    /// No operand, or an immediate.
     None,
     /// The vector register with this number.
     Vector(u8),
@@ -65,62 +66,62 @@ pub(crate) enum NativeOperand {
     Memory,
 }
 
-/// What has to be enabled for an instruction.
+/// The CPU state that must be enabled for an instruction to execute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RequiredFeature {
-    /// AVX, by XCR0.
+    /// AVX, enabled in XCR0.
     Avx,
-    /// SSE, by CR4.
+    /// SSE, enabled in CR4.
     Sse,
-    /// Nothing but a processor that has it.
+    /// Only the x86-64-v3 model.
     Nothing,
 }
 
-/// One instruction with its operands.
+/// An x86-64-v3 instruction, prepared for execution.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct NativeInsn {
     implementation: NativeImpl,
-    /// What it needs and does.
+    /// The instruction's requirements and operands.
     pub effects: InsnEffects,
 }
 
-/// What executes an instruction.
+/// The implementation of an instruction: a native stub or software.
 #[derive(Debug, Clone, Copy)]
 enum NativeImpl {
     Stub(stubs::Stub),
     Soft(soft::SoftImpl),
 }
 
-/// Whether the environment has the host taken for one of a level: `CHAOSRUN_HOST_CPU=v2` or `v3`. That
-/// changes nothing but the time that things take.
+/// Whether `CHAOSRUN_HOST_CPU` is set to `level`. `v2` hides the host's x86-64-v3 features and `v3`
+/// hides only SHA. This affects speed, not results.
 fn is_masked_to(level: &str) -> bool {
     std::env::var_os("CHAOSRUN_HOST_CPU").is_some_and(|asked| asked == level)
 }
 
-/// Whether the host's own instructions are used, but for those of SHA.
+/// Whether x86-64-v3 instructions other than SHA run natively.
 pub(crate) fn host_has_v3() -> bool {
     static HAS: LazyLock<bool> =
         LazyLock::new(|| !is_masked_to("v2") && crate::CpuModel::v3().missing().is_empty());
     *HAS
 }
 
-/// Whether the host's own is used for an instruction. Many hosts have all but SHA.
+/// Whether `ins` runs natively. Many hosts have everything except SHA.
 pub(crate) fn host_has(ins: &Instruction) -> bool {
     static SHA: LazyLock<bool> =
         LazyLock::new(|| !is_masked_to("v3") && is_x86_feature_detected!("sha"));
     host_has_v3() && (*SHA || !ins.cpuid_features().contains(&CpuidFeature::SHA))
 }
 
-/// What an instruction needs, reads and writes.
+/// The requirements of an instruction, and the operands and flags that it reads and writes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct InsnEffects {
-    /// What has to be enabled.
+    /// The state that must be enabled.
     pub needs: RequiredFeature,
     /// The operands by their position.
     pub operands: [NativeOperand; 4],
-    /// Which of them are read, or written in parts only: a bit for each position.
+    /// One bit per operand that is read or only partially written.
     pub read: u8,
-    /// Which of them are written: a bit for each position.
+    /// One bit per operand that is written.
     pub written: u8,
     /// Whether the memory operand is read.
     pub reads_memory: bool,
@@ -130,11 +131,11 @@ pub(crate) struct InsnEffects {
     pub aligned: bool,
     /// The arithmetic flags that change, and those among them that are defined.
     pub flags: (u64, u64),
-    /// Whether MXCSR matters to it, or may change.
+    /// Whether the instruction reads or changes MXCSR.
     pub floats: bool,
 }
 
-/// The extensions whose instructions are executed like this.
+/// The instruction set extensions that run natively.
 pub(crate) const EXTENSIONS: [CpuidFeature; 10] = [
     CpuidFeature::AVX,
     CpuidFeature::AVX2,
@@ -148,15 +149,15 @@ pub(crate) const EXTENSIONS: [CpuidFeature; 10] = [
     CpuidFeature::SHA,
 ];
 
-/// Whether an instruction belongs to what x86-64-v3 has beyond x86-64-v2.
+/// Whether an instruction belongs to one of the [`EXTENSIONS`], none of which x86-64-v2 has.
 pub(crate) fn is_v3(ins: &Instruction) -> bool {
     let features = ins.cpuid_features();
     !features.is_empty() && features.iter().all(|feature| EXTENSIONS.contains(feature))
 }
 
 impl InsnEffects {
-    /// What is known of an instruction, and the same instruction on registers of the host: those that
-    /// `stubs::register` has for its operands. None if it is not one that the host executes.
+    /// Analyzes an instruction, and also returns it rewritten to use the stub registers (see
+    /// `stubs::register`). Returns `None` if it cannot run natively.
     pub(crate) fn of(ins: &Instruction) -> Option<(Self, Instruction)> {
         if !is_v3(ins) || ins.op_count() > 4 {
             return None;
@@ -190,7 +191,8 @@ impl InsnEffects {
             operands[stubs::IN_XMM0] = NativeOperand::Vector(0);
         }
         let mut factory = InstructionInfoFactory::new();
-        // Of one register twice, some read nothing.
+        // Analyze the rewritten instruction: with the same register twice, zeroing idioms are
+        // reported as reading nothing.
         let info = factory.info(&plain);
         let access = |position: usize| info.op_access(position as u32);
         let writes = |access| {
@@ -237,7 +239,7 @@ impl InsnEffects {
     }
 }
 
-/// Lets the memory operand of an instruction, if it has one, be where a register of the host points.
+/// Rewrites the memory operand of an instruction, if it has one, to `[base]`.
 pub(crate) fn set_memory_base(ins: &mut Instruction, base: Register) {
     if (0..ins.op_count()).any(|n| ins.op_kind(n) == OpKind::Memory) {
         ins.set_memory_base(base);
@@ -248,18 +250,20 @@ pub(crate) fn set_memory_base(ins: &mut Instruction, base: Register) {
     }
 }
 
-/// A bit for each position.
+/// Builds a bit mask from bit positions.
 fn bits(positions: impl Iterator<Item = usize>) -> u8 {
     positions.fold(0, |bits, position| bits | 1 << position)
 }
 
 impl NativeInsn {
-    /// How an instruction is executed by the host; none if it is not one of those.
+    /// Prepares an instruction for execution, or returns `None` if it is not a natively executed
+    /// one.
     pub(crate) fn of(ins: &Instruction) -> Option<Self> {
         let (effects, plain) = InsnEffects::of(ins)?;
         let is_vector = effects.needs != RequiredFeature::Nothing;
         let stub = host_has(ins).then(|| stubs::stub(plain, &effects.operands, is_vector));
-        // A host may give no memory for code, which must make no difference to guests.
+        // The host may refuse executable memory. That must not affect the guest, so fall back to
+        // software.
         let by = match stub.flatten() {
             Some(stub) => NativeImpl::Stub(stub),
             None => NativeImpl::Soft(soft::SoftImpl::of(ins)?),
@@ -270,18 +274,19 @@ impl NativeInsn {
         })
     }
 
-    /// Executes the instruction that it was made of.
+    /// Executes `ins`, which must be the instruction that this value was created from.
     pub(crate) fn run(&self, ins: &Instruction, frame: &mut NativeFrame) {
         match self.implementation {
-            // SAFETY: the host has the instruction. The stub reads and writes nothing but the frame, and
-            // leaves what a function has to leave as it was.
+            // SAFETY: the host supports the instruction. The stub accesses only the frame and
+            // follows the calling convention.
             NativeImpl::Stub(stub) => unsafe { stub(frame) },
             NativeImpl::Soft(soft) => soft.run(ins, &self.effects, frame),
         }
     }
 }
 
-/// Of the VEX encodings only the moves that say so want their operand aligned (Intel SDM vol. 1, 14.9).
+/// Whether a VEX instruction requires an aligned operand. Only the explicitly aligned moves do
+/// (Intel SDM vol. 1, 14.9).
 fn requires_alignment(mnemonic: Mnemonic) -> bool {
     matches!(
         mnemonic,
@@ -295,8 +300,8 @@ fn requires_alignment(mnemonic: Mnemonic) -> bool {
     )
 }
 
-/// Whether a vector instruction rounds, or raises exceptions of floating point: by its place in the opcode
-/// maps (Intel SDM vol. 2, appendix A).
+/// Whether a vector instruction rounds or raises floating-point exceptions, judged by its position
+/// in the opcode maps (Intel SDM vol. 2, appendix A).
 fn uses_mxcsr(ins: &Instruction) -> bool {
     let code = ins.code().op_code();
     let opcode = code.op_code();
@@ -305,9 +310,9 @@ fn uses_mxcsr(ins: &Instruction) -> bool {
             opcode,
             0x2a | 0x2c..=0x2f | 0x51 | 0x58..=0x5f | 0x7c | 0x7d | 0xc2 | 0xd0 | 0xe6
         ),
-        // Half precision, and all that multiplies and adds.
+        // Half-precision conversion and FMA.
         OpCodeTableKind::T0F38 => matches!(opcode, 0x13 | 0x96..=0x9f | 0xa6..=0xaf | 0xb6..=0xbf),
-        // Roundings, and half precision again.
+        // Rounding and half-precision conversion.
         _ => matches!(opcode, 0x08..=0x0b | 0x1d),
     }
 }

@@ -1,7 +1,7 @@
-//! The code that executes an instruction on a frame.
+//! Generated stubs that execute one instruction natively on a [`NativeFrame`].
 //!
-//! It is made once for each form and immediate and kept as long as the process lives. Its memory is mapped
-//! twice, so that nothing is writable and executable at the same address.
+//! A stub is generated once per instruction form and immediate, and lives as long as the process.
+//! The stub memory is mapped twice, so that no address is both writable and executable.
 
 use std::collections::BTreeMap;
 use std::ffi::CStr;
@@ -13,22 +13,25 @@ use iced_x86::{Encoder, Instruction, Register};
 
 use super::{NativeFrame, NativeOperand};
 
-/// A stub, by the calling convention of System V: the frame's address is in RDI.
+/// A stub, using the System V calling convention: RDI holds the frame's address.
 pub(super) type Stub = unsafe extern "sysv64" fn(*mut NativeFrame);
 
-/// Room for all of them: those with an immediate exist 256 times, which makes about three megabytes.
+/// The size of the stub memory. Forms with an immediate need 256 stubs each, for a total of about 3
+/// MB.
 const CAPACITY: usize = 8 << 20;
 const NAME: &CStr = c"chaosrun-stubs";
 
-/// The position of the operand that stubs have in XMM0, where SHA256RNDS2 wants its third one.
+/// The position of the operand that stubs load into XMM0, the implicit third operand of
+/// SHA256RNDS2.
 pub(super) const IN_XMM0: usize = 2;
 
-/// The number of the vector register that stands for operand `n`.
+/// The number of the vector register that holds operand `n`.
 fn vector_register(n: u8) -> u8 {
     n ^ IN_XMM0 as u8
 }
 
-/// The register that stands for operand `n`: one of the first four vector registers, or R8 to R11.
+/// The register that holds operand `n` in a stub: one of the first four vector registers, or R8 to
+/// R11.
 pub(super) fn register(register: Register, n: u32) -> Option<Register> {
     let vector = u32::from(vector_register(n as u8));
     let first = match register {
@@ -42,8 +45,8 @@ pub(super) fn register(register: Register, n: u32) -> Option<Register> {
     Some(first + n)
 }
 
-/// The stub of an instruction whose registers are chosen already. None if it can't be encoded, or the host
-/// has no memory for it.
+/// Returns the stub for an instruction that already uses the stub registers, or `None` if it cannot
+/// be encoded or the host provides no executable memory.
 pub(super) fn stub(
     mut ins: Instruction,
     operands: &[NativeOperand; 4],
@@ -57,14 +60,14 @@ pub(super) fn stub(
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
         .put(code)?;
-    // SAFETY: there is a whole function at this address from now on.
+    // SAFETY: a complete function has been written at this address and is never removed.
     Some(unsafe { std::mem::transmute::<*const u8, Stub>(place) })
 }
 
-/// The instruction with all that comes before and after it.
+/// Wraps an encoded instruction in code that loads its operands and stores its results.
 fn wrap_instruction(instruction: &[u8], operands: &[NativeOperand; 4], is_vector: bool) -> Vec<u8> {
     let mut code = Vec::with_capacity(192);
-    // An instruction whose operand is at a displacement from RDI of four bytes.
+    // Emits an instruction with the memory operand `[rdi + disp32]`.
     let mut at = |opcode: &[u8], register: u8, offset: usize| {
         code.extend(opcode);
         code.push(0x87 | register << 3);
@@ -104,7 +107,7 @@ fn wrap_instruction(instruction: &[u8], operands: &[NativeOperand; 4], is_vector
     if is_vector {
         at(&[0x0f, 0xae], 3, offset_of!(NativeFrame, mxcsr));
         at(&[0x0f, 0xae], 2, offset_of!(NativeFrame, host_mxcsr));
-        // VZEROUPPER, without which all SSE instructions that follow would be slow.
+        // VZEROUPPER, which avoids the AVX-SSE transition penalty in later code.
         code.extend([0xc5, 0xf8, 0x77]);
     }
     // RET.
@@ -131,7 +134,7 @@ struct StubCache {
 unsafe impl Send for StubCache {}
 
 impl StubCache {
-    /// The address of this code, which is put there if it is new.
+    /// Returns the executable address of `code`, copying it in if it is new.
     fn put(&mut self, code: Vec<u8>) -> Option<*const u8> {
         if self.writable.is_null() {
             (self.writable, self.executable) = map()?;
@@ -143,7 +146,7 @@ impl StubCache {
                 if at + code.len() > CAPACITY {
                     return None;
                 }
-                // SAFETY: the room is mapped and free from here on.
+                // SAFETY: the range is mapped and unused.
                 unsafe {
                     std::ptr::copy_nonoverlapping(code.as_ptr(), self.writable.add(at), code.len());
                 }
@@ -152,14 +155,14 @@ impl StubCache {
                 at
             }
         };
-        // SAFETY: it is within the mapping.
+        // SAFETY: the offset is within the mapping.
         Some(unsafe { self.executable.add(at) })
     }
 }
 
-/// The same memory, to be written to and to be executed.
+/// Maps the stub memory twice. Returns the writable and the executable address.
 fn map() -> Option<(*mut u8, *const u8)> {
-    // SAFETY: new mappings of a new file that nobody else has.
+    // SAFETY: these are new mappings of a new, private file.
     unsafe {
         let file = libc::memfd_create(NAME.as_ptr(), libc::MFD_CLOEXEC);
         if file < 0 {
@@ -173,7 +176,8 @@ fn map() -> Option<(*mut u8, *const u8)> {
             let view = libc::mmap(null_mut(), CAPACITY, protection, libc::MAP_SHARED, file, 0);
             (view != libc::MAP_FAILED).then_some(view.cast::<u8>())
         };
-        // This one first, since it is what hosts forbid, and they are asked again and again.
+        // Map the executable view first: a host may forbid it, and this function is then retried
+        // for every stub.
         let executable = view(libc::PROT_READ | libc::PROT_EXEC);
         let writable = executable.and_then(|_| view(libc::PROT_READ | libc::PROT_WRITE));
         libc::close(file);
@@ -187,10 +191,10 @@ mod tests {
     use crate::native::EXTENSIONS;
     use iced_x86::{Code, OpCodeOperandKind};
 
-    /// The longest stub, and what is left free behind it.
+    /// The size of the longest stub, including alignment padding.
     const LONGEST: usize = 144;
 
-    /// Whatever guests execute, there is room for the instructions of all others.
+    /// The stubs of all forms fit at once, so one guest cannot exhaust the memory that others need.
     #[test]
     fn all_stubs_fit() {
         let is_new = |code: &Code| {

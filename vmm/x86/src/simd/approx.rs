@@ -1,15 +1,15 @@
-//! RCPPS, RCPSS, RSQRTPS and RSQRTSS, which processors of different vendors answer differently. These
-//! are never executed on the host; their results are defined here.
+//! RCPPS, RCPSS, RSQRTPS and RSQRTSS in software. Their results differ between CPU vendors, so they
+//! never run natively; this module defines them.
 //!
-//! For a normal operand the result is the exact reciprocal (or reciprocal square root), rounded to 14
-//! fraction bits relative to the power of two that is at least as large as it, halves upwards in
-//! magnitude. That is: with `x = m * 2^e`, `1 <= m < 2`, RCP is `2^-e * floor(2^14 / m + 1/2) / 2^14`;
-//! with `x = m * 2^e`, `1 <= m < 4` and even `e`, RSQRT is
-//! `2^(-e/2) * floor((floor(2^15 / sqrt(m)) + 1) / 2) / 2^14`. The relative error is at most `2^-14`;
-//! the architecture allows `1.5 * 2^-12`. Powers of two (of four) have exact results.
+//! For a normal operand, the result is the exact reciprocal (or reciprocal square root), rounded to
+//! 14 fraction bits relative to the next power of two at or above it, with ties away from zero.
+//! With `x = m * 2^e` and `1 <= m < 2`, RCP is `2^-e * floor(2^14 / m + 1/2) / 2^14`. With
+//! `1 <= m < 4` and even `e`, RSQRT is `2^(-e/2) * floor((floor(2^15 / sqrt(m)) + 1) / 2) /
+//! 2^14`. The relative error is at most `2^-14`; the architecture allows `1.5 * 2^-12`. Results are
+//! exact for powers of two (RCP) and four (RSQRT).
 //!
-//! Special operands follow the SDM: they neither depend on MXCSR nor raise exceptions; denormals count
-//! as zeros of their sign, tiny results become zeros of their sign.
+//! Special operands follow the SDM: the instructions ignore MXCSR and raise no exceptions, and
+//! denormal operands and tiny results become zeros of the same sign.
 
 use super::shuffles::{doubles, from_doubles};
 use super::{SimdFault, SimdFrame, SimdPrim};

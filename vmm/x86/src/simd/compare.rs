@@ -1,4 +1,4 @@
-//! Float comparisons and PTEST.
+//! SSE floating-point comparisons and PTEST.
 
 use super::host::{FloatOp, apply, float, float_op, under_guest, under_host, vector};
 use super::rflags::{CF, PF, ZF};
@@ -91,7 +91,7 @@ pub(super) fn prim(code: Code, imm: u8) -> Option<SimdPrim> {
     })
 }
 
-/// COMIS and UCOMIS: ZF, PF and CF tell the result; OF, AF and SF become 0.
+/// COMIS and UCOMIS: ZF, PF and CF hold the result; OF, AF and SF are cleared.
 fn to_flags<O: FloatOp>(f: &mut SimdFrame) -> Result<(), SimdFault> {
     let flags = apply::<O>(f.dst, f.src, &mut f.mxcsr)?[0] as u32;
     f.flags = Some(flags & (ZF | PF | CF));

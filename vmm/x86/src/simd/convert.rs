@@ -1,4 +1,4 @@
-//! Conversions between integers and floats and between float formats.
+//! SSE conversions between integers and floats, and between float formats.
 
 use super::host::{
     FloatOp, apply, float, float_op, int_ops, plain, quads, under_guest, under_host, vector,

@@ -1,11 +1,13 @@
-//! Dot products: the products of the lanes that the immediate's high half selects, then their sums in
-//! pairs, then the lanes that its low half selects. Each step rounds, and raises its exceptions before the
-//! next one starts.
+//! The SSE4.1 dot products DPPS and DPPD.
 //!
-//! The SDM's pseudocode says which values are added, not which of two NaNs survives an addition; that is
-//! the first operand's. Intel's processors add whole vectors. DPPS adds to each lane's neighbour in its
-//! half that lane, and to that the sum of the other half; DPPD adds to each lane the other one. So the
-//! lanes of a result may hold different NaNs.
+//! They multiply the lanes selected by the immediate's high nibble, sum the products pairwise, and
+//! write the sum to the lanes selected by the low nibble. Each step rounds and raises its
+//! exceptions before the next one starts.
+//!
+//! The SDM's pseudocode does not fix the operand order of the additions, which matters because the
+//! sum of two NaNs is the first one. This module follows Intel CPUs, which add whole vectors: DPPS
+//! computes `neighbor + lane` within each half and then adds the other half's sum, and DPPD
+//! computes `lane + other`. The lanes of a result can therefore hold different NaNs.
 
 use super::float::{Addpd, Addps, Mulpd, Mulps};
 use super::host::apply;

@@ -1,4 +1,4 @@
-//! Float arithmetic and rounding.
+//! SSE floating-point arithmetic and rounding.
 
 use super::host::{FloatOp, apply, float, float_op};
 use super::shuffles::{doubles, from_doubles};
@@ -6,7 +6,7 @@ use super::unmasked::{FloatKind, LaneArithmetic};
 use super::{SimdFault, SimdFrame, SimdPrim};
 use iced_x86::Code;
 
-/// Declares arithmetic operations and a function that finds the forms.
+/// Declares the arithmetic operations, and a function that maps instruction forms to them.
 macro_rules! arithmetic {
     ($($name:ident $op:literal $kind:expr => $code:ident;)+) => {
         $(float_op!($name $op $kind);)+
@@ -93,8 +93,9 @@ pub(super) fn prim(code: Code, imm: u8) -> Option<SimdPrim> {
     })
 }
 
-/// HADDPS and HSUBPS, with the even lanes as the first operands. That order decides which of two
-/// NaNs is the result; the architecture leaves it open, and so this is not the host's instruction.
+/// HADDPS and HSUBPS, with the even lanes as the first operands. The order decides which of two
+/// NaNs is returned. The architecture leaves it unspecified, so the host's horizontal instruction
+/// is not used.
 fn horizontal_ps<O: FloatOp>(f: &mut SimdFrame) -> Result<(), SimdFault> {
     let (dst, src) = (doubles(f.dst), doubles(f.src));
     let lanes = |odd: usize| from_doubles([dst[odd], dst[2 + odd], src[odd], src[2 + odd]]);

@@ -1,6 +1,8 @@
-//! Running an operation on the host's own SIMD unit.
+//! Execution of SSE operations on the host's SIMD unit through inline assembly, under the guest's
+//! MXCSR.
 //!
-//! The host is x86-64-v2 or better. `asm!` needs no target feature for the instructions it contains.
+//! The host is at least x86-64-v2. `asm!` needs no target feature for the instructions that it
+//! contains.
 
 use super::unmasked::{self, FloatKind};
 use super::{Quads, SimdFault, SimdFrame};
@@ -9,7 +11,7 @@ use core::arch::x86_64::__m128i;
 
 /// The exception flags of MXCSR: IE, DE, ZE, OE, UE, PE.
 pub(super) const FLAGS: u32 = 0x3f;
-/// The flags that are found before anything is computed: IE, DE, ZE.
+/// The flags of exceptions that are detected before computation: IE, DE, ZE.
 pub(super) const EARLY: u32 = 7;
 /// Overflow.
 pub(super) const OE: u32 = 8;
@@ -22,7 +24,7 @@ pub(super) const DAZ: u32 = 0x40;
 /// The exception masks, in the order of the flags and seven bits above them.
 pub(super) const MASKS: u32 = 0x1f80;
 
-/// Puts a value into the type that an XMM register operand has.
+/// Converts a value to the type of an XMM register operand.
 #[inline(always)]
 pub(super) fn vector(value: Quads) -> __m128i {
     // SAFETY: both types are 16 bytes of plain data.
@@ -42,8 +44,8 @@ pub(super) trait IntOp {
     fn run(dst: Quads, src: Quads) -> Quads;
 }
 
-/// Declares host instructions that ignore MXCSR, with the forms that they implement and how, and a
-/// function `prim` that finds them.
+/// Declares host instructions that ignore MXCSR, the guest forms that each one implements, and a
+/// function `hosted` that looks them up.
 macro_rules! int_ops {
     ($($name:ident $op:literal { $($code:ident: $form:ident),+ $(,)? })+) => {
         $(
@@ -93,9 +95,9 @@ pub(super) fn concatenated<O: IntOp>(f: &mut SimdFrame) -> Result<(), SimdFault>
     Ok(())
 }
 
-/// An operation that works under MXCSR.
+/// An operation that uses MXCSR.
 pub(super) trait FloatOp {
-    /// What decides its flags when an exception is unmasked.
+    /// The kind of arithmetic, which determines the flags if an exception is unmasked.
     const KIND: FloatKind;
     /// Executes under the host's MXCSR; the second result is MXCSR after it.
     fn under_host(dst: Quads, src: Quads) -> (Quads, u32);
@@ -186,13 +188,14 @@ macro_rules! float_op {
 }
 pub(super) use float_op;
 
-/// Executes a float operation under the guest's MXCSR, to which it adds the raised flags.
+/// Executes a floating-point operation under the guest's MXCSR, and adds the raised flags to it.
 ///
-/// Most guests run with the host's control bits and soon have the flags that their operations raise.
-/// So this first executes under the host's MXCSR and looks whether that was right.
+/// Most guests use the host's control bits and soon have all the flags set that their operations
+/// raise. So this first executes under the host's MXCSR and then checks whether that was
+/// equivalent.
 ///
 /// # Errors
-/// [`SimdFault::FloatingPoint`] if it raises an exception that `mxcsr` does not mask.
+/// [`SimdFault::FloatingPoint`] if the operation raises an exception that `mxcsr` does not mask.
 #[inline(always)]
 pub(super) fn apply<O: FloatOp>(
     dst: Quads,
@@ -201,14 +204,15 @@ pub(super) fn apply<O: FloatOp>(
 ) -> Result<Quads, SimdFault> {
     let (result, after) = O::under_host(dst, src);
     if (after ^ *mxcsr) & !(*mxcsr & FLAGS) == 0 {
-        // The control bits are equal, and neither has the operation raised a flag that the guest
-        // does not have, nor has the host kept one from before.
+        // The control bits match, and every flag set on the host, new or old, is already set in the
+        // guest's MXCSR.
         return Ok(result);
     }
     apply_again::<O>(dst, src, mxcsr, after)
 }
 
-/// [`apply`] where the host's MXCSR, whose value is `host`, did not serve as it was.
+/// The slow path of [`apply`], for when the host's MXCSR (`host`) was not equivalent to the
+/// guest's.
 #[cold]
 #[inline(never)]
 fn apply_again<O: FloatOp>(
@@ -230,10 +234,10 @@ fn apply_again<O: FloatOp>(
     Ok(result)
 }
 
-/// [`apply`] with control bits that are not the host's.
+/// [`apply`] with control bits that differ from the host's.
 ///
-/// With an unmasked exception it works in the two phases of SDM vol. 1, 11.5.2: an early exception
-/// that is unmasked keeps the late ones from being found.
+/// Unmasked exceptions follow the two phases of SDM vol. 1, 11.5.2: an unmasked pre-computation
+/// exception suppresses the post-computation ones.
 fn apply_under_guest<O: FloatOp>(
     dst: Quads,
     src: Quads,

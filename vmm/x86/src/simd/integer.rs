@@ -1,4 +1,4 @@
-//! Packed integer arithmetic, comparison, logic and packing, and the logic of floats.
+//! Packed integer arithmetic, comparison, logic and packing, and bitwise logic on floats.
 
 use super::host::{concatenated, int_ops, plain};
 use super::{SimdFault, SimdFrame, SimdPrim};

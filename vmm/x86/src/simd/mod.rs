@@ -1,14 +1,15 @@
-//! MMX, SSE, SSE2, SSE3, SSSE3, SSE4.1 and SSE4.2 in their legacy encodings.
+//! The arithmetic of MMX, SSE, SSE2, SSE3, SSSE3, SSE4.1 and SSE4.2 in their legacy (non-VEX)
+//! encodings.
 //!
-//! A *primitive* ([`SimdPrim`]) is the arithmetic of one instruction form on a [`SimdFrame`] of operand
-//! values; a [`SimdShape`] says where these values come from and where the result goes. Both are looked
-//! up once, when an instruction is decoded. The executor reads the operands, calls the primitive and
-//! writes the result back; all memory accesses and all faults but those of the arithmetic are its.
+//! A *primitive* ([`SimdPrim`]) computes one instruction form on a [`SimdFrame`] of operand values.
+//! A [`SimdShape`] describes where the operands and the result are. Both are looked up once, at
+//! decode time. The interpreter reads the operands, calls the primitive and writes the result back;
+//! it handles all memory accesses and all non-arithmetic faults.
 //!
-//! Integer and IEEE 754 operations of these extensions are defined exactly by the architecture, so
-//! most primitives are the host's own instruction, under the guest's MXCSR where that matters. What
-//! the architecture leaves to the implementation (the reciprocal approximations) and what would need
-//! one host instruction for each immediate is computed here in integer arithmetic instead.
+//! The architecture defines the integer and IEEE 754 operations of these extensions exactly, so
+//! most primitives run the host's own instruction, under the guest's MXCSR where that matters.
+//! Implementation-defined results (the reciprocal approximations), and instructions that would need
+//! one host instruction per immediate, are computed in software.
 
 mod approx;
 mod compare;
@@ -51,7 +52,7 @@ pub(crate) mod rflags {
     pub(crate) const OF: u32 = 1 << 11;
 }
 
-/// The operands of one instruction, then its results.
+/// The operands of an instruction on input, and its results on output.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct SimdFrame {
     /// In: the old value of the destination, if that is an XMM or MM register (an MM register in

@@ -1,4 +1,4 @@
-//! Moves: whole registers, parts of registers, masks, and MXCSR itself.
+//! MMX and SSE moves: whole and partial registers, sign masks, masked stores and MXCSR.
 
 use super::{MXCSR_MASK, Quads, SimdFault, SimdFrame, SimdPrim};
 use iced_x86::Code;

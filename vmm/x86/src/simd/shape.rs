@@ -1,8 +1,9 @@
-//! Where the operands of an instruction come from and where its results go.
+//! Operand descriptions of MMX and SSE instructions: the locations of sources and results, and the
+//! checks that apply.
 
 use iced_x86::{Code, Instruction, Mnemonic, OpKind, Register};
 
-/// A place of an operand.
+/// The location of an operand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SimdLocation {
     /// There is no such operand, or it is an immediate.
@@ -31,7 +32,7 @@ pub(crate) struct SimdMemory {
 /// An implicit source operand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ImplicitSource {
-    /// There is none.
+    /// No implicit operand.
     None,
     /// XMM0, into `Frame::xmm0`.
     Xmm0,
@@ -55,11 +56,12 @@ pub(crate) enum SimdOutput {
     Nothing,
 }
 
-/// How an instruction gets its operands and gives its results.
+/// The operands and results of an instruction, and the CPU state that it depends on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SimdShape {
-    /// The destination. A register of it is always loaded into `Frame::dst`, unless it is a general
-    /// register, and is written back whole. Memory is not read and takes the low bytes.
+    /// The destination. An XMM or MM destination is always loaded into `SimdFrame::dst`, and a
+    /// register is written back in full. A memory destination is not read, and receives the low
+    /// bytes.
     pub dst: SimdLocation,
     /// The source, which is zero-extended into `Frame::src`.
     pub src: SimdLocation,
@@ -69,8 +71,8 @@ pub(crate) struct SimdShape {
     pub extra: ImplicitSource,
     /// Where the result goes.
     pub output: SimdOutput,
-    /// The instruction belongs to SSE: #UD if CR0.EM or not CR4.OSFXSR, #NM if CR0.TS. (An
-    /// instruction that is neither this nor `mmx` is MOVNTI, which has no such conditions.)
+    /// Whether the SSE checks apply: #UD if CR0.EM is set or CR4.OSFXSR is clear, and #NM if CR0.TS
+    /// is set. MOVNTI is the only instruction with neither this nor `mmx` set.
     pub sse: bool,
     /// The instruction uses MM registers: #UD if CR0.EM, #NM if CR0.TS, #MF if an x87 exception is
     /// pending. It marks all x87 registers as valid and makes TOP zero; writing an MM register sets
@@ -109,7 +111,7 @@ pub(crate) fn shape(instr: &Instruction) -> Option<SimdShape> {
     })
 }
 
-/// The place of one operand.
+/// The location of one operand.
 fn location(instr: &Instruction, operand: u32) -> SimdLocation {
     if operand >= instr.op_count() {
         return SimdLocation::None;
@@ -190,8 +192,8 @@ fn sse(instr: &Instruction) -> bool {
         || matches!(instr.mnemonic(), Mnemonic::Ldmxcsr | Mnemonic::Stmxcsr)
 }
 
-/// Whether the instruction moves the x87 unit to MMX mode. CVTPI2PD and CVTPI2PS with a memory operand
-/// do not; the SDM says so of CVTPI2PD only, but processors treat both alike.
+/// Whether the instruction switches the x87 FPU to MMX mode. CVTPI2PD and CVTPI2PS with a memory
+/// operand do not. The SDM says so only of CVTPI2PD, but real CPUs treat both alike.
 fn mmx(instr: &Instruction) -> bool {
     has_register(instr, Register::is_mm)
 }

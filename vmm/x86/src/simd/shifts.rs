@@ -48,13 +48,13 @@ int_ops! {
     }
 }
 
-/// A shift whose count is the immediate: the form with the count in a register.
+/// A shift by an immediate, implemented with the form that takes the count in a register.
 fn by_immediate<O: IntOp>(f: &mut SimdFrame) -> Result<(), SimdFault> {
     f.dst = O::run(f.dst, [u64::from(f.imm), 0]);
     Ok(())
 }
 
-/// The number of bits of a shift by whole bytes, below 128 if anything is left.
+/// Converts a shift count in bytes to bits.
 fn byte_shift(imm: u8) -> u32 {
     u32::from(imm) * 8
 }

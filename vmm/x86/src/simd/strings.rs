@@ -18,14 +18,14 @@ pub(super) fn prim(code: Code) -> Option<SimdPrim> {
     })
 }
 
-/// The elements of one operand, and how many of them are the string. Unsigned and signed elements of
-/// both sizes compare alike as `i32`.
+/// The elements of one operand, and the length of the string in it. All element formats are widened
+/// to `i32`.
 struct PackedString {
     elements: [i32; 16],
     length: usize,
 }
 
-/// How many elements of an operand are the string, given the operand's elements and their capacity.
+/// Computes the string length of an operand from the frame, the operand's index and its elements.
 type LengthFn = fn(f: &SimdFrame, operand: usize, elements: &[i32]) -> usize;
 
 /// The string ends before the first zero.
@@ -68,7 +68,7 @@ fn text(f: &SimdFrame, operand: usize, value: Quads, length: LengthFn) -> Packed
     PackedString { elements, length }
 }
 
-/// One bit for each element of `text` for which `predicate` holds, given its index.
+/// One bit for each index below `count` that satisfies `predicate`.
 fn bits(count: usize, predicate: impl Fn(usize) -> bool) -> u32 {
     (0..count).fold(0, |all, i| all | u32::from(predicate(i)) << i)
 }

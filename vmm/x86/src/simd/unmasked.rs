@@ -1,16 +1,16 @@
-//! The exception flags of arithmetic whose overflow or underflow exception is unmasked.
+//! The MXCSR exception flags of SSE arithmetic when overflow or underflow is unmasked.
 //!
-//! The host always executes with all exceptions masked. That raises the same flags except for two
-//! (Intel SDM vol. 1, 4.9.1.4 to 4.9.1.6): an unmasked underflow is raised by every tiny result, a
-//! masked one only by tiny results that are inexact; and with an unmasked overflow or underflow the
-//! inexact flag refers to the result with an unbounded exponent.
+//! The host always executes with all exceptions masked. That raises the same flags, with two
+//! differences (Intel SDM vol. 1, 4.9.1.4 to 4.9.1.6). An unmasked underflow is raised by every
+//! tiny result, and a masked one only by inexact tiny results. And with an unmasked overflow or
+//! underflow, the inexact flag refers to the result with an unbounded exponent.
 
 use super::Quads;
 use super::convert::Cvtsd2ss;
 use super::float::{Addsd, Addss, Divsd, Divss, Mulsd, Mulss, Subsd, Subss};
 use super::host::{DAZ, FLAGS, FloatOp, OE, PE, UE};
 
-/// What an operation computes, as far as that matters to the flags above.
+/// The arithmetic of one lane, as far as it affects the overflow and underflow flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LaneArithmetic {
     /// Neither overflow nor underflow is possible.
@@ -82,8 +82,9 @@ impl FloatKind {
     }
 }
 
-/// All flags that an operation raises under the MXCSR controls `control` (all exceptions masked) if
-/// the exceptions `unmasked` were unmasked; `None` if they are the masked ones.
+/// The flags that an operation raises with the exceptions `unmasked` unmasked. `control` holds the
+/// other MXCSR controls, with all exceptions masked. Returns `None` if unmasking cannot change the
+/// flags.
 pub(super) fn flags(
     kind: FloatKind,
     dst: Quads,

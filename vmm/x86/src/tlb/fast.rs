@@ -1,28 +1,32 @@
-//! Entries of the TLB once more, as compiled code can use them in the fewest instructions.
+//! The fast TLB: a copy of TLB entries in the layout that JIT code can look up in the fewest
+//! instructions (like QEMU's softmmu TLB).
 //!
-//! They have addresses of the host and are no state: a shortcut is made when compiled code has missed it, and
-//! goes whenever its entry of the TLB changes. So whatever is found here would be found there.
+//! It holds host addresses and is not CPU state. An entry is filled when JIT code misses, and
+//! cleared whenever the corresponding TLB entry changes. A hit here therefore implies a hit in the
+//! TLB.
 
 use std::mem::offset_of;
 
 use super::{AccessKind, ENTRIES, index};
 use crate::memory::PAGE_SIZE;
 
-/// How many pages the store of compiled code has at most; there is no page 0.
+/// The maximum number of pages in the code store. Page 0 is unused.
 pub(crate) const CODE_PAGES: usize = 1 << 15;
 
-/// The way to a page of data. An access is in the page if its distance from `linear` leaves room for it.
+/// The translation of one data page. An access hits if its distance from `linear` plus its size
+/// fits into a page.
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub(crate) struct FastTlbEntry {
-    /// Where the guest has the page.
+    /// The guest's linear address of the page.
     pub linear: u64,
-    /// Where the host has it.
+    /// The host address of the page.
     pub host: usize,
 }
 
 impl FastTlbEntry {
-    /// What leads nowhere at an index: it is for a page that has another one.
+    /// The empty entry for slot `index`. Its tag is a page that maps to a different slot, so it
+    /// never hits.
     fn none(index: usize) -> Self {
         Self {
             linear: (index as u64 ^ 1) * PAGE_SIZE,
@@ -31,40 +35,45 @@ impl FastTlbEntry {
     }
 }
 
-/// What a compiled block counts. It only decides what is compiled again, so that it may be wrong.
+/// The profile counters of a compiled block. They only guide trace selection, so they may be
+/// inexact.
 #[derive(Clone, Copy, Default)]
 #[repr(C)]
 pub(crate) struct BlockCounters {
-    /// Its executions; when they overflow, it is hot.
+    /// The execution count. The block becomes hot when it overflows.
     pub entered: u8,
-    /// Those in which its branch went the way that its code has last.
+    /// The count of executions that took the edge emitted last.
     pub last_edge: u16,
 }
 
-/// How many blocks count apart.
+/// The number of counter slots. Block numbers share slots modulo this.
 const COUNTER_SLOTS: usize = 1 << 17;
 
-/// The shortcuts of one privilege.
+/// The fast TLB for one privilege level.
 #[repr(C)]
 pub(crate) struct FastTlb {
-    /// For reading and for writing, which mostly go to the same pages, by the index in the TLB.
+    /// The read and write entries, by TLB index. They are adjacent because they usually refer to
+    /// the same page.
     data: [[FastTlbEntry; 2]; ENTRIES],
-    /// For each page of the store, the linear address of the last byte of the page at which it may be
-    /// executed, or 0. A jump knows the page of the store that it leads to, so that it need not search.
+    /// The code entries: for each store page, the linear address of the last byte of the guest page
+    /// at which it may execute, or 0. A chained jump knows its target's store page, so it needs no
+    /// hash lookup.
     code: [u64; CODE_PAGES],
-    /// For each entry for instructions, the page of the store that has a shortcut by it, or 0.
+    /// For each execute entry of the TLB, the store page whose code entry was derived from it, or
+    /// 0.
     store_pages: [u32; ENTRIES],
-    /// By the numbers of blocks. They are here since compiled code has this at hand.
+    /// The profile counters, by block number. They are here because JIT code has a register that
+    /// points to this struct.
     counters: [BlockCounters; COUNTER_SLOTS],
 }
 
 const _: () = assert!(offset_of!(FastTlb, data) == 0);
 
 impl FastTlb {
-    /// Where those to code are, in bytes.
+    /// The byte offset of the code entries.
     pub(crate) const CODE: i32 = offset_of!(Self, code) as i32;
 
-    /// Where the heat of the block with a number is, in bytes.
+    /// The byte offset of the counters of block `number`.
     pub(crate) fn counters_offset(number: u32) -> i32 {
         (offset_of!(Self, counters) + number as usize % COUNTER_SLOTS * size_of::<BlockCounters>())
             as i32
@@ -74,16 +83,17 @@ impl FastTlb {
         &mut self.counters[number as usize % COUNTER_SLOTS]
     }
 
-    /// None.
+    /// Creates an empty fast TLB.
     pub(super) fn new() -> Box<Self> {
-        // SAFETY: it is made of integers. It is too large to be made on the stack.
+        // SAFETY: the struct consists of integers, so zero is valid. It is too large to construct
+        // on the stack.
         let mut new = unsafe { Box::<Self>::new_zeroed().assume_init() };
-        // Zeros are for page 0, and so lead nowhere at all other indices.
+        // A zeroed entry is tagged with page 0, so it is empty in every slot except slot 0.
         new.data[0] = [FastTlbEntry::none(0); 2];
         new
     }
 
-    /// Forgets the one of an entry.
+    /// Clears the entry derived from TLB entry `index`.
     pub(super) fn clear(&mut self, kind: AccessKind, index: usize) {
         match kind {
             AccessKind::Execute => {
@@ -93,12 +103,12 @@ impl FastTlb {
         }
     }
 
-    /// The page of the store that has a shortcut by an entry for instructions, or 0.
+    /// The store page whose code entry was derived from execute entry `index`, or 0.
     pub(super) fn store_page(&self, index: usize) -> u32 {
         self.store_pages[index]
     }
 
-    /// The one that may lead to data.
+    /// The data entry in the slot for `linear`. The caller must check its tag.
     pub(super) fn data(&self, kind: AccessKind, linear: u64) -> FastTlbEntry {
         self.data[index(linear)][kind as usize]
     }
@@ -107,7 +117,7 @@ impl FastTlb {
         self.data[index(entry.linear)][kind as usize] = entry;
     }
 
-    /// Whether a page of the store is known to be at the page that `linear` is in.
+    /// Whether store page `page` has a code entry for the guest page that contains `linear`.
     pub(super) fn has_code(&self, page: u32, linear: u64) -> bool {
         self.code[page as usize] == linear | (PAGE_SIZE - 1)
     }

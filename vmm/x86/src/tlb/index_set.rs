@@ -1,13 +1,13 @@
-//! Some of the entries of a TLB, which are gone through at the cost of how many they are.
+//! A two-level bit set of TLB entry indices, which is iterated in time proportional to its size.
 
 use super::ALL;
 
-/// Positions below [`ALL`].
+/// A set of indices below [`ALL`].
 #[derive(Clone)]
 pub(super) struct IndexSet {
-    /// A bit for each of the words that is not zero.
+    /// One bit per nonzero element of `words`.
     filled: [u64; ALL / 64 / 64],
-    /// A bit for each position.
+    /// One bit per index.
     words: [u64; ALL / 64],
 }
 
@@ -23,7 +23,8 @@ impl IndexSet {
         set_bit(&mut self.filled[word / 64], word, self.words[word] != 0);
     }
 
-    /// The first one from a position on. Unlike an iterator it leaves them free to change.
+    /// The smallest member at or after `position`. Unlike an iterator, this allows changing the set
+    /// between calls.
     #[inline]
     pub(super) fn first_from(&self, position: usize) -> Option<usize> {
         let near = self.words.get(position / 64)? >> (position % 64);
@@ -42,7 +43,7 @@ impl IndexSet {
         }
     }
 
-    /// All from a position on, ascending.
+    /// Iterates over the members at or after `position`, in ascending order.
     pub(super) fn all_from(&self, position: usize) -> impl Iterator<Item = usize> {
         std::iter::successors(self.first_from(position), |last| self.first_from(last + 1))
     }

@@ -1,18 +1,18 @@
-//! What a TLB holds, as it is saved, put back and hashed.
+//! Saving, restoring and hashing the TLB.
 
 use serde::{Deserialize, Serialize};
 
 use super::{AccessKind, EMPTY, ENTRIES, GLOBAL, NONE, SLOW, TABLES, Tlb, TlbEntry, index};
 use crate::memory::PAGE_SIZE;
 
-/// What is in a TLB: only the entries in use, in their order.
+/// A snapshot of a TLB: the entries in use, sorted by position.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TlbSnapshot(Vec<TlbEntrySnapshot>);
 
-/// An entry that is in use.
+/// One entry of a [`TlbSnapshot`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct TlbEntrySnapshot {
-    /// The linear address of the page, with the number of the table from bit 8 on and the span below.
+    /// The linear address of the page, with the table number in bits 8-11 and the span in bits 0-7.
     key: u64,
     add: u64,
 }
@@ -30,7 +30,7 @@ impl TlbEntrySnapshot {
         self.table() * ENTRIES + index(self.key)
     }
 
-    /// What it adds to the digest of all, by the finaliser of SplitMix64.
+    /// The entry's contribution to the TLB's digest, using the SplitMix64 finalizer.
     pub(super) fn digest(self) -> u64 {
         let mix = |z: u64| {
             let z = (z ^ z >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -42,7 +42,8 @@ impl TlbEntrySnapshot {
 }
 
 impl TlbSnapshot {
-    /// Whether all of it has a place of its own, and all translations lead to pages that are `inside`.
+    /// Whether the entries are well-formed, have distinct positions, and point to pages that
+    /// satisfy `inside`.
     pub(crate) fn fits(&self, inside: impl Fn(u64) -> bool) -> bool {
         let fits = |entry: &TlbEntrySnapshot| {
             entry.table() < TABLES
@@ -62,7 +63,7 @@ impl Tlb {
         })
     }
 
-    /// A copy of what it holds.
+    /// Takes a snapshot.
     pub(crate) fn save(&self) -> TlbSnapshot {
         let mut all = Vec::with_capacity(self.counts.iter().sum());
         all.extend(
@@ -73,8 +74,8 @@ impl Tlb {
         TlbSnapshot(all)
     }
 
-    /// Puts back what was held. Entries that are the same keep their shortcuts, but all stores take the slow
-    /// path once.
+    /// Restores a snapshot. Unchanged entries keep their fast TLB entries, but the first store to
+    /// each page takes the slow path.
     pub(crate) fn restore(&mut self, saved: &TlbSnapshot) {
         let mut others = self.used.clone();
         for entry in &saved.0 {
@@ -136,7 +137,7 @@ mod tests {
             assert_eq!((other.digest, other.save()), (wanted.digest, wanted.save()));
             assert!(
                 other.is_consistent(|_| true, |_| false),
-                "stores are looked at"
+                "restored write entries must be marked slow"
             );
         }
     }

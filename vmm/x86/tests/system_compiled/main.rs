@@ -10,7 +10,7 @@ mod code_changes;
 #[path = "../system/double_fault.rs"]
 mod double_fault;
 #[path = "../system/exceptions.rs"]
-mod exceptions;
+mod exclusions;
 #[path = "../system/harness/mod.rs"]
 mod harness;
 #[path = "../system/identity.rs"]

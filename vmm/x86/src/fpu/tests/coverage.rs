@@ -1,4 +1,4 @@
-//! No x87 instruction form is forgotten.
+//! Tests that every x87 instruction form is implemented or explicitly excluded.
 
 use super::{decode, encodings};
 use crate::fpu::forms;
@@ -45,7 +45,7 @@ const EXCEPTIONS: [(Code, &str); 18] = [
     (Code::Frstpm, "only the 287XL had it"),
 ];
 
-/// Whether Intel or AMD have or had it. Cyrix's own instructions do not count.
+/// Whether `code` is an x87 instruction of Intel or AMD. Cyrix-only instructions do not count.
 fn is_x87(code: Code) -> bool {
     code.cpuid_features().iter().any(|feature| {
         matches!(

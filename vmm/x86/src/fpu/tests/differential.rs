@@ -1,6 +1,7 @@
-//! Whole instructions on random states, compared with the host's x87: registers, tags, control and
-//! status word, RFLAGS, AX and memory. Last-instruction pointers are not compared, because vendors
-//! differ in them; the transcendental instructions have tests of their own.
+//! Differential tests of x87 instructions against the host's FPU, from random states. They compare
+//! registers, tags, control and status word, RFLAGS, AX and memory. Last-instruction pointers
+//! differ between vendors and are not compared. The transcendental instructions have separate
+//! tests.
 
 use super::host::{AX, HostX87, X87Input, X87Output};
 use super::operands::X87Rng;
@@ -31,7 +32,7 @@ pub(super) fn image(fpu: &X87) -> [u8; 108] {
     bytes
 }
 
-/// What the interpreter makes of the same input.
+/// Runs `input` on the emulated FPU.
 pub(super) fn interpret(op: &FpuOp, input: &X87Input) -> X87Output {
     let mut fpu = X87::default();
     restore(&mut fpu, WIDE, &input.state);
@@ -68,7 +69,7 @@ pub(super) fn comparable(mut output: X87Output) -> ([u8; 108], [u8; 16], u64, u1
     )
 }
 
-/// A state image in words, for failure messages.
+/// Formats a state image for failure messages.
 pub(super) fn show(state: &[u8; 108]) -> String {
     let word = |at: usize| u16::from_le_bytes([state[at], state[at + 1]]);
     let mut text = format!("cw {:04x} sw {:04x} tw {:04x}", word(0), word(4), word(8));
@@ -80,7 +81,8 @@ pub(super) fn show(state: &[u8; 108]) -> String {
     text
 }
 
-/// Puts into `ours` what a processor of the host's make has, where that departs from Intel's.
+/// Adjusts `ours` to the known behavior of the host's vendor where that differs from Intel's.
+/// Returns the quirk that applied.
 fn apply_quirk(code: Code, input: &X87Input, ours: &mut X87Output) -> Option<Quirk> {
     use Code::{Fcomi_st0_sti, Fcomip_st0_sti, Fscale, Fucomi_st0_sti, Fucomip_st0_sti};
     if vendor::host() == Vendor::Intel {
@@ -128,8 +130,8 @@ fn scale_by_zero(input: &X87Input, ours: &mut X87Output) -> Option<Quirk> {
     Some(Quirk::ScaledByZero)
 }
 
-/// What was not recorded of Intel's processors yet, in FCOMI and its kind: C1, which the SDM has them
-/// clear and reports have them keep, and the flags with an unmasked invalid operation.
+/// Masks the results of FCOMI and its variants that have not been verified on Intel CPUs: C1 (the
+/// SDM says cleared, reports say preserved), and the flags after an unmasked invalid operation.
 fn mask_unverified(code: Code, output: &mut X87Output) {
     use Code::{Fcomi_st0_sti, Fcomip_st0_sti, Fucomi_st0_sti, Fucomip_st0_sti};
     let compares = matches!(
@@ -205,7 +207,7 @@ fn every_exact_instruction_agrees_with_the_host() {
     }
     assert!(count > 400, "only {count} encodings");
     println!(
-        "where this host's processor is expected to depart from Intel's:\n{}",
+        "expected differences between the host CPU and Intel's:\n{}",
         quirks.text()
     );
     assert!(failures.is_empty(), "{}", failures.join("\n"));

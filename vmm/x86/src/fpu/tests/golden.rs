@@ -1,6 +1,6 @@
-//! Transcendental results computed elsewhere with 1,200 bits and rounded to nearest: where the
-//! comparison with a host can only ask for two units in the last place, these ask for the last bit.
-//! The trigonometric ones are those of arguments reduced by the 66-bit pi.
+//! Golden values for the x87 transcendental instructions, computed externally with 1,200 bits and
+//! rounded to nearest. They check the last bit, whereas the comparison with the host allows two
+//! ULP. Trigonometric arguments are reduced by the 66-bit approximation of pi.
 
 use super::{FpuEffect, run};
 use crate::state::{F80, X87};

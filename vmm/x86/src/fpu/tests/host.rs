@@ -1,9 +1,9 @@
-//! Executes single x87 instructions on the host's processor. The code is written into a page of its
-//! own; the states go through FRSTOR and FNSAVE.
+//! Native execution of single x87 instructions on the host CPU. The code is written to an
+//! executable page, and the state is transferred with FRSTOR and FNSAVE.
 
 use std::arch::asm;
 
-/// What an instruction runs from.
+/// The state before the instruction.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct X87Input {
     /// The state in the layout of FRSTOR with 32-bit fields. Nothing unmasked may be pending.
@@ -12,7 +12,7 @@ pub(super) struct X87Input {
     pub rflags: u64,
 }
 
-/// What it leaves.
+/// The state after the instruction.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct X87Output {
     /// The state in the layout of FNSAVE.
@@ -22,7 +22,7 @@ pub(super) struct X87Output {
     pub ax: u16,
 }
 
-/// What AX holds before the instruction.
+/// The value of AX before the instruction.
 pub(super) const AX: u16 = 0x1234;
 
 /// A page of code that loads a state, executes one instruction and stores the state.
@@ -51,7 +51,7 @@ impl HostX87 {
             0x9c, 0x41, 0x58, 0x4c, 0x89, 0x01, 0x48, 0x89, 0x41, 0x08, 0xdd, 0x32, 0xc3,
         ]);
         let page = page as *mut u8;
-        // SAFETY: the mapping is writable, longer than the code, and nobody else knows it.
+        // SAFETY: the mapping is writable, longer than the code, and not shared.
         unsafe { std::ptr::copy_nonoverlapping(code.as_ptr(), page, code.len()) };
         Self { page }
     }
@@ -83,7 +83,8 @@ impl HostX87 {
 pub(super) struct ImageBuffer(pub [u8; 576]);
 
 impl HostX87 {
-    /// Executes an instruction with an image as its memory operand; gives the state after it.
+    /// Executes an instruction with an image as its memory operand, and returns the resulting
+    /// state.
     pub(super) fn run_on(&self, state: &[u8; 108], image: &mut ImageBuffer) -> [u8; 108] {
         let mut after = [0u8; 108];
         let mut registers = [0u64; 2];

@@ -1,4 +1,4 @@
-//! The images by themselves: layouts, round trips, and what is refused.
+//! Tests of the FXSAVE, XSAVE and x87 environment images: layouts, round trips and invalid input.
 
 use super::operands::X87Rng;
 use crate::fpu::image::{FxrstorError, MXCSR_MASK};
@@ -14,7 +14,7 @@ const LONG: FxsaveFormat = FxsaveFormat {
     long_mode: true,
 };
 
-/// What XCR0 enables in these tests.
+/// The XCR0 value in these tests.
 const ENABLED: u64 = 3;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,7 +36,7 @@ impl FpState {
     }
 }
 
-/// A unit in its initial state.
+/// The initial x87 and SSE state.
 pub(super) fn initial() -> FpState {
     FpState {
         x87: X87::default(),

@@ -1,4 +1,5 @@
-//! Images against the host's, for the parts that all processors store alike.
+//! Differential tests of x87 state images against the host CPU, for the fields that all vendors
+//! store alike.
 
 use super::differential::{WIDE, image, show};
 use super::host::{HostX87, ImageBuffer};
@@ -20,7 +21,7 @@ const FORMATS: [(EnvFormat, &[u8]); 2] = [
     ),
 ];
 
-/// A random state whose pointers are what FRSTOR will make of them.
+/// A random state whose pointers survive FRSTOR unchanged.
 fn state(random: &mut X87Rng) -> X87 {
     let mut fpu = random.state();
     fpu.ip = random.next() & 0xffff;
@@ -28,7 +29,8 @@ fn state(random: &mut X87Rng) -> X87 {
     fpu
 }
 
-/// AMD's processors and Intel's differ in when they update the pointers and whether selectors exist.
+/// Zeroes the last-instruction pointers. AMD and Intel differ in when they update them and in
+/// whether they store selectors.
 fn without_pointers(bytes: &[u8], wide: bool) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     bytes[if wide { 12..28 } else { 6..14 }].fill(0);

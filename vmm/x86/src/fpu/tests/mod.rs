@@ -1,4 +1,5 @@
-//! Tests of the x87 unit. The heart is the comparison of whole instructions with the host's x87.
+//! Tests of the x87 FPU. The main one, `differential`, compares whole instructions with the host's
+//! FPU.
 
 mod coverage;
 #[cfg(all(target_arch = "x86_64", target_os = "linux"))]
@@ -29,7 +30,7 @@ fn run(fpu: &mut X87, bytes: &[u8]) -> FpuEffect {
     run_with(fpu, bytes, [0; 16]).0
 }
 
-/// Executes one instruction with a memory operand; gives the operand after it.
+/// Executes one instruction with a memory operand, and also returns the resulting operand.
 fn run_with(fpu: &mut X87, bytes: &[u8], operand: [u8; 16]) -> (FpuEffect, [u8; 16]) {
     let op = decode(bytes).1.expect("an x87 instruction");
     let mut mem = FpuMemOperand {
@@ -40,8 +41,7 @@ fn run_with(fpu: &mut X87, bytes: &[u8], operand: [u8; 16]) -> (FpuEffect, [u8; 
     (effect, mem.bytes)
 }
 
-/// The encodings of all x87 instructions with `[rsi]` as their memory operand, as far as `lower`
-/// takes them.
+/// The encodings of all x87 instructions that `lower` accepts, with `[rsi]` as the memory operand.
 fn encodings() -> impl Iterator<Item = [u8; 2]> {
     (0xd8..=0xdf)
         .flat_map(|first: u8| {

@@ -1,8 +1,8 @@
-//! Random operands with a taste for corners.
+//! Random x87 operands and states, biased towards corner cases.
 
 use crate::state::{F80, X87};
 
-/// A small generator (splitmix64), so that failures repeat.
+/// A small seeded generator (SplitMix64), so that failures are reproducible.
 pub(super) struct X87Rng(pub u64);
 
 impl X87Rng {

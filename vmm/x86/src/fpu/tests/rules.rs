@@ -1,4 +1,4 @@
-//! Rules that the comparison with a host does not reach, or not on every host.
+//! Tests of x87 rules that the comparison with the host does not cover, or not on every host.
 
 use super::{FpuEffect, decode, run, run_with};
 use crate::fpu::{FpuMemOperand, execute, pending_exception};
@@ -221,7 +221,11 @@ fn a_denormal_scaled_by_zero_stays_as_it_is_whatever_is_masked() {
             fpu.push(denormal);
             run(&mut fpu, &[0xd9, 0xfd]);
             assert_eq!(fpu.st(0), denormal);
-            assert_eq!(fpu.status & 0x80ff, 2, "only the denormal is told");
+            assert_eq!(
+                fpu.status & 0x80ff,
+                2,
+                "only the denormal exception is reported"
+            );
         }
     }
 }
@@ -258,7 +262,7 @@ fn comparisons_to_the_flags_leave_c1_and_the_last_opcode() {
         fpu.status |= C1;
         run(&mut fpu, &bytes);
         assert_eq!((fpu.status & C1, fpu.opcode), (C1, 0x123), "{bytes:x?}");
-        // FCOM clears one and records the other.
+        // FCOM, in contrast, clears C1 and records the opcode.
         fpu.push(ONE);
         fpu.status |= C1;
         run(&mut fpu, &[0xd8, 0xd1]);

@@ -1,6 +1,7 @@
-//! The transcendental instructions against the host's: the value within two units in the last
-//! place, the stack, the invalid, zero-divide, denormal and stack flags and C2 exactly. Inexact,
-//! underflow and rounding information follow from the last bits, in which processors differ.
+//! Differential tests of the x87 transcendental instructions against the host CPU. Values must
+//! agree within two ULP. The stack, C2, and the invalid, zero-divide, denormal and stack-fault
+//! flags must agree exactly. The inexact, underflow and round-up flags depend on the last bits,
+//! which differ between CPUs, and are ignored.
 
 use super::differential::{WIDE, comparable, image, interpret, is_transcendental, show};
 use super::host::{HostX87, X87Input, X87Output};
@@ -11,7 +12,7 @@ use crate::fpu::restore;
 use crate::state::{F80, X87};
 use iced_x86::Code;
 
-/// The distance of two results in units of the last place, or `None` if they are of unlike kinds.
+/// The distance between two results in ULP, or `None` if one is not finite and they differ.
 pub(super) fn distance(a: F80, b: F80) -> Option<u64> {
     let key = |x: F80| {
         i128::from(x.sign_exponent & 0x7fff) << 63 | i128::from(x.mantissa & (u64::MAX >> 1))
@@ -39,7 +40,7 @@ fn operand(random: &mut X87Rng, code: Code) -> F80 {
     }
 }
 
-/// Everything but the last-place details.
+/// Splits an output into the state that must match exactly and the register values.
 fn exact_parts(output: &X87Output) -> ([u8; 108], [F80; 8]) {
     let mut fpu = X87::default();
     restore(&mut fpu, WIDE, &output.state);
@@ -48,7 +49,8 @@ fn exact_parts(output: &X87Output) -> ([u8; 108], [F80; 8]) {
     // Clears OE, UE, PE and C1 of the status word, and the values.
     state[4] &= !0x38;
     state[5] &= !2;
-    // Of the tags only emptiness: the last bit can make a denormal of a normal number.
+    // Compare only whether tags are empty, since the last bit can turn a normal number into a
+    // denormal.
     let tags = u16::from_le_bytes([state[8], state[9]]);
     let empty = tags & tags >> 1 & 0x5555;
     state[8..10].copy_from_slice(&empty.to_le_bytes());

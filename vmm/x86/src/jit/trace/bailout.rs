@@ -1,4 +1,5 @@
-//! Leaving a trace in its middle.
+//! Bailouts: exits from the middle of a trace, which restore the state that block-by-block
+//! execution would have had.
 
 use std::collections::BTreeMap;
 
@@ -8,26 +9,28 @@ use crate::jit::link::{self, Fallback};
 use crate::jit::liveness::DeferredFlags;
 use crate::op::{BlockFlow, OpFn};
 
-/// How often a trace bails out at one place before it is made anew, which takes as long as that.
+/// The number of bailouts at one point after which the trace is rebuilt. Rebuilding takes about as
+/// long as that many bailouts.
 const RECOMPILE_THRESHOLD: u8 = 24;
-/// After so many instructions a machine forgets how often it did, since all that is rare adds up.
+/// Bailout counts are reset after this many instructions, so that rare bailouts do not accumulate.
 const DECAY_INTERVAL: u64 = 1 << 27;
 
-/// What has to be made up for at one place of a trace. Distances are from the start of its first page.
+/// The state fix-ups for one exit point of a trace. Distances are in bytes from the start of the
+/// trace's first page.
 pub(in crate::jit) struct TraceBailout {
-    /// The distance of the trace's start.
+    /// The distance of the trace's first instruction.
     pub(super) head: u16,
-    /// The instructions of later blocks that were paid for.
+    /// Instructions of later blocks that were already charged and must be refunded.
     pub(super) precharged: u8,
-    /// The distance of the page that is executed.
+    /// The distance of the page that is executing at this point.
     pub(super) page: i64,
     pub(super) deferred_flags: Box<[DeferredFlags]>,
     pub(super) next: AfterBailout,
-    /// What could be done better, and the number of the block that it is about.
+    /// The assumption that failed, and the number of the block whose profile records it.
     pub(super) failure: Option<(GuardFailure, u32)>,
 }
 
-/// What comes next.
+/// Where execution continues after a bailout.
 #[derive(Clone, Copy)]
 pub(super) enum AfterBailout {
     Handler(Fallback, OpFn),
@@ -35,10 +38,10 @@ pub(super) enum AfterBailout {
     Block(i64),
 }
 
-/// How often a machine has lately bailed out of traces.
+/// A machine's recent bailout counts.
 #[derive(Default)]
 pub(in crate::jit) struct BailoutCounts {
-    /// By the addresses of the bails.
+    /// Keyed by the address of the [`TraceBailout`].
     counts: BTreeMap<usize, u8>,
     instructions: u64,
 }
@@ -52,7 +55,7 @@ impl BailoutCounts {
     }
 }
 
-/// Does what it says, and goes on.
+/// Performs a bailout and continues execution outside the trace.
 pub(in crate::jit) extern "sysv64-unwind" fn bail_out(
     cpu: &mut Cpu,
     bailout: &TraceBailout,
@@ -89,7 +92,7 @@ fn restore_block_state(cpu: &mut Cpu, bailout: &TraceBailout) {
             let mut inner = store.inner();
             inner
                 .profile(number)
-                .expect("it is in a trace")
+                .expect("a block in a trace has a profile")
                 .record(failure);
             super::build_traces(cpu, &mut inner, cpu.code_page | u64::from(bailout.head));
         }
@@ -97,5 +100,5 @@ fn restore_block_state(cpu: &mut Cpu, bailout: &TraceBailout) {
     let known = cpu
         .block_key_at(cpu.code_page.wrapping_add_signed(bailout.page))
         .is_some();
-    assert!(known, "a shortcut leads to a page that the TLB has");
+    assert!(known, "a fast TLB entry has no matching TLB entry");
 }

@@ -1,4 +1,4 @@
-//! A trace, from its operations to its code.
+//! Compilation of a trace from ops to host code.
 
 use std::sync::Arc;
 
@@ -24,7 +24,8 @@ use crate::memory::PAGE_SIZE;
 use crate::op::Op;
 use crate::tlb::FastTlb;
 
-/// Compiles a trace for these places of its hot and its cold code. `None` if the code is too long.
+/// Compiles a trace for the given addresses of its hot and cold code. Returns `None` if the code is
+/// too long.
 pub(super) fn compile(
     trace: &Trace,
     store: &StoreInner,
@@ -53,7 +54,8 @@ pub(super) fn compile(
     Some((assembled, target, exits.bailouts))
 }
 
-/// The distance from its block's start at which a branch goes on unless it is `taken`, or unless it is not.
+/// The target of the edge that leaves the trace, relative to the block's start. `taken` is the
+/// direction that stays on the trace.
 fn off_trace_target(branch: &Op, taken: bool) -> i64 {
     if taken {
         branch.end_offset()
@@ -62,8 +64,8 @@ fn off_trace_target(branch: &Op, taken: bool) -> i64 {
     }
 }
 
-/// A way out of a loop: the position behind the jump to it, the index of its fork, whether the host has the
-/// flags, and the distance that it leads to.
+/// A side exit of a loop: the end of the jump to it, the index of its branch guard, whether the
+/// flags are in the host, and the distance of its target.
 type SideExit = (usize, usize, bool, i64);
 
 impl Emitter<'_> {
@@ -108,7 +110,10 @@ impl Emitter<'_> {
                 host_flags: by_host,
                 exit,
             } => {
-                assert!(self.flags_in_host || !by_host, "flags are somewhere");
+                assert!(
+                    self.flags_in_host || !by_host,
+                    "the guard needs host flags that were clobbered"
+                );
                 let code = self.condition(code);
                 self.count_edge(index, code);
                 let (leaves, distance) = (code ^ u8::from(taken), off_trace_target(&op, taken));
@@ -148,7 +153,7 @@ impl Emitter<'_> {
     }
 }
 
-/// Whether its code tells the emitter when it changes RAX.
+/// Whether the op's code keeps `Emitter::in_rax` up to date.
 fn tracks_rax(jit_op: JitOp) -> bool {
     matches!(
         jit_op,
@@ -164,7 +169,7 @@ fn tracks_rax(jit_op: JitOp) -> bool {
     )
 }
 
-/// Makes the cold code by which a trace is left.
+/// Emits the cold code for the exits of a trace.
 struct TraceExits<'a> {
     trace: &'a Trace<'a>,
     liveness: &'a [FlagLiveness],
@@ -173,10 +178,10 @@ struct TraceExits<'a> {
 }
 
 impl TraceExits<'_> {
-    /// What the joint with an index pays for.
+    /// The jump target that describes the budget charge at op `index`.
     fn charge_target(&self, index: usize, emitter: &Emitter<'_>) -> JumpTarget {
         let Some(JitOp::Guard(TraceGuard::Charge(len))) = self.trace.jit_ops[index] else {
-            unreachable!("it is a payment");
+            unreachable!("the op must be a budget charge");
         };
         JumpTarget {
             store_addr: self.trace.sources[index].block.origin.store_addr,
@@ -191,7 +196,7 @@ impl TraceExits<'_> {
 
     fn emit(&mut self, emitter: &mut Emitter<'_>, out: BlockExit) {
         let bailout = match out {
-            BlockExit::Hot => unreachable!("a trace does not count"),
+            BlockExit::Hot => unreachable!("traces have no execution counter"),
             BlockExit::OutOfBudget(index) => {
                 return emitter.exit_with(
                     emitter.stubs.out_of_budget,
@@ -202,12 +207,16 @@ impl TraceExits<'_> {
             BlockExit::GuardFailed(index) => self.guard_failure(emitter, index),
             BlockExit::CrossesPage(index) => {
                 let (bailout, source) = (self.to_handler(index), self.trace.sources[index]);
-                // It is over soon, and until then the block's own code does it.
+                // A moving access crosses the page boundary only briefly, so continue in the
+                // block's own code and keep the trace.
                 if needs_only_refund(&bailout)
                     && emitter.lookups[index].is_some_and(|share| share.moves)
                 {
                     let code = self.store.block(source.block.number).ops[source.index].code;
-                    assert_ne!(code, 0, "rows are the same in blocks and traces");
+                    assert_ne!(
+                        code, 0,
+                        "blocks and traces must group pushes and pops alike"
+                    );
                     return aside!(emitter, add r9, BYTE bailout.precharged as i8; jmp extern code);
                 }
                 TraceBailout {
@@ -285,12 +294,12 @@ impl TraceExits<'_> {
                     ..bailout
                 }
             }
-            _ => unreachable!("nothing else leads elsewhere"),
+            _ => unreachable!("only branch and page guards can fail"),
         }
     }
 }
 
-/// Whether there is nothing to it but to pay back.
+/// Whether a bailout only has to refund the budget.
 fn needs_only_refund(bailout: &TraceBailout) -> bool {
     bailout.page == 0 && bailout.deferred_flags.is_empty() && bailout.failure.is_none()
 }

@@ -1,4 +1,4 @@
-//! The operations of a trace: those of its blocks, with joints in the place of what ends these.
+//! The op sequence of a trace: the ops of its blocks, with guards in place of their terminators.
 
 use super::path::{PathBlock, TracePath};
 use crate::code;
@@ -8,62 +8,65 @@ use crate::jit::{MODE, compile};
 use crate::memory::PAGE_SIZE;
 use crate::op::Op;
 
-/// What stands between blocks. Distances are from the start of the block that it is of, in bytes.
+/// An op between the blocks of a trace: a check that execution stays on the trace, a call or a
+/// budget charge. Distances are in bytes from the start of its block.
 #[derive(Clone, Copy)]
 pub(in crate::jit) enum TraceGuard {
-    /// Pays for so many instructions, which are all up to the next of its kind.
+    /// Charges this many instructions, which covers everything up to the next charge.
     Charge(u8),
-    /// A branch with the condition `code`; the trace goes on if it is `taken`, or if it is not.
+    /// A branch on condition `code`. `taken` is the direction that stays on the trace.
     Branch {
         code: u8,
         taken: bool,
-        /// Whether the flags are the host's, and may not have been stored.
+        /// Whether the branch reads the host flags, which may not have been stored.
         host_flags: bool,
         exit: GuardExit,
     },
-    /// Pushes the address behind it.
+    /// An inlined call: pushes the return address.
     Call,
-    /// Pops an address, if it is the one at this distance.
+    /// An inlined return: pops the return address if it is at distance `to`.
     Return { to: i64 },
-    /// Looks whether there is a shortcut from a distance to a place of the store.
+    /// Checks that the fast TLB maps the store page of `store_addr` at distance `to`.
     Page { to: i64, store_addr: u32 },
 }
 
-/// How a trace is left at a branch.
+/// How the trace is left when a branch guard fails.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::jit) enum GuardExit {
-    /// It never was, and bails out.
+    /// By a bailout. Used for an edge that has never been seen.
     Bail,
-    /// By a jump, so that nothing behind it is paid for.
+    /// By a chained jump. The instructions after the guard are charged separately, so there is
+    /// nothing to refund.
     Jump,
-    /// By way of code behind the loop, which stores flags and pays back.
+    /// By a side exit after the loop body, which stores the flags and refunds the budget.
     SideExit,
 }
 
-/// Where an operation of a trace is from.
+/// The origin of an op in a trace.
 #[derive(Clone, Copy)]
 pub(super) struct OpSource<'a> {
     pub block: &'a PathBlock,
-    /// Its index in that block.
+    /// The op's index in its block.
     pub index: usize,
-    /// The instructions of later blocks that are paid for.
+    /// Instructions of later blocks that have already been charged.
     pub precharged: u8,
-    /// Whether a fork takes its flags from the host.
+    /// Whether a branch guard reads this op's flags directly from the host.
     pub feeds_branch: bool,
 }
 
-/// Three things of each operation. The last one ends a block, or is left to its handler.
+/// The ops of a trace, as three parallel vectors. The last op is a terminator or falls back to the
+/// interpreter.
 #[derive(Default)]
 pub(super) struct Trace<'a> {
     pub ops: Vec<Op>,
     pub jit_ops: Vec<Option<JitOp>>,
     pub sources: Vec<OpSource<'a>>,
-    /// Whether it usually leads back to its start.
+    /// Whether the trace usually jumps back to its start.
     pub is_loop: bool,
 }
 
 impl<'a> Trace<'a> {
-    /// That of a path which a CPU has just found.
+    /// Builds the trace for a path that was just selected on `cpu`.
     pub(super) fn from_path(path: &'a TracePath, cpu: &mut Cpu) -> Self {
         let exit = |leg: &PathBlock| match leg.profile.miss_percent() {
             0 => GuardExit::Bail,
@@ -136,7 +139,7 @@ impl<'a> Trace<'a> {
         self.sources.push(source);
     }
 
-    /// Adds what ends a block behind which the trace goes on at the distance `to`.
+    /// Adds the guard that replaces a block's terminator. The trace continues at distance `to`.
     fn join(
         &mut self,
         op: Op,
@@ -170,14 +173,15 @@ impl<'a> Trace<'a> {
             }
             Some(JitOp::Call) => TraceGuard::Call,
             Some(JitOp::Return) => TraceGuard::Return { to },
-            // It keeps rows within their blocks.
+            // The NOP keeps runs of pushes or pops from spanning blocks.
             Some(JitOp::End | JitOp::Jump) => return self.push(op, Some(JitOp::Nop), source),
-            _ => unreachable!("a path ends there"),
+            _ => unreachable!("any other terminator ends the path"),
         };
         self.push(op, Some(JitOp::Guard(guard)), source);
     }
 
-    /// Whether the host has the flags of an operation on two operands at the end, which is tested then.
+    /// Whether the host flags still hold those of a preceding binary op. If so, marks that op as
+    /// feeding the branch.
     fn mark_flag_producer(&mut self) -> bool {
         let passes = |jit_op: JitOp| {
             matches!(
@@ -198,7 +202,7 @@ impl<'a> Trace<'a> {
     }
 }
 
-/// The operations of a block, which the machine need not have, and what they become.
+/// Decodes a block again, since this machine may not have it cached, and selects its [`JitOp`]s.
 fn decode(leg: &PathBlock, cpu: &mut Cpu) -> (Vec<Op>, Vec<Option<JitOp>>) {
     let mode = cpu.mode;
     let bytes =
@@ -206,7 +210,7 @@ fn decode(leg: &PathBlock, cpu: &mut Cpu) -> (Vec<Op>, Vec<Option<JitOp>>) {
     let block = code::build(bytes, leg.offset << 4 | MODE, mode, usize::MAX, true);
     let block = block
         .filter(|block| block.len == leg.profile.len)
-        .expect("a bound page has what was compiled");
+        .expect("a bound page contains the code that was compiled");
     let jit_ops = compile::select_ops(&block.ops, &bytes[..block.bytes.into()]);
     (block.ops, jit_ops)
 }

@@ -1,9 +1,10 @@
-//! Accesses of a trace that share one lookup: those to the stack, to fields of one structure, to variables of
-//! one page, to neighbours in an array.
+//! TLB lookups shared by nearby accesses in a trace, such as stack slots, fields of one struct,
+//! globals in one page or neighboring array elements.
 //!
-//! Their addresses differ by constants. The first one looks up all bytes from the lowest to the highest, and
-//! keeps the host's address. If these are in one page, the TLB has it from then on, so that the others would
-//! only have found it there. Reads and writes don't share, as they have their own entries.
+//! The addresses in a group differ by constants. The first access looks up the whole range and
+//! caches the host pointer. If the range is in one page, that page is in the TLB from then on, so
+//! the skipped lookups would have had no effect. Reads and writes never share a lookup, because
+//! they use separate TLB entries.
 
 use super::guards::{Trace, TraceGuard};
 use super::profile::GuardFailure;
@@ -18,51 +19,53 @@ use crate::lower::OperandForm;
 use crate::memory::PAGE_SIZE;
 use crate::op::Op;
 
-/// The most bytes of one lookup, unless it is known where pages end.
+/// The maximum range of one lookup in bytes, unless the page boundaries are known.
 const SPAN: i64 = 512;
-/// The same if a loop moves them along, so that they will be in two pages every so often.
+/// The maximum range if a loop advances the address, so that the range regularly crosses a page
+/// boundary.
 const MOVING_SPAN: i64 = 256;
 
-/// An operation's part in a lookup.
+/// One op's part in a shared lookup.
 #[derive(Clone, Copy)]
 pub(in crate::jit) struct SharedLookup {
     /// The number of the [pointer](crate::jit::pinned::pointer) that has the lowest byte.
     pub pointer: u8,
-    /// From there to the operand, in bytes.
+    /// The operand's offset in the range, in bytes.
     pub distance: u16,
-    /// The bytes that are looked up.
+    /// The size of the range in bytes.
     pub span: u16,
-    /// Whether it is the one that looks.
+    /// Whether this op performs the lookup.
     pub is_first: bool,
-    /// Whether a loop moves them along.
+    /// Whether a loop advances the address.
     pub moves: bool,
-    /// What it does to its operand.
+    /// Whether the op reads or writes.
     pub access: MemAccess,
-    /// The bytes of that.
+    /// The size of the operand in bytes.
     pub size: u16,
 }
 
-/// What a register holds: something that is not known but by a number, and a constant more.
+/// The symbolic value of a register: an unknown, identified by `symbol`, plus a constant.
 #[derive(Clone, Copy)]
 struct SymbolicValue {
     symbol: usize,
     offset: i64,
 }
 
-/// What accesses that share a lookup have in common.
+/// The address components that must be equal for accesses to share a lookup.
 #[derive(PartialEq, Eq)]
 struct AccessGroupKey {
     base: usize,
     index: (usize, u8),
     segment: u8,
     access: MemAccess,
-    /// The size of those that have to be aligned, and by how much their constants are not.
+    /// For aligned accesses, their size and their constant offset modulo that size.
     alignment: Option<(u16, i64)>,
-    /// The page, counted from where the constant is, if that is the start of one.
+    /// The page index of the constant offset, if the non-constant part is expected to be
+    /// page-aligned.
     page: Option<i64>,
 }
 
-/// An access: the index of its operation, the constant of its address, and its size.
+/// An access: the index of its op, the constant part of its address, and its size.
 type GroupMember = (usize, i64, u16);
 
 struct AccessGroup {
@@ -72,10 +75,10 @@ struct AccessGroup {
     moves: bool,
 }
 
-/// For each operation of a trace, how it shares its lookup.
+/// Plans the shared lookups of a trace. Returns one entry per op.
 pub(super) fn plan_lookups(trace: &Trace) -> Vec<Option<SharedLookup>> {
     let mut lookups = vec![None; trace.ops.len()];
-    // The last operation that needs each.
+    // For each cached pointer, the index of the last op that uses it.
     let mut pointers = [0; POINTERS];
     for group in groups(trace) {
         let [(first, ..), .., (last, ..)] = group.members[..] else {
@@ -100,7 +103,7 @@ pub(super) fn plan_lookups(trace: &Trace) -> Vec<Option<SharedLookup>> {
     lookups
 }
 
-/// In the order of their first members.
+/// Groups the accesses of a trace. Groups are ordered by their first members.
 fn groups(trace: &Trace) -> Vec<AccessGroup> {
     let mut values = SymbolicRegisters(std::array::from_fn(|unknown| SymbolicValue {
         symbol: unknown,
@@ -145,7 +148,7 @@ fn groups(trace: &Trace) -> Vec<AccessGroup> {
                 });
             }
         }
-        // The one may change the TLB, and the other the base of a segment.
+        // Close all groups: a helper may change the TLB, and SWAPGS changes a segment base.
         if matches!(jit_op, JitOp::Helper(_) | JitOp::SwapGs) {
             open = groups.len();
         }
@@ -156,7 +159,7 @@ fn groups(trace: &Trace) -> Vec<AccessGroup> {
 }
 
 impl AccessGroup {
-    /// Takes one more in, if it is near enough.
+    /// Adds an access to the group if the range stays small enough.
     fn try_add(&mut self, member: GroupMember) -> bool {
         let (_, constant, size) = member;
         let bytes = (
@@ -177,7 +180,8 @@ impl AccessGroup {
     }
 }
 
-/// The only operand in memory of `count` operations in a row, if they are of the common kinds.
+/// The only memory operand of an op, or of a run of `count` pushes or pops. `None` for uncommon
+/// ops.
 fn mem_operand(jit_op: JitOp, op: &Op, count: usize) -> Option<MemOperand> {
     let (access, size) = match jit_op {
         JitOp::Move(OperandForm::RM, size)
@@ -216,8 +220,8 @@ fn mem_operand(jit_op: JitOp, op: &Op, count: usize) -> Option<MemOperand> {
     Some(MemOperand::new(*op, access, size))
 }
 
-/// Those of the general registers, and of the slots for zero and for RIP. Constants have 32 bits, and a trace
-/// adds too few of them for an overflow.
+/// The symbolic values of the general registers and of the zero and RIP slots. Offsets cannot
+/// overflow, because a trace adds only a few 32-bit constants.
 struct SymbolicRegisters([SymbolicValue; slot::RIP + 1]);
 
 impl SymbolicRegisters {
@@ -225,19 +229,20 @@ impl SymbolicRegisters {
         self.0[usize::from(offset / 8)]
     }
 
-    /// What is not constant of an address of 64 bits, and what is.
+    /// Splits a 64-bit address into its symbolic part and its constant offset.
     fn address(&self, mem: &MemOperand) -> Option<(AccessGroupKey, i64)> {
         let MemOperand {
             at, access, size, ..
         } = *mem;
-        // The first one's displacement is changed by less than a page.
+        // The first access subtracts up to a page from its displacement, which must not overflow.
         at.disp
             .checked_sub(PAGE_SIZE as i32)
             .filter(|_| is_long(&at))?;
         let (base, index) = (self.of(at.base), self.of(at.index));
         let constant = base.offset + (index.offset << at.scale) + i64::from(at.disp);
         let fs = (slot::SEGMENTS + seg::FS) as u8 * 8;
-        // The base of GS is the start of a page in kernels. If it is not, the lookup tells.
+        // Kernels use a page-aligned GS base. If it is not aligned, the lookup detects the page
+        // crossing.
         let is_fixed = [slot::ZERO, slot::RIP].contains(&base.symbol)
             && index.symbol == slot::ZERO
             && at.seg != fs;
@@ -254,11 +259,11 @@ impl SymbolicRegisters {
         Some((key, constant))
     }
 
-    /// Operation `index` is executed.
+    /// Applies the effect of op `index` to the symbolic values.
     fn apply(&mut self, index: usize, jit_op: JitOp, op: &Op) {
         const RSP: u8 = gpr::RSP as u8 * 8;
         let constant = i64::from(op.imm as i32);
-        // A register becomes another one and a constant.
+        // The ops of the form `to = from + constant`.
         let known = match jit_op {
             JitOp::Move(OperandForm::RR, 8) => Some((op.dst, op.src, 0)),
             JitOp::Binary(BinaryKind::Add, OperandForm::RI, 8) => Some((op.dst, op.dst, constant)),
@@ -297,7 +302,7 @@ impl SymbolicRegisters {
     }
 }
 
-/// Whether its address has 64 bits.
+/// Whether the op uses 64-bit addressing.
 fn is_long(op: &Op) -> bool {
     op.asize & 3 == 2
 }

@@ -1,14 +1,14 @@
-//! Traces: blocks that usually follow each other, compiled once more as one (Fisher, 1981; Bala, Duesterwald
-//! and Banerjia, "Dynamo", 2000).
+//! Traces: hot paths through several blocks, recompiled as one unit (Fisher, 1981; Bala,
+//! Duesterwald and Banerjia, "Dynamo", 2000).
 //!
-//! A compiled block counts its executions and which way its branch goes. When it is hot, the [`path`] that
-//! usually begins there becomes a trace, with the short functions that it calls. Between its blocks are
-//! [`guards`]. A trace pays once, stores only the flags that somebody asks for, and has one lookup for
-//! accesses that lie close together ([`lookups`]).
+//! Each compiled block counts its executions and branch directions. When a block becomes hot, the
+//! likely [`path`] from it, with short callees inlined, becomes a trace. [`guards`] between the
+//! blocks check that execution follows the path. A trace charges the budget once, stores only live
+//! flags, and shares TLB [`lookups`] between nearby accesses.
 //!
-//! It is entered at its start only. Where something else happens than it counts on, it [bails](mod@bail) out:
-//! all is made as if its blocks had been executed one by one, and these go on. If that happens often, the
-//! trace is made anew without counting on it. So traces change nothing but the time that things take.
+//! A trace is entered only at its start. When a guard fails, a [`bailout`] restores the state that
+//! block-by-block execution would have had, and execution continues in the blocks. If that happens
+//! often, the trace is rebuilt without the failed assumption. Traces therefore affect only speed.
 
 mod bailout;
 mod code;
@@ -29,16 +29,16 @@ use crate::op::BlockFlow;
 use guards::Trace;
 use path::TraceSelector;
 
-/// After so many instructions a CPU looks for new traces of the blocks that it remembers.
+/// The interval, in instructions, at which a CPU redirects its jump cache to new traces.
 const RETARGET_INTERVAL: u64 = 1 << 23;
 
-/// What an execution adds to the heat of a block, which is hot at 256, if blocks are compiled `after` so
-/// many: whoever wants them compiled at once gets traces soon, too.
+/// The amount that one execution adds to a block's counter, which makes the block hot at 256. A low
+/// JIT `threshold` gives a large step, so that traces are built early too.
 pub(super) fn step(threshold: u8) -> i8 {
     (127 / u32::from(threshold.max(1)).pow(2)).max(1) as i8
 }
 
-/// A block is hot, which has taken its instructions from the budget.
+/// Called when a block becomes hot: refunds its budget charge and builds a trace that starts at it.
 pub(super) extern "sysv64-unwind" fn hot(cpu: &mut Cpu, block: JumpTarget) -> BlockFlow {
     let flow = link::out_of_budget(
         cpu,
@@ -49,7 +49,9 @@ pub(super) extern "sysv64-unwind" fn hot(cpu: &mut Cpu, block: JumpTarget) -> Bl
     );
     let store = cpu.code().jit.store().clone();
     let mut inner = store.inner();
-    let number = inner.number(block.store_addr).expect("it is compiled");
+    let number = inner
+        .number(block.store_addr)
+        .expect("a hot block is compiled");
     if inner
         .profile(number)
         .is_some_and(|profile| !profile.has_trace)
@@ -60,8 +62,8 @@ pub(super) extern "sysv64-unwind" fn hot(cpu: &mut Cpu, block: JumpTarget) -> Bl
     flow
 }
 
-/// Makes a trace that begins at `linear` in the page that is executed, and behind it those that usually
-/// follow.
+/// Builds a trace that starts at `linear` in the current code page, and then the traces that
+/// usually follow it.
 #[cold]
 fn build_traces(cpu: &mut Cpu, inner: &mut StoreInner, linear: u64) {
     let mut next = Some(linear);
@@ -81,11 +83,12 @@ fn build_traces(cpu: &mut Cpu, inner: &mut StoreInner, linear: u64) {
 }
 
 impl Cpu {
-    /// Notes that so many instructions were executed.
+    /// Does periodic trace maintenance after a run of `instructions` instructions.
     pub(crate) fn age_traces(&mut self, instructions: u64) {
         self.code().jit.bailouts.age(instructions);
         if self.retired() % RETARGET_INTERVAL < instructions {
-            // What is found in a store that has forgotten its code since is forgotten before it is used.
+            // If the store has been flushed meanwhile, the generation check clears these entries
+            // before they are used.
             let store = self.code().jit.store().clone();
             self.jump_cache.retarget_to_traces(&store.inner().trace_log);
         }

@@ -1,4 +1,4 @@
-//! Which blocks become a trace.
+//! Trace selection: follows branch profiles to choose the blocks of a trace.
 
 use super::profile::{BlockEnding, BranchProfile, GuardFailure};
 use crate::cpu::Cpu;
@@ -7,37 +7,37 @@ use crate::jit::store::StoreInner;
 use crate::memory::PAGE_SIZE;
 use crate::tlb::AccessKind;
 
-/// The most instructions of a trace, which are paid by a constant of one byte.
+/// The maximum number of instructions in a trace. The budget charge is an 8-bit immediate.
 const MAX_TRACE_LEN: usize = 127;
-/// The most instructions of a call that is a part of one. Each caller has a copy.
+/// The maximum number of instructions in an inlined call. Each caller gets a copy.
 const MAX_INLINE_LEN: usize = 32;
-/// The most instructions to which a loop is unrolled.
+/// The maximum number of instructions to which a loop is unrolled.
 const MAX_UNROLLED_LEN: usize = 64;
-/// A trace ends at a branch that goes the other way more often in a hundred times.
+/// A trace ends at a branch whose less frequent edge exceeds this percentage.
 const MAX_MISS_PERCENT: u64 = 10;
 
 /// A block of a path.
 #[derive(Clone, Copy)]
 pub(super) struct PathBlock {
-    /// Its number in the store.
+    /// The block's number in the store.
     pub number: u32,
     pub origin: BlockOrigin,
-    /// Where the CPU that finds the path has it.
+    /// The block's linear address on the CPU that selects the path.
     pub linear: u64,
-    /// Where its memory has it.
+    /// The block's RAM offset.
     pub offset: u64,
     pub profile: BranchProfile,
-    /// The number of the block of the path in whose call it is.
+    /// For a block of an inlined function, the number of the calling block.
     pub caller: Option<u32>,
 }
 
 impl PathBlock {
-    /// The distance to its start from that of the path's first page, in bytes.
+    /// The distance in bytes from the start of the path's first page to this block.
     pub(super) fn start(&self) -> i64 {
         self.origin.page + i64::from(self.origin.position(0))
     }
 
-    /// Where its function usually goes on behind it.
+    /// The linear address of the block's usual successor within the same function.
     fn likely_successor(&self) -> Option<u64> {
         let distance = match self.profile.ending {
             BlockEnding::Jump(distance)
@@ -52,23 +52,24 @@ impl PathBlock {
     }
 }
 
-/// Blocks that follow each other. All that are in no call are in one page, and the last one is in none.
+/// The blocks of a trace in execution order. Only inlined blocks can be outside the first page, and
+/// the last block is never inlined.
 pub(super) struct TracePath {
     pub blocks: Vec<PathBlock>,
-    /// Whether the last one usually leads to the first.
+    /// Whether the last block usually jumps back to the first.
     pub is_loop: bool,
-    /// Where the trace should begin that lies behind this one.
+    /// The linear address at which the following trace should start.
     pub next_trace: Option<u64>,
 }
 
-/// Finds paths that begin in the page that a CPU executes.
+/// Selects paths that start in a CPU's current code page.
 pub(super) struct TraceSelector<'a> {
     pub cpu: &'a mut Cpu,
     pub inner: &'a mut StoreInner,
 }
 
 impl TraceSelector<'_> {
-    /// The path from `linear`, whose block counts as one with a trace from now on.
+    /// Selects the path from `linear`, and marks its first block as having a trace.
     pub(super) fn path(&mut self, linear: u64) -> Option<TracePath> {
         let mut last = self.block_at(linear, None)?;
         self.inner.profile(last.number)?.has_trace = true;
@@ -110,7 +111,7 @@ impl TraceSelector<'_> {
         Some(path)
     }
 
-    /// Adds the blocks from a call to its return, if they are few and always the same.
+    /// Appends the blocks from a call to its return, if they are few and always the same.
     fn inline_call(&mut self, call: &PathBlock, blocks: &mut Vec<PathBlock>) -> Option<()> {
         let BlockEnding::Call { target, .. } = call.profile.ending else {
             return Some(());
@@ -132,7 +133,7 @@ impl TraceSelector<'_> {
         }
     }
 
-    /// The block at `linear`, if the TLB has its page and it is compiled.
+    /// Returns the block at `linear`, if its page is in the TLB and it is compiled.
     fn block_at(&mut self, linear: u64, caller: Option<u32>) -> Option<PathBlock> {
         let (user, cpu) = (self.cpu.cpl == 3, &mut *self.cpu);
         let page = (linear & !(PAGE_SIZE - 1)).wrapping_sub(cpu.code_page) as i64;
@@ -163,10 +164,10 @@ impl TraceSelector<'_> {
 }
 
 impl TracePath {
-    /// It leads back to its start.
+    /// Marks the path as a loop and unrolls it.
     fn close(&mut self) {
         self.is_loop = true;
-        // By how often it is left in a hundred rounds.
+        // Unroll less the more often the loop is left, in percent of iterations.
         let most = match self
             .blocks
             .iter()
@@ -180,7 +181,7 @@ impl TracePath {
         self.blocks = self
             .blocks
             .repeat((MAX_UNROLLED_LEN / instructions(&self.blocks)).clamp(1, most));
-        // The way back is the branch itself, and no jump behind it.
+        // Make the conditional branch itself the back edge, rather than a jump after it.
         if let Some(last) = self.blocks.last_mut() {
             last.origin.taken_follows ^= true;
         }

@@ -1,20 +1,20 @@
-//! What is known of where a block leads. It decides what is compiled together, and nothing else.
+//! Branch profiles of compiled blocks. They guide trace selection and never affect results.
 
 use crate::jit::emit::BlockOrigin;
 use crate::jit::select::JitOp;
 use crate::op::Op;
 use crate::tlb::BlockCounters;
 
-/// With less heat too little is known of a block.
+/// The count that an edge needs before the profile is trusted.
 const MIN_SAMPLES: u32 = 32;
 
-/// How a block ends, with distances from its start in bytes.
+/// The terminator of a block. Targets are in bytes from the block's start.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum BlockEnding {
-    /// With a handler, or with a jump to anywhere.
+    /// An indirect jump, or a block that needs the interpreter. It ends a trace.
     Open,
     Jump(i64),
-    /// Where it goes if the branch is not taken, and if it is.
+    /// A conditional branch, with its fall-through and taken targets.
     Branch([i64; 2]),
     Call {
         target: Option<i64>,
@@ -23,39 +23,40 @@ pub(super) enum BlockEnding {
     Return,
 }
 
-/// What a trace has counted on in vain.
+/// An assumption of a trace that failed too often.
 #[derive(Clone, Copy)]
 pub(super) enum GuardFailure {
-    /// That the block's branch always goes the same way.
+    /// The block's branch does not always go in the same direction.
     Branch,
-    /// That what it calls returns without further ado.
+    /// The block's inlined callee does not always run to its return within the trace.
     Call,
-    /// That its accesses are in one page with later ones.
+    /// The block's accesses are not always in the same page as the later ones that share their
+    /// lookup.
     CrossesPage,
 }
 
-/// See the module.
+/// The terminator, edge counts and guard failures of a compiled block.
 #[derive(Clone, Copy)]
 pub(in crate::jit) struct BranchProfile {
     pub(super) ending: BlockEnding,
-    /// Its instructions.
+    /// The number of instructions in the block.
     pub(super) len: u8,
-    /// Whether it is noted which ways its branch goes.
+    /// Whether the block's branch updates the coverage counters.
     pub(super) counts_edges: bool,
-    /// Whether a trace begins with it, or could not be made.
+    /// Whether a trace starts at this block, or building one has been attempted.
     pub(super) has_trace: bool,
-    /// Whether its code counts how often the branch is taken, and not how often it is not.
+    /// Whether the block's code counts the taken edge rather than the fall-through.
     counts_taken: bool,
-    /// The heat with which it was not taken, and with which it was.
+    /// The counts of the fall-through and the taken edge.
     edge_counts: [u32; 2],
-    /// A bit for each [`GuardFailure`].
+    /// One bit per [`GuardFailure`].
     failures: u8,
 }
 
 impl BranchProfile {
-    /// Those of a block that is being compiled.
+    /// Creates the empty profile of a block that is being compiled.
     pub(in crate::jit) fn new(origin: BlockOrigin, jit_ops: &[Option<JitOp>], ops: &[Op]) -> Self {
-        let last = ops.last().expect("a block has a terminator");
+        let last = ops.last().expect("every block has a terminator");
         let (target, fall_through) = (last.imm as i64, last.end_offset());
         let ending = match jit_ops[ops.len() - 1] {
             _ if jit_ops.iter().any(Option::is_none) => BlockEnding::Open,
@@ -85,10 +86,10 @@ impl BranchProfile {
         }
     }
 
-    /// Adds what a CPU has counted.
+    /// Adds one CPU's counters to the profile.
     pub(super) fn add_samples(&mut self, counters: BlockCounters) {
         let last = u32::from(counters.last_edge);
-        // One execution may not have got to its end.
+        // The current execution may not have reached the branch yet.
         let other = u32::from(counters.entered).saturating_sub(last + 1);
         let seen = if self.counts_taken {
             [other, last]
@@ -102,12 +103,12 @@ impl BranchProfile {
         self.edge_counts[0].max(self.edge_counts[1]) >= MIN_SAMPLES
     }
 
-    /// Whether its branch is mostly taken.
+    /// Whether the branch is usually taken.
     pub(super) fn is_taken(&self) -> bool {
         self.edge_counts[1] > self.edge_counts[0]
     }
 
-    /// Of a hundred executions, how many go the other way.
+    /// The percentage of executions that take the less frequent edge.
     pub(super) fn miss_percent(&self) -> u64 {
         let [not, taken] = self.edge_counts.map(u64::from);
         match self.ending {

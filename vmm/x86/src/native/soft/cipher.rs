@@ -1,4 +1,5 @@
-//! Rounds of AES (FIPS 197, 5.1 to 5.3), and products without carries.
+//! Software implementation of the AES instructions (FIPS 197, 5.1 to 5.3) and of carry-less
+//! multiplication.
 
 use std::array::from_fn;
 use std::sync::LazyLock;
@@ -7,7 +8,7 @@ use iced_x86::{Instruction, Mnemonic};
 
 use super::{SoftFn, SoftOperands, Vector, vector};
 
-/// The first rows of the matrices by which columns are mixed, are unmixed, and stay.
+/// The first rows of the MixColumns, InvMixColumns and identity matrices.
 const MIX: [u8; 4] = [2, 3, 1, 1];
 const UNMIX: [u8; 4] = [14, 11, 13, 9];
 const IDENTITY: [u8; 4] = [1, 0, 0, 0];
@@ -40,7 +41,7 @@ pub(super) fn of(ins: &Instruction) -> Option<SoftFn> {
     })
 }
 
-/// The product in AES's field.
+/// Multiplies in AES's field GF(2^8).
 fn gf_mul(mut a: u8, mut b: u8) -> u8 {
     let mut product = 0;
     while b != 0 {
@@ -60,7 +61,7 @@ fn mixed(state: [u8; 16], row: [u8; 4]) -> Vector {
 }
 
 fn round(v: &SoftOperands<'_>, backwards: bool, row: [u8; 4]) -> Vector {
-    // To shift row `r` by `r` columns is to take every fifth byte, and back every thirteenth.
+    // ShiftRows takes every fifth byte (modulo 16), and InvShiftRows every thirteenth.
     let step = if backwards { 13 } else { 5 };
     let substitutes = &SBOXES[usize::from(backwards)];
     let state = mixed(

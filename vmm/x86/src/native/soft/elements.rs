@@ -1,4 +1,5 @@
-//! Instructions that move, choose, shift or test elements in ways that SSE has not.
+//! Software implementation of the AVX and AVX2 element operations that cannot be built from
+//! per-lane SSE: broadcasts, permutes, blends, variable shifts and tests.
 
 use iced_x86::{Instruction, Mnemonic};
 
@@ -93,7 +94,7 @@ fn shift(v: &SoftOperands<'_>, size: usize, how: fn(u64, u32) -> u64) -> Vector 
     })
 }
 
-/// Looks at these `bits` of each quadword.
+/// Sets ZF and CF as VPTEST does, considering only `bits` of each quadword.
 fn test(v: &mut SoftOperands<'_>, bits: u64) -> Vector {
     let none = |flip: u64| (0..4).all(|at| (v.of[0][at] ^ flip) & v.of[1][at] & bits == 0);
     v.frame.flags = u64::from(none(0)) * ZF + u64::from(none(u64::MAX)) * CF;

@@ -1,4 +1,4 @@
-//! FMA, F16C, and comparisons by all 32 predicates.
+//! Software implementation of FMA, F16C and the 32 AVX comparison predicates.
 
 use std::cmp::Ordering;
 
@@ -18,7 +18,8 @@ pub(super) fn of(ins: &Instruction) -> Option<SoftFn> {
     })
 }
 
-/// Computes all elements under MXCSR, or the lowest one, and takes the others from the operand `rest`.
+/// Computes all elements of a packed instruction under MXCSR. For a scalar one, computes the lowest
+/// element and copies the others from operand `rest`.
 fn elements(
     v: &mut SoftOperands<'_>,
     rest: usize,
@@ -40,7 +41,7 @@ fn elements(
     result
 }
 
-/// The bits of the predicate say it all (Intel SDM vol. 2, CMPPD, table 3-1).
+/// VCMP, decoded from the individual bits of the predicate (Intel SDM vol. 2, CMPPD, table 3-1).
 fn compare(v: &mut SoftOperands<'_>) -> Vector {
     let predicate = v.immediate();
     let (relation, has) = (predicate & 3, |bit: usize| predicate & bit != 0);
@@ -68,7 +69,7 @@ fn compare(v: &mut SoftOperands<'_>) -> Vector {
     })
 }
 
-/// The upper digit of the opcode says the order of the operands, and the lower one the signs.
+/// FMA. The high nibble of the opcode selects the operand order, and the low nibble the signs.
 fn fused(v: &mut SoftOperands<'_>) -> Vector {
     let opcode = v.ins.op_code().op_code();
     elements(v, 0, |format, at, [one, two, three], mxcsr| {
@@ -90,7 +91,7 @@ fn fused(v: &mut SoftOperands<'_>) -> Vector {
     })
 }
 
-/// Of operands that are no NaNs.
+/// Computes `a * b + c` with a single rounding. No operand may be a NaN.
 fn multiply_add(format: IeeeFormat, operands: [u64; 3], mxcsr: &mut u32) -> u64 {
     let before = *mxcsr;
     let [a, b, c] = operands.map(|bits| format.operand(bits, mxcsr));

@@ -1,4 +1,4 @@
-//! BMI1, BMI2 and MOVBE.
+//! Software implementation of BMI1, BMI2 and MOVBE.
 
 use iced_x86::{Instruction, Mnemonic};
 
@@ -63,7 +63,8 @@ pub(super) fn of(ins: &Instruction) -> Option<SoftFn> {
     })
 }
 
-/// What `compute` makes of the second and the third operand and their width in bits, with the carry.
+/// Applies `compute` to the second and third operand and their width in bits. It returns the result
+/// and CF.
 fn with(v: &mut SoftOperands<'_>, compute: impl Fn(u64, u64, u64) -> (u64, bool)) -> Vector {
     let bits = 8 * v.bytes;
     let (result, carry) = compute(v.of[1][0], v.of[2][0], bits as u64);
@@ -73,7 +74,7 @@ fn with(v: &mut SoftOperands<'_>, compute: impl Fn(u64, u64, u64) -> (u64, bool)
     [result, 0, 0, 0]
 }
 
-/// Which of the set bits of a mask is where.
+/// Iterates over the set bits of `mask` as (ordinal, bit position).
 fn set_bits(mask: u64) -> impl Iterator<Item = (usize, u32)> {
     (0..64).filter(move |at| mask >> at & 1 != 0).enumerate()
 }

@@ -1,4 +1,5 @@
-//! Instructions of AVX that do to each half what the instruction of SSE with the same opcode does.
+//! Software fallback for AVX instructions that apply the SSE instruction with the same opcode to
+//! each 128-bit lane.
 
 use iced_x86::{
     Decoder, DecoderOptions, Instruction, MandatoryPrefix, Mnemonic, OpCodeTableKind, OpKind,
@@ -7,7 +8,7 @@ use iced_x86::{
 use super::{SoftOperands, Vector};
 use crate::simd::{self, SimdPrim};
 
-/// What is done to the lower half and to the upper one.
+/// The SSE primitives for the low and the high lane.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::native) struct PerLaneSse([SimdPrim; 2]);
 
@@ -42,11 +43,11 @@ impl PerLaneSse {
     }
 }
 
-/// The part of the last operand that belongs to a half.
+/// The part of the last operand that belongs to lane `half`.
 fn source(v: &SoftOperands<'_>, half: usize) -> [u64; 2] {
     let [a, b, c, d] = v.of[v.last];
     match (half, v.ins.memory_size().size(), v.last) {
-        // Both are shifted by the same count.
+        // Both lanes are shifted by the same count.
         (0, _, _) | (_, 16, 2) => [a, b],
         // A conversion to larger elements.
         (_, bytes @ 1..=16, _) => [v.get(v.last, bytes / 2, 1), 0],
@@ -54,7 +55,7 @@ fn source(v: &SoftOperands<'_>, half: usize) -> [u64; 2] {
     }
 }
 
-/// The immediate of each half.
+/// The immediate for each lane.
 fn immediates(ins: &Instruction) -> [u8; 2] {
     let used = match ins.mnemonic() {
         Mnemonic::Vblendps => 4,
@@ -65,7 +66,8 @@ fn immediates(ins: &Instruction) -> [u8; 2] {
     [ins.immediate8(), ins.immediate8() >> used]
 }
 
-/// The instruction whose prefixes are those that the VEX prefix stands for (Intel SDM vol. 2, 2.3.5).
+/// The legacy SSE instruction with the prefixes that the VEX prefix of `ins` encodes (Intel SDM
+/// vol. 2, 2.3.5).
 fn legacy(ins: &Instruction, immediate: u8) -> Instruction {
     let code = ins.op_code();
     let prefix: &[u8] = match code.mandatory_prefix() {

@@ -1,7 +1,7 @@
-//! The same instructions for hosts that have only x86-64-v2, with the same results to the last bit.
+//! Bit-exact software implementation of the x86-64-v3 instructions, for hosts that lack them.
 //!
-//! Most of AVX is an instruction of SSE on each half (`halves`). The rest is computed in integers, as Intel
-//! SDM vol. 2 describes each instruction.
+//! Most AVX instructions apply an SSE instruction to each 128-bit lane (`lanes`). The rest are
+//! computed in integer arithmetic, following Intel SDM vol. 2.
 
 mod cipher;
 mod elements;
@@ -18,26 +18,26 @@ use iced_x86::{Instruction, OpKind};
 use super::{InsnEffects, NativeFrame, NativeOperand, RequiredFeature, Vector};
 use lanes::PerLaneSse;
 
-/// What computes the first operand of an instruction.
+/// Computes the destination operand of an instruction.
 type SoftFn = fn(&mut SoftOperands<'_>) -> Vector;
 
-/// How an instruction is executed without the host's own.
+/// The software implementation of an instruction.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum SoftImpl {
-    /// By instructions of SSE.
+    /// An SSE instruction applied to each 128-bit lane.
     PerLane(PerLaneSse),
-    /// By a function.
+    /// A dedicated function.
     Function(SoftFn),
 }
 
-/// An instruction that is being executed.
+/// The operands of the instruction being executed.
 pub(super) struct SoftOperands<'a> {
     ins: &'a Instruction,
-    /// The operands by their position, wherever they come from, extended by zeros.
+    /// The operand values by position, zero-extended.
     of: [Vector; 4],
-    /// The position of the last one that is no immediate.
+    /// The position of the last operand that is not an immediate.
     last: usize,
-    /// The bytes of the longest one.
+    /// The size of the widest operand in bytes.
     bytes: usize,
     frame: &'a mut NativeFrame,
 }
@@ -47,7 +47,7 @@ impl SoftOperands<'_> {
         self.ins.immediate8().into()
     }
 
-    /// A vector as long as the longest operand, of elements of `size` bytes.
+    /// Builds a vector as wide as the widest operand from elements of `size` bytes.
     fn each(&self, size: usize, element: impl FnMut(usize) -> u64) -> Vector {
         vector(size, (0..self.bytes / size).map(element))
     }
@@ -59,7 +59,7 @@ impl SoftOperands<'_> {
     }
 }
 
-/// A vector that begins with these elements of `size` bytes.
+/// Builds a vector from elements of `size` bytes; the remainder is zero.
 fn vector(size: usize, elements: impl Iterator<Item = u64>) -> Vector {
     let mut vector = [0; 4];
     for (bit, element) in (0..).step_by(8 * size).zip(elements) {
@@ -68,13 +68,13 @@ fn vector(size: usize, elements: impl Iterator<Item = u64>) -> Vector {
     vector
 }
 
-/// The lowest so many bits, or all.
+/// A mask of the low `bits` bits; all ones if `bits` is 64 or more.
 fn ones(bits: usize) -> u64 {
     !u64::MAX.unbounded_shl(bits as u32)
 }
 
 impl SoftImpl {
-    /// None if it is not one that hosts execute.
+    /// Returns the implementation of `ins`, or `None` if there is none.
     pub(super) fn of(ins: &Instruction) -> Option<Self> {
         let kinds = [general::of, cipher::of, sha::of, elements::of, float::of];
         let own = kinds.into_iter().find_map(|of| of(ins));
@@ -82,7 +82,7 @@ impl SoftImpl {
             .or_else(|| PerLaneSse::of(ins).map(Self::PerLane))
     }
 
-    /// Leaves in a frame what a stub would.
+    /// Executes the instruction and updates `frame` as a native stub would.
     pub(super) fn run(&self, ins: &Instruction, effects: &InsnEffects, frame: &mut NativeFrame) {
         let (mut of, mut last, mut bytes) = ([[0; 4]; 4], 0, 0);
         for (position, operand) in effects.operands.iter().enumerate() {
@@ -124,7 +124,7 @@ impl SoftImpl {
     }
 }
 
-/// In bytes.
+/// The size of an operand in bytes.
 fn size_of_operand(ins: &Instruction, position: usize) -> usize {
     match ins.op_kind(position as u32) {
         OpKind::Memory => ins.memory_size().size(),
@@ -132,7 +132,7 @@ fn size_of_operand(ins: &Instruction, position: usize) -> usize {
     }
 }
 
-/// The lowest so many bytes of a vector.
+/// Zeroes all but the low `bytes` bytes of a vector.
 fn lowest(bytes: usize, vector: Vector) -> Vector {
     std::array::from_fn(|quad| vector[quad] & ones(8 * bytes.saturating_sub(8 * quad)))
 }

@@ -1,5 +1,5 @@
-//! Binary floating-point numbers of IEEE 754 as integers, under an MXCSR whose exceptions are masked (Intel
-//! SDM vol. 1, 4.8, 4.9 and 10.2.3).
+//! Soft-float IEEE 754 arithmetic under an MXCSR with all exceptions masked (Intel SDM vol. 1, 4.8,
+//! 4.9 and 10.2.3).
 
 use super::ones;
 
@@ -11,18 +11,18 @@ const UNDERFLOW: u32 = 0x10;
 const INEXACT: u32 = 0x20;
 /// Denormals are zeros.
 const DAZ: u32 = 0x40;
-/// Where the direction of rounding is, and two of its values.
+/// The bit position of the rounding control field, and two of its values.
 pub(super) const ROUNDING: u32 = 13;
 const DOWN: u32 = 1;
 const UP: u32 = 2;
-/// Tiny results are zeros.
+/// Flush to zero.
 const FTZ: u32 = 0x8000;
 
-/// How numbers are encoded.
+/// An IEEE 754 binary format.
 #[derive(Clone, Copy)]
 pub(super) struct IeeeFormat {
     pub bytes: usize,
-    /// The bits behind the point.
+    /// The number of fraction bits.
     pub fraction: usize,
 }
 
@@ -39,7 +39,7 @@ pub(super) const DOUBLE: IeeeFormat = IeeeFormat {
     fraction: 52,
 };
 
-/// `digits` times two to the `exponent`.
+/// The finite number `digits * 2^exponent`.
 #[derive(Clone, Copy)]
 pub(super) struct SoftFloat {
     pub negative: bool,
@@ -48,12 +48,12 @@ pub(super) struct SoftFloat {
 }
 
 impl SoftFloat {
-    /// The exponent of its highest bit.
+    /// The exponent of the highest set bit.
     fn magnitude(self) -> i32 {
         self.exponent + 127 - self.digits.leading_zeros() as i32
     }
 
-    /// Its digits for another exponent. The lowest one is set if any are lost.
+    /// The significand rescaled to `exponent`. Bit 0 is a sticky bit for lost bits.
     fn digits_at(self, exponent: i32) -> u128 {
         let by = exponent.abs_diff(self.exponent);
         if exponent <= self.exponent {
@@ -63,7 +63,7 @@ impl SoftFloat {
         kept | u128::from(kept.unbounded_shl(by) != self.digits)
     }
 
-    /// The sum of two with up to 106 digits, which is rounded as the exact one is.
+    /// Adds two numbers with up to 106 significant bits. The result rounds as the exact sum would.
     pub fn plus(self, other: Self, mxcsr: u32) -> Self {
         let both = [self, other];
         let highest = both
@@ -87,7 +87,7 @@ impl SoftFloat {
         }
     }
 
-    /// Its rounded digits for an exponent, and whether they are not exact.
+    /// The significand rounded at `exponent`, and whether it is inexact.
     fn rounded_at(self, exponent: i32, mxcsr: u32) -> (u64, bool) {
         let more = self.digits_at(exponent - 2) as u64;
         let (digits, rest) = (more >> 2, more & 3);
@@ -98,7 +98,7 @@ impl SoftFloat {
         (digits + u64::from(away), rest != 0)
     }
 
-    /// Whether rounding can lead away from zero.
+    /// Whether the rounding mode can round this number away from zero.
     fn may_round_away(self, mxcsr: u32) -> bool {
         [0, if self.negative { DOWN } else { UP }].contains(&(mxcsr >> ROUNDING & 3))
     }
@@ -127,7 +127,7 @@ impl IeeeFormat {
         1 - (self.infinity() >> self.fraction) as i32 / 2 - self.fraction as i32
     }
 
-    /// The first NaN among operands, made quiet. Any that is not is invalid.
+    /// The first NaN among the operands, quieted. Raises the invalid exception if any is signaling.
     pub fn first_nan(self, operands: &[u64], mxcsr: &mut u32) -> Option<u64> {
         let mut nans = operands
             .iter()
@@ -138,7 +138,7 @@ impl IeeeFormat {
         nans.next().map(|bits| bits | self.quiet())
     }
 
-    /// What an operand counts as, which may be denormal.
+    /// Applies DAZ to a denormal operand, or else raises the denormal exception for it.
     pub fn operand(self, bits: u64, mxcsr: &mut u32) -> u64 {
         if (1..1 << self.fraction).contains(&self.absolute(bits)) {
             if *mxcsr & DAZ != 0 {
@@ -163,7 +163,7 @@ impl IeeeFormat {
         if number.digits == 0 {
             return sign;
         }
-        // Whether it is tiny is decided behind a rounding as if exponents had no end.
+        // Tininess is detected after rounding with an unbounded exponent.
         let unbounded = number.magnitude() - self.fraction as i32;
         let carry = number.rounded_at(unbounded, *mxcsr).0 >> (self.fraction + 1);
         let is_tiny = unbounded + (carry as i32) < self.least();
@@ -176,7 +176,7 @@ impl IeeeFormat {
         if is_inexact {
             *mxcsr |= INEXACT | if is_tiny { UNDERFLOW } else { 0 };
         }
-        // The bit in front of the point adds one to the exponent, and so does a carry.
+        // The integer bit adds one to the exponent field, and so does a rounding carry.
         let bits = (((exponent - self.least()) as u64) << self.fraction) + digits;
         if bits < self.infinity() {
             return sign | bits;

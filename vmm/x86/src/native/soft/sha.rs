@@ -1,5 +1,6 @@
-//! Rounds and message schedules of SHA-1 and SHA-256 (FIPS 180-4, 4.1.1, 4.1.2, 6.1.2 and 6.2.2), in the
-//! order of words that Intel SDM vol. 2 gives for each instruction.
+//! Software implementation of the SHA extensions: rounds and message schedules of SHA-1 and SHA-256
+//! (FIPS 180-4, 4.1.1, 4.1.2, 6.1.2 and 6.2.2), with the word order that Intel SDM vol. 2 gives for
+//! each instruction.
 
 use std::array::from_fn;
 
@@ -11,7 +12,7 @@ use crate::native::stubs::IN_XMM0;
 /// The words of an XMM register, the lowest first.
 type Words = [u32; 4];
 
-/// What an instruction makes of its two operands, of XMM0, and of its immediate.
+/// Computes an instruction's result from its two operands, XMM0 and its immediate.
 type ShaStep = fn([Words; 3], u8) -> Words;
 
 const STEPS: [(Mnemonic, ShaStep); 7] = [
@@ -40,13 +41,13 @@ const STEPS: [(Mnemonic, ShaStep); 7] = [
     }),
 ];
 
-/// The number by which [`compute`] knows an instruction, if it is one of SHA.
+/// The index that identifies a SHA instruction to [`compute`], or `None` for other instructions.
 pub(crate) fn number(ins: &Instruction) -> Option<u8> {
     let position = STEPS.iter().position(|step| step.0 == ins.mnemonic());
     position.map(|position| position as u8)
 }
 
-/// What the instruction with a number makes of its two operands, of XMM0, and of its immediate.
+/// Computes the result of SHA instruction `number` from its two operands, XMM0 and its immediate.
 #[inline]
 pub(crate) fn compute(number: u8, operands: [[u64; 2]; 3], immediate: u8) -> [u64; 2] {
     let words = |halves: [u64; 2]| from_fn(|n| (halves[n / 2] >> (n % 2 * 32)) as u32);
@@ -58,7 +59,7 @@ pub(super) fn of(ins: &Instruction) -> Option<SoftFn> {
     number(ins)?;
     Some(|v| {
         let operands = [v.of[0], v.of[1], v.frame.vectors[IN_XMM0]].map(|[a, b, ..]| [a, b]);
-        let number = number(v.ins).expect("it has one");
+        let number = number(v.ins).expect("checked above to be a SHA instruction");
         let [low, high] = compute(number, operands, v.ins.immediate8());
         [low, high, 0, 0]
     })
@@ -76,7 +77,8 @@ fn majority(x: u32, y: u32, z: u32) -> u32 {
     x & y ^ x & z ^ y & z
 }
 
-/// Four rounds of a quarter of all. The highest word has E added already.
+/// Four SHA-1 rounds; `quarter` selects the round function and constant. E has already been added
+/// to the highest word.
 fn rounds_1([mut d, mut c, mut b, mut a]: Words, words: Words, quarter: u8) -> Words {
     let mut e = 0;
     for word in words.into_iter().rev() {
@@ -106,7 +108,7 @@ fn small_sigma(word: u32, by: [u32; 3]) -> u32 {
     word.rotate_right(by[0]) ^ word.rotate_right(by[1]) ^ word >> by[2]
 }
 
-/// Two rounds, of words that have their constants added already.
+/// Two SHA-256 rounds. The round constants have already been added to `words`.
 fn rounds_256(cdgh: Words, abef: Words, words: [u32; 2]) -> Words {
     let ([mut h, mut g, mut d, mut c], [mut f, mut e, mut b, mut a]) = (cdgh, abef);
     for word in words {

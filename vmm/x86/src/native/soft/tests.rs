@@ -1,4 +1,5 @@
-//! Each form, with a register and with memory, against the host's own instruction.
+//! Differential tests of the software x86-64-v3 implementation against the host CPU, for each form
+//! with register and memory operands.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +11,13 @@ use super::number::{DOUBLE, HALF, SINGLE};
 use super::*;
 use crate::native::{host_has, host_has_v3, is_v3, stubs};
 
-/// Parts of the names of instructions that have handlers of their own on all hosts.
+/// Substrings of the mnemonics that have dedicated handlers and never run natively.
 const NEVER_NATIVE: [&str; 10] = [
     "zero", "maskmov", "gather", "mxcsr", "cmpestr", "cmpistr", "rcp", "rsqrt", "Vdpp", "Tzcnt",
 ];
 
-/// An instruction of each form, by whether it has an operand in memory: all that any opcode is decoded to.
+/// One instruction for each form that any opcode decodes to, keyed by the form and by whether it
+/// has a memory operand.
 fn forms() -> BTreeMap<(Code, bool), Instruction> {
     let vex = (1..4)
         .flat_map(|map| (0..16).map(move |n| vec![0xc4, 0xe0 | map, (n & 8) << 4 | 0x78 | n & 7]));
@@ -36,7 +38,7 @@ fn forms() -> BTreeMap<(Code, bool), Instruction> {
     forms
 }
 
-/// Elements that are often small, special, or at the ends of what a format has.
+/// A random vector whose elements are often small, special or at the limits of the format.
 fn operand(size: usize, rng: &mut ChaCha8Rng) -> Vector {
     let format = match size {
         2 => HALF,
@@ -76,7 +78,7 @@ fn operand(size: usize, rng: &mut ChaCha8Rng) -> Vector {
     vector(format.bytes, (0..32 / format.bytes).map(element))
 }
 
-/// What whoever executes an instruction takes from its frame.
+/// The parts of the frame that the interpreter reads back.
 fn results(effects: &InsnEffects, frame: &NativeFrame) -> (Vec<Vector>, u64, u32) {
     let written = (0..4).filter(|position| effects.written >> position & 1 != 0);
     let written = written.map(|position| match effects.operands[position] {
@@ -94,7 +96,7 @@ fn results(effects: &InsnEffects, frame: &NativeFrame) -> (Vec<Vector>, u64, u32
     )
 }
 
-/// What differs in a drawn case, if anything does.
+/// Runs one random case and describes the difference, if any.
 fn difference(mut ins: Instruction, rng: &mut ChaCha8Rng) -> Option<String> {
     if ins.op_kinds().any(|kind| kind == OpKind::Immediate8) {
         ins.set_immediate8(rng.next_u32() as u8);
@@ -109,7 +111,7 @@ fn difference(mut ins: Instruction, rng: &mut ChaCha8Rng) -> Option<String> {
         .copy_from_slice(operand(size, rng).map(u64::to_le_bytes).as_flattened());
     let (mut ours, mut hosts) = (frame, frame);
     SoftImpl::of(&ins)
-        .expect("every form has it")
+        .expect("every form has a software implementation")
         .run(&ins, &effects, &mut ours);
     let stub = stubs::stub(
         plain,

@@ -1,4 +1,4 @@
-//! The defined reciprocal approximations against the architecture's error bound and special cases.
+//! Tests of the reciprocal approximations against the architectural error bound and special cases.
 
 use super::super::approx::{reciprocal, reciprocal_sqrt};
 

@@ -1,4 +1,4 @@
-//! No instruction form is forgotten.
+//! Tests that every MMX and SSE instruction form is implemented.
 
 use iced_x86::{Code, CpuidFeature, EncodingKind, Mnemonic};
 use std::collections::BTreeSet;
@@ -14,8 +14,8 @@ const FEATURES: [CpuidFeature; 7] = [
     CpuidFeature::SSE4_2,
 ];
 
-/// Instructions of these extensions that work on no SIMD register: x87, cache hints, fences and a
-/// checksum of general registers. The integer core and the x87 unit have them.
+/// Instructions of these extensions that use no SIMD register and are implemented elsewhere: x87
+/// instructions, cache hints, fences and CRC32.
 const ELSEWHERE: [Mnemonic; 10] = [
     Mnemonic::Fisttp,
     Mnemonic::Emms,

@@ -1,4 +1,4 @@
-//! Every form against the real processor, from random states.
+//! Differential tests of every MMX and SSE form against the host CPU, from random states.
 
 use super::inputs::SimdRng;
 use super::native::{HostSimd, SimdState, emulate, instruction};
@@ -40,8 +40,8 @@ fn machine(random: &mut SimdRng) -> SimdState {
     m
 }
 
-/// Puts into `ours` what an AMD processor has for a DPPS or DPPD: the lanes are added in ascending
-/// order. True if that makes a difference.
+/// Adjusts `ours` to AMD's result for DPPS or DPPD, which adds the lanes in ascending order.
+/// Returns whether that changed it.
 fn apply_amd_quirk(instr: &Instruction, before: &SimdState, ours: &mut SimdState) -> bool {
     let wide = match instr.mnemonic() {
         Mnemonic::Dpps => false,
@@ -88,7 +88,7 @@ fn apply_amd_quirk(instr: &Instruction, before: &SimdState, ours: &mut SimdState
     differs
 }
 
-/// Compares one form on `count` random states; the number of states.
+/// Compares one form on `count` random states per immediate. Returns the number of states compared.
 fn compare(
     native: &mut HostSimd,
     random: &mut SimdRng,
@@ -161,7 +161,7 @@ fn every_form_matches_the_host_cpu() {
         assert!(compared > 0, "{code:?} was not compared");
     }
     println!(
-        "where this host's processor is expected to depart from Intel's:\n{}",
+        "expected differences between the host CPU and Intel's:\n{}",
         quirks.text()
     );
 }

@@ -1,11 +1,11 @@
-//! Which NaN is the result of a dot product of several, as Intel's processors choose it.
+//! Tests that dot products of several NaNs return the same NaN as Intel CPUs.
 
 use super::native::{SimdState, emulate, instruction};
 use iced_x86::Code;
 
 /// The result of a dot product under an MXCSR that masks everything.
 fn dot(code: Code, imm: u8, dst: [u64; 2], src: [u64; 2]) -> [u64; 2] {
-    let instr = instruction(code, imm, false).expect("it has a register form");
+    let instr = instruction(code, imm, false).expect("the instruction has a register form");
     let mut machine = SimdState {
         xmm: [[0; 2], dst, src],
         mxcsr: 0x1f80,
@@ -35,7 +35,7 @@ fn each_lane_of_dpps_has_the_nan_of_its_neighbour() {
         result(0xff, dst),
         [nan(1) | nan(0) << 32, nan(3) | nan(2) << 32]
     );
-    // With numbers in a half, the lanes of that half have the NaNs of the other one.
+    // If one half holds numbers, its lanes receive the NaNs of the other half.
     assert_eq!(
         result(0xff, [one, dst[1]]),
         [nan(3) | nan(2) << 32, nan(3) | nan(2) << 32]
@@ -52,7 +52,7 @@ fn each_lane_of_dppd_has_its_own_nan_before_the_other_one() {
     let nan = |n: u64| 0x7ff8 << 48 | n;
     let one = 1.0f64.to_bits();
     let result = |imm| dot(Code::Dppd_xmm_xmmm128_imm8, imm, [nan(1), nan(2)], [one; 2]);
-    // As a Xeon of signature 0xc06f2 was seen to do.
+    // As observed on a Xeon with signature 0xc06f2.
     assert_eq!(result(0x33), [nan(1), nan(2)]);
     assert_eq!(result(0x11), [nan(1), 0]);
     assert_eq!(result(0x13), [nan(1), nan(1)]);

@@ -1,4 +1,4 @@
-//! Unmasked exceptions. The expected flags were observed on a real processor through its #XM.
+//! Tests of unmasked SSE exceptions. The expected flags were observed on a real CPU through #XM.
 
 use super::super::{SimdFault, SimdFrame};
 use super::native::{SimdState, emulate, instruction};
@@ -12,7 +12,8 @@ const UE: u32 = 16;
 const PE: u32 = 32;
 const FTZ: u32 = 0x8000;
 
-/// Runs a packed single instruction with the exceptions `unmasked`; the outcome and the flags.
+/// Runs a packed single-precision instruction with the exceptions `unmasked`. Returns the outcome
+/// and the flags.
 fn run(
     code: Code,
     imm: u8,
@@ -274,14 +275,14 @@ fn any_frame_is_accepted_by_every_primitive() {
                     mxcsr: fill as u32 & 0xffff,
                     ..SimdFrame::default()
                 };
-                // Whatever it returns, it must neither panic nor trap.
+                // The result is irrelevant; the primitive must neither panic nor trap.
                 let _ = prim(&mut f);
             }
         }
     }
 }
 
-/// An operation, its two operands, what is not masked, and what is reported.
+/// Test cases: the operation, its two operands, the unmasked exceptions and the expected flags.
 const OUT_OF_RANGE: [(Code, u64, u64, u32, u32); 12] = [
     (
         Code::Mulpd_xmm_xmmm128,

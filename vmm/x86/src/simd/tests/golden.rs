@@ -1,12 +1,12 @@
-//! What every form makes of random states, written down: most forms execute the host's own instruction, and
-//! this is what tells that processors of all makes agree in them. A form that fails here on one host
-//! only must not be left to the host.
+//! Golden digests of every MMX and SSE form on random states. Most forms run the host's own
+//! instruction, and this test shows that all hosts agree on them. A form that fails on only one
+//! host must be implemented in software instead.
 
 use super::inputs::SimdRng;
 use super::native::{SimdState, emulate, instruction};
 use iced_x86::Code;
 
-/// A line for each form: its name and the digest of what it gives.
+/// One line per form: its name and the digest of its results.
 const GOLDEN: &str = include_str!("../../../tests/written_down/simd.txt");
 
 /// How many states each form starts from.
@@ -45,7 +45,7 @@ fn digest_of(code: Code) -> u64 {
         let immediate = random.bits() as u8;
         let mut state = machine(&mut random);
         let memory = random.below(2) == 0;
-        // Some forms have no memory operand, some no other.
+        // Some forms have no memory operand, and some have only a memory form.
         let instr = instruction(code, immediate, memory)
             .or_else(|| instruction(code, immediate, !memory))
             .expect("every form has an encoding");

@@ -1,4 +1,4 @@
-//! Operands that are likely to reach corner cases.
+//! Random SIMD operands, biased towards corner cases.
 
 /// A small generator (SplitMix64); a test's inputs are the same every time.
 pub(super) struct SimdRng(pub(super) u64);
@@ -111,7 +111,7 @@ impl SimdRng {
         }
     }
 
-    /// A quadword of some kind.
+    /// A random quadword of floats or integers.
     pub(super) fn quad(&mut self) -> u64 {
         match self.below(8) {
             0..3 => u64::from(self.single()) | u64::from(self.single()) << 32,
@@ -123,7 +123,7 @@ impl SimdRng {
         }
     }
 
-    /// A 128-bit value of some kind.
+    /// A random 128-bit value.
     pub(super) fn quads(&mut self) -> [u64; 2] {
         [self.quad(), self.quad()]
     }

@@ -1,4 +1,4 @@
-//! Tests of the primitives.
+//! Tests of the MMX and SSE primitives.
 
 mod approximation;
 mod coverage;

@@ -1,4 +1,5 @@
-//! Executes one instruction on the real processor and on the primitives, from the same state.
+//! Test support: executes one SIMD instruction natively or through its primitive, from the same
+//! state.
 
 use super::super::{ImplicitSource, SimdFault, SimdFrame, SimdLocation, SimdOutput, prim, shape};
 use iced_x86::code_asm::*;
@@ -7,7 +8,7 @@ use iced_x86::{Code, Instruction, MemoryOperand, OpCodeOperandKind, Register};
 /// The arithmetic flags: CF, PF, AF, ZF, SF, OF.
 const ARITHMETIC: u64 = 0x8d5;
 
-/// What an instruction under test can read and write.
+/// The registers and memory that an instruction under test can access.
 #[repr(C, align(16))]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct SimdState {
@@ -23,7 +24,7 @@ pub(super) struct SimdState {
     pub flags: u64,
     /// MXCSR.
     pub mxcsr: u32,
-    /// The host's MXCSR meanwhile.
+    /// The host's MXCSR, saved during the test.
     pub host_mxcsr: u32,
 }
 
@@ -173,7 +174,7 @@ impl HostSimd {
     }
 }
 
-/// Executes `instr` by its shape and primitive, as the CPU's executor does.
+/// Executes `instr` through its shape and primitive, as the interpreter does.
 pub(super) fn emulate(instr: &Instruction, machine: &mut SimdState) -> Result<(), SimdFault> {
     let shape = shape(instr).expect("every form has a shape");
     let prim = prim(instr).expect("every form has a primitive");
@@ -235,7 +236,7 @@ pub(super) fn emulate(instr: &Instruction, machine: &mut SimdState) -> Result<()
                 let bytes = usize::from(shape.memory.unwrap().bytes);
                 store(&mut machine.memory, f.dst, |i| i < bytes);
             }
-            SimdLocation::None => panic!("{instr}: a result without a place"),
+            SimdLocation::None => panic!("{instr}: the result has no destination"),
         },
     }
     Ok(())

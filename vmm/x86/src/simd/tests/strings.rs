@@ -1,5 +1,5 @@
-//! String comparisons against the real processor on strings that resemble each other, for all
-//! immediates.
+//! Differential tests of the SSE4.2 string comparisons against the host CPU, on similar strings and
+//! for all immediates.
 
 use super::inputs::SimdRng;
 use super::native::{HostSimd, SimdState, emulate, instruction};
@@ -69,6 +69,7 @@ fn pcmpistri_finds_a_substring_at_its_index() {
         ..SimdState::default()
     };
     emulate(&instr, &mut m).unwrap();
-    // The match is at 3; CF: there is one; ZF and SF: both strings end within their registers.
+    // The match is at index 3. CF is set for a match, and ZF and SF because both strings end within
+    // their registers.
     assert_eq!((m.gpr[2], m.flags), (3, 0xc1));
 }
