@@ -1,8 +1,9 @@
-//! Bundles: everything that the nodes of a run boot, in a form that outlives the project and chaosrun.
+//! Bundles: the boot images of a run's nodes, stored so that they outlive the project and this
+//! version of chaosrun.
 //!
-//! A bundle holds finished images instead of their ingredients, so it does not depend on how a later
-//! chaosrun would assemble them. Debian's kernels and packages are only named, by version and hash: their
-//! files are the dictionary against which the images are compressed.
+//! A bundle holds finished images instead of their inputs, so it does not depend on how a later
+//! chaosrun would assemble them. Debian kernels and packages are only referenced, by version and
+//! hash. The package files serve as the compression dictionary for the images.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -17,31 +18,32 @@ use crate::artifact::provenance::{self, DebugProgram, PinnedPackages, Provenance
 use crate::artifact::sparse::SparseContent;
 use crate::artifact::{ArtifactError, ArtifactStore};
 
-/// Why a bundle cannot be made or opened.
+/// An error while building or opening a bundle.
 #[derive(Debug, thiserror::Error, miette::Diagnostic)]
 pub(crate) enum BundleError {
-    #[error("the nodes boot more than {} GiB", MAX_BLOB_BYTES >> 30)]
+    #[error("the boot images exceed {} GiB", MAX_BLOB_BYTES >> 30)]
     TooLarge,
-    #[error("its embedded files are damaged: {0}")]
+    #[error("the embedded files are damaged: {0}")]
     Damaged(#[from] std::io::Error),
-    #[error("it needs Debian's {packages}, which cannot be fetched")]
+    #[error("cannot fetch the required Debian packages {packages}")]
     Unavailable {
         packages: String,
         source: Box<ArtifactError>,
     },
-    #[error("it needs Debian's {0}, and the files that were fetched have other contents")]
+    #[error("the fetched Debian packages {0} differ from the recorded ones")]
     Altered(String),
     #[error(transparent)]
     Artifact(Box<ArtifactError>),
 }
 
-/// The table of contents of a bundle, which is stored in the recording's JSON. Numbers index `blobs`.
+/// The table of contents of a bundle, stored in the recording's JSON. It refers to blobs by their
+/// index in `blobs`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct BundleManifest {
     /// BLAKE3 of the payload, which is also its name in an object store.
     pub payload: String,
     pub payload_bytes: u64,
-    /// The sizes of the blobs in the payload.
+    /// The size of each blob in the payload, in bytes.
     blobs: Vec<u64>,
     nodes: Vec<BundledNode>,
     programs: BTreeMap<String, BundledProgram>,
@@ -74,7 +76,7 @@ pub(super) struct BundledDisk {
     name: String,
     size_bytes: u64,
     content: Option<usize>,
-    /// Whether the blob is a [`Sparse`].
+    /// Whether the blob holds the sparse encoding of the disk instead of its raw bytes.
     sparse: bool,
     read_only: bool,
     writeback: bool,
@@ -90,7 +92,7 @@ struct BundledProgram {
 /// Debian packages whose files are part of the dictionary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct PackageTreeRef {
-    /// The plan's package list, under which the cache may have them.
+    /// The plan's package list, which is the cache key of the unpacked packages.
     names: Vec<String>,
     packages: PinnedPackages,
     /// BLAKE3 of the files, concatenated.
@@ -104,13 +106,13 @@ pub(crate) struct Bundle {
     pub(super) payload: Arc<[u8]>,
 }
 
-/// What a bundle holds.
+/// The boot images and debug information that an opened bundle yields.
 pub(crate) struct BundleContents {
     pub images: Vec<NodeImage>,
     pub programs: BTreeMap<String, DebugProgram>,
 }
 
-/// Blobs, each once.
+/// A deduplicated list of blobs.
 #[derive(Default)]
 pub(super) struct BlobTable {
     all: Vec<Arc<[u8]>>,
@@ -136,7 +138,8 @@ impl BlobTable {
         self.add_with_key(hash(bytes), bytes.len() as u64, || Arc::clone(bytes))
     }
 
-    /// Adds a blob of at most `size` bytes, which is only read if it is new and fits.
+    /// Adds a blob of at most `size` bytes and returns its index. Calls `read` only if `key` is new
+    /// and the blob fits.
     fn add_with_key(
         &mut self,
         key: String,
@@ -191,7 +194,7 @@ impl BlobTable {
         blob.ok_or_else(|| std::io::Error::other(format!("blob {number} is missing")))
     }
 
-    /// A blob with its hash.
+    /// Returns a blob and its BLAKE3 hash.
     pub fn get_with_hash(&self, number: usize) -> std::io::Result<(Arc<[u8]>, String)> {
         self.get(number)
             .map(|blob| (Arc::clone(&blob), hash(&blob)))
@@ -218,7 +221,7 @@ impl BlobTable {
 }
 
 impl BundleManifest {
-    /// The Debian packages that the bundle only names.
+    /// The Debian packages that the bundle references instead of embedding.
     pub fn references(&self) -> Vec<&PinnedPackages> {
         let kernels = self.nodes.iter().filter_map(|node| match &node.kernel {
             BundledKernel::Debian { packages, .. } => Some(packages),
@@ -232,7 +235,8 @@ impl BundleManifest {
 }
 
 impl Bundle {
-    /// Bundles images. What `provenance` knows to be Debian's is named, and the rest is embedded.
+    /// Bundles `images`. Files that `provenance` attributes to Debian are referenced, and the rest
+    /// are embedded.
     pub fn build(images: &[NodeImage], provenance: &Provenance) -> Result<Self, BundleError> {
         let (mut manifest, mut blobs) = (BundleManifest::default(), BlobTable::default());
         for image in images {
@@ -260,7 +264,8 @@ impl Bundle {
                     .transpose()?,
                 cmdline: image.cmdline.clone(),
             });
-            // A disk's file reads as zeros once it has failed.
+            // After an I/O error a disk's backing file reads as zeros, so check it after
+            // reading.
             (image.verify()).map_err(|error| BundleError::Artifact(error.into()))?;
         }
         for (guest, program) in &provenance.programs {
@@ -286,16 +291,17 @@ impl Bundle {
         Ok(Self { manifest, payload })
     }
 
-    /// The size of what is embedded, compressed.
+    /// The size of the compressed payload, in bytes.
     pub fn bytes(&self) -> u64 {
         self.manifest.payload_bytes
     }
 
-    /// Restores the contents. `store` supplies Debian's parts; without it, there must be none. Whether the
-    /// images are the recorded ones is for the caller to check.
+    /// Decompresses the bundle. `store` supplies the referenced Debian packages, and may be `None`
+    /// if there are none. The caller must check that the images match the recorded hashes.
     pub fn open(&self, store: Option<&ArtifactStore>) -> Result<BundleContents, BundleError> {
         let manifest = &self.manifest;
-        let store = || store.ok_or_else(|| std::io::Error::other("it is not self-contained"));
+        let store =
+            || store.ok_or_else(|| std::io::Error::other("the bundle is not self-contained"));
         let mut dictionary = PackageDictionary::default();
         for (tree, files) in manifest
             .trees
@@ -348,7 +354,8 @@ impl Bundle {
 }
 
 impl PackageTreeRef {
-    /// Appends the listed files to the dictionary: from the cache, or else from the packages.
+    /// Appends the listed files to the dictionary, from the cache if possible and otherwise by
+    /// fetching the packages.
     fn load(
         &self,
         store: &ArtifactStore,

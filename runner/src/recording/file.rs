@@ -1,5 +1,8 @@
-//! Recordings as files: JSON, compressed with Zstandard, with its length in front; then the bundle's
-//! payload, if it is embedded. All of it is sealed.
+//! The recording file format (`.crr`), and the encoding that it shares with snapshot files.
+//!
+//! A file starts with the common header (magic number, version, checksum). Then come a
+//! little-endian `u64` length, that many bytes of Zstandard-compressed JSON, and the bundle's
+//! payload if it is embedded.
 
 use std::fs::{File, Permissions};
 use std::io::{self, Read, Write};
@@ -12,36 +15,35 @@ use serde::de::DeserializeOwned;
 
 use super::{BundleError, Recording, objects};
 
-/// The version changes with what a [`Recording`] has.
+/// Raise the version whenever the fields of [`Recording`] change.
 const FORMAT: EnvelopeFormat = EnvelopeFormat {
     magic: *b"CRREC\r\n\0",
     version: 4,
 };
-/// The oldest version that is read. It has no bundle.
+/// The oldest readable version. Files of this version have no bundle.
 const OLDEST_VERSION: u32 = 3;
-/// The largest file, in bytes.
 const MAX_FILE_BYTES: u64 = 5 << 30;
-/// The longest text in it, in bytes.
+/// The limit on the decompressed JSON.
 const MAX_JSON_BYTES: u64 = 4 << 30;
 const ZSTD_LEVEL: i32 = 9;
 
-/// Why a file is no recording that this chaosrun can use.
+/// An error while reading or writing a recording or snapshot file.
 #[derive(Debug, thiserror::Error)]
 pub enum RecordingFileError {
-    /// It can't be read or written.
+    /// An I/O error.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// It is of another kind or version, or damaged.
+    /// The header has the wrong magic number, an unsupported version or a bad checksum.
     #[error(transparent)]
     Seal(#[from] EnvelopeError),
-    /// It is larger than any recording.
-    #[error("it is larger than {most} bytes")]
+    /// The file exceeds the size limit of its format.
+    #[error("the file is larger than the limit of {most} bytes")]
     TooLarge {
-        /// The most that one can have.
+        /// The limit, in bytes.
         most: u64,
     },
-    /// It is intact and says something that this chaosrun does not understand.
-    #[error("it is not understood: {0}")]
+    /// The checksum matches, but the JSON does not have the expected structure.
+    #[error("cannot parse the file's metadata: {0}")]
     Text(#[from] serde_json::Error),
 }
 
@@ -56,10 +58,10 @@ impl From<BundleError> for RecordingFileError {
     }
 }
 
-/// Writes a recording to a file, which is there as a whole or not at all.
+/// Writes a recording to `path` atomically.
 ///
 /// # Errors
-/// It can't be written.
+/// Fails if the file cannot be written.
 pub fn write(path: &Path, recording: &Recording) -> Result<(), RecordingFileError> {
     write_atomically(
         path,
@@ -68,7 +70,8 @@ pub fn write(path: &Path, recording: &Recording) -> Result<(), RecordingFileErro
     Ok(())
 }
 
-/// The content of a file of two parts: `head` in JSON, compressed, with its length in front; and `rest`.
+/// Encodes a file: the common header, `head` as length-prefixed compressed JSON, and `rest`
+/// unchanged.
 pub(super) fn encode(
     kind: EnvelopeFormat,
     head: &impl Serialize,
@@ -80,7 +83,8 @@ pub(super) fn encode(
     Ok(kind.encode(&[&length, &text[..], rest].concat()))
 }
 
-/// The two parts of what [`encode`] made, in any version from `oldest` on.
+/// Decodes the output of [`encode`] into its two parts. Accepts every version from `oldest` to the
+/// current one.
 pub(super) fn decode<T: DeserializeOwned>(
     kind: EnvelopeFormat,
     oldest: u32,
@@ -103,10 +107,11 @@ pub(super) fn decode<T: DeserializeOwned>(
     Ok((serde_json::from_slice(&text)?, rest))
 }
 
-/// Writes a file, which is there as a whole or not at all. One that was there before stays until then.
+/// Writes a temporary file and renames it to `path`, so that readers see the old or the new content
+/// in full.
 pub(super) fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
-    // Readable for whoever may read the other reports.
+    // Temporary files default to mode 0600. Use the umask instead, as the reports do.
     let mut file = tempfile::Builder::new()
         .permissions(Permissions::from_mode(0o666))
         .tempfile_in(dir.unwrap_or(Path::new(".")))?;
@@ -119,7 +124,7 @@ pub(super) fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
 /// Reads a recording.
 ///
 /// # Errors
-/// It can't be read, or is not one.
+/// Fails if the file cannot be read or is not a valid recording.
 pub fn read(path: &Path) -> Result<Recording, RecordingFileError> {
     let file = read_bounded(path, MAX_FILE_BYTES)?;
     let (mut recording, payload): (Recording, _) = decode(FORMAT, OLDEST_VERSION, &file)?;
@@ -140,7 +145,7 @@ pub(super) fn payload_name(path: &Path) -> Result<Option<String>, RecordingFileE
     Ok(recording.bundle.map(|manifest| manifest.payload))
 }
 
-/// Whether a file starts with the magic number of a kind.
+/// Whether a file starts with the magic number of a format.
 pub(super) fn has_magic(kind: EnvelopeFormat, path: &Path) -> io::Result<bool> {
     let mut magic = Vec::new();
     let mut header = File::open(path)?.take(kind.magic.len() as u64);
@@ -148,13 +153,13 @@ pub(super) fn has_magic(kind: EnvelopeFormat, path: &Path) -> io::Result<bool> {
     Ok(magic == kind.magic)
 }
 
-/// Reads a file that has so many bytes at most.
+/// Reads a file, and fails if it is larger than the given number of bytes.
 pub(super) fn read_bounded(path: &Path, max: u64) -> Result<Vec<u8>, RecordingFileError> {
     let file = File::open(path)?;
     if file.metadata()?.len() > max {
         return Err(RecordingFileError::TooLarge { most: max });
     }
-    // A pipe or a device has no size.
+    // Pipes and devices report no size, so bound the read as well.
     let mut bytes = Vec::new();
     file.take(max + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > max {

@@ -1,7 +1,7 @@
-//! Single machines at a moment, as files: what `chaosrun boot` leaves.
+//! The snapshot file of a single machine, which `chaosrun boot --keep` writes.
 //!
-//! A file is sealed, and needs neither kernel nor initial RAM disk. It has what the machine is made of, in
-//! JSON, and then what it showed so far and the machine itself.
+//! The file holds the machine's configuration as JSON, followed by its console output so far and
+//! its complete state. Resuming needs neither the kernel nor the initrd.
 
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -20,44 +20,42 @@ use serde::{Deserialize, Serialize};
 
 use super::file::{RecordingFileError, decode, encode, has_magic, read_bounded, write_atomically};
 
-/// The state is stored as it is, and there is nothing to replay it from. So a change to its layout needs a
-/// new version and a reader for the old ones.
+/// The file holds raw machine state and no inputs from which to replay it. A change to that state's
+/// layout therefore needs a new version and a reader for the old ones.
 const FORMAT: EnvelopeFormat = EnvelopeFormat {
     magic: *b"CRMACH\r\n",
     version: 2,
 };
-/// The largest file, in bytes.
 const MAX_FILE_BYTES: u64 = 64 << 30;
-/// The most that is remembered of a console, in bytes.
+/// The limit on recorded console output. A machine that prints more cannot be saved.
 const MAX_CONSOLE_BYTES: usize = 64 << 20;
 const ZSTD_LEVEL: i32 = 1;
 
-/// What a machine is made of, and what it boots by hashes.
+/// The configuration of a single machine. The kernel and initrd are identified by their hashes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MachineSpec {
-    /// BLAKE3 of the kernel, in hexadecimal digits.
+    /// BLAKE3 of the kernel, in hexadecimal.
     pub kernel: String,
-    /// That of the initial RAM disk, if there is one.
+    /// BLAKE3 of the initrd, if there is one.
     pub initrd: Option<String>,
-    /// The kernel's command line.
+    /// The kernel command line.
     pub cmdline: String,
     /// RAM in bytes.
     pub memory: u64,
     /// The number of vCPUs.
     pub vcpus: u32,
-    /// Whether they have AVX2 and the like.
+    /// Whether the vCPUs support x86-64-v3, which includes AVX2.
     pub avx2: bool,
-    /// What executes them.
+    /// The engine that executes the vCPUs.
     pub engine: EngineKind,
-    /// How they take turns.
+    /// How the vCPUs are scheduled.
     pub interleaving: Interleaving,
-    /// What all decisions are drawn from.
+    /// The seed of all random decisions.
     pub seed: u64,
 }
 
 impl MachineSpec {
-    /// What the machine is, in a few words, for the title of a determinism log. The same inputs give the same
-    /// title.
+    /// A one-line description for the title of a determinism log. Equal inputs give equal titles.
     #[must_use]
     pub fn title(&self) -> String {
         let Self {
@@ -71,7 +69,7 @@ impl MachineSpec {
         format!("kernel {hash} memory {memory} vcpus {vcpus} seed {seed} {interleaving:?}")
     }
 
-    /// [`MachineSpec::config_for`] machine model 1.
+    /// Like [`MachineSpec::config_for`], with machine model 1.
     #[must_use]
     pub fn config<'a>(
         &self,
@@ -82,7 +80,8 @@ impl MachineSpec {
         self.config_for(MachineModel::V1, engine_options, kernel, initrd)
     }
 
-    /// The configuration of the machine, which boots `kernel` and `initrd` if it is new.
+    /// The VMM configuration for this machine. `kernel` and `initrd` are used only for a fresh
+    /// boot.
     #[must_use]
     pub fn config_for<'a>(
         &self,
@@ -106,23 +105,26 @@ impl MachineSpec {
     }
 }
 
-/// What came of a machine so far.
+/// The console output and hashing progress of a single machine, which a resumed machine continues
+/// from.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MachineEventLog {
-    /// Its last state hash.
+    /// The latest state hash.
     pub hash: Option<StateHash>,
-    /// When that was due.
+    /// The virtual time at which that hash was due.
     pub hashed: VirtTime,
-    /// Whether it was last looked at when it always is, and not because its time was up.
+    /// Whether the machine last stopped at a regular polling interval rather than at its time
+    /// limit.
     pub on_beat: bool,
-    /// What its console said, and by when. `None` if that is not remembered, or was too much.
+    /// Chunks of console output, each with the time at which it was collected. `None` if recording
+    /// is off or the output exceeded the limit.
     said: Option<Vec<(VirtTime, Vec<u8>)>>,
     bytes: usize,
 }
 
 impl MachineEventLog {
-    /// That of a machine that has not executed anything yet. `said` tells whether its console is remembered,
-    /// without which the machine can't be kept.
+    /// An empty log. `said` turns on the recording of console output, which saving the machine
+    /// requires.
     #[must_use]
     pub fn new(said: bool) -> Self {
         Self {
@@ -132,7 +134,7 @@ impl MachineEventLog {
         }
     }
 
-    /// The console said something.
+    /// Records console output that was collected at virtual time `by`.
     pub fn push_console(&mut self, by: VirtTime, output: &[u8]) {
         self.bytes += output.len();
         if self.bytes > MAX_CONSOLE_BYTES {
@@ -142,51 +144,51 @@ impl MachineEventLog {
         }
     }
 
-    /// What the console said, and by when.
+    /// The recorded chunks of console output, each with the time at which it was collected.
     #[must_use]
     pub fn said(&self) -> &[(VirtTime, Vec<u8>)] {
         self.said.as_deref().unwrap_or_default()
     }
 }
 
-/// A machine at a moment.
+/// A snapshot of a single machine, in the form in which it is stored in a file.
 #[derive(Serialize, Deserialize)]
 pub struct MachineSnapshot {
     /// The build of chaosrun that saved it.
     build: String,
-    /// Its machine model.
+    /// The machine model.
     #[serde(default)]
     pub model: MachineModel,
-    /// What it is made of.
+    /// The machine's configuration.
     pub hardware: MachineSpec,
-    /// When it is, in nanoseconds of virtual time since power-on.
+    /// The time of the snapshot, in nanoseconds of virtual time since power-on.
     pub at_ns: u64,
     #[serde(skip)]
     state: Vec<u8>,
 }
 
-/// Why a machine can't be kept, or does not go on.
+/// An error while saving or resuming a single machine.
 #[derive(Debug, thiserror::Error)]
 pub enum MachineSnapshotError {
-    /// Its console said more than is remembered.
-    #[error("the console said more than {} MiB", MAX_CONSOLE_BYTES >> 20)]
+    /// The console output exceeded the recording limit.
+    #[error("the console output exceeds the limit of {} MiB", MAX_CONSOLE_BYTES >> 20)]
     SaidTooMuch,
-    /// The engine failed, or the machine can't be made.
+    /// The engine failed, or the machine cannot be created.
     #[error(transparent)]
     Machine(#[from] MachineError),
-    /// What is in the file is not a machine.
+    /// The file does not contain a valid machine state.
     #[error(transparent)]
     Unpack(#[from] SnapshotReadError),
-    /// There is no room.
+    /// Compressing or decompressing the state failed.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
 impl MachineSnapshot {
-    /// Keeps a machine as it is now.
+    /// Takes a snapshot of `machine`.
     ///
     /// # Errors
-    /// Its console said too much, or its engine failed.
+    /// Fails if `log` lacks the console output, or if the engine fails.
     pub fn new(
         hardware: MachineSpec,
         machine: &mut Machine,
@@ -210,10 +212,10 @@ impl MachineSnapshot {
         })
     }
 
-    /// The machine, and what came of it so far.
+    /// Restores the machine and its log.
     ///
     /// # Errors
-    /// It is not what it says, or this host can't run it.
+    /// Fails if the state does not match the configuration, or if this host cannot run the machine.
     pub fn resume(
         &self,
         engine_options: EngineOptions,
@@ -232,36 +234,37 @@ impl MachineSnapshot {
         Ok((Machine::resume(&config, &saved)?, log))
     }
 
-    /// Whether this build of chaosrun saved it.
+    /// Whether this build of chaosrun took the snapshot.
     #[must_use]
     pub fn is_of_this_build(&self) -> bool {
         self.build == SOURCES
     }
 
-    /// Whether this build can resume it: its machine model is released, or this build saved it.
+    /// Whether this build can resume the snapshot: its machine model is released, or this build
+    /// took it.
     #[must_use]
     pub fn can_resume(&self) -> bool {
         self.model.is_released() || self.is_of_this_build()
     }
 
-    /// How many bytes its state takes in a file.
+    /// The size of the compressed state, in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         self.state.len()
     }
 
-    /// The content of a file.
+    /// Encodes the snapshot as the content of a file.
     ///
     /// # Errors
-    /// There is no room for it.
+    /// Fails if serialization or compression fails.
     pub fn to_bytes(&self) -> Result<Vec<u8>, RecordingFileError> {
         encode(FORMAT, self, ZSTD_LEVEL, &self.state)
     }
 
-    /// What a file has, or `None` if it is one of another kind.
+    /// Decodes the content of a file. Returns `None` if it has the magic number of another format.
     ///
     /// # Errors
-    /// It is damaged, or of another version.
+    /// Fails if the file is damaged or has an unsupported version.
     pub fn from_bytes(file: &[u8]) -> Result<Option<Self>, RecordingFileError> {
         match decode::<Self>(FORMAT, FORMAT.version, file) {
             Ok((snapshot, state)) => Ok(Some(Self {
@@ -273,27 +276,27 @@ impl MachineSnapshot {
         }
     }
 
-    /// Writes it to a file, which is there as a whole or not at all.
+    /// Writes the snapshot to `path` atomically.
     ///
     /// # Errors
-    /// It can't be written.
+    /// Fails if the file cannot be written.
     pub fn write(&self, path: &Path) -> Result<(), RecordingFileError> {
         write_atomically(path, &self.to_bytes()?)?;
         Ok(())
     }
 
-    /// Whether a file begins as one of a machine does.
+    /// Whether the file at `path` starts with this format's magic number.
     ///
     /// # Errors
-    /// It can't be read.
+    /// Fails if the file cannot be read.
     pub fn has_magic(path: &Path) -> io::Result<bool> {
         has_magic(FORMAT, path)
     }
 
-    /// Reads a file, or `None` if it is one of another kind.
+    /// Reads a snapshot. Returns `None` if the file has another format.
     ///
     /// # Errors
-    /// It can't be read, is damaged, or is of another version.
+    /// Fails if the file cannot be read, is damaged or has an unsupported version.
     pub fn read(path: &Path) -> Result<Option<Self>, RecordingFileError> {
         match Self::has_magic(path)? {
             true => Self::from_bytes(&read_bounded(path, MAX_FILE_BYTES)?),

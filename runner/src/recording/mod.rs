@@ -1,7 +1,10 @@
-//! Recordings: runs that anyone can run again, in another folder, process or machine, and compare.
+//! Recordings and snapshot files: the on-disk formats from which a run can be replayed on any host.
 //!
-//! A run is a function of machine model, plan, seed and tape, so a recording has these, and what came of
-//! them: the chain of state hashes and the verdicts. It also has what the nodes booted, as a `bundle`.
+//! A run is a function of machine model, plan, seed and tape. A [`Recording`] stores those inputs,
+//! the nodes' boot images, and the results to compare a replay against: the state hash chain and
+//! the verdicts. A [`SnapshotFile`] adds the state of a run at one virtual time, and a
+//! [`MachineSnapshot`] holds a single machine. [`crate::run::snapshot`] lists all forms of
+//! saved state.
 
 mod bundle;
 mod file;
@@ -32,8 +35,8 @@ use crate::outcome::model::Verdict;
 use crate::plan::{Plan, PlanOrigins};
 use crate::run::RunOutcome;
 
-/// Where a file is that was named in `folder`: by the same name if that leads to one from here, as it does in
-/// a project that was moved.
+/// Resolves a path that was recorded relative to `dir`. Prefers the current directory if the file
+/// exists there, as it does after the project has been moved.
 pub(crate) fn resolve_path(dir: &Path, name: impl AsRef<Path>) -> PathBuf {
     let (name, there) = (name.as_ref(), dir.join(&name));
     match !name.exists() && there.exists() {
@@ -42,7 +45,7 @@ pub(crate) fn resolve_path(dir: &Path, name: impl AsRef<Path>) -> PathBuf {
     }
 }
 
-/// A run, and what came of it.
+/// The inputs and results of one run, from which it can be replayed and verified.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recording {
     /// The version of chaosrun that recorded it.
@@ -50,46 +53,48 @@ pub struct Recording {
     /// The commit of that chaosrun, if it is known.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub commit: String,
-    /// The fingerprint of its sources, see [`crate::run::build`].
+    /// The [build ID](crate::run::build_id) of that chaosrun.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     build: String,
-    /// The scenario's file, as it was given.
+    /// The path of the scenario file, as given on the command line.
     pub file: String,
-    /// Its text and that of the files that it includes, by their names. The plan is what runs.
+    /// The text of the scenario file and its includes, by file name. A replay runs the plan, not
+    /// this text.
     #[serde(default)]
     pub texts: BTreeMap<String, String>,
-    /// The plan.
+    /// The plan that was run.
     pub plan: Plan,
-    /// Where artifacts of files were on the host that recorded it, by hash.
+    /// The paths of the input files on the recording host, by content hash.
     pub files: BTreeMap<String, PathBuf>,
-    /// The folder in which chaosrun was called, to which relative paths belong.
+    /// The working directory of the recording process, which relative paths refer to.
     #[serde(default)]
     pub folder: PathBuf,
-    /// Seed and overrides of all decisions.
+    /// The seed and the overrides of random decisions.
     pub tape: Tape,
-    /// What each node booted.
+    /// The hashes of each node's boot image.
     pub images: Vec<ImageDigest>,
     /// The chain of state hashes.
     pub chain: Vec<HashChainLink>,
-    /// The last events, up to a mebibyte of them, as lines of `events.jsonl`. They are for people who can't
-    /// run it: a run gives all.
+    /// The last events, up to 1 MiB, as lines of `events.jsonl`. They help readers who cannot
+    /// replay the run; a replay regenerates all events.
     #[serde(default)]
     pub events: Vec<String>,
-    /// When it was over, in nanoseconds of virtual time since power-on.
+    /// The end of the run, in nanoseconds of virtual time since power-on.
     pub end_ns: u64,
-    /// Instructions of all nodes.
+    /// The instructions that all nodes executed together.
     pub instructions: u64,
-    /// The verdicts by the properties' names.
+    /// The verdicts, by property name.
     pub verdicts: BTreeMap<String, Verdict>,
-    /// The contents of what the nodes booted. Format 3 has none.
+    /// The manifest of the boot images. Format 3 has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     bundle: Option<bundle::BundleManifest>,
-    /// The bundle's payload, or the images of a packed recording of format 3. Empty if it is not here.
+    /// The bundle's payload, or the images of a packed recording of format 3. Empty if it is
+    /// neither embedded nor found in an object store.
     #[serde(skip)]
     payload: Arc<[u8]>,
 }
 
-/// See [`Recording::events`].
+/// Serializes the last 1 MiB of a run's events, for [`Recording::events`].
 fn last_events(outcome: &RunOutcome) -> Vec<String> {
     let mut remaining = 1_usize << 20;
     let lines = outcome
@@ -106,30 +111,31 @@ fn last_events(outcome: &RunOutcome) -> Vec<String> {
     last
 }
 
-/// What a node booted.
+/// The hashes and command line that identify a node's boot image.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageDigest {
     /// The node's name.
     pub node: String,
-    /// BLAKE3 of the kernel, in hexadecimal digits.
+    /// BLAKE3 of the kernel, in hexadecimal.
     pub kernel: String,
-    /// BLAKE3 of the initial RAM disk.
+    /// BLAKE3 of the initrd.
     pub initrd: String,
-    /// The kernel's command line.
+    /// The kernel command line.
     pub cmdline: String,
 }
 
-/// A link of the chain of state hashes.
+/// One entry in the chain of state hashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HashChainLink {
-    /// When it was taken, in nanoseconds of virtual time since power-on.
+    /// When the hash was taken, in nanoseconds of virtual time since power-on.
     pub time_ns: u64,
-    /// The chain up to there.
+    /// The cumulative hash of this state and all earlier ones.
     #[serde(with = "hex")]
     pub chain: u128,
 }
 
-/// 128 bits as hexadecimal digits, for JSON has no numbers of this size.
+/// Serializes a `u128` as hexadecimal digits, because JSON readers cannot represent numbers of that
+/// size.
 mod hex {
     use serde::de::Error;
     use serde::{Deserialize, Deserializer, Serializer};
@@ -153,23 +159,23 @@ impl HashChainLink {
     }
 }
 
-/// What runs of a recording are made of.
+/// The inputs of a run, from which a recording is made.
 #[derive(Debug, Clone, Copy)]
 pub struct RunInputs<'a> {
-    /// The scenario's file, as it was given.
+    /// The path of the scenario file, as given on the command line.
     pub file: &'a str,
-    /// The plan.
+    /// The plan to run.
     pub plan: &'a Plan,
-    /// Where its parts come from.
+    /// The source texts and files that the plan was compiled from.
     pub origins: &'a PlanOrigins,
-    /// What its nodes boot.
+    /// The nodes' boot images.
     pub images: &'a [NodeImage],
-    /// Seed and overrides.
+    /// The seed and the overrides of random decisions.
     pub tape: &'a Tape,
 }
 
 impl Recording {
-    /// The recording of a run.
+    /// Records a finished run.
     #[must_use]
     pub fn new(inputs: RunInputs<'_>, outcome: &RunOutcome) -> Self {
         let judged = outcome.judgements.iter();
@@ -183,7 +189,7 @@ impl Recording {
         }
     }
 
-    /// The recording of a run that has not started.
+    /// A recording with inputs and no results yet.
     fn at_power_on(inputs: RunInputs<'_>) -> Self {
         Self {
             chaosrun: env!("CARGO_PKG_VERSION").to_owned(),
@@ -206,7 +212,8 @@ impl Recording {
         }
     }
 
-    /// Refuses names that no scenario can have and that would lead out of the output folder.
+    /// Rejects node and network names that would escape the output directory. No valid scenario has
+    /// such names.
     fn check_names(&self) -> Result<(), RecordingFileError> {
         let nodes = self.plan.nodes.iter().map(|node| &node.name);
         let mut names = nodes.chain(self.plan.networks.iter().map(|network| &network.name));
@@ -219,26 +226,27 @@ impl Recording {
         }
     }
 
-    /// Finds files that are named from where the run was recorded, if that is not here.
+    /// Resolves the paths of the input files against the directory in which the run was recorded.
     fn resolve_file_paths(&mut self) {
         for path in self.files.values_mut() {
             *path = resolve_path(&self.folder, &*path);
         }
     }
 
-    /// Embeds everything that the nodes boot, so that it replays without the project and the network.
+    /// Embeds the complete boot images, so that the recording replays without the project or a
+    /// network.
     ///
     /// # Errors
-    /// That is too large, or a disk's file has changed.
+    /// Fails if the images are too large, or if a disk's backing file has changed.
     pub fn pack(&mut self, images: &[NodeImage]) -> Result<(), RecordingFileError> {
         self.embed(&Bundle::build(images, &Provenance::default())?);
         Ok(())
     }
 
-    /// What the nodes boot, if all of it is embedded.
+    /// Extracts the boot images. Returns `None` unless they are embedded in full.
     ///
     /// # Errors
-    /// It is damaged.
+    /// Fails if the embedded data is damaged.
     pub fn unpack(&self) -> Result<Option<Vec<NodeImage>>, RecordingFileError> {
         if self.payload.is_empty() || !self.references().is_empty() {
             return Ok(None);
@@ -254,30 +262,30 @@ impl Recording {
         self.payload = Arc::clone(&bundle.payload);
     }
 
-    /// Names a bundle whose payload is in the object store.
+    /// Stores only the manifest of a bundle whose payload is in the object store.
     pub(crate) fn refer_to(&mut self, bundle: &Bundle) {
         self.bundle = Some(bundle.manifest.clone());
         self.payload = Arc::default();
     }
 
-    /// Its bundle, if it has one and the payload is here.
+    /// The bundle, if the recording has one and its payload is loaded.
     pub(crate) fn bundle(&self) -> Option<Bundle> {
         let manifest = self.bundle.clone().filter(|_| !self.payload.is_empty())?;
         let payload = Arc::clone(&self.payload);
         Some(Bundle { manifest, payload })
     }
 
-    /// Whether it names a payload that was not found in an object store.
+    /// Whether the recording refers to a payload that was not found in an object store.
     pub(crate) fn lacks_payload(&self) -> bool {
         self.bundle.is_some() && self.payload.is_empty()
     }
 
-    /// The size of what is embedded, in bytes.
+    /// The size of the payload, in bytes.
     pub(crate) fn embedded_bytes(&self) -> usize {
         self.payload.len()
     }
 
-    /// The Debian packages that it names instead of embedding them.
+    /// The Debian packages that the recording references instead of embedding.
     pub(crate) fn references(&self) -> Vec<&PinnedPackages> {
         self.bundle
             .iter()
@@ -298,7 +306,7 @@ impl Recording {
         !self.tape.model().is_released() && self.build != crate::run::build_id()
     }
 
-    /// The properties that were violated.
+    /// The names of the properties that failed.
     pub fn failed(&self) -> impl Iterator<Item = &str> {
         self.verdicts
             .iter()
@@ -306,7 +314,8 @@ impl Recording {
             .map(|(name, _)| name.as_str())
     }
 
-    /// In what the nodes of this host boot something else, in words; none if nowhere.
+    /// Describes the first part in which `images` differ from the recorded ones, as a noun phrase.
+    /// Returns `None` if they match.
     #[must_use]
     pub fn image_mismatch(&self, images: &[NodeImage]) -> Option<String> {
         let ours: Vec<ImageDigest> = images.iter().map(image_digest).collect();
@@ -320,9 +329,9 @@ impl Recording {
             if *kernel != own.kernel {
                 Some(format!("the kernel of {node}"))
             } else if *initrd != own.initrd {
-                Some(format!("the initial RAM disk of {node}"))
+                Some(format!("the initrd of {node}"))
             } else if *cmdline != own.cmdline {
-                Some(format!("the kernel's command line of {node}"))
+                Some(format!("the kernel command line of {node}"))
             } else {
                 None
             }
@@ -333,7 +342,7 @@ impl Recording {
         self.images.iter().zip(&ours).find_map(differs)
     }
 
-    /// Compares the chain of another run.
+    /// Compares the hash chain of a replay with the recorded one.
     #[must_use]
     pub fn compare(&self, chain: &[StateHash]) -> ReproductionResult {
         let links: Vec<HashChainLink> = chain.iter().map(HashChainLink::from_hash).collect();
@@ -353,11 +362,11 @@ impl Recording {
 }
 
 impl Recording {
-    /// Compares the chain of another run as far as it goes, which may have been ended early. How many links
-    /// are equal, or when the first one is not, in nanoseconds of virtual time since power-on.
+    /// Compares the hash chain of a replay that may have stopped early, and returns the number of
+    /// matching links.
     ///
     /// # Errors
-    /// The moment of the difference.
+    /// Returns the time of the first mismatch, in nanoseconds of virtual time since power-on.
     pub fn matching_prefix(&self, chain: &[StateHash]) -> Result<usize, u64> {
         let mut equal = 0;
         for link in chain.iter().map(HashChainLink::from_hash) {
@@ -366,7 +375,8 @@ impl Recording {
             match recorded {
                 Some(recorded) if *recorded == link => equal += 1,
                 Some(_) => return Err(link.time_ns),
-                // The last hash is taken wherever a run ends.
+                // A run takes its last hash wherever it stops, so the recording may have none at
+                // this time.
                 None => {}
             }
         }
@@ -374,12 +384,12 @@ impl Recording {
     }
 }
 
-/// How another run compares with a recording.
+/// The result of comparing a replay with its recording.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReproductionResult {
     /// All state hashes are equal.
     Same,
-    /// From this moment on at the latest it is another run.
+    /// The replay diverged at or before this time.
     Differs {
         /// Virtual time since power-on at which the difference was seen.
         time_ns: u64,

@@ -1,4 +1,5 @@
-//! The object store of an output folder: payloads that are too large to embed in each of its recordings.
+//! The object store of an output directory. It holds one shared copy of each bundle payload that is
+//! too large to embed in every recording.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,12 +9,13 @@ use std::path::Path;
 use super::bundle::{Bundle, BundleManifest};
 use super::file::{payload_name, read_bounded, write_atomically};
 
-/// The store's folder. Its files are named by their BLAKE3 hash.
+/// The name of the store's directory. Each file in it is named by its BLAKE3 hash.
 const STORE_DIR: &str = "recorded-objects";
-/// How many levels a recording can be below the output folder, as in `findings/001`.
+/// How many levels below the output directory a recording can be, as in `findings/001`.
 const MAX_DEPTH: usize = 2;
 
-/// Stores a bundle's payload in the output folder `root`, and removes those that no recording names.
+/// Stores a bundle's payload in the output directory `root`, and removes payloads that no recording
+/// refers to.
 pub(crate) fn share(root: &Path, bundle: &Bundle) -> io::Result<()> {
     let dir = root.join(STORE_DIR);
     if dir.is_symlink() {
@@ -21,7 +23,7 @@ pub(crate) fn share(root: &Path, bundle: &Bundle) -> io::Result<()> {
     }
     fs::create_dir_all(&dir)?;
     let mut used = BTreeSet::new();
-    // What cannot be read may name any of them.
+    // An unreadable recording may refer to any payload, so remove nothing in that case.
     if collect_referenced(root, MAX_DEPTH, &mut used).is_some() {
         for entry in fs::read_dir(&dir)?.flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
@@ -33,7 +35,8 @@ pub(crate) fn share(root: &Path, bundle: &Bundle) -> io::Result<()> {
     write_atomically(&dir.join(&bundle.manifest.payload), &bundle.payload)
 }
 
-/// Adds the payloads that the recordings in and below a folder name.
+/// Adds to `used` the payloads that the recordings in and below `dir` refer to. Returns `None` if
+/// something is unreadable.
 fn collect_referenced(dir: &Path, depth: usize, used: &mut BTreeSet<String>) -> Option<()> {
     for entry in fs::read_dir(dir).ok()? {
         let entry = entry.ok()?;
@@ -49,7 +52,8 @@ fn collect_referenced(dir: &Path, depth: usize, used: &mut BTreeSet<String>) -> 
     Some(())
 }
 
-/// The payload of the recording at `path`, if a store beside or above it has it intact.
+/// Loads the payload of the recording at `path` from an object store beside or above it, and
+/// verifies its hash.
 pub(super) fn find(path: &Path, manifest: &BundleManifest) -> Option<Vec<u8>> {
     let hash = blake3::Hash::from_hex(&manifest.payload).ok()?;
     let path = path.canonicalize().ok()?;

@@ -1,4 +1,5 @@
-//! The images of a packed recording of format 3: postcard, compressed with Zstandard. Only read.
+//! Reader for the boot images in packed recordings of format 3, which are postcard compressed with
+//! Zstandard.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -16,7 +17,7 @@ struct ImagesV3<'a> {
     nodes: Vec<NodeImageV3>,
 }
 
-/// A [`NodeImage`] whose numbers index `contents`.
+/// A [`NodeImage`] that refers to its blobs by their index in `contents`.
 #[derive(Deserialize)]
 struct NodeImageV3 {
     node: String,
@@ -27,7 +28,7 @@ struct NodeImageV3 {
     disks: Vec<BundledDisk>,
 }
 
-/// The images. Whether they are the recorded ones is for the caller to check.
+/// Decodes the images. The caller must check that they match the recorded hashes.
 pub(super) fn unpack(bytes: &[u8]) -> io::Result<Vec<NodeImage>> {
     let mut unpacked = Vec::new();
     let mut decoder = zstd::Decoder::new(bytes)?.take(MAX_BLOB_BYTES + MAX_BLOB_BYTES / 16);

@@ -1,9 +1,9 @@
-//! The compressed part of a bundle.
+//! The compressed payload of a bundle.
 //!
-//! It has two Zstandard frames, the first with its length before it as a little-endian `u64`. The first is
-//! JSON: for each package tree, the files that make up the dictionary. The second has the blobs, one after
-//! the other. Its window spans the dictionary and all blobs, so a file is stored once however many images
-//! contain it, and not at all if it is Debian's.
+//! It consists of a little-endian `u64` length and two Zstandard frames. The first frame, of that
+//! length, is JSON: for each package tree, the files that make up the dictionary. The second holds
+//! the concatenated blobs. Its window spans the dictionary and all blobs, so a file is stored once
+//! however many images contain it, and not at all if it comes from a Debian package.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -11,15 +11,16 @@ use std::io::{self, Read, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// The most bytes of all blobs together.
+/// The limit on the total size of all blobs.
 pub(super) const MAX_BLOB_BYTES: u64 = 4 << 30;
-/// Zstandard's largest window is 2 GiB. Files beyond this part of it are embedded.
+/// Half of Zstandard's largest window. Package files that do not fit into the dictionary are
+/// embedded.
 const MAX_DICTIONARY_BYTES: u64 = 1 << 30;
 const MAX_WINDOW_LOG: u32 = 31;
 const MAX_FILE_LIST_BYTES: u64 = 64 << 20;
 const ZSTD_LEVEL: i32 = 3;
 
-/// The concatenated files of some package trees.
+/// The compression dictionary: the concatenated files of the referenced package trees.
 #[derive(Default)]
 pub(super) struct PackageDictionary {
     bytes: Vec<u8>,
@@ -86,7 +87,7 @@ pub(super) fn compress(blobs: &[Arc<[u8]>], dictionary: &PackageDictionary) -> i
     encoder.finish()
 }
 
-/// The two frames.
+/// Splits a payload into its two Zstandard frames.
 fn split(payload: &[u8]) -> io::Result<(&[u8], &[u8])> {
     let frames = payload.split_first_chunk().and_then(|(length, rest)| {
         rest.split_at_checked(usize::try_from(u64::from_le_bytes(*length)).ok()?)
@@ -102,7 +103,7 @@ pub(super) fn file_lists(payload: &[u8]) -> io::Result<Vec<Vec<String>>> {
     Ok(serde_json::from_slice(&text)?)
 }
 
-/// The blobs, given their sizes.
+/// Decompresses the blobs, given their sizes.
 pub(super) fn decompress(
     payload: &[u8],
     sizes: &[u64],

@@ -1,8 +1,8 @@
-//! Snapshots: runs that were kept at a moment, as files.
+//! The snapshot file of a whole run, which `chaosrun snapshot take` writes.
 //!
-//! A file is sealed. It has what was run and what came of it so far, in JSON, then the payload of its
-//! bundle, and then the state. Only the build that wrote the state can load it; others replay the run up to
-//! the same point.
+//! The file holds a recording of the run so far as JSON, then the payload of its bundle, then the
+//! serialized [`StoredRun`]. Only the build that wrote the state can load it. Other builds replay
+//! the recording up to the same time.
 
 use std::path::Path;
 
@@ -14,38 +14,37 @@ use super::{Recording, RunInputs};
 use crate::plan::PlanOrigins;
 use crate::run::{RunOutcome, StoredRun};
 
-/// The version changes with what a [`SnapshotFile`] has.
+/// Raise the version whenever the fields of [`SnapshotFile`] change.
 const FORMAT: EnvelopeFormat = EnvelopeFormat {
     magic: *b"CRSNAP\r\n",
     version: 4,
 };
-/// The oldest version that is read. It has no bundle.
+/// The oldest readable version. Files of this version have no bundle.
 const OLDEST_VERSION: u32 = 3;
-/// The largest file, in bytes.
 const MAX_FILE_BYTES: u64 = 64 << 30;
 const ZSTD_LEVEL: i32 = 3;
 
-/// A run up to a moment.
+/// A snapshot of a run together with its inputs, in the form in which it is stored in a file.
 #[derive(Serialize, Deserialize)]
 pub struct SnapshotFile {
     /// The build of chaosrun that took it.
     build: String,
-    /// What was run, and what came of it so far. Nothing is judged yet.
+    /// The inputs and the results so far. It has no verdicts yet.
     pub recording: Recording,
-    /// Where the parts of its plan come from.
+    /// The source texts and files that the plan was compiled from.
     pub origins: PlanOrigins,
     /// BLAKE3 of the scenario's text.
     pub scenario_hash: String,
-    /// The run.
+    /// The state of the run, from [`StoredRun::to_bytes`].
     #[serde(skip)]
     pub kept: Vec<u8>,
 }
 
 impl SnapshotFile {
-    /// The snapshot of a run that ended where it was kept.
+    /// Combines a stored run with its inputs and with the outcome of stopping there.
     ///
     /// # Errors
-    /// There is no room for it.
+    /// Fails if the state cannot be serialized.
     pub fn new(
         inputs: RunInputs<'_>,
         scenario_hash: &str,
@@ -63,7 +62,7 @@ impl SnapshotFile {
         })
     }
 
-    /// The snapshot of a run that has not started. It has no state.
+    /// A snapshot of a run that has not started. It has inputs and no state.
     pub(crate) fn at_power_on(inputs: RunInputs<'_>, scenario_hash: &str) -> Self {
         Self {
             build: crate::run::build_id(),
@@ -74,31 +73,31 @@ impl SnapshotFile {
         }
     }
 
-    /// Whether a file starts like a snapshot.
+    /// Whether the file at `path` starts with this format's magic number.
     pub(crate) fn has_magic(path: &Path) -> bool {
         has_magic(FORMAT, path).unwrap_or(false)
     }
 
-    /// Whether this build of chaosrun took it, and so can load its state.
+    /// Whether this build of chaosrun took the snapshot, and so can load its state.
     #[must_use]
     pub fn is_of_this_build(&self) -> bool {
         self.build == crate::run::build_id()
     }
 
-    /// Writes it to a file, which is there as a whole or not at all.
+    /// Writes the snapshot to `path` atomically.
     ///
     /// # Errors
-    /// It can't be written.
+    /// Fails if the file cannot be written.
     pub fn write(&self, path: &Path) -> Result<(), RecordingFileError> {
         let rest = [&self.recording.payload[..], &self.kept].concat();
         write_atomically(path, &encode(FORMAT, self, ZSTD_LEVEL, &rest)?)?;
         Ok(())
     }
 
-    /// Reads one.
+    /// Reads a snapshot.
     ///
     /// # Errors
-    /// It can't be read, or is not one.
+    /// Fails if the file cannot be read or is not a valid snapshot.
     pub fn read(path: &Path) -> Result<Self, RecordingFileError> {
         let file = read_bounded(path, MAX_FILE_BYTES)?;
         let (mut snapshot, rest): (Self, _) = decode(FORMAT, OLDEST_VERSION, &file)?;

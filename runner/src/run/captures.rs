@@ -1,5 +1,5 @@
-//! The traffic of networks in files of the host: how much of it is recorded, and how that goes on in a run
-//! that begins in the middle.
+//! Packet capture files: one pcapng file per network, with a size limit, that a resumed run
+//! continues.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -9,26 +9,26 @@ use std::path::{Path, PathBuf};
 use chaosrun_vmm::world::World;
 use serde::{Deserialize, Serialize};
 
-/// What was recorded of a network up to a moment.
+/// The capture of one network up to a snapshot.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PartialCapture {
     bytes: Vec<u8>,
-    /// Whether there was more than is recorded.
+    /// Whether the capture had reached its size limit.
     is_cut: bool,
 }
 
-/// What was recorded so far, by the names of the networks.
+/// Partial captures by network name.
 pub(super) type PartialCaptures = BTreeMap<String, PartialCapture>;
 
-/// The file of a network's traffic.
+/// The path of a network's capture file.
 pub(super) fn path(dir: &Path, network: &str) -> PathBuf {
     dir.join(format!("{network}.pcapng"))
 }
 
-/// A new file for the traffic of a network, in which there is what was recorded `before`.
+/// Creates a capture file that starts with the bytes captured `before` a snapshot, if any.
 ///
 /// # Errors
-/// It can't be written.
+/// Fails if the file cannot be written.
 pub(super) fn create(
     path: &Path,
     before: Option<&PartialCapture>,
@@ -46,10 +46,10 @@ pub(super) fn create(
     Ok(Box::new(file))
 }
 
-/// What a world has recorded in a folder so far.
+/// Flushes the world's captures and reads them back from `dir`.
 ///
 /// # Errors
-/// A file could not be written, or can't be read.
+/// Fails if a file could not be written or cannot be read.
 pub(super) fn read_partial(world: &mut World, dir: &Path) -> io::Result<PartialCaptures> {
     let mut all = BTreeMap::new();
     for (network, written) in world.flush_captures() {
@@ -64,14 +64,15 @@ pub(super) fn read_partial(world: &mut World, dir: &Path) -> io::Result<PartialC
     Ok(all)
 }
 
-/// The most bytes of a network's traffic that are recorded. A flood would fill the host's disk.
+/// The size limit of one network's capture. Without it, a packet flood would fill the host's disk.
 pub(super) const MAX_CAPTURE_BYTES: u64 = 256 << 20;
 
-/// A file that takes whole blocks up to a number of bytes, and nothing after the first that does not fit.
+/// A writer that accepts whole blocks up to a size limit, and nothing after the first block that
+/// does not fit.
 struct CappedWriter<W> {
     out: W,
     remaining: u64,
-    /// Whether something did not fit before this was made.
+    /// Whether the capture was already truncated when the run was resumed.
     truncated: bool,
 }
 
@@ -111,12 +112,12 @@ impl<W: Write> Write for CappedWriter<W> {
     }
 }
 
-/// There is more traffic than is recorded.
+/// The error that marks a capture as having reached its size limit.
 #[derive(Debug, thiserror::Error)]
-#[error("there is more of it than is recorded")]
+#[error("the capture reached its size limit")]
 struct CaptureTruncated;
 
-/// Whether a recording ended because it is as long as it may be, and not by a failure of the host.
+/// Whether a capture ended because of its size limit rather than an I/O error on the host.
 pub(super) fn is_cut(error: &io::Error) -> bool {
     error
         .get_ref()
@@ -130,9 +131,11 @@ mod tests {
     #[test]
     fn a_capped_file_holds_whole_blocks_and_reports_truncation() {
         let mut file = CappedWriter::new(Vec::new(), 10);
-        file.write_all(b"1234").expect("there is room");
-        file.write_all(b"5678").expect("there is room");
-        let error = file.write_all(b"9abc").expect_err("there is none");
+        file.write_all(b"1234").expect("the block fits");
+        file.write_all(b"5678").expect("the block fits");
+        let error = file
+            .write_all(b"9abc")
+            .expect_err("the block exceeds the limit");
         assert!(is_cut(&error));
         assert!(file.write_all(b"d").is_err());
         assert_eq!(file.out, b"12345678");
@@ -146,19 +149,25 @@ mod tests {
 
     #[test]
     fn a_resumed_capture_keeps_its_truncation_point() {
-        let dir = tempfile::tempdir().expect("a folder can be made");
+        let dir = tempfile::tempdir().expect("temporary directory");
         let path = path(dir.path(), "lan");
         let before = |is_cut| PartialCapture {
             bytes: b"1234".to_vec(),
             is_cut,
         };
-        let mut file = create(&path, Some(&before(false))).expect("there is room");
-        file.write_all(b"56").expect("there is room");
-        file.flush().expect("nothing is cut");
-        assert_eq!(fs::read(&path).expect("it is there"), b"123456");
-        let mut file = create(&path, Some(&before(true))).expect("there is room");
-        assert!(is_cut(&file.flush().expect_err("something did not fit")));
-        assert!(is_cut(&file.write_all(b"5").expect_err("nor does this")));
-        assert_eq!(fs::read(&path).expect("it is there"), b"1234");
+        let mut file = create(&path, Some(&before(false))).expect("the capture can be created");
+        file.write_all(b"56").expect("the block fits");
+        file.flush().expect("the capture is not truncated");
+        assert_eq!(fs::read(&path).expect("the capture exists"), b"123456");
+        let mut file = create(&path, Some(&before(true))).expect("the capture can be created");
+        assert!(is_cut(
+            &file.flush().expect_err("the capture was already truncated")
+        ));
+        assert!(is_cut(
+            &file
+                .write_all(b"5")
+                .expect_err("a truncated capture accepts nothing")
+        ));
+        assert_eq!(fs::read(&path).expect("the capture exists"), b"1234");
     }
 }

@@ -1,4 +1,5 @@
-//! From a plan and its images to a world.
+//! Construction of a [`World`] from a plan and the nodes' boot images, at power-on or from a
+//! snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -27,48 +28,48 @@ use crate::plan::model::{
 
 const SECOND_NS: i64 = 1_000_000_000;
 
-/// Why a cluster can't be made.
+/// An error while creating a world from a plan.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
-    /// The world refuses.
+    /// The VMM rejected the configuration or could not allocate a machine.
     #[error(transparent)]
     World(#[from] WorldError),
-    /// A disk is not possible.
+    /// A disk's configuration is invalid.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// A capture file can't be made.
-    #[error("can't write `{}`: {source}", path.display())]
+    /// A packet capture file cannot be created.
+    #[error("cannot write `{}`: {source}", path.display())]
     Capture {
-        /// The file.
+        /// The path of the capture file.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// What was kept of a run can't be used.
-    #[error("what was kept of the run can't be used: {0}")]
+    /// The snapshot cannot be decoded, or belongs to another world.
+    #[error("cannot restore the snapshot: {0}")]
     Kept(#[from] SnapshotReadError),
-    /// The plan names something that does not exist in it.
-    #[error("the plan is not consistent: {0}")]
+    /// The plan is inconsistent, for example because it refers to an unknown network.
+    #[error("invalid plan: {0}")]
     Plan(String),
 }
 
-/// What a world has of the host, which has no effect on what happens in it.
+/// Host resources that a world uses. They affect its speed and side outputs, never its results.
 #[derive(Debug, Clone, Default)]
 pub struct HostResources<'a> {
-    /// What the nodes' engines are told.
+    /// Options for the nodes' execution engines.
     pub engine_options: EngineOptions,
-    /// The folder for the traffic of networks, if it is recorded.
+    /// The directory for packet captures, or `None` to capture nothing.
     pub captures: Option<&'a Path>,
-    /// Threads that help.
+    /// The thread pool that may run nodes in parallel.
     pub crew: ThreadPool,
-    /// The boots that need not be executed again.
+    /// The cache of boot snapshots.
     pub boots: BootCache,
 }
 
-/// Makes the world of a plan, which runs on the thread that steps it.
+/// Creates the world of a plan at power-on. It runs on the thread that steps it.
 ///
 /// # Errors
-/// The world refuses the plan, or a capture file can't be made.
+/// Fails if the VMM rejects the plan, or if a capture file cannot be created.
 pub fn world(
     plan: &Plan,
     images: &[NodeImage],
@@ -80,10 +81,10 @@ pub fn world(
     Ok(World::with_thread_pool(config, &crew)?)
 }
 
-/// Makes the world of a plan as it was at a checkpoint of it. What is recorded of its networks is not.
+/// Creates a world from a snapshot of the same plan. The new world captures no packets.
 ///
 /// # Errors
-/// As [`world`].
+/// See [`world`].
 pub fn fork(
     plan: &Plan,
     images: &[NodeImage],
@@ -103,11 +104,11 @@ pub fn fork(
     Ok(world)
 }
 
-/// Makes the world of a plan as it was when a run of it was kept, and tells the course of that
-/// run. What is recorded of its networks goes on.
+/// Creates a world from a serialized [`StoredRun`](super::StoredRun), and returns it with the run's
+/// event log. Packet captures continue where they stopped.
 ///
 /// # Errors
-/// As [`world`], or what was kept is of another world.
+/// See [`world`]. Also fails if the snapshot belongs to another world.
 pub(super) fn resume(
     plan: &Plan,
     images: &[NodeImage],
@@ -125,7 +126,8 @@ pub(super) fn resume(
     Ok((world, log))
 }
 
-/// What the world of a plan is made of, with the traffic of its networks up to the moment at which it begins.
+/// Translates a plan into a VMM configuration. `before` holds the packets captured before a
+/// snapshot.
 fn config(
     plan: &Plan,
     images: &[NodeImage],
@@ -180,7 +182,7 @@ fn node_config(
             .position(|network| network.name == nic.network);
         let network = network.ok_or_else(|| {
             ClusterError::Plan(format!(
-                "{} is on an unknown network {}",
+                "node `{}` is attached to the unknown network `{}`",
                 node.name, nic.network
             ))
         })?;
@@ -192,7 +194,7 @@ fn node_config(
     Ok(NodeConfig {
         engine: match node.engine {
             EngineSetting::Kvm => EngineKind::Kvm,
-            // Where the host's KVM fits, whoever began the run has written that into the plan.
+            // Where `auto` can use KVM, the caller has already replaced it in the plan.
             EngineSetting::Auto | EngineSetting::Exact => EngineKind::Exact,
         },
         memory: node.memory_bytes,
@@ -225,7 +227,7 @@ fn node_config(
 }
 
 fn disk(node: &NodeSpec, disk: &DiskImage) -> Result<VirtualDisk, DiskError> {
-    // A root file system is a disk that the plan does not name.
+    // The root file system is a disk that the plan does not list.
     let planned = node.disks.iter().find(|planned| planned.name == disk.name);
     VirtualDisk::new(DiskConfig {
         serial: disk.name.clone(),
@@ -242,14 +244,14 @@ fn disk(node: &NodeSpec, disk: &DiskImage) -> Result<VirtualDisk, DiskError> {
     })
 }
 
-/// Reads `52:54:0a:01:00:01`.
+/// Parses a MAC address such as `52:54:0a:01:00:01`.
 fn parse_mac(text: &str) -> Result<[u8; 6], ClusterError> {
     let bytes: Option<Vec<u8>> = text
         .split(':')
         .map(|part| u8::from_str_radix(part, 16).ok())
         .collect();
     let mac = bytes.and_then(|bytes| <[u8; 6]>::try_from(bytes).ok());
-    mac.ok_or_else(|| ClusterError::Plan(format!("{text} is no Ethernet address")))
+    mac.ok_or_else(|| ClusterError::Plan(format!("`{text}` is not a valid MAC address")))
 }
 
 fn network_config(
@@ -325,7 +327,7 @@ fn link_shape(shape: &model::LinkSpec) -> LinkShape {
     }
 }
 
-/// Which members reach each other directly.
+/// The pairs of members that a topology connects directly.
 fn reachability(
     topology: &TopologySpec,
     members: &[usize],

@@ -1,4 +1,5 @@
-//! What is in files of the nodes when a run is over.
+//! Collection of the files that a scenario's `collect` patterns name from the nodes, after a run
+//! has ended.
 
 use chaosrun_vmm::world::World;
 use serde::Deserialize;
@@ -7,21 +8,21 @@ use super::guest_exec::fetch;
 use crate::outcome::time::thousands;
 use crate::plan::Plan;
 
-/// How long a node may take to gather its files, in nanoseconds of virtual time.
+/// How long a node may take to gather its files, in virtual time.
 const TIMEOUT_NS: u64 = 5_000_000_000;
 
-/// A file of a node.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A file collected from a node at the end of a run.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct CollectedFile {
-    /// The node's number in the plan.
+    /// The node's index in the plan.
     pub node: usize,
-    /// The file's absolute path there.
+    /// The file's absolute path in the guest.
     pub path: String,
-    /// Its content, or the last part of it.
+    /// The file's content, or its tail if the file is too large.
     pub bytes: Vec<u8>,
 }
 
-/// What init says before the bytes of a file.
+/// The line of JSON that init sends before the bytes of each file.
 #[derive(Debug, Deserialize)]
 struct CollectedFileHeader {
     path: String,
@@ -29,8 +30,8 @@ struct CollectedFileHeader {
     left_out: u64,
 }
 
-/// Takes the files from the nodes that guests of the plan name, and says what could not be taken. The world
-/// has gone on for a while then.
+/// Collects the files that the plan's guests name, and returns them with notes about failures. This
+/// advances the world's virtual time.
 pub(super) fn collect(world: &mut World, plan: &Plan) -> (Vec<CollectedFile>, Vec<String>) {
     let (mut files, mut notes) = (Vec::new(), Vec::new());
     for (number, node) in plan.nodes.iter().enumerate() {
@@ -47,16 +48,16 @@ pub(super) fn collect(world: &mut World, plan: &Plan) -> (Vec<CollectedFile>, Ve
         match fetch(world, number, &argv, TIMEOUT_NS) {
             Ok(Some(bytes)) => unpack(number, &node.name, &bytes, &mut files, &mut notes),
             Ok(None) => notes.push(format!(
-                "{} did not hand over its files: it is off, or does not answer",
+                "cannot collect files from {}: the node is down or does not respond",
                 node.name
             )),
-            Err(error) => notes.push(format!("the files of {} are lost: {error}", node.name)),
+            Err(error) => notes.push(format!("cannot collect files from {}: {error}", node.name)),
         }
     }
     (files, notes)
 }
 
-/// Parts what a node has handed over into files.
+/// Splits the data fetched from a node into files.
 fn unpack(
     node: usize,
     name: &str,
@@ -66,17 +67,17 @@ fn unpack(
 ) {
     while let Some(end) = bytes.iter().position(|byte| *byte == b'\n') {
         let (line, rest) = (&bytes[..end], &bytes[end + 1..]);
-        // What guests say is not trusted.
+        // Guest data is untrusted.
         let header: Option<CollectedFileHeader> = serde_json::from_slice(line).ok();
         let Some((header, content)) =
             header.and_then(|a| Some((rest.get(..a.length)?, a)).map(|(c, a)| (a, c)))
         else {
-            notes.push(format!("the files that {name} handed over are damaged"));
+            notes.push(format!("the files collected from {name} are damaged"));
             return;
         };
         if header.left_out > 0 {
             notes.push(format!(
-                "of {} on {name} the first {} bytes are left out",
+                "{} on {name} was truncated: its first {} bytes are omitted",
                 header.path,
                 thousands(header.left_out)
             ));

@@ -1,4 +1,5 @@
-//! Is a run a function of its inputs? What two runs with the same inputs differ in.
+//! Determinism checks: comparison of two runs that had the same inputs, and location of their first
+//! difference.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
@@ -8,40 +9,42 @@ use chaosrun_vmm::machine::StateHash;
 use super::RunOutcome;
 use crate::outcome::time::human_duration;
 
-/// What came of running again.
+/// The result of comparing the state hashes of a run and its replay.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReplayResult {
     /// All state hashes are equal.
     Identical {
-        /// How many there are.
+        /// The number of state hashes compared.
         hashes: usize,
     },
     /// The runs differ.
     Differs(HashDivergence),
 }
 
-/// Where the chains of two runs part.
+/// The first point at which the hash chains of two runs differ.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HashDivergence {
-    /// The number of the first link of the chain that differs, from zero.
+    /// The zero-based index of the first link that differs.
     pub index: usize,
-    /// Virtual time since power-on in nanoseconds at which the difference was seen.
+    /// When the difference was detected, in nanoseconds of virtual time since power-on.
     pub time_ns: u64,
-    /// The parts of the world that differ.
+    /// The state components that differ, such as `ram`.
     pub parts: Vec<String>,
 }
 
-/// How many links at the start of a chain keep their components, which take kilobytes for each node.
+/// How many links at the start of a chain keep their component hashes, which take kilobytes per
+/// node.
 const DETAILED_LINKS: usize = 512;
 
-/// Whether link `index` keeps its components: the first ones do, and then 64 in each doubling of the
-/// chain's length. It depends on the index alone, so that any two chains have them in the same places.
+/// Whether link `index` keeps its component hashes: the first ones do, and then 64 for each
+/// doubling of the chain's length. This depends only on the index, so any two chains keep them at
+/// the same links.
 fn keeps_components(index: usize) -> bool {
     index < DETAILED_LINKS || index.is_multiple_of(1 << (index.ilog2() - 6))
 }
 
-/// Appends a link to a chain. Its hash covers its components, so they are only needed to name the parts
-/// in which runs differ, and most links of a long chain drop them.
+/// Appends a link to a chain. The link's hash covers its components, which are needed only to name
+/// the parts in which runs differ. Most links of a long chain therefore drop them.
 pub(crate) fn push_link(chain: &mut Vec<StateHash>, mut hash: StateHash) {
     if !keeps_components(chain.len()) {
         hash.components = Vec::new();
@@ -49,12 +52,12 @@ pub(crate) fn push_link(chain: &mut Vec<StateHash>, mut hash: StateHash) {
     chain.push(hash);
 }
 
-/// Whether two links are equal, whichever of them has kept its components.
+/// Whether two links are equal, ignoring their component hashes.
 pub(crate) fn same_link(first: &StateHash, second: &StateHash) -> bool {
     (first.time, first.chain) == (second.time, second.chain)
 }
 
-/// Where two chains part, as far as both go.
+/// Finds the first difference in the common length of two chains.
 fn first_divergence(first: &[StateHash], second: &[StateHash]) -> Option<HashDivergence> {
     let pairs = first.iter().zip(second);
     let index = pairs.clone().position(|(a, b)| !same_link(a, b))?;
@@ -69,7 +72,7 @@ fn first_divergence(first: &[StateHash], second: &[StateHash]) -> Option<HashDiv
         }
     }
     if parts.is_empty() && detailed.is_none_or(|(distance, _)| distance > 0) {
-        parts.push("an unknown part".to_owned());
+        parts.push("an unknown component".to_owned());
     }
     Some(HashDivergence {
         index,
@@ -78,8 +81,9 @@ fn first_divergence(first: &[StateHash], second: &[StateHash]) -> Option<HashDiv
     })
 }
 
-/// Reduces the chain of a run that will not be compared to the links that its report quotes: the last one,
-/// and the first one from the time of each verdict. A sweep holds the outcomes of all its runs.
+/// Shrinks the chain of a run that will not be compared to the links that its report quotes: the
+/// last one, and the first one at or after each verdict. This saves memory in a sweep, which holds
+/// the outcomes of all its runs.
 pub(crate) fn keep_reported_links(outcome: &mut RunOutcome) {
     let chain = std::mem::take(&mut outcome.chain);
     let moments = outcome
@@ -99,7 +103,7 @@ pub(crate) fn keep_reported_links(outcome: &mut RunOutcome) {
     outcome.chain = links.map(bare).collect();
 }
 
-/// Compares the chain of a run with the one of the run before.
+/// Compares the hash chains of two runs.
 #[must_use]
 pub fn compare(first: &[StateHash], second: &[StateHash]) -> ReplayResult {
     if let Some(divergence) = first_divergence(first, second) {
@@ -148,8 +152,8 @@ impl ReplayPairs {
     }
 }
 
-/// The first difference of two runs of a cluster, whose states, consoles, events and verdicts have to be
-/// equal, in words.
+/// Describes the first difference between two runs of a cluster, in state hashes, consoles, events,
+/// instruction counts, verdicts or counters. Returns `None` if they are identical.
 #[must_use]
 pub fn difference(first: &RunOutcome, second: &RunOutcome) -> Option<String> {
     if let ReplayResult::Differs(divergence) = compare(&first.chain, &second.chain) {
@@ -164,7 +168,7 @@ pub fn difference(first: &RunOutcome, second: &RunOutcome) -> Option<String> {
         ("the consoles", first.consoles != second.consoles),
         ("the events", first.events != second.events),
         (
-            "the number of instructions",
+            "the instruction counts",
             first.instructions != second.instructions,
         ),
         ("the verdicts", first.judgements != second.judgements),
@@ -178,55 +182,57 @@ pub fn difference(first: &RunOutcome, second: &RunOutcome) -> Option<String> {
     (!differing.is_empty()).then(|| format!("{} differ", differing.join(", ")))
 }
 
-/// All that is compared of the run of a single machine. How it ended is of whatever type the caller has.
+/// The results of running a single machine, for comparison with another run. `E` describes how a
+/// run ended.
 #[derive(Debug)]
 pub struct MachineRun<E> {
-    /// Its chain of state hashes.
+    /// The chain of state hashes.
     pub hashes: Vec<StateHash>,
-    /// The hash of what its console showed.
+    /// The hash of the console output.
     pub console: blake3::Hash,
-    /// How many instructions it executed.
+    /// The number of instructions executed.
     pub retired: u64,
-    /// How it ended.
+    /// How the run ended.
     pub end: E,
-    /// Whether it was ended before its time, by its user or because it had parted from the first run.
+    /// Whether the run was stopped early, by the user or because it had diverged from the first
+    /// run.
     pub interrupted: bool,
 }
 
-/// What differs first between two runs of a machine.
+/// The first difference between two runs of a single machine.
 #[derive(Debug, PartialEq, Eq)]
 pub enum MachineRunDifference<E> {
-    /// A state hash.
+    /// A state hash differs.
     State(HashDivergence),
-    /// Everything but the state hashes is the same, yet one has more of them.
+    /// The common state hashes match, but one run has more of them.
     Length {
-        /// How many the first run has.
+        /// The number of hashes in the first run.
         first: usize,
-        /// How many the other has.
+        /// The number of hashes in the other run.
         other: usize,
     },
-    /// How they ended.
+    /// The runs ended in different ways.
     End {
         /// How the first run ended.
         first: E,
-        /// How the other did.
+        /// How the other run ended.
         other: E,
     },
-    /// The console's output.
+    /// The console output differs.
     Console,
-    /// The number of instructions.
+    /// The instruction counts differ.
     Retired {
-        /// Those of the first run.
+        /// The count of the first run.
         first: u64,
-        /// Those of the other.
+        /// The count of the other run.
         other: u64,
     },
-    /// Nothing differs, but the other one was ended before its time.
+    /// Nothing differs so far, but the other run was stopped early.
     Interrupted,
 }
 
 impl<E: Clone + PartialEq> MachineRun<E> {
-    /// What differs first between this run, which came first, and another one.
+    /// Finds the first difference between this run and a later one.
     #[must_use]
     pub fn difference(&self, other: &Self) -> Option<MachineRunDifference<E>> {
         if let Some(divergence) = first_divergence(&self.hashes, &other.hashes) {
@@ -252,13 +258,14 @@ impl<E: Clone + PartialEq> MachineRun<E> {
 }
 
 impl<E> MachineRunDifference<E> {
-    /// The difference as a clause about the other run, with the words for how runs end.
+    /// Describes the difference as a clause about the later run. `ending` describes how a run
+    /// ended.
     #[must_use]
     pub fn describe(&self, ending: impl Fn(&E) -> String) -> String {
         match self {
             Self::State(HashDivergence { time_ns, parts, .. }) => {
                 let parts = match parts.as_slice() {
-                    [] => "the chain before it".to_owned(),
+                    [] => "the preceding hash chain".to_owned(),
                     parts => parts.join(", "),
                 };
                 format!("the state hash at {time_ns} ns of virtual time differs in {parts}")
@@ -270,9 +277,9 @@ impl<E> MachineRunDifference<E> {
                 let (first, other) = (ending(first), ending(other));
                 format!("it ended differently: {other}, not {first}")
             }
-            Self::Console => "the console's output differs".to_owned(),
+            Self::Console => "the console output differs".to_owned(),
             Self::Retired { first, other } => {
-                format!("it retired {other} instructions instead of {first}")
+                format!("it executed {other} instructions instead of {first}")
             }
             Self::Interrupted => "it was interrupted".to_owned(),
         }
@@ -340,7 +347,7 @@ mod tests {
         assert_eq!(found, Some(MachineRunDifference::State(divergence)));
     }
 
-    /// A chain of `length` links whose RAM is another from link `diverges` on.
+    /// A chain of `length` links whose RAM hash changes at link `diverges`.
     fn long_chain(length: u64, diverges: u64) -> Vec<StateHash> {
         let mut chain = Vec::new();
         for index in 0..length {
@@ -375,7 +382,7 @@ mod tests {
             parts_at(2049),
             [format!("ram (as of {})", human_duration(2080))]
         );
-        assert_eq!(parts_at(4999), ["an unknown part"]);
+        assert_eq!(parts_at(4999), ["an unknown component"]);
     }
 
     #[test]

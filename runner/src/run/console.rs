@@ -1,12 +1,12 @@
-//! What the nodes' consoles have shown, and the lines of it.
+//! Splitting of a node's console output into lines, for pattern matching and the event log.
 
 use crate::property::checker::ConsoleLine;
 use crate::property::lines::LineSplitter;
 
-/// Bytes of a line that are recorded; the rest of a longer one is not.
+/// The event log truncates each console line to this length.
 const MAX_RECORDED_BYTES: usize = 4096;
 
-/// The console of a node.
+/// The line splitter and counters of one node's console.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ConsoleReader {
     node: String,
@@ -16,7 +16,7 @@ pub(super) struct ConsoleReader {
 }
 
 impl ConsoleReader {
-    /// The console of this node, which has shown nothing.
+    /// Creates the reader for the node with this name.
     pub fn new(node: &str) -> Self {
         Self {
             node: node.to_owned(),
@@ -24,8 +24,8 @@ impl ConsoleReader {
         }
     }
 
-    /// Takes bytes that came at `time`, and hands out the lines that they end and what there is of the
-    /// next one.
+    /// Consumes bytes that arrived at `time`. Passes `sink` each line that they complete, and then
+    /// the incomplete rest.
     pub fn push(&mut self, time: u64, bytes: &[u8], mut sink: impl FnMut(&ConsoleLine<'_>)) {
         self.bytes += bytes.len() as u64;
         let count = &mut self.count;
@@ -35,17 +35,17 @@ impl ConsoleReader {
         });
     }
 
-    /// When its unfinished line rests.
+    /// When the incomplete line will have been idle long enough to be matched as it is.
     pub fn idle_deadline(&self) -> Option<u64> {
         self.lines.next_idle_ns()
     }
 
-    /// Hands out the unfinished line if it rests since `now` or earlier.
+    /// Passes `sink` the incomplete line if it has been idle long enough by `now`.
     pub fn flush_idle(&mut self, now: u64, sink: impl FnMut(&ConsoleLine<'_>)) {
         self.lines.flush_idle(now, sink);
     }
 
-    /// Ends the unfinished line, because the machine has ended.
+    /// Terminates the incomplete line, because the machine has stopped.
     pub fn end(&mut self, mut sink: impl FnMut(&ConsoleLine<'_>)) {
         let count = &mut self.count;
         self.lines.end(&self.node, |line| {
@@ -54,23 +54,23 @@ impl ConsoleReader {
         });
     }
 
-    /// How many bytes it has shown.
+    /// The number of bytes received.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// How many lines it has shown.
+    /// The number of lines received.
     pub fn count(&self) -> u64 {
         self.count
     }
 }
 
-/// Whether this is what is recorded of a line: its first piece, once that is whole.
+/// Whether this piece of a line is logged. Only the first piece is, once it is complete.
 fn is_recorded(line: &ConsoleLine<'_>) -> bool {
     line.ended && !line.continued
 }
 
-/// What is recorded of a line, if this is the piece to record.
+/// The text to log for this piece of a line, if any.
 pub(super) fn recorded_text(line: &ConsoleLine<'_>) -> Option<String> {
     let end = line.text.floor_char_boundary(MAX_RECORDED_BYTES);
     is_recorded(line).then(|| line.text[..end].to_owned())
@@ -98,6 +98,6 @@ mod tests {
         assert_eq!(seen[0].len(), MAX_RECORDED_BYTES);
         assert_eq!(seen[1..], ["one", "two", "thr\u{e9}"]);
         assert_eq!((console.count(), console.bytes()), (4, 100_015));
-        console.end(|_| panic!("it has ended"));
+        console.end(|_| panic!("the line was already terminated"));
     }
 }

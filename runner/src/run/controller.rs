@@ -1,8 +1,9 @@
-//! What observes a run and decides: judges, readiness, record, consoles, and the director of faults.
+//! The controller of a run. It feeds the world's events to the checkers, monitors, logs and fault
+//! injector, and returns their commands for the world.
 //!
-//! A mind knows of the world only what it is shown, and says what is to be done as commands. So a copy of
-//! it that is shown the same comes to the same, and a checkpoint of a run is its world's state and a copy
-//! of its mind.
+//! The controller never accesses the world directly. It is a deterministic function of the events
+//! that it receives, so a clone that receives the same events reaches the same state. A snapshot of
+//! a run is therefore a world snapshot plus a clone of the controller.
 
 mod observe;
 
@@ -30,10 +31,9 @@ use crate::property::observation::{
 };
 use crate::property::{CheckResult, Checkers, RunEnd as JudgedEnd, RunEndKind};
 
-/// The number of init among the processes of a node.
 const INIT_PID: u32 = 1;
 
-/// See the module. Times are nanoseconds of virtual time since power-on.
+/// All host-side state of a run. Times are nanoseconds of virtual time since power-on.
 #[derive(Clone)]
 pub(super) struct RunController<'a> {
     pub plan: &'a Plan,
@@ -43,53 +43,53 @@ pub(super) struct RunController<'a> {
     startup: StartupMonitor,
     recorder: EventRecorder,
     faults: FaultLog,
-    /// How much more each node may say.
+    /// The limit on each node's SDK messages.
     rate_limits: Vec<TokenBucket>,
     console_readers: Vec<ConsoleReader>,
     consoles: Vec<LogExcerpt<u8>>,
     lost: LostEvidence,
     lifecycles: Vec<LifecycleTracker>,
-    /// The number of the last observation or event.
+    /// The sequence number of the last observation or event.
     seq: u64,
-    /// The present moment.
+    /// The current time.
     now_ns: u64,
-    /// The moment of the last observation.
+    /// The time of the last observation.
     last_emit_ns: u64,
     /// Whether the quiet period has begun.
     quiet: bool,
-    /// When all nodes were ready.
+    /// When all nodes became ready.
     ready_ns: Option<u64>,
     unimplemented: Option<String>,
-    /// Whether a property is certainly violated.
+    /// Whether a property has definitely failed.
     failed: bool,
-    /// What faults did and could not be undone, in sentences.
+    /// A message for each fault that could not be undone.
     unhealed: Vec<String>,
-    /// What guests have shown of their state.
+    /// The state that the guests have published, which guides a search.
     observed_state: ObservedState,
     log_patterns: LogPatterns,
-    /// Whether it keeps what reports need of consoles and events.
+    /// Whether console output and guest events are stored for the report.
     keeps_logs: bool,
 }
 
-/// What the world itself has to say of a run that is over.
+/// The data that the world contributes to the outcome of a finished run.
 #[derive(Debug, Default)]
 pub(super) struct WorldSummary {
-    /// Instructions of all nodes.
+    /// The instructions that all nodes executed.
     pub instructions: u64,
     /// The chain of state hashes.
     pub chain: Vec<StateHash>,
-    /// What the engines could not keep from the guests, for each node that it is about.
+    /// Host behavior that an engine could not hide from a guest, with the node's index.
     pub caveats: Vec<(usize, String)>,
-    /// The networks whose traffic is recorded in part only.
+    /// The networks whose packet capture reached its size limit.
     pub captures_cut: Vec<String>,
-    /// What went wrong on the host without ending the run.
+    /// Errors on the host that did not stop the run.
     pub trouble: Vec<String>,
-    /// What networks and disks did.
+    /// Statistics of the nodes, networks and disks.
     pub counters: WorldCounters,
 }
 
 impl<'a> RunController<'a> {
-    /// The mind of a run before power-on.
+    /// Creates the controller for a run that has not started.
     pub fn new(plan: &'a Plan, tape: &Tape) -> Self {
         let nodes = plan.nodes.len();
         let consoles = plan.nodes.iter().map(|node| ConsoleReader::new(&node.name));
@@ -120,15 +120,15 @@ impl<'a> RunController<'a> {
         }
     }
 
-    /// Keeps nothing of consoles and of what guests say from now on, which makes copies cheap. What it judges
-    /// and decides is the same.
+    /// Stops storing console output and guest events, which makes clones cheap. Verdicts and faults
+    /// are not affected.
     pub fn disable_logs(&mut self) {
         self.keeps_logs = false;
         self.recorder = EventRecorder::new(self.plan.nodes.len());
         self.consoles = empty_consoles(self.plan);
     }
 
-    /// A copy that keeps nothing, without copying what this one has kept.
+    /// Clones the controller with its logs disabled, without copying the existing logs.
     pub fn clone_without_logs(&mut self) -> Self {
         let nodes = self.plan.nodes.len();
         let record = std::mem::replace(&mut self.recorder, EventRecorder::new(nodes));
@@ -139,32 +139,32 @@ impl<'a> RunController<'a> {
         copy
     }
 
-    /// From the present moment on, choices are those of another tape.
+    /// Draws all decisions from `tape` from now on.
     pub fn switch_tape(&mut self, tape: &Tape) {
         self.injector.switch_tape(self.since_ready(), tape);
     }
 
-    /// Whether a property is certainly violated.
+    /// Whether a property has definitely failed.
     pub fn has_failed(&self) -> bool {
         self.failed
     }
 
-    /// What guests have shown of their state.
+    /// The state that the guests have published.
     pub fn observed_state(&self) -> &ObservedState {
         &self.observed_state
     }
 
-    /// Who decides about faults.
+    /// The run's fault injector.
     pub fn injector(&self) -> &FaultInjector<'a> {
         &self.injector
     }
 
-    /// How many faults there were.
+    /// The number of faults injected so far.
     pub fn fault_count(&self) -> u64 {
         self.recorder.faults.values().sum()
     }
 
-    /// The verdicts that there are if the run is over now. It can go on all the same.
+    /// The verdicts that the run would have if it ended now. The run can still continue.
     pub fn verdicts(&self, end: &RunEndReason) -> Vec<CheckResult> {
         let mut controller = self.clone();
         if self.end_reason().is_none() {
@@ -176,17 +176,17 @@ impl<'a> RunController<'a> {
         self.with_completeness(end, checkers.finish(&judged))
     }
 
-    /// How many SDK messages of each node were not looked at so far.
+    /// The number of SDK messages that the rate limit has dropped, per node.
     pub fn dropped_messages(&self) -> Vec<u64> {
         self.rate_limits.iter().map(TokenBucket::dropped).collect()
     }
 
-    /// When all nodes were ready, if they are.
+    /// When all nodes became ready, if they have.
     pub fn ready_ns(&self) -> Option<u64> {
         self.ready_ns
     }
 
-    /// The moment at which the present phase ends.
+    /// The end of the run or, until all nodes are ready, the deadline for that.
     pub fn end_ns(&self) -> u64 {
         match self.ready_ns {
             Some(ready) => ready.saturating_add(self.plan.run.duration_ns),
@@ -194,13 +194,13 @@ impl<'a> RunController<'a> {
         }
     }
 
-    /// How long all nodes have been ready.
+    /// The time since all nodes became ready, or zero before that.
     pub fn since_ready(&self) -> u64 {
         let ready = self.ready_ns;
         ready.map_or(0, |ready| self.now_ns.saturating_sub(ready))
     }
 
-    /// The next moment at which it has to act or to look, after the present one.
+    /// The next time after now at which the controller must act.
     pub fn next_deadline(&self) -> Option<u64> {
         let next_fault = self
             .ready_ns
@@ -224,19 +224,20 @@ impl<'a> RunController<'a> {
         deadlines.filter(|time| *time > self.now_ns).min()
     }
 
-    /// Time has come to `now`, and this is what the world did until then, in order.
+    /// Advances to `now` and processes the world's `events` since the last call, which must be
+    /// sorted by time.
     pub fn advance(&mut self, now: u64, events: Vec<WorldEvent>) {
-        // Judges, readiness and triggers reason about what comes first, so that a verdict about events
-        // in another order would be a wrong one.
+        // Checkers, readiness and triggers depend on the order of events. Out-of-order events would
+        // give a wrong verdict.
         let before = self.now_ns;
         assert!(before <= now, "time went back from {before} to {now}");
         let mut times = events.iter().map(|event| event.time.as_nanos());
         assert!(
             times.clone().is_sorted() && times.all(|time| (before..=now).contains(&time)),
-            "events that did not happen between {before} and {now}, or not in this order: {events:?}"
+            "events are unsorted or outside the window {before}..={now}: {events:?}"
         );
         self.now_ns = now;
-        // What has happened up to now comes first, or it would be told as the past.
+        // Process the events before the idle flush and the checkers' clock, which both use `now`.
         for event in events {
             self.on_world_event(event);
         }
@@ -245,7 +246,7 @@ impl<'a> RunController<'a> {
         self.note_failure(failed);
     }
 
-    /// Looks who is ready. True if this was the moment at which all are.
+    /// Updates the nodes' readiness. Returns `true` once, when all nodes have become ready.
     pub fn check_ready(&mut self) -> bool {
         for node in self.readiness.on_time(self.now_ns) {
             self.emit_node_change(self.now_ns, node, NodeChange::Ready);
@@ -259,14 +260,15 @@ impl<'a> RunController<'a> {
         all
     }
 
-    /// Whether this is the moment at which all are ready, before anybody looks.
+    /// Whether [`Self::check_ready`] would return `true` now.
     pub fn becomes_ready(&self) -> bool {
         let mut readiness = self.readiness.clone();
         readiness.on_time(self.now_ns);
         self.ready_ns.is_none() && readiness.unready_nodes().is_empty()
     }
 
-    /// What is to be done to the world at the present moment, in order.
+    /// Advances the fault injector, and returns the commands that the world must execute now, in
+    /// order.
     pub fn due_commands(&mut self) -> Vec<WorldCommand> {
         let mut commands = self.due_reboots();
         if self.ready_ns.is_some() {
@@ -276,7 +278,7 @@ impl<'a> RunController<'a> {
         commands
     }
 
-    /// Why the run is over at the present moment, if it is.
+    /// Why the run must end now, if it must.
     pub fn end_reason(&self) -> Option<RunEndReason> {
         if let Some(what) = &self.unimplemented {
             return Some(RunEndReason::Unimplemented(what.clone()));
@@ -293,7 +295,7 @@ impl<'a> RunController<'a> {
         })
     }
 
-    /// The end of a run that waits for nodes of which some can no longer become ready.
+    /// Ends the run early if some node can no longer become ready.
     fn never_ready(&self) -> Option<RunEndReason> {
         if self.ready_ns.is_some() {
             return None;
@@ -302,12 +304,12 @@ impl<'a> RunController<'a> {
         (!lost.is_empty()).then_some(RunEndReason::NeverReady(lost))
     }
 
-    /// Starts the nodes again that reset themselves.
+    /// The commands that reboot nodes after a guest reset.
     fn due_reboots(&mut self) -> Vec<WorldCommand> {
         let since = self.since_ready();
         let mut commands = Vec::new();
         for node in 0..self.lifecycles.len() {
-            // A fault may have started it before.
+            // A fault may already have restarted the node.
             if self.lifecycles[node].take_due_reboot(self.now_ns)
                 && self.injector.on_node_reboot(since, node)
             {
@@ -317,7 +319,8 @@ impl<'a> RunController<'a> {
         commands
     }
 
-    /// Tells what the director does, and returns what of it is for the world.
+    /// Logs the fault injector's actions and passes them to the checkers. Returns the commands for
+    /// the world.
     fn apply_actions(&mut self, actions: Vec<FaultAction>) -> Vec<WorldCommand> {
         let now = self.now_ns;
         let mut commands = Vec::new();
@@ -365,7 +368,7 @@ impl<'a> RunController<'a> {
                     fault: event,
                 } => {
                     let begins = matches!(stage, FaultTransition::Begin | FaultTransition::Moment);
-                    // Liveness is judged from there on, without regard to faults.
+                    // Liveness checks assume that the quiet period has no faults.
                     assert!(
                         !(self.quiet && begins),
                         "a fault in the quiet period: {event:?}"
@@ -391,7 +394,7 @@ impl<'a> RunController<'a> {
         commands
     }
 
-    /// What the end means to the judges.
+    /// Translates the reason for the run's end for the checkers.
     fn end_kind(&self, end: &RunEndReason) -> RunEndKind {
         let cut = |why: &str| RunEndKind::Cut {
             why: why.to_owned(),
@@ -409,18 +412,19 @@ impl<'a> RunController<'a> {
                 nodes: lost.iter().map(|lost| lost.named(self.plan)).collect(),
             },
             RunEndReason::Stopped(why) | RunEndReason::Unimplemented(why) => cut(why),
-            RunEndReason::Diverged => cut("it did not take the expected course"),
+            RunEndReason::Diverged => cut("the run diverged from the expected state hashes"),
         }
     }
 
-    /// Ends the faults that still go on, because the run is over, and returns what is to be done for it.
+    /// Closes the fault injector at the end of the run, and returns any remaining commands for the
+    /// world.
     pub fn close(&mut self) -> Vec<WorldCommand> {
         let (actions, unhealed) = self.injector.close(self.since_ready());
         self.unhealed = unhealed;
         self.apply_actions(actions)
     }
 
-    /// The run is over, and so are the last lines of consoles.
+    /// Terminates the incomplete console lines and announces the end of the run.
     fn end_consoles(&mut self) {
         let now = self.now_ns;
         for node in 0..self.console_readers.len() {
@@ -436,7 +440,7 @@ impl<'a> RunController<'a> {
         }
     }
 
-    /// Adds to the checkers' judgements whether the run checked all that it should have.
+    /// Adds the built-in results about whether the run checked everything that it should have.
     fn with_completeness(
         &self,
         end: &RunEndReason,
@@ -455,7 +459,7 @@ impl<'a> RunController<'a> {
         judgements
     }
 
-    /// Judges the run, which is over.
+    /// Computes the verdicts and the outcome of a run that has ended.
     pub fn finish(mut self, end: RunEndReason, summary: WorldSummary) -> RunOutcome {
         let now = self.now_ns;
         self.end_consoles();
@@ -522,7 +526,7 @@ fn empty_consoles(plan: &Plan) -> Vec<LogExcerpt<u8>> {
     plan.nodes.iter().map(limit).map(LogExcerpt::new).collect()
 }
 
-/// What a command of the director does to a node, as far as judges look at it.
+/// The change in a node's state that a command causes, if the checkers need to know of it.
 fn node_change(command: &WorldCommand) -> Option<(usize, NodeChange)> {
     match command {
         WorldCommand::Kill { node } | WorldCommand::PowerLoss { node, .. } => {

@@ -1,4 +1,5 @@
-//! Single decisions that a run took, each of which can be another one.
+//! Tracking of a run's individual random decisions, so that root-cause analysis can override them
+//! one at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -6,33 +7,34 @@ use std::sync::Arc;
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::{InFlightInfo, World};
 
-/// What was decided.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The subject of a random decision.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum DecisionKind {
-    /// That a frame arrives.
+    /// Whether a network frame is delivered.
     Frame(InFlightInfo),
-    /// For how long a virtual processor has its turn.
+    /// The length of a vCPU's time slice.
     Turn,
-    /// A random number of a program.
+    /// A random number that a program requested through the SDK.
     Number,
 }
 
-/// See the module.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// One random decision of a run, identified by its stream and its index in that stream.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct RandomDecision {
-    /// What was decided.
+    /// The subject of the decision.
     pub what: DecisionKind,
-    /// When that was known, in nanoseconds of virtual time since power-on: at the end of a window.
+    /// The end of the window in which the decision was made, in nanoseconds of virtual time since
+    /// power-on.
     pub at_ns: u64,
-    /// The name of its stream, as in docs/DETERMINISM.md.
+    /// The name of the decision's stream, as listed in docs/DETERMINISM.md.
     pub stream: Arc<str>,
-    /// Its number in the stream.
+    /// The decision's index in the stream.
     pub number: u64,
 }
 
 impl RandomDecision {
-    /// What to write into a tape for it to be another one: the frame does not arrive, the turn is as long as
-    /// one can be, or the number is `other`.
+    /// The tape override that changes this decision: it drops the frame, makes the time slice as
+    /// long as possible, or replaces the random number with `other`.
     #[must_use]
     pub const fn alternative(&self, other: u64) -> u64 {
         match self.what {
@@ -42,24 +44,24 @@ impl RandomDecision {
         }
     }
 
-    /// Writes that into a tape.
+    /// Overrides this decision in `tape` with its [alternative](Self::alternative).
     pub fn apply_alternative(&self, tape: &mut Tape, other: u64) {
         tape.set(&self.stream, self.number, self.alternative(other));
     }
 }
 
-/// Notes the decisions of a world that goes on.
+/// Collects the decisions that a running world makes.
 pub(super) struct DecisionTracker {
     nodes: usize,
-    /// How far each stream was.
+    /// The position of each stream at the last poll.
     streams: BTreeMap<Arc<str>, u64>,
-    /// The frames that were seen.
+    /// The frames already recorded, by stream and index.
     frames: BTreeSet<(Arc<str>, u64)>,
     pub all: Vec<RandomDecision>,
 }
 
 impl DecisionTracker {
-    /// From the present moment of a world on.
+    /// Starts tracking at the world's current time.
     pub fn new(world: &mut World, nodes: usize) -> Self {
         let mut tracker = Self {
             nodes,
@@ -72,7 +74,7 @@ impl DecisionTracker {
         tracker
     }
 
-    /// Notes what was decided since the last time, which is at most a window ago.
+    /// Records the decisions made since the last call. Must be called after every window.
     pub fn poll(&mut self, world: &mut World) {
         let at_ns = world.now().as_nanos();
         for frame in world.frames_in_flight() {

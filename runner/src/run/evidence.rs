@@ -1,4 +1,5 @@
-//! Input from guests that could not be read. It may have been a violation, so such a run does not pass.
+//! Tracking of guest output that was dropped or could not be parsed. Such output may have contained
+//! a violation, so it makes the run inconclusive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,18 +15,19 @@ use crate::property::CheckResult;
 use crate::property::checker::ConsoleLine;
 use crate::property::lines::{MAX_JOINED_BYTES, OVERLAP_BYTES};
 
-/// The property that is reported when evidence is lost.
+/// The name of the built-in property that reports lost evidence.
 const PROPERTY: &str = "all evidence is read";
-/// A JSON object that has been incomplete for this long is not just being written, in nanoseconds.
+/// A JSON object that has been incomplete for this long is considered stalled rather than still
+/// being written.
 const STALLED_NS: u64 = 100_000_000;
 /// What Antithesis's Go SDK logs before it discards all its output: a pipe cannot be truncated.
 const GO_SDK_GAVE_UP: &str = "Failed to truncate file at /run/chaosrun/";
-/// The most incomplete objects that are tracked per node. Guests choose the names of their sources.
+/// The limit on incomplete objects tracked per node. Guests choose the names of their sources.
 const MAX_PARTIAL: usize = 1024;
-/// The most unchecked histories that are named.
+/// The limit on unchecked histories that notes name.
 const MAX_UNCHECKED: usize = 8;
 
-/// What was lost so far, per node.
+/// The evidence lost so far, per node.
 #[derive(Debug, Clone)]
 pub(super) struct LostEvidence {
     nodes: Vec<NodeLosses>,
@@ -39,7 +41,8 @@ struct NodeLosses {
     first_cause: Option<String>,
     /// Since when each program's JSON object has been incomplete.
     partial: BTreeMap<String, u64>,
-    /// The length of the current console line; none if no pattern could be missed in a long one.
+    /// The length of the current console line. `None` if no property could miss a match in an
+    /// overlong line.
     line_bytes: Option<usize>,
 }
 
@@ -62,7 +65,7 @@ impl LostEvidence {
         losses.first_cause.get_or_insert_with(|| cause.to_owned());
     }
 
-    /// Takes note of a step of the history `name`.
+    /// Records that a guest logged a step of the history `name`.
     pub fn history_step(&mut self, plan: &Plan, name: &str) {
         let is_checked = plan.properties.iter().any(|property| {
             matches!(&property.check,
@@ -73,8 +76,8 @@ impl LostEvidence {
         }
     }
 
-    /// A note for each history that nothing checks. The scenario did not ask for a check, so the verdict
-    /// stands.
+    /// A note for each history that no property checks. The scenario did not ask for a check, so
+    /// the verdict stands.
     pub fn unchecked_histories(&self) -> impl Iterator<Item = String> {
         self.unchecked.iter().map(|name| {
             format!(
@@ -85,7 +88,8 @@ impl LostEvidence {
         })
     }
 
-    /// Follows what a node reports about its programs' input. Returns the cause if lines were dropped.
+    /// Handles init's report about the output of its programs. Returns the cause if lines were
+    /// dropped.
     pub fn update(&mut self, time_ns: u64, node: usize, status: InputStatus) -> Option<String> {
         let partial = &mut self.nodes[node].partial;
         match status {
@@ -109,12 +113,13 @@ impl LostEvidence {
         None
     }
 
-    /// A node went down, which interrupts its programs' lines like everything else that they do.
+    /// Forgets a node's incomplete lines when it goes down. A crash may cut a line short without
+    /// losing evidence.
     pub fn node_stopped(&mut self, node: usize) {
         self.nodes[node].partial.clear();
     }
 
-    /// Counts a console line that tells of a loss, or is too long to be matched as a whole.
+    /// Counts a console line that reports a loss, or that is too long to be matched as a whole.
     pub fn console_line(&mut self, node: usize, line: &ConsoleLine<'_>) {
         if line.ended && line.text.contains(GO_SDK_GAVE_UP) {
             let cause =
@@ -135,7 +140,8 @@ impl LostEvidence {
         }
     }
 
-    /// Adds the losses to a run's judgements. `end_ns` is the end of the run, if it is complete.
+    /// Adds an inconclusive result for the losses, and makes failures for unreached properties
+    /// inconclusive too. `end_ns` is the end of the run, if it completed.
     pub fn apply(&self, plan: &Plan, end_ns: Option<u64>, judgements: &mut Vec<CheckResult>) {
         let mut causes = Vec::new();
         for (node, losses) in plan.nodes.iter().zip(&self.nodes) {
@@ -188,15 +194,15 @@ fn has_forbidden_regex(plan: &Plan, node: &str) -> bool {
     })
 }
 
-/// A built-in judgement of whether the run checked all that it should have.
+/// The result of a built-in property about whether the run checked everything that it should have.
 pub(super) fn completeness_result(name: &str, verdict: Verdict, reason: &str) -> CheckResult {
     let mut judgement = CheckResult::new(name, PropertyKind::Always, verdict, reason);
     judgement.origin = PropertyOrigin::BuiltIn;
     judgement
 }
 
-/// Why a run was not checked in full, according to its [`completeness_result`] judgements. What another run can
-/// make up for does not count.
+/// Why a run was not fully checked, according to its [`completeness_result`]s. Gaps that another
+/// seed can fill do not count.
 pub(super) fn incomplete_reason(judgements: &[CheckResult]) -> Option<String> {
     let is_own =
         |j: &&CheckResult| j.origin == PropertyOrigin::BuiltIn && j.kind == PropertyKind::Always;
@@ -213,7 +219,7 @@ mod tests {
     use crate::scenario::load_text;
     use crate::scenario::source::ScenarioSyntax;
 
-    /// Why a run with this property and this console output is incomplete.
+    /// Why a run with this property and this console output is inconclusive.
     fn loss_reason(property: &str, output: &str) -> Option<String> {
         let text = format!(
             r#"scenario "e" schema=1 {{

@@ -1,15 +1,16 @@
-//! The part of a long log that is kept: a little of its start, what led to the first failure, and its end.
+//! A size-bounded log that keeps its start, the entries around the first failure, and its end.
 
 use std::collections::VecDeque;
 
 use crate::outcome::time::thousands;
 
-/// The start gets this fraction of the limit, and so does what directly follows a failure.
+/// The start of the log gets the limit divided by this number, and so do the entries just after a
+/// failure.
 const SMALL_SHARE: usize = 16;
 
-/// An entry of a log.
+/// A log entry that has a size.
 pub(super) trait Weighted {
-    /// How much of the limit it uses.
+    /// How much of the log's limit the entry uses.
     fn weight(&self) -> usize;
 }
 
@@ -19,7 +20,7 @@ impl Weighted for u8 {
     }
 }
 
-/// Consecutive entries.
+/// A run of consecutive entries.
 #[derive(Debug, Clone)]
 pub(super) struct ExcerptSection<T> {
     /// How many entries were dropped before these.
@@ -28,15 +29,16 @@ pub(super) struct ExcerptSection<T> {
     weight: usize,
 }
 
-/// A log whose entries weigh at most `limit` together.
+/// A log that drops entries to keep their total weight within `limit`.
 #[derive(Debug, Clone)]
 pub(super) struct LogExcerpt<T> {
     limit: usize,
     /// The start, the entries up to the first failure, and those after it.
     sections: [ExcerptSection<T>; 3],
-    /// The section that grows.
+    /// The index of the section that receives new entries.
     current: usize,
-    /// After a failure, how much more weight belongs to it, such as a backtrace.
+    /// After a failure, the weight of the following entries that still belong to it, such as a
+    /// backtrace.
     aftermath: Option<usize>,
 }
 
@@ -55,7 +57,8 @@ impl<T: Weighted> LogExcerpt<T> {
         }
     }
 
-    /// Protects the latest entries from later ones. Only the first call has an effect.
+    /// Protects the latest entries from being displaced by later ones. Only the first call has an
+    /// effect.
     pub fn mark_failure(&mut self) {
         self.aftermath.get_or_insert(self.limit / SMALL_SHARE);
     }
@@ -86,14 +89,14 @@ impl<T: Weighted> LogExcerpt<T> {
         }
     }
 
-    /// What is kept, in order.
+    /// The retained entries, in order.
     pub fn into_sections(self) -> [ExcerptSection<T>; 3] {
         self.sections
     }
 }
 
 impl LogExcerpt<u8> {
-    /// At most `limit` bytes, with a line wherever bytes are left out.
+    /// Returns at most `limit` bytes, with a marker line wherever bytes were dropped.
     pub fn into_text(self) -> Vec<u8> {
         let marker = |bytes: u64| format!("\n[chaosrun: {} bytes left out]\n", thousands(bytes));
         let mut text = Vec::new();
@@ -101,7 +104,7 @@ impl LogExcerpt<u8> {
             omitted, entries, ..
         } in self.sections
         {
-            // The marker takes the place of further bytes, which it counts.
+            // The marker displaces further bytes, which its count must include.
             let mut replaced = 0;
             if omitted > 0 {
                 while replaced < marker(omitted + replaced as u64).len().min(entries.len()) {
@@ -122,7 +125,7 @@ mod tests {
 
     const LIMIT: usize = 4096;
 
-    /// What is kept of numbered lines of 7 bytes, with a failure after one of them.
+    /// The excerpt of a log of numbered 7-byte lines, with an optional failure after one of them.
     fn kept(lines: usize, failure: Option<usize>) -> String {
         let mut excerpt = LogExcerpt::new(LIMIT);
         for line in 0..lines {

@@ -1,18 +1,19 @@
-//! Faults in the record: each beginning as one, and each end as an end, with how long it lasted.
+//! Conversion of fault transitions to report events. It pairs each end with its start to log the
+//! actual duration.
 
 use std::collections::BTreeMap;
 
 use super::injector::FaultTransition;
 use crate::outcome::event::{FaultStage, InjectedFault};
 
-/// The faults that go on, each with the moment when it began, in nanoseconds of virtual time.
+/// The start time of each active fault by ID, in nanoseconds of virtual time.
 #[derive(Debug, Clone, Default)]
 pub(super) struct FaultLog {
     began: BTreeMap<u64, u64>,
 }
 
 impl FaultLog {
-    /// The record of something that a fault does at `now`.
+    /// Builds the event for a fault's transition at `now`.
     pub(super) fn record(
         &mut self,
         now: u64,
@@ -33,7 +34,7 @@ impl FaultLog {
                 debug_assert_eq!(before, None, "fault {id} begins twice");
             }
             FaultTransition::End => {
-                // How long it may last says nothing any more.
+                // Replace the planned duration with the actual one.
                 (fault.max_duration, fault.max_duration_ns) = (None, None);
                 let began = self.began.remove(&id);
                 debug_assert!(began.is_some_and(|began| began <= now), "fault {id}");
@@ -67,9 +68,13 @@ mod tests {
             let begin = record(1_000_000_000, FaultTransition::Begin);
             let end = record(3_477_000_000, FaultTransition::End);
             let left_out = record(5_000_000_000, FaultTransition::LeftOut);
-            assert_eq!(begin.summary(), format!("{kind} of n1 for 4 s"));
-            assert_eq!(end.summary(), format!("{kind} of n1 ends after 2.477 s"));
-            assert_eq!(left_out.summary(), format!("{kind} of n1 is left out"));
+            let what = match kind {
+                "exec" | "heal" | "restart" | "resume" => format!("{kind} on n1"),
+                _ => format!("{kind} fault on n1"),
+            };
+            assert_eq!(begin.summary(), format!("{what} for 4 s"));
+            assert_eq!(end.summary(), format!("{what} ended after 2.477 s"));
+            assert_eq!(left_out.summary(), format!("{what} was skipped"));
             assert_eq!(end.details.stage, Some(FaultStage::End));
             assert_eq!(end.max_duration_ns, None);
         }
@@ -80,7 +85,7 @@ mod tests {
         let mut log = FaultLog::default();
         let kill = InjectedFault::new("kill", "node", &["n1"]);
         let logged = log.record(1, 1, FaultTransition::Moment, "at 1".to_owned(), kill);
-        assert_eq!(logged.summary(), "kill of n1");
+        assert_eq!(logged.summary(), "kill fault on n1");
         assert!(log.began.is_empty());
     }
 }

@@ -1,6 +1,7 @@
-//! Programs that are run on a node for somebody who looks at it, and what they have found there.
+//! Running a program in a guest from the host, for the debugger and for collecting files.
 //!
-//! A run itself has none of them: what they do to a world is thrown away, or comes after the run's end.
+//! These programs are never part of a run: the caller either restores a snapshot afterwards or runs
+//! them after the run's end.
 
 use std::borrow::Cow;
 
@@ -14,20 +15,21 @@ use serde::Deserialize;
 use crate::property::decode::decode;
 use crate::property::observation::{InitObservation, ObservationKind};
 
-/// How long after a program's end its output is waited for, in nanoseconds of virtual time.
+/// How long to wait for remaining output after a program has ended, in virtual time.
 const OUTPUT_GRACE_NS: u64 = 50_000_000;
-/// After how long it is looked what a node has said, in nanoseconds of virtual time. A node alone would else
-/// go on for as long as it may.
+/// The interval at which the program's output is polled, in virtual time. Without it, a world with
+/// a single node would run to the timeout in one window.
 const POLL_NS: u64 = 5_000_000;
-/// What init calls a program that is run here.
+/// The process name under which init runs these programs.
 const PROCESS: &str = "debug";
-/// The most that is fetched at once, in bytes.
+/// The limit on the data of one [`fetch`].
 const MAX_FETCH_BYTES: usize = 512 << 20;
 
-/// An address in a program's memory, and the word that only that has there.
+/// Identifies a process's address space: a virtual address, and the 64-bit value that only this
+/// process has there.
 pub type AddressSpaceMarker = [u64; 2];
 
-/// Where a program of init's has what it was asked for in its memory.
+/// The location of a result that one of init's helper programs holds in its memory.
 #[derive(Debug, Deserialize)]
 struct GuestBuffer {
     at: u64,
@@ -35,11 +37,11 @@ struct GuestBuffer {
     mark: AddressSpaceMarker,
 }
 
-/// What init is told to run a program, which is the first of these words.
+/// Encodes the request that makes init run `command`, whose first element is the program.
 pub fn encode_request(command: &[String]) -> Vec<u8> {
-    let (program, args) = command.split_first().expect("there is a program");
+    let (program, args) = command.split_first().expect("the command is not empty");
     let request = Order {
-        // No command of the run itself has it.
+        // No request of the run itself has this ID.
         id: u64::MAX,
         action: Action::Run {
             process: PROCESS.to_owned(),
@@ -51,17 +53,17 @@ pub fn encode_request(command: &[String]) -> Vec<u8> {
     request.to_line().into_bytes()
 }
 
-/// What came of a program.
+/// The output and exit status of a program run in a guest.
 #[derive(Default)]
 pub struct CommandOutput {
-    /// What the node's console showed.
+    /// The node's console output while the program ran.
     console: Vec<u8>,
-    /// How it ended, in words, if it did.
+    /// A description of how the program ended, if it did.
     pub end: Option<String>,
 }
 
 impl CommandOutput {
-    /// The lines that the program has printed.
+    /// The lines that the program printed.
     pub fn lines(&self) -> impl Iterator<Item = Cow<'_, str>> {
         let lines = self.console.split(|byte| *byte == b'\n');
         let own =
@@ -70,7 +72,8 @@ impl CommandOutput {
     }
 }
 
-/// Has a node do what an order says, for as long in virtual time, or until it has said `enough`.
+/// Sends a request from [`encode_request`] to a node, and runs the world until the program ends,
+/// `is_done` accepts its output, or `within_ns` of virtual time have passed.
 pub fn run(
     world: &mut World,
     node: usize,
@@ -99,7 +102,7 @@ pub fn run(
             }
         }
         if was_running && output.end.is_some() {
-            // Its last words may still be on their way.
+            // Its last output may still be in transit.
             until = until.min(world.now().after(OUTPUT_GRACE_NS));
         }
         if output.console.len() > previous_len && is_done(&output) {
@@ -109,27 +112,27 @@ pub fn run(
     Ok(output)
 }
 
-/// How the program ended, if a message of the node says so.
+/// Describes how the program ended, if this SDK message reports that.
 fn exit_description(message: &[u8]) -> Option<String> {
     let (_, kinds) = decode(message);
     kinds.iter().find_map(|kind| match kind {
         ObservationKind::Init(InitObservation::Ended {
             process, status, ..
-        }) if process == PROCESS => Some(format!("it ended with {status}")),
+        }) if process == PROCESS => Some(format!("the program ended with {status}")),
         ObservationKind::Init(InitObservation::NotStarted { process, reason })
             if process == PROCESS =>
         {
-            Some(format!("it was not started: {reason}"))
+            Some(format!("cannot start the program: {reason}"))
         }
         _ => None,
     })
 }
 
-/// Has init run a program that finds something and holds it in its memory, and takes it from there. None if
-/// it found nothing, or the node does not answer. `within_ns` is virtual time.
+/// Runs one of init's helper programs, which leaves its result in guest memory, and reads the
+/// result from there. Returns `None` if there is no result within `within_ns` of virtual time.
 ///
 /// # Errors
-/// If the world fails.
+/// Fails if the VMM fails.
 pub fn fetch(
     world: &mut World,
     node: usize,
@@ -155,7 +158,7 @@ pub fn fetch(
     Ok(found.flatten())
 }
 
-/// For each mark the page tables of the program that has it in its place.
+/// For each marker, finds the page table root (CR3) of the process that contains it.
 pub fn find_address_spaces(
     machine: &Machine,
     marks: &[Option<AddressSpaceMarker>],

@@ -1,4 +1,4 @@
-//! Notes from console messages whose cause is the node's set-up.
+//! Hints for the report, from console messages that point to a mistake in a node's configuration.
 
 use std::sync::LazyLock;
 
@@ -9,11 +9,11 @@ use crate::outcome::model::Verdict;
 use crate::plan::Plan;
 use crate::scenario::units;
 
-/// How many of init's warnings become notes.
+/// The limit on init's warnings that become notes.
 const MAX_WARNINGS: usize = 4;
 
-/// A certificate or token whose validity starts in the future, in the words of OpenSSL, Go, GnuTLS, NSS,
-/// Java, rustls, Node.js, mbed TLS and JWT libraries.
+/// Matches errors about a certificate or token that is not yet valid, as worded by OpenSSL, Go,
+/// GnuTLS, NSS, Java, rustls, Node.js, mbed TLS and JWT libraries.
 static NOT_YET_VALID: LazyLock<Regex> = LazyLock::new(|| {
     pattern(concat!(
         r"not[ _]?yet[ _]?(valid|activated)|not[ _]?valid[ _]?(yet|before)|NotBefore: ",
@@ -21,11 +21,11 @@ static NOT_YET_VALID: LazyLock<Regex> = LazyLock::new(|| {
     ))
 });
 
-/// The opposite problem, which a `date` that is too late causes.
+/// Matches errors about an expired certificate, which a `date` that is too late causes.
 static EXPIRED: LazyLock<Regex> =
     LazyLock::new(|| pattern(r"cert(ificate)?[ _]?(has[ _])?expired|peer certificate: Expired"));
 
-/// What shells and `env` say about a word that ends with a carriage return.
+/// Matches the errors of shells and `env` about a word that ends with a carriage return.
 static CARRIAGE_RETURN: LazyLock<Regex> = LazyLock::new(|| {
     pattern(
         r"(\r|\\r|\^M)('|\xe2\x80\x99)?: (not found|command not found|bad interpreter|No such file)",
@@ -39,7 +39,7 @@ fn pattern(text: &str) -> Regex {
     Regex::new(&format!("(?i-u){text}")).expect("the tests compile every pattern")
 }
 
-/// Init's warnings, and for a run that did not pass, its likely causes.
+/// Returns init's warnings and, for a run that did not pass, hints at the likely causes.
 pub(super) fn console_hints(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
     let mut verdicts = outcome.judgements.iter().map(|judgement| judgement.verdict);
     let passed =

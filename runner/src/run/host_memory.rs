@@ -1,7 +1,8 @@
-//! The host's memory: what runs need of it, how much is left, and when they have to stop.
+//! Host memory management: estimating what runs need, reading the process's limits, and stopping
+//! runs before memory is exhausted.
 //!
-//! Nothing here reaches a guest. It only decides whether a run starts, how many run at once, and whether
-//! one is stopped early.
+//! Nothing in this module affects a guest. It only decides whether a run starts, how many run at
+//! once, and whether one is stopped early.
 
 mod estimate;
 mod limits;
@@ -28,7 +29,7 @@ pub fn snapshot_budget() -> u64 {
     free.unwrap_or(8 << 30) / 2
 }
 
-/// A number of bytes, rounded for a message.
+/// Formats a number of bytes in whole MiB or GiB, for a message.
 fn approximately(bytes: u64) -> String {
     match bytes >> 20 {
         mib @ ..10_240 => format!("{mib} MiB"),

@@ -1,31 +1,31 @@
-//! What is known of the nodes from their machines and consoles: how often they started, how they ended,
-//! and whether they still listen.
+//! Tracking of each node's lifecycle: boots, crashes, kernel panics, lockups and reboots after a
+//! guest reset.
 
 use crate::property::no_panic::KERNEL_PANIC;
 
-/// Nanoseconds from a node's reset by itself to its next start: what a machine without much firmware
-/// takes, so that one that resets at once does not do so without end in no time.
+/// The delay between a guest's reset and its next boot, which is typical of a machine with minimal
+/// firmware. It keeps a guest that resets at once from looping without virtual time passing.
 const REBOOT_NS: u64 = 100_000_000;
 
-/// One node.
+/// The lifecycle state of one node.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LifecycleTracker {
-    /// How often it was started.
+    /// How often the node has booted.
     pub boots: u64,
-    /// How often a fault killed it.
+    /// How often a fault has killed the node.
     pub crashes: u64,
-    /// How its machine ended by itself, unless it was started again since.
+    /// How the machine stopped by itself, unless it has been restarted since.
     pub ending: Option<String>,
-    /// Whether its console showed a panic of the kernel since it was started.
+    /// Whether the console has shown a kernel panic during this boot.
     panicked: bool,
-    /// The processors that ignore interrupts.
+    /// A bit mask of the vCPUs that are spinning with interrupts disabled.
     locked_up_vcpus: u32,
-    /// When it starts again after a reset by itself.
+    /// When the node reboots after a guest reset.
     reboot_at: Option<u64>,
 }
 
 impl LifecycleTracker {
-    /// It was switched on. Returns whether that is the first time.
+    /// Records a power-on. Returns whether it is the first.
     pub fn on_start(&mut self) -> bool {
         *self = Self {
             boots: self.boots + 1,
@@ -35,39 +35,39 @@ impl LifecycleTracker {
         self.boots == 1
     }
 
-    /// Its console showed a line.
+    /// Checks a console line for a kernel panic.
     pub fn on_console_line(&mut self, line: &str) {
         self.panicked |= line.contains(KERNEL_PANIC);
     }
 
-    /// Whether its kernel said that it panicked.
+    /// Whether the kernel has panicked during this boot.
     pub fn panicked(&self) -> bool {
         self.panicked
     }
 
-    /// It reset itself at `now`.
+    /// Schedules the reboot after a guest reset at `now`.
     pub fn on_reset(&mut self, now: u64) {
         debug_assert!(!self.panicked, "a node whose kernel panicked stays down");
         self.reboot_at = Some(now.saturating_add(REBOOT_NS));
     }
 
-    /// When it starts again by itself.
+    /// The time of the pending reboot, if any.
     pub fn reboot_at(&self) -> Option<u64> {
         self.reboot_at
     }
 
-    /// Whether it has to start again by itself now, which is told once.
+    /// Returns `true` once when the pending reboot is due.
     pub fn take_due_reboot(&mut self, now: u64) -> bool {
         self.reboot_at.take_if(|time| *time <= now).is_some()
     }
 
-    /// A processor ignores interrupts.
+    /// Records that a vCPU is spinning with interrupts disabled.
     pub fn on_lockup(&mut self, vcpu: u32) {
         debug_assert!(vcpu < u32::BITS, "vCPU {vcpu}");
         self.locked_up_vcpus |= 1 << vcpu;
     }
 
-    /// A processor takes interrupts again. Returns whether all do now.
+    /// Records that a vCPU takes interrupts again. Returns whether all vCPUs now do.
     pub fn on_lockup_end(&mut self, vcpu: u32) -> bool {
         self.locked_up_vcpus &= !(1 << vcpu);
         self.locked_up_vcpus == 0
@@ -96,7 +96,7 @@ mod tests {
     fn a_reboot_comes_once_and_not_too_soon() {
         let mut node = LifecycleTracker::default();
         node.on_reset(7);
-        let due = node.reboot_at().expect("it is to start again");
+        let due = node.reboot_at().expect("a reboot is pending");
         assert!(!node.take_due_reboot(due - 1));
         assert!(node.take_due_reboot(due));
         assert!(!node.take_due_reboot(due));

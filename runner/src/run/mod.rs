@@ -53,15 +53,16 @@ use chaosrun_vmm::tape::{Tape, TapeRedraw};
 /// The machine model of a plan.
 ///
 /// # Errors
-/// The plan was made by a newer chaosrun.
+/// Fails if the plan names a model that is newer than this version of chaosrun.
 pub fn model(plan: &Plan) -> Result<MachineModel, UnknownModel> {
     MachineModel::try_from(plan.model)
 }
 
-/// What decides a run of a plan with this seed.
+/// Builds the tape for running a plan with `seed`, including the plan's overrides and boot seed.
 #[must_use]
 pub fn tape(plan: &Plan, seed: u64) -> Tape {
-    // No world is made of a plan whose model is unknown.
+    // An unknown model is rejected when the world is created, so the default is never used for a
+    // run.
     let mut tape = Tape::new(seed).with_model(model(plan).unwrap_or_default());
     for decision in &plan.run.decisions {
         tape.set(&decision.stream, decision.number, decision.value);
@@ -79,8 +80,8 @@ pub fn tape(plan: &Plan, seed: u64) -> Tape {
     tape
 }
 
-/// Names the sources of the machines and of what drives them. A run that another build has kept may not be
-/// where this one would have come.
+/// A fingerprint of the sources of the VMM and of this module. A stored run can be loaded only by a
+/// build with the same fingerprint, because another build might not have reached the same state.
 #[must_use]
 pub fn build_id() -> String {
     format!("{}{}", chaosrun_vmm::SOURCES, env!("CHAOSRUN_DRIVING"))

@@ -1,5 +1,5 @@
-//! What a reader of a report has to know besides the verdicts: what a guest did of which nobody said that it
-//! is wrong, what is not kept because there was too much of it, and what therefore could not be judged.
+//! Notes and errors that supplement a report's verdicts: suspicious guest behavior that no property
+//! covers, output that was truncated, and output that could not be checked.
 
 use chaosrun_vmm::world::WorldCounters;
 
@@ -13,22 +13,22 @@ use crate::plan::Plan;
 use crate::plan::property::PropertyCheck;
 use crate::property::CheckResult;
 
-/// How many programs that ended by themselves are named.
+/// The limit on exited programs, and on ineffective faults, that notes list.
 const MAX_PROGRAMS: usize = 8;
-/// How many bytes of a console's end are looked at for it.
+/// How many bytes at the end of a console [`console_tail`] reads.
 pub(super) const CONSOLE_TAIL: usize = 4096;
-/// How many lines of a console's end are shown.
+/// How many lines [`console_tail`] returns.
 const CONSOLE_LINES: usize = 8;
-/// A node that executes instructions for this part of a run waits in loops, or has much to compute.
+/// A node that is not idle for this share of a run is either busy-waiting or compute-bound.
 const BUSY_PERCENT: u128 = 90;
-/// How long a run has to be to tell that; in shorter ones nodes do little else than boot.
+/// Shorter runs are dominated by booting, so they get no note about busy nodes.
 const MIN_BUSY_RUN_NS: u64 = 5_000_000_000;
-/// By how many times a node might be slower that was busy.
+/// The factor by which the note suggests lowering a busy node's speed.
 const SLOWDOWN_FACTOR: u64 = 5;
-/// The name of the events that tell of the end of a program.
+/// The name of the event that reports the end of a process.
 const PROCESS_ENDED: &str = "process ended";
 
-/// What the reader has to know, in sentences.
+/// The notes for a run's report.
 pub(super) fn notes(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
     let mut notes = exit_notes(plan, outcome);
     notes.extend(super::hints::console_hints(plan, outcome));
@@ -38,8 +38,8 @@ pub(super) fn notes(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
         let speed = node.instructions_per_us;
         let slower = suggested_speed(speed, counters.retired, outcome.end_ns)?;
         Some(format!(
-            "{} was hardly ever idle; if it has more to wait than to compute, \
-             `speed {slower}` makes the run faster",
+            "{} was almost never idle; if it mostly busy-waits, `speed {slower}` makes the \
+             run faster",
             node.name
         ))
     }));
@@ -48,7 +48,7 @@ pub(super) fn notes(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
         let kept = outcome.consoles[index].len() as u64;
         if node.console.capture && shown > kept {
             notes.push(format!(
-                "the console of {} showed {} bytes, of which {} are kept; its log marks the gaps",
+                "the console of {} printed {} bytes, of which {} were saved; its log marks the gaps",
                 node.name,
                 thousands(shown),
                 thousands(kept)
@@ -58,22 +58,21 @@ pub(super) fn notes(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
     for (node, dropped) in &outcome.events_dropped {
         let events = counted(*dropped, "event", "events");
         notes.push(format!(
-            "events.jsonl leaves out {events} of {node}, and keeps the first, the last and those before \
-             a failure; all were judged"
+            "events.jsonl omits {events} of {node}; it keeps the first, the last and those \
+             before a failure, and all were checked"
         ));
     }
     for network in &outcome.captures_cut {
         let size = MAX_CAPTURE_BYTES >> 20;
         notes.push(format!(
-            "the traffic of {network} is recorded up to {size} MiB; there was more"
+            "the packet capture of network {network} was truncated at {size} MiB"
         ));
     }
     notes
 }
 
-/// The speed to try, in instructions per microsecond, for a node of this one that was nearly always busy: it
-/// has retired so many instructions in a run of so many nanoseconds. None if it had time to spare, or not
-/// enough time to show that.
+/// Suggests a lower speed, in instructions per microsecond, for a node that was almost always busy.
+/// Returns `None` if it had idle time, or if the run was too short to tell.
 fn suggested_speed(speed: u64, retired: u64, run_ns: u64) -> Option<u64> {
     let possible = u128::from(run_ns) * u128::from(speed) / 1000;
     let is_busy = u128::from(retired) * 100 >= possible * BUSY_PERCENT;
@@ -81,7 +80,8 @@ fn suggested_speed(speed: u64, retired: u64, run_ns: u64) -> Option<u64> {
         .then_some(speed / SLOWDOWN_FACTOR)
 }
 
-/// Programs and machines that ended by themselves, unless the scenario judges that.
+/// Notes about machines that powered off, and about programs that failed unless the scenario has an
+/// `exit` property.
 fn exit_notes(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
     let judged = |check: &PropertyCheck| matches!(check, PropertyCheck::Exit { .. });
     let judged = plan.properties.iter().any(|p| judged(&p.check));
@@ -101,13 +101,13 @@ fn exit_notes(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
         let node = event.node.as_deref().filter(|_| exited)?;
         let at = human_duration(event.vtime_ns);
         Some(format!(
-            "{node} was switched off by its own guest after {at}"
+            "{node} powered itself off after {at}"
         ))
     }));
     notes
 }
 
-/// The faults that did nothing.
+/// Notes about the faults that had no effect.
 fn ineffective_fault_notes(events: &[RunEvent]) -> Vec<String> {
     let faults = events.iter().filter_map(|event| match &event.kind {
         RunEventKind::Fault(record) => Some((event.vtime_ns, &record.fault)),
@@ -118,8 +118,8 @@ fn ineffective_fault_notes(events: &[RunEvent]) -> Vec<String> {
         .map(|(at, fault)| {
             let why = fault.details.named.get("why").and_then(|why| why.as_str());
             let (name, nodes) = (&fault.name, fault.affected_nodes.join(", "));
-            let (at, why) = (human_duration(at), why.unwrap_or("it is not known why"));
-            format!("{name} had no effect on {nodes}, as was seen after {at}: {why}")
+            let (at, why) = (human_duration(at), why.unwrap_or("unknown reason"));
+            format!("{name} had no effect on {nodes} (detected at {at}): {why}")
         })
         .collect();
     let more = notes.len().saturating_sub(MAX_PROGRAMS);
@@ -130,7 +130,8 @@ fn ineffective_fault_notes(events: &[RunEvent]) -> Vec<String> {
     notes
 }
 
-/// The program whose end an event tells, and how it ended, unless a fault did it.
+/// If `event` reports the end of a process that no fault killed, returns the process name and its
+/// exit status.
 pub(super) fn program_ended(event: &RunEvent) -> Option<(&str, &str)> {
     let RunEventKind::Guest { name, details } = &event.kind else {
         return None;
@@ -140,8 +141,8 @@ pub(super) fn program_ended(event: &RunEvent) -> Option<(&str, &str)> {
     (name == PROCESS_ENDED && !by_fault).then_some((program.as_str()?, status.as_str()?))
 }
 
-/// What was not looked at because a guest sent too much of it, so that no verdict can be a pass. `refused`
-/// counts the SDK messages of each node.
+/// Errors for guest output that exceeded a limit and was not checked, which prevent a pass.
+/// `dropped` counts each node's dropped SDK messages.
 pub(super) fn flood_errors(
     plan: &Plan,
     dropped: &[u64],
@@ -153,7 +154,7 @@ pub(super) fn flood_errors(
             cause: ErrorCause::Interrupted,
             code: "chaosrun::run::flood".to_owned(),
             message,
-            help: Some("what was not looked at is not judged, so this is no pass".to_owned()),
+            help: Some("the dropped output was not checked, so the run cannot pass".to_owned()),
         });
     };
     for (index, node) in plan.nodes.iter().enumerate() {
@@ -163,7 +164,7 @@ pub(super) fn flood_errors(
             let limit = BYTES_PER_SECOND >> 20;
             let name = &node.name;
             add(format!(
-                "{name} sent more than {limit} MiB per second of virtual time: {messages} not looked at"
+                "{name} sent more than {limit} MiB per second of virtual time: {messages} dropped"
             ));
         }
         let Some(counters) = counters.nodes.get(index) else {
@@ -173,21 +174,23 @@ pub(super) fn flood_errors(
             let name = &node.name;
             let lost = thousands(counters.outputs_lost);
             add(format!(
-                "{name} sent more in one window than is kept: {lost} frames and SDK messages were lost"
+                "{name} exceeded the output limit of one simulation window: {lost} frames \
+                 and SDK messages were lost"
             ));
         }
         if counters.console_lost > 0 {
             let name = &node.name;
             let lost = thousands(counters.console_lost);
             add(format!(
-                "{name} printed more in one window than is kept: {lost} bytes were lost"
+                "{name} exceeded the console limit of one simulation window: {lost} bytes were lost"
             ));
         }
     }
     errors
 }
 
-/// The judgements, of which the one that says that nodes did not get ready shows what these nodes did.
+/// Returns the run's results. If nodes failed to become ready, the `no-hang` failure gains their
+/// exit statuses and console tails.
 pub(super) fn with_startup_details(plan: &Plan, outcome: &RunOutcome) -> Vec<CheckResult> {
     let mut judgements = outcome.judgements.clone();
     let hung = |j: &&mut CheckResult| j.kind == PropertyKind::NoHang && j.verdict == Verdict::Fail;
@@ -206,15 +209,17 @@ pub(super) fn with_startup_details(plan: &Plan, outcome: &RunOutcome) -> Vec<Che
             && matches!(outcome.end, RunEndReason::NeverReady(_))
         {
             reasons.push(format!(
-                "if {program} has nothing else to do, `ready after=\"0s\"` says that nobody waits for it"
+                "if {program} is meant to exit, use `ready after=\"0s\"` so that the run \
+                 does not wait for it"
             ));
         }
-        // Of a node that can't become ready any more it is in the reason already.
+        // If the node can no longer become ready, the reason already contains the exit status.
         let ended = ended.filter(|_| matches!(outcome.end, RunEndReason::NotReady(_)));
         if let Some((program, status)) = ended {
-            // The node's only program, which is over where no process is left, went into the background.
+            // The node's only program exited successfully while other processes remain, so it has
+            // daemonized.
             let hint = match status == "exit code 0" && node.workloads.len() == 1 {
-                true => " and left others behind: it has to stay in the foreground",
+                true => " and left background processes: run it in the foreground",
                 false => "",
             };
             reasons.push(format!(
@@ -270,7 +275,7 @@ mod tests {
         assert_eq!(suggested_speed(1000, 10 * second, 10 * second), Some(200));
         assert_eq!(suggested_speed(1000, 8 * second, 10 * second), None);
         assert_eq!(suggested_speed(500, 5 * second, 10 * second), Some(100));
-        // It has just booted.
+        // The run is too short: the node has only booted.
         assert_eq!(suggested_speed(1000, 2 * second, 2 * second), None);
         assert_eq!(suggested_speed(1, second / 100, 10 * second), None);
     }

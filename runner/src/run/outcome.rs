@@ -1,4 +1,4 @@
-//! What a run came to.
+//! The outcome of a run: why it ended, its verdicts, its logs and its statistics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,38 +12,38 @@ use crate::outcome::event::RunEvent;
 use crate::plan::Plan;
 use crate::property::{CheckResult, StartupFailure};
 
-/// Why a run is over.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// Why a run ended.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum RunEndReason {
-    /// It has run for the time of the plan.
+    /// The run reached the plan's duration.
     Complete,
-    /// A property failed, and the plan says to stop then.
+    /// A property failed, and the plan has `stop-on-failure`.
     Failed,
-    /// These nodes were not ready in time.
+    /// These nodes did not become ready before the deadline.
     NotReady(Vec<usize>),
-    /// These nodes were not ready, and could not be any more, however long it had gone on.
+    /// These nodes can no longer become ready, so the run ended before the deadline.
     NeverReady(Vec<FailedToStart>),
-    /// Whoever watched it ended it, for this reason.
+    /// The run's observer or a resource limit stopped it, for this reason.
     Stopped(String),
-    /// A guest did something that chaosrun does not implement.
+    /// A guest used a feature that chaosrun does not implement.
     Unimplemented(String),
-    /// A state hash was not the expected one.
+    /// A state hash differed from the expected one.
     Diverged,
 }
 
-/// A node that is not ready and can't be any more.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A node that can no longer become ready.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct FailedToStart {
-    /// Its number in the plan.
+    /// The node's index in the plan.
     pub node: usize,
-    /// Since when, in nanoseconds of virtual time since power-on.
+    /// When that became certain, in nanoseconds of virtual time since power-on.
     pub at_ns: u64,
-    /// Why, as a clause that names the node.
+    /// The reason, as a clause that names the node.
     pub why: String,
 }
 
 impl FailedToStart {
-    /// The same for judges, who know nodes by their names.
+    /// Converts to the checkers' type, which identifies the node by name.
     #[must_use]
     pub fn named(&self, plan: &Plan) -> StartupFailure {
         StartupFailure {
@@ -55,7 +55,7 @@ impl FailedToStart {
 }
 
 impl RunEndReason {
-    /// The nodes whose not being ready ended the run.
+    /// The nodes that ended the run by not becoming ready.
     #[must_use]
     pub fn unready_nodes(&self) -> Vec<usize> {
         match self {
@@ -66,61 +66,61 @@ impl RunEndReason {
     }
 }
 
-/// What a run came to. Times are nanoseconds of virtual time since power-on; lists of nodes are in the
-/// order of the plan.
-#[derive(Debug)]
+/// The result of a run. Times are nanoseconds of virtual time since power-on. Per-node lists are in
+/// the order of the plan.
+#[derive(Debug, serde::Serialize, serde::Deserialize)]
 pub struct RunOutcome {
-    /// Why it is over.
+    /// Why the run ended.
     pub end: RunEndReason,
-    /// When all nodes were ready, if they ever were.
+    /// When all nodes became ready, if they did.
     pub ready_ns: Option<u64>,
-    /// When it was over.
+    /// When the run ended.
     pub end_ns: u64,
-    /// Instructions of all nodes.
+    /// The instructions that all nodes executed.
     pub instructions: u64,
-    /// The chain of state hashes, the last one taken at the end.
+    /// The chain of state hashes. The last one was taken at the end of the run.
     pub chain: Vec<StateHash>,
-    /// The verdicts.
+    /// The result of each property.
     pub judgements: Vec<CheckResult>,
-    /// What happened.
+    /// The event log.
     pub events: Vec<RunEvent>,
-    /// How many more events there were than were kept, by node.
+    /// The number of events dropped from the log, by node name.
     pub events_dropped: BTreeMap<String, u64>,
-    /// How many SDK messages of each node were not looked at, because it sent too many.
+    /// The number of SDK messages that the rate limit dropped, per node.
     pub unheard: Vec<u64>,
-    /// The networks whose traffic is recorded in part only, because there was too much of it.
+    /// The networks whose packet capture reached its size limit.
     pub captures_cut: Vec<String>,
-    /// How many bytes each console showed, kept or not.
+    /// The bytes that each console printed, including those not saved.
     pub console_bytes: Vec<u64>,
-    /// How many lines each console showed, kept or not.
+    /// The lines that each console printed, including those not saved.
     pub console_lines: Vec<u64>,
-    /// How many faults of each kind were injected.
+    /// The number of injected faults, by kind.
     pub faults: BTreeMap<String, u64>,
-    /// What the consoles showed, as far as it is kept.
+    /// The saved output of each console.
     pub consoles: Vec<Vec<u8>>,
-    /// What was in the files that the plan names.
+    /// The files collected from the nodes.
     pub files: Vec<CollectedFile>,
-    /// How often each node was started.
+    /// How often each node booted.
     pub boots: Vec<u64>,
-    /// How often faults took each node down.
+    /// How often a fault killed each node.
     pub crashes: Vec<u64>,
-    /// How each node ended by itself, if it did.
+    /// How each node's machine stopped by itself, if it did.
     pub endings: Vec<Option<String>>,
-    /// What the engines could not keep from the guests on this host, for each node that it is about.
+    /// Host behavior that an engine could not hide from a guest, with the node's index.
     pub caveats: BTreeSet<(usize, String)>,
-    /// What a reader has to know besides the verdicts.
+    /// Notes for the report that do not affect the verdicts.
     pub notes: Vec<String>,
-    /// What went wrong on the host without ending the run.
+    /// Errors on the host that did not stop the run.
     pub trouble: Vec<String>,
-    /// What faults did to guests and could not be undone, in sentences.
+    /// A message for each fault that could not be undone.
     pub unhealed: Vec<String>,
-    /// What networks and disks did.
+    /// Statistics of the nodes, networks and disks.
     pub counters: WorldCounters,
 }
 
 impl RunOutcome {
-    /// Why its verdicts are not about all that its plan says, if they are not, as a clause. A run that ends
-    /// at a failure or whose nodes do not get ready has been judged.
+    /// Why the verdicts do not cover the whole plan, as a clause, or `None` if they do. A run that
+    /// stops at a failure, or whose nodes do not become ready, counts as fully checked.
     #[must_use]
     pub fn inconclusive_reason(&self, plan: &Plan) -> Option<String> {
         if let RunEndReason::Stopped(why) | RunEndReason::Unimplemented(why) = &self.end {
@@ -132,8 +132,8 @@ impl RunOutcome {
         first.or_else(|| incomplete_reason(&self.judgements))
     }
 
-    /// Whether it violated a property. None if that is not known, since it ended before its time or was not
-    /// judged in full.
+    /// Whether the run violated `property`. Returns `None` if it did not, but ended early or was
+    /// not fully checked.
     #[must_use]
     pub fn violates(&self, plan: &Plan, property: &str) -> Option<bool> {
         let is_violated = CheckResult::violated(&self.judgements, property).is_some();

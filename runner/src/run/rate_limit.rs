@@ -1,23 +1,23 @@
-//! How much of what a node sends over the SDK is looked at.
+//! Token bucket that limits a node's SDK messages to a burst of 32 MiB plus 16 MiB per virtual
+//! second.
 //!
-//! A guest can send hundreds of gigabytes in a second of its time. What exceeds an allowance that no
-//! program needs is counted and not looked at, so that a run takes bounded time and memory. The
-//! allowance is a matter of virtual time, hence the same in each run; and a run in which something was
-//! not looked at is never a pass.
+//! A guest can send hundreds of gigabytes in one virtual second. Messages over the limit are
+//! counted and dropped, which bounds the time and memory of a run. The bucket refills in virtual
+//! time, so every replay drops the same messages. A run that dropped any message cannot pass.
 
-/// What a node may send at once, in bytes.
+/// The capacity of the bucket.
 const BURST_BYTES: u64 = 32 << 20;
-/// What it may send in a second of virtual time besides, in bytes.
+/// The refill rate, per second of virtual time.
 pub(super) const BYTES_PER_SECOND: u64 = 16 << 20;
-/// What a message costs besides its bytes.
+/// The cost of a message in addition to its length.
 const MESSAGE_OVERHEAD_BYTES: u64 = 128;
 
-/// The allowance of one node.
+/// The token bucket of one node. A token is one byte.
 #[derive(Debug, Clone)]
 pub(super) struct TokenBucket {
     tokens: u64,
     time_ns: u64,
-    /// Messages that exceeded it.
+    /// The number of messages that exceeded the limit.
     dropped: u64,
 }
 
@@ -32,11 +32,11 @@ impl Default for TokenBucket {
 }
 
 impl TokenBucket {
-    /// Whether a message of this many bytes, sent at this moment, is looked at.
+    /// Charges a message of `bytes` sent at `time_ns`. Returns `false` if it must be dropped.
     pub fn try_consume(&mut self, time_ns: u64, bytes: usize) -> bool {
         let elapsed = u128::from(time_ns.saturating_sub(self.time_ns));
         let refill = elapsed * u128::from(BYTES_PER_SECOND) / 1_000_000_000;
-        // Times too short to earn a byte add up.
+        // Advance the clock only when a token is earned, so that short intervals accumulate.
         if refill > 0 {
             let refill = u64::try_from(refill).unwrap_or(BURST_BYTES);
             self.tokens = self.tokens.saturating_add(refill).min(BURST_BYTES);
@@ -53,7 +53,7 @@ impl TokenBucket {
         fits
     }
 
-    /// How many messages were not looked at.
+    /// The number of messages dropped so far.
     pub fn dropped(&self) -> u64 {
         self.dropped
     }
@@ -65,7 +65,7 @@ mod tests {
 
     const SECOND: u64 = 1_000_000_000;
 
-    /// How many messages of 32 KiB are taken if there are that many at each millisecond.
+    /// Sends `each` messages of 32 KiB per millisecond, and returns how many are accepted.
     fn accepted_messages(milliseconds: u64, each: u64) -> u64 {
         let mut bucket = TokenBucket::default();
         let sent = (0..milliseconds).flat_map(|ms| (0..each).map(move |_| ms * SECOND / 1000));
@@ -89,7 +89,7 @@ mod tests {
         assert_eq!(accepted_messages(10_000, 0), 0);
         let mut bucket = TokenBucket::default();
         for number in 0..1_000_000u64 {
-            // Ten thousand messages of a kilobyte in a second.
+            // 10,000 messages of 1 KiB per second.
             assert!(bucket.try_consume(number * 100_000, 1024), "{number}");
         }
     }

@@ -1,4 +1,5 @@
-//! When a node counts as started.
+//! Detection of the signal that makes a node ready: an SDK call, an SDK event, a console pattern or
+//! elapsed time.
 
 use std::collections::BTreeSet;
 
@@ -7,18 +8,18 @@ use crate::plan::model::ReadySignal;
 use crate::property::checker::ConsoleLine;
 use crate::property::pattern::ConsoleMatcher;
 
-/// Which nodes are ready.
+/// Tracks which nodes have become ready.
 #[derive(Debug, Clone)]
 pub(super) struct ReadinessMonitor {
     signal: ReadySignal,
-    /// What a console has to show, if one has to.
+    /// The console pattern, if that is the ready signal.
     pattern: Option<ConsoleMatcher>,
     nodes: Vec<NodeReadiness>,
 }
 
 #[derive(Debug, Clone)]
 struct NodeReadiness {
-    /// How many processes have to say that they are set up.
+    /// How many processes must report that their set-up is complete.
     processes: usize,
     set_up_pids: BTreeSet<u32>,
     ready: bool,
@@ -28,7 +29,7 @@ impl ReadinessMonitor {
     pub fn new(plan: &Plan) -> Self {
         let signal = plan.ready.signal.clone();
         let pattern = match &signal {
-            // Plans are checked when they are made; a pattern that does not compile is seen there.
+            // Plan compilation has already rejected invalid patterns.
             ReadySignal::Console { pattern } => ConsoleMatcher::new(pattern).ok(),
             _ => None,
         };
@@ -45,14 +46,15 @@ impl ReadinessMonitor {
         }
     }
 
-    /// A process of a node said that its set-up is complete. True if that makes the node ready.
+    /// Handles a process's report that its set-up is complete. Returns whether this makes the node
+    /// ready.
     pub fn on_setup_complete(&mut self, node: usize, pid: u32) -> bool {
         if self.signal != ReadySignal::SetupComplete {
             return false;
         }
         let waiting = &mut self.nodes[node];
         if waiting.ready {
-            // A guest can invent any number of processes.
+            // Stop collecting PIDs, because a guest can invent any number of them.
             return false;
         }
         waiting.set_up_pids.insert(pid);
@@ -61,13 +63,13 @@ impl ReadinessMonitor {
         self.update(node, enough)
     }
 
-    /// A guest sent an event.
+    /// Handles an SDK event. Returns whether it makes the node ready.
     pub fn on_event(&mut self, node: usize, name: &str) -> bool {
         let wanted = matches!(&self.signal, ReadySignal::Event { name: wanted } if wanted == name);
         self.update(node, wanted)
     }
 
-    /// A console shows a line, or a part of one.
+    /// Handles a console line, which may be incomplete. Returns whether it makes the node ready.
     pub fn on_console_line(&mut self, node: usize, line: &ConsoleLine<'_>) -> bool {
         let shown = self
             .pattern
@@ -76,7 +78,7 @@ impl ReadinessMonitor {
         self.update(node, shown)
     }
 
-    /// Virtual time since power-on has come to `now`. Returns the nodes that it makes ready.
+    /// Advances to `now`, in virtual time since power-on. Returns the nodes that this makes ready.
     pub fn on_time(&mut self, now: u64) -> Vec<usize> {
         let ReadySignal::After { after_ns } = self.signal else {
             return Vec::new();
@@ -87,7 +89,7 @@ impl ReadinessMonitor {
             .collect()
     }
 
-    /// The moment for which it waits, if it waits for one.
+    /// The time at which all nodes become ready, if the ready signal is elapsed time.
     pub fn deadline(&self) -> Option<u64> {
         match self.signal {
             ReadySignal::After { after_ns } => Some(after_ns),
@@ -95,7 +97,7 @@ impl ReadinessMonitor {
         }
     }
 
-    /// The nodes that are not ready.
+    /// The nodes that are not ready yet.
     pub fn unready_nodes(&self) -> Vec<usize> {
         (0..self.nodes.len())
             .filter(|node| !self.nodes[*node].ready)

@@ -1,9 +1,9 @@
-//! Runs that begin where all of their nodes are ready, because an earlier run of the same cluster and tape
-//! was kept there.
+//! The cache of ready clusters, which lets a run skip start-up by resuming from the time at which
+//! all nodes became ready.
 //!
-//! What happens until then depends on little of a plan, and what does not matter for it can be changed:
-//! faults, properties, how long the run takes. What observes the run sees all of it again, so that what comes
-//! of it is the same, to the last byte.
+//! Start-up depends on only part of a plan. Faults, properties and the run's duration can change
+//! without invalidating the cached snapshot. The stored events are replayed into the new
+//! controller, so the outcome is byte for byte that of a run from power-on.
 
 use std::path::Path;
 
@@ -21,41 +21,39 @@ use crate::artifact::node_image::{DiskContent, DiskImage, NodeImage};
 use crate::plan::Plan;
 use crate::plan::model::{EngineSetting, RunSpec};
 
-/// The most that is remembered of what a world showed, in bytes. A guest may say any number of things before
-/// it is ready.
+/// The limit on the events held in memory during start-up. A run that exceeds it is not cached.
 const MAX_STARTUP_BATCH_BYTES: usize = 64 << 20;
 
-/// Where runs are kept whose nodes are all ready. What is found there only saves time.
+/// Storage for snapshots of ready clusters. It affects only the speed of a run, never its outcome.
 pub trait ReadyCache: Sync {
-    /// What was kept under a name, if it is there.
+    /// Returns the serialized [`StoredRun`] cached under `name`.
     fn find(&self, name: &str) -> Option<Vec<u8>>;
 
-    /// Whether a run is worth keeping whose nodes are all ready after they have
-    /// [executed](World::executed) so many instructions.
+    /// Whether a start-up that [executed](World::executed) this many instructions is worth caching.
     fn wants(&self, executed: u64) -> bool;
 
-    /// Keeps it.
+    /// Stores `run` under `name`.
     fn keep(&self, name: &str, run: StoredRun);
 
-    /// What was kept under a name is not usable, and why.
+    /// Reports that the entry under `name` is unusable, and why.
     fn refuse(&self, name: &str, why: &str);
 }
 
-/// A run that goes on, with what it did before.
+/// A restored run and its event log.
 type ResumedRun<'a> = (RunSetup<'a>, EventLog);
 
-/// How worlds of a task are made.
+/// The constructors for a run's world.
 pub(super) struct WorldFactories<'a> {
-    /// At power-on.
+    /// Creates the world at power-on.
     pub new: &'a dyn Fn() -> Result<RunSetup<'a>, ClusterError>,
-    /// Where a run was kept.
+    /// Creates the world from a serialized [`StoredRun`].
     pub resume: &'a dyn Fn(&[u8]) -> Result<ResumedRun<'a>, ClusterError>,
 }
 
-/// Runs a task, from where its nodes are ready if that was kept.
+/// Runs a plan to its end, starting from its cached ready snapshot if there is one.
 ///
 /// # Errors
-/// A world can't be made, or fails.
+/// Fails if a world cannot be created, or if the VMM fails.
 pub(super) fn run_with_ready_cache(
     cache: &dyn ReadyCache,
     task: &RunTask<'_>,
@@ -68,7 +66,8 @@ pub(super) fn run_with_ready_cache(
     if let Some(stored) = cache.find(&name) {
         match (factories.resume)(&stored) {
             Ok((setup, log)) => match resume_run(setup, log, observer) {
-                // It would have ended before, by a property that is new.
+                // A changed property would have ended the run before the snapshot, so run from
+                // power-on.
                 Err(RunError::OtherCourse) => {}
                 ended => return ended,
             },
@@ -78,7 +77,8 @@ pub(super) fn run_with_ready_cache(
     run_and_store((factories.new)()?, cache, &name, task.captures, observer)
 }
 
-/// A world of a plan whose nodes are all ready, and how it came there, if a run was kept at that moment.
+/// Loads the cached ready snapshot of a plan, and creates a world from it. Returns `None` on a
+/// cache miss.
 pub fn load_ready_snapshot(
     cache: &dyn ReadyCache,
     plan: &Plan,
@@ -94,7 +94,7 @@ pub fn load_ready_snapshot(
     Some((world, start))
 }
 
-/// Runs from power-on, and keeps the run where all nodes are ready if that is wanted.
+/// Runs from power-on, and offers the run to the cache when all nodes become ready.
 fn run_and_store(
     setup: RunSetup<'_>,
     cache: &dyn ReadyCache,
@@ -103,7 +103,7 @@ fn run_and_store(
     observer: &mut dyn RunObserver,
 ) -> Result<RunOutcome, RunError> {
     let mut simulation = Simulation::new(setup);
-    // Without the traffic of networks, which one run of several records, what is kept would not be whole.
+    // Only some runs of a sweep capture packets. A snapshot of any other run would be incomplete.
     simulation.event_batches = captures.map(|_| Vec::new());
     simulation.deliver_events();
     let mut shown = 0;
@@ -117,7 +117,7 @@ fn run_and_store(
             let ready = simulation.controller.becomes_ready();
             if ready
                 && cache.wants(simulation.world.executed())
-                // What can't be kept is executed again.
+                // If storing fails, the next run repeats the start-up.
                 && let Ok(stored) = simulation.store(captures)
             {
                 cache.keep(name, stored);
@@ -132,10 +132,10 @@ fn run_and_store(
     }
 }
 
-/// The name of what happens until all nodes are ready: the hash of everything that decides it. None if that
-/// is not a function of what is known.
+/// The cache key: a hash of every input that affects the run until all nodes are ready. Returns
+/// `None` if a node runs on KVM, whose behavior also depends on the host.
 fn cache_key(plan: &Plan, images: &[NodeImage], tape: &Tape) -> Option<String> {
-    // Every field is named, so that it is said of a new one whether it matters.
+    // Name every field, so that a new one does not compile until it is classified.
     let Plan {
         format,
         model,
@@ -152,13 +152,13 @@ fn cache_key(plan: &Plan, images: &[NodeImage], tape: &Tape) -> Option<String> {
                 stop_on_failure: _,
                 wall_limit_ns: _,
                 forks: _,
-                // Are in the tape.
+                // Covered by the tape.
                 decisions: _,
                 redraws: _,
             },
-        // Are in what the nodes boot.
+        // Covered by the boot images.
         guests: _,
-        // Are about what comes later, or for people.
+        // These matter only after start-up, or only to readers.
         name: _,
         variant: _,
         description: _,
@@ -190,7 +190,7 @@ fn cache_key(plan: &Plan, images: &[NodeImage], tape: &Tape) -> Option<String> {
     Some(format!("{:.32}", blake3::hash(&text).to_hex()))
 }
 
-/// What a node boots, by hashes.
+/// The hashes of a node's boot image, as part of the cache key.
 #[derive(Serialize)]
 struct BootInputs<'a> {
     kernel: &'a str,
@@ -201,7 +201,7 @@ struct BootInputs<'a> {
 }
 
 fn boot_inputs(image: &NodeImage) -> BootInputs<'_> {
-    // Sizes and settings are in the plan.
+    // The plan covers the disks' sizes and settings.
     let disk = |disk: &DiskImage| match &disk.content {
         DiskContent::Bytes(bytes) => Some(blake3::hash(bytes).to_hex().to_string()),
         DiskContent::Sparse(pages) => Some(blake3::hash(pages.bytes()).to_hex().to_string()),

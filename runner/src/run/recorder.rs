@@ -1,4 +1,5 @@
-//! The record of a run: the events of its reports, in order, within bounds.
+//! The event recorder, which builds the size-bounded event log that reports show and `events.jsonl`
+//! stores.
 
 use std::collections::BTreeMap;
 
@@ -13,26 +14,27 @@ use crate::property::observation::{
     ObservationKind, PublishedValue, RunPhase, StuckKind,
 };
 
-/// What guests say that is kept, in events of all nodes together. Each node has its share, so that one
-/// that floods the record leaves room to the others; and what is not said by guests is always kept.
+/// The limit on guest events in the log, for all nodes together. Each node gets an equal share, so
+/// that one flooding node cannot displace the others. Events that guests do not produce are never
+/// dropped.
 const MAX_EVENTS: usize = 400_000;
-/// The memory that those events take, in bytes.
+/// The limit on the memory of those events.
 const MAX_BYTES: usize = 128 << 20;
 
-/// The events so far.
+/// The event log of a run in progress.
 #[derive(Debug, Clone)]
 pub(super) struct EventRecorder {
-    /// The events that are always kept.
+    /// The events that are never dropped.
     events: Vec<RunEvent>,
-    /// The memory for each node's guest events, in bytes.
+    /// The memory limit for each node's guest events, in bytes.
     share: usize,
     guest_events: BTreeMap<String, LogExcerpt<SizedEvent>>,
     failed: bool,
-    /// Faults by kind.
+    /// The number of injected faults, by kind.
     pub faults: BTreeMap<String, u64>,
 }
 
-/// An event that a guest can cause as often as it likes.
+/// An event that a guest can produce without limit, with its memory use.
 #[derive(Debug, Clone)]
 struct SizedEvent {
     event: RunEvent,
@@ -46,7 +48,7 @@ impl Weighted for SizedEvent {
 }
 
 impl EventRecorder {
-    /// The empty record of a cluster of this many nodes.
+    /// Creates an empty log for a cluster of this many nodes.
     pub fn new(nodes: usize) -> Self {
         Self {
             events: Vec::new(),
@@ -57,7 +59,7 @@ impl EventRecorder {
         }
     }
 
-    /// A property has failed: the events that led to it are kept, however many follow.
+    /// Protects the events that led to the first failure from being dropped.
     pub fn mark_failure(&mut self) {
         self.failed = true;
         self.guest_events
@@ -65,14 +67,15 @@ impl EventRecorder {
             .for_each(LogExcerpt::mark_failure);
     }
 
-    /// A fault of this kind has begun and did nothing to anybody: it does not count.
+    /// Removes a fault of this kind from the count, because it had no effect on any target.
     pub fn uncount_fault(&mut self, kind: &str) {
         if let Some(count) = self.faults.get_mut(kind) {
             *count = count.saturating_sub(1);
         }
     }
 
-    /// Adds an event. If its node has used up its share, older events of the node's guest are dropped.
+    /// Adds an event. If its node has used up its share, older guest events of that node are
+    /// dropped.
     pub fn add(&mut self, seq: u64, time_ns: u64, node: Option<&str>, kind: RunEventKind) {
         if let RunEventKind::Fault(recorder) = &kind
             && recorder.fault.is_start()
@@ -92,14 +95,14 @@ impl EventRecorder {
         excerpt.push(SizedEvent { event, bytes });
     }
 
-    /// Adds what an observation says, if the reports show such things.
+    /// Adds the event for an observation, if reports show observations of its kind.
     pub fn observe(&mut self, observation: &Observation<'_>) {
         if let Some(kind) = to_event(&observation.kind) {
             self.add(observation.seq, observation.time_ns, observation.node, kind);
         }
     }
 
-    /// All events, and how many of which node there was no room for.
+    /// Returns the retained events in order, and the number dropped for each node.
     pub fn finish(self) -> (Vec<RunEvent>, BTreeMap<String, u64>) {
         let (mut events, mut dropped) = (self.events, BTreeMap::new());
         for (node, excerpt) in self.guest_events {
@@ -115,7 +118,8 @@ impl EventRecorder {
     }
 }
 
-/// About how much memory an event takes that a guest makes as often as it likes; none for others.
+/// The approximate memory use of an event that guests can produce without limit. Returns `None` for
+/// other events.
 fn guest_event_bytes(kind: &RunEventKind) -> Option<usize> {
     let inside = match kind {
         RunEventKind::Console { line } => line.len(),
@@ -138,8 +142,8 @@ fn guest_event_bytes(kind: &RunEventKind) -> Option<usize> {
     Some(size_of::<RunEvent>() + inside)
 }
 
-/// The event for an observation. Consoles are recorded line by line and faults with their details,
-/// by whoever has those; operations go to the judges only.
+/// Converts an observation to an event. Returns `None` for console output and faults, which the
+/// controller logs in more detail, and for observations that only checkers need.
 fn to_event(kind: &ObservationKind) -> Option<RunEventKind> {
     Some(match kind {
         ObservationKind::Catalog(site) => assertion_event(site, None),
@@ -175,7 +179,8 @@ fn to_event(kind: &ObservationKind) -> Option<RunEventKind> {
     })
 }
 
-/// A published value as JSON, whose readers have no whole numbers of more than 64 bits.
+/// Converts a published value to JSON. Integers beyond 64 bits become strings, because JSON readers
+/// cannot represent them.
 fn published(value: &PublishedValue) -> serde_json::Value {
     match value {
         PublishedValue::Number(number) => match (i64::try_from(*number), u64::try_from(*number)) {
@@ -187,7 +192,8 @@ fn published(value: &PublishedValue) -> serde_json::Value {
     }
 }
 
-/// The names of guests' events that chaosrun gives itself. No program sends them, so nothing waits for them.
+/// The names of the guest events that chaosrun generates itself. No program sends them, so triggers
+/// cannot wait for them.
 pub const BUILT_IN_EVENTS: [&str; 8] = [
     "all processes ended",
     "bad SDK message",
@@ -233,7 +239,10 @@ fn init_event(report: &InitObservation) -> Option<RunEventKind> {
             serde_json::json!({ "id": id, "why": why }),
         ),
     };
-    assert!(BUILT_IN_EVENTS.contains(&name), "{name} is listed");
+    assert!(
+        BUILT_IN_EVENTS.contains(&name),
+        "`{name}` is missing from BUILT_IN_EVENTS"
+    );
     Some(RunEventKind::Guest {
         name: name.to_owned(),
         details,
@@ -258,7 +267,10 @@ fn node_event(change: &NodeChange) -> Option<RunEventKind> {
         NodeChange::Resumed => (NodeLifecycle::Resumed, None),
         NodeChange::Panicked { detail } => (NodeLifecycle::Panicked, Some(detail.clone())),
         NodeChange::Exited => (NodeLifecycle::Exited, None),
-        NodeChange::Reset => (NodeLifecycle::Exited, Some("it reset itself".to_owned())),
+        NodeChange::Reset => (
+            NodeLifecycle::Exited,
+            Some("the guest reset the machine".to_owned()),
+        ),
         NodeChange::Stuck { how } => (NodeLifecycle::Panicked, Some(describe_stuck(*how))),
         NodeChange::Unstuck => return None,
         NodeChange::TripleFault => (NodeLifecycle::Panicked, Some("triple fault".to_owned())),
@@ -269,9 +281,9 @@ fn node_event(change: &NodeChange) -> Option<RunEventKind> {
 
 fn describe_stuck(how: StuckKind) -> String {
     match how {
-        StuckKind::HaltedForEver => "stuck: it has halted and nothing can wake it".to_owned(),
+        StuckKind::HaltedForEver => "stuck: halted with no interrupt that could wake it".to_owned(),
         StuckKind::InterruptsOff { vcpu, rip } => {
-            format!("stuck: processor {vcpu} loops at {rip:#x} with interrupts off")
+            format!("stuck: vCPU {vcpu} loops at {rip:#x} with interrupts off")
         }
     }
 }
@@ -306,7 +318,7 @@ fn assertion_event(site: &AssertionSite, hit: Option<&AssertionHit>) -> RunEvent
     }
 }
 
-/// The event of a fault.
+/// Wraps a fault in an event.
 pub(super) fn fault_event(
     time_ns: u64,
     fault: crate::outcome::event::InjectedFault,

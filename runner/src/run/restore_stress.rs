@@ -1,5 +1,5 @@
-//! A run that is saved, dropped and put back again and again, which has to come to the same as one that is
-//! not.
+//! Restore stress test for `verify --restore`: a run that repeatedly restores earlier snapshots
+//! must have the same outcome as an uninterrupted one.
 
 use chaosrun_vmm::tape::{Stream, Tape};
 use chaosrun_vmm::world::{World, WorldSnapshot};
@@ -10,14 +10,14 @@ use super::outcome::RunOutcome;
 use super::simulation::{RunError, RunObserver, RunSetup, Simulation};
 use crate::plan::model::ForkSpec;
 
-/// The longest time between two moments at which a run is saved, in nanoseconds.
+/// The longest virtual time between two snapshots.
 const MAX_INTERVAL_NS: u64 = 600_000_000;
-/// How many of the last moments it can go back to.
+/// How many of the latest snapshots are candidates for a restore.
 const MAX_SNAPSHOTS: usize = 4;
-/// How often it goes back at most, so that it comes to an end.
+/// The limit on restores, which ensures that the run ends.
 const MAX_RESTORES: u32 = 40;
 
-/// A run at a moment: the world, and all that observes it and decides.
+/// An in-memory snapshot of a run: the world, the controller and the position in the plan.
 #[derive(Clone)]
 pub(super) struct RunSnapshot<'a> {
     pub(super) world: WorldSnapshot,
@@ -29,19 +29,20 @@ pub(super) struct RunSnapshot<'a> {
 }
 
 impl<'a> Simulation<'a> {
-    /// Saves the run. It goes on as if nothing had happened.
+    /// Takes a snapshot. This does not affect the run.
     ///
     /// # Errors
-    /// If an engine failed.
+    /// Fails if an engine fails.
     pub(super) fn snapshot(&mut self) -> Result<RunSnapshot<'a>, RunError> {
         let controller = self.controller.clone();
         self.snapshot_with(controller)
     }
 
-    /// As [`Simulation::snapshot`], without what was kept for reports, which is most of it in a long run.
+    /// Like [`Simulation::snapshot`], but omits the console and event logs, which make up most of a
+    /// long run's state.
     ///
     /// # Errors
-    /// If an engine failed.
+    /// Fails if an engine fails.
     pub(super) fn snapshot_without_logs(&mut self) -> Result<RunSnapshot<'a>, RunError> {
         let controller = self.controller.clone_without_logs();
         self.snapshot_with(controller)
@@ -51,21 +52,21 @@ impl<'a> Simulation<'a> {
         &mut self,
         controller: RunController<'a>,
     ) -> Result<RunSnapshot<'a>, RunError> {
-        // Every field is named, so that a new one can't be forgotten.
+        // Name every field, so that a new one does not compile until it is handled.
         let Self {
             world,
-            // Is copied by whoever calls.
+            // The caller clones it.
             controller: _,
             chain,
-            // Is the plan's.
+            // Constant, from the plan.
             hash_every: _,
             next_hash,
             tape,
             forks,
-            // Are whoever's who drives.
+            // Settings of the caller, not state of the run.
             takes_hashes: _,
             pause_ns: _,
-            // Is for runs that are kept, which do not jump.
+            // Used only while a run is being stored, and such a run never restores.
             event_batches: _,
         } = self;
         Ok(RunSnapshot {
@@ -78,10 +79,10 @@ impl<'a> Simulation<'a> {
         })
     }
 
-    /// Goes back to where a run of this plan was saved, and on from there by another tape.
+    /// Restores a snapshot of the same plan, and continues from it with another tape.
     ///
     /// # Errors
-    /// If a machine can't be made or its engine failed.
+    /// Fails if a machine cannot be created or its engine fails.
     pub(super) fn branch(&mut self, from: &RunSnapshot<'a>, tape: &Tape) -> Result<(), RunError> {
         self.restore_host_state(from);
         self.tape = match self.controller.ready_ns() {
@@ -94,10 +95,11 @@ impl<'a> Simulation<'a> {
         Ok(())
     }
 
-    /// Goes back to where it was saved, in this world or in another one that was made there.
+    /// Restores a snapshot. If `world` is given, it must have been forked from that snapshot, and
+    /// it replaces the current world.
     ///
     /// # Errors
-    /// If a machine can't be made or its engine failed.
+    /// Fails if a machine cannot be created or its engine fails.
     pub(super) fn restore(
         &mut self,
         to: &RunSnapshot<'a>,
@@ -106,13 +108,13 @@ impl<'a> Simulation<'a> {
         if let Some(world) = world {
             self.world = world;
         }
-        // It may have gone on by other seeds since.
+        // Restore the tape too: the run may have switched seeds since the snapshot.
         self.world.branch(&to.world, &to.tape)?;
         self.restore_host_state(to);
         Ok(())
     }
 
-    /// Puts back what observes the world and decides.
+    /// Restores everything except the world.
     fn restore_host_state(&mut self, to: &RunSnapshot<'a>) {
         let RunSnapshot {
             world: _,
@@ -130,11 +132,12 @@ impl<'a> Simulation<'a> {
     }
 }
 
-/// Runs a plan to its end, and goes back to earlier moments of it as `choices` says: in its world, or in
-/// another one, which `make` makes of a checkpoint. How often is in the second part of the result.
+/// Runs a plan to its end, restoring earlier snapshots at times drawn from `choices`. Each restore
+/// reuses the current world or creates a new one with `fork_world`. Returns the outcome and the
+/// number of restores.
 ///
 /// # Errors
-/// If a world can't be made, or fails.
+/// Fails if a world cannot be created, or if the VMM fails.
 pub fn run_with_restores(
     setup: RunSetup<'_>,
     fork_world: &dyn Fn(&WorldSnapshot) -> Result<World, ClusterError>,
@@ -153,7 +156,7 @@ pub fn run_with_restores(
             }
             if restores < MAX_RESTORES && choices.below(2) == 0 {
                 restores += 1;
-                // What comes behind it is not there any more.
+                // Snapshots later than the restored one become invalid.
                 snapshots.truncate(1 + choices.below(snapshots.len() as u64) as usize);
                 let snapshot = &snapshots[snapshots.len() - 1];
                 let other = match choices.below(2) {

@@ -1,4 +1,5 @@
-//! The loop of a run: the world that runs, and the mind that observes it and decides, take turns.
+//! The run loop, which alternates between running the world for one window and letting the
+//! controller react.
 
 use chaosrun_vmm::machine::StateHash;
 use chaosrun_vmm::tape::{StreamTopic, Tape};
@@ -16,49 +17,50 @@ use crate::outcome::time::thousands;
 use crate::plan::Plan;
 use crate::plan::model::ForkSpec;
 
-/// How often disks are looked at while a crash waits for unflushed writes, in nanoseconds. It is no whole
-/// millisecond, with which programs would keep in step.
+/// How often disks are polled while an ambush waits for unflushed writes. It is not a whole
+/// millisecond, so that it does not stay in phase with the guests' timers.
 const UNFLUSHED_POLL_NS: u64 = 930_000;
 
-/// The most faults in one run. Each of them stays in memory for the report.
+/// The limit on faults per run. Every fault stays in memory for the report.
 const MAX_FAULTS: u64 = 200_000;
 
-/// What a run needs.
+/// The inputs of a run.
 pub struct RunSetup<'a> {
-    /// What to do.
+    /// The plan to run.
     pub plan: &'a Plan,
-    /// Where all choices come from.
+    /// The source of all random decisions.
     pub tape: &'a Tape,
-    /// The cluster, before its first window.
+    /// The world, before its first window.
     pub world: World,
 }
 
-/// How far a run has come. Times are nanoseconds of virtual time since power-on.
+/// The progress of a run. Times are nanoseconds of virtual time since power-on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RunProgress {
-    /// The present moment.
+    /// The current time.
     pub now_ns: u64,
-    /// When all nodes were ready, if they are.
+    /// When all nodes became ready, if they have.
     pub ready_ns: Option<u64>,
-    /// When the run or the time for getting ready ends.
+    /// The end of the run or, until all nodes are ready, the deadline for that.
     pub end_ns: u64,
-    /// Instructions of all nodes.
+    /// The instructions that all nodes have executed.
     pub instructions: u64,
 }
 
-/// Whoever looks at a run while it is under way.
+/// Receives progress updates from a run, and may stop it.
 pub trait RunObserver {
-    /// Called after each window. A text ends the run and says why.
+    /// Called after each window. Returning a reason stops the run.
     fn look(&mut self, progress: RunProgress) -> Option<String>;
 
-    /// Called with each state hash. False ends the run, because it is not the expected one.
+    /// Called with each state hash. Returning `false` stops the run as
+    /// [diverged](RunEndReason::Diverged).
     fn hash(&mut self, hash: &StateHash) -> bool {
         let _ = hash;
         true
     }
 }
 
-/// A watch that sees nothing.
+/// An observer that ignores all updates and never stops the run.
 #[derive(Debug, Default)]
 pub struct NoopObserver;
 
@@ -68,40 +70,40 @@ impl RunObserver for NoopObserver {
     }
 }
 
-/// Why there is no outcome.
+/// An error that prevents a run from having an outcome.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// The world failed.
+    /// The VMM failed.
     #[error(transparent)]
     World(#[from] WorldError),
-    /// A world could not be made again as it was.
+    /// A world could not be created.
     #[error(transparent)]
     Cluster(#[from] super::cluster::ClusterError),
-    /// What was recorded of a network can't be kept with the run.
-    #[error("the traffic of the networks can't be kept: {0}")]
+    /// The packet captures could not be included in a snapshot.
+    #[error("cannot save the packet captures in the snapshot: {0}")]
     Traffic(std::io::Error),
-    /// A run is to be kept, and guests said more than is remembered of them.
-    #[error("the guests have said more than can be kept with the run")]
+    /// The guests' output exceeds the limit of a snapshot's event log.
+    #[error("the guests produced too much output to store in a snapshot")]
     TooMuch,
-    /// A run was to go on from a moment to which it does not come.
-    #[error("what was kept is of a run of another plan")]
+    /// A run of this plan would not have reached the snapshot that it was to resume from.
+    #[error("the snapshot was taken from a run of a different plan")]
     OtherCourse,
-    /// There is nobody to run it.
-    #[error("the host gives no thread for it")]
+    /// No worker thread could be started.
+    #[error("cannot start a worker thread")]
     NoThread,
 }
 
 /// Runs a plan to its end.
 ///
 /// # Errors
-/// If the world itself fails; whatever a guest does is an outcome.
+/// Fails only if the VMM fails. Anything that a guest does is part of the outcome.
 pub fn run(setup: RunSetup<'_>, observer: &mut dyn RunObserver) -> Result<RunOutcome, RunError> {
     let mut simulation = Simulation::new(setup);
     let end = simulation.run(observer)?;
     simulation.finish(end)
 }
 
-/// Gives the tape the seeds of a fork.
+/// Applies a fork's seeds and settings to `tape`.
 fn apply_fork(tape: &mut Tape, fork: &ForkSpec) {
     let ForkSpec {
         at_ns: _,
@@ -133,26 +135,27 @@ fn apply_fork(tape: &mut Tape, fork: &ForkSpec) {
     }
 }
 
-/// A run under way.
+/// A run in progress: a world, its controller and the chain of state hashes.
 pub(super) struct Simulation<'a> {
-    /// What runs.
+    /// The simulated cluster.
     pub(super) world: World,
-    /// What observes it and decides.
+    /// The checkers, fault injector and logs.
     pub(super) controller: RunController<'a>,
     /// The state hashes so far.
     pub(super) chain: Vec<StateHash>,
-    /// Their distance, and the moment of the next one.
+    /// The interval between state hashes, in nanoseconds.
     pub(super) hash_every: u64,
     pub(super) next_hash: u64,
-    /// Whether they are taken. Windows end at their moments all the same.
+    /// Whether state hashes are computed. Windows end at the hash times either way, so the run is
+    /// the same.
     pub(super) takes_hashes: bool,
-    /// By which it decides now.
+    /// The current tape, with all forks so far applied.
     pub(super) tape: Tape,
-    /// The plan's forks that are still to come.
+    /// The plan's forks that have not been applied yet.
     pub(super) forks: &'a [ForkSpec],
-    /// A moment at which a window has to end, so that whoever drives can do something there.
+    /// An additional time at which a window must end, so that the caller can act there.
     pub(super) pause_ns: u64,
-    /// What the mind was shown, if the run is to be kept.
+    /// The events delivered to the controller, if the run may be stored.
     pub(super) event_batches: Option<Vec<EventBatch>>,
 }
 
@@ -179,7 +182,7 @@ impl<'a> Simulation<'a> {
     }
 
     fn run(&mut self, observer: &mut dyn RunObserver) -> Result<RunEndReason, RunError> {
-        // Switching the nodes on is an event, too.
+        // Powering on the nodes has already produced events.
         self.deliver_events();
         loop {
             if let Some(end) = self.step(observer)? {
@@ -188,8 +191,8 @@ impl<'a> Simulation<'a> {
         }
     }
 
-    /// What is to be done at the present moment, and then a window of the world. Returns how the run ended,
-    /// once it has.
+    /// Performs the work that is due now, then runs the world for one window. Returns why the run
+    /// ended, if it has.
     pub(super) fn step(
         &mut self,
         observer: &mut dyn RunObserver,
@@ -199,22 +202,29 @@ impl<'a> Simulation<'a> {
         }
         let next = self.next_deadline();
         self.world.step(VirtTime(next))?;
-        // Whatever is to be done at that moment would come too late.
-        assert!(self.now() <= next, "{} is behind {next}", self.now());
+        // Overshooting the deadline would make the work that is due there late.
+        assert!(
+            self.now() <= next,
+            "the world ran to {} ns, past its deadline of {next} ns",
+            self.now()
+        );
         self.deliver_events();
         Ok(None)
     }
 
-    /// What is to be done at the present moment. Returns how the run ended, once it has.
+    /// Performs the work that is due now: readiness, forks, the state hash and faults. Returns why
+    /// the run ended, if it has.
     pub(super) fn decide(
         &mut self,
         observer: &mut dyn RunObserver,
     ) -> Result<Option<RunEndReason>, RunError> {
         self.controller.check_ready();
         self.apply_due_forks()?;
-        // A long chain doubles in one allocation, which no reserve covers. The last link needs room too.
+        // A long chain doubles in one allocation, which the allocator's reserve cannot cover.
+        // Reserve for the final link too.
         if self.takes_hashes && self.chain.try_reserve(2).is_err() {
-            let why = format!("{OUT_OF_MEMORY}: no room for more state hashes; raise `hash-every`");
+            let why =
+                format!("{OUT_OF_MEMORY}: cannot store more state hashes; raise `hash-every`");
             return Ok(Some(RunEndReason::Stopped(why)));
         }
         if self.now() >= self.next_hash && !self.take_hash(observer)? {
@@ -227,14 +237,18 @@ impl<'a> Simulation<'a> {
             return Ok(Some(end));
         }
         if self.controller.fault_count() > MAX_FAULTS {
-            let why = format!("it injected more than {} faults", thousands(MAX_FAULTS));
+            let why = format!(
+                "the limit of {} injected faults was exceeded",
+                thousands(MAX_FAULTS)
+            );
             return Ok(Some(RunEndReason::Stopped(why)));
         }
         let why = observer.look(self.progress());
         Ok(why.map(RunEndReason::Stopped))
     }
 
-    /// Goes on by other seeds, if the plan says so for this moment.
+    /// Switches to new seeds if the plan has a fork that is due, or if the boot seed has just
+    /// expired.
     fn apply_due_forks(&mut self) -> Result<(), RunError> {
         let schedule = self.tape.turns();
         if self.reseed_controller(self.now()) {
@@ -244,14 +258,15 @@ impl<'a> Simulation<'a> {
         Ok(())
     }
 
-    /// Begins or ends a pass of PCT if the [turns](Tape::turns) of vCPUs are others now than `before`.
+    /// Starts or ends a PCT pass if the tape's vCPU schedule differs from `before`.
     pub(super) fn update_pct_pass(&mut self, before: (u64, Option<u32>)) {
         if self.tape.turns() != before {
             self.world.set_pct_pass(self.tape.turns().1);
         }
     }
 
-    /// Has the mind decide by other seeds, if the plan says so for `now`. Returns whether it does.
+    /// Applies the seed changes that are due at `now` to the tape and the controller. Returns
+    /// whether there were any.
     pub(super) fn reseed_controller(&mut self, now: u64) -> bool {
         let ready = self.controller.ready_ns().is_some_and(|ready| ready <= now);
         let mut reseeded = ready && self.tape.has_boot_seed();
@@ -266,25 +281,25 @@ impl<'a> Simulation<'a> {
             reseeded = true;
         }
         if reseeded {
-            // Once, as a search does, which goes on from this moment by all of it.
+            // Switch once for all changes together, exactly as a search does when it branches here.
             self.controller.switch_tape(&self.tape);
         }
         reseeded
     }
 
-    /// Has the world decide by the seeds by which the mind does.
+    /// Makes the world draw from the current tape, as the controller already does.
     pub(super) fn reseed_world(&mut self) -> Result<(), RunError> {
         let here = self.world.snapshot()?;
         Ok(self.world.branch(&here, &self.tape)?)
     }
 
-    /// When the next fork of the plan is.
+    /// The time of the plan's next fork.
     fn next_fork(&self) -> Option<u64> {
         let fork = self.forks.first()?;
         Some(self.controller.ready_ns()?.saturating_add(fork.at_ns))
     }
 
-    /// Shows the mind what the world did.
+    /// Delivers the world's pending events to the controller.
     pub(super) fn deliver_events(&mut self) {
         if self.controller.injector().awaits_writes() {
             self.world.report_unflushed();
@@ -305,7 +320,7 @@ impl<'a> Simulation<'a> {
         }
     }
 
-    /// The next moment at which something besides the world has to act; after now.
+    /// The next time after now at which the run loop or the controller must act.
     fn next_deadline(&self) -> u64 {
         let now = self.now();
         let poll = self
@@ -325,7 +340,7 @@ impl<'a> Simulation<'a> {
         next.unwrap_or_else(|| now.saturating_add(1))
     }
 
-    /// Takes a state hash. False if the watch did not expect it.
+    /// Takes a state hash. Returns `false` if the observer rejects it.
     fn take_hash(&mut self, observer: &mut dyn RunObserver) -> Result<bool, RunError> {
         let every = self.hash_every;
         self.next_hash = (self.now() / every + 1).saturating_mul(every);
@@ -342,7 +357,7 @@ impl<'a> Simulation<'a> {
     pub(super) fn finish(self, end: RunEndReason) -> Result<RunOutcome, RunError> {
         let plan = self.controller.plan;
         let (mut outcome, mut world) = self.conclude(end)?;
-        // Collecting files runs the guests for longer.
+        // Collecting files runs the guests further, which needs more memory.
         if matches!(&outcome.end, RunEndReason::Stopped(why) if is_shortage(why)) {
             if plan.guests.values().any(|guest| !guest.collect.is_empty()) {
                 let note = "no files were collected, because memory ran out";
@@ -356,7 +371,7 @@ impl<'a> Simulation<'a> {
         Ok(outcome)
     }
 
-    /// What the run came to, and its world, in which all faults have ended.
+    /// Ends the run without collecting files, and returns its outcome and its world.
     pub(super) fn conclude(mut self, end: RunEndReason) -> Result<(RunOutcome, World), RunError> {
         let last = self.chain.last();
         if last.is_none_or(|hash| hash.time != self.world.now()) {
@@ -370,9 +385,9 @@ impl<'a> Simulation<'a> {
             match written {
                 Ok(()) => {}
                 Err(error) if is_cut(&error) => captures_cut.push(network),
-                Err(error) => {
-                    trouble.push(format!("the traffic of {network} was not written: {error}"))
-                }
+                Err(error) => trouble.push(format!(
+                    "cannot write the packet capture of network {network}: {error}"
+                )),
             }
         }
         let summary = WorldSummary {

@@ -1,11 +1,12 @@
-//! Whether a node can still become ready.
+//! Detection of nodes that can no longer become ready, so that a run need not wait for its
+//! readiness deadline.
 //!
-//! Faults begin when all nodes are ready, so that before that nothing but the node itself starts anything
-//! again: its machine after a reset, and its init by the restart policies of its programs. A node whose
-//! machine is down for good is lost, whatever it had to show. One that still runs is lost when its init says
-//! that no process is left, since neither the SDK nor the console is used by anybody then. Everything else
-//! may yet become ready, and is waited for: a program next to the one that ended, a child that it left
-//! behind, a policy that starts it again.
+//! Faults start only after all nodes are ready. Until then, only the node itself can restart
+//! anything: its machine after a reset, or its init according to the programs' restart policies. A
+//! node has therefore failed to start if its machine has stopped for good, or if its init reports
+//! that no process is left to use the SDK or the console. In every other case the run keeps
+//! waiting, because a sibling program, an orphaned child or a restart may still make the node
+//! ready.
 
 use std::collections::BTreeMap;
 
@@ -18,13 +19,13 @@ use crate::plan::model::ReadySignal;
 use crate::property::CheckResult;
 use crate::property::observation::InitObservation;
 
-/// How many programs are named as the reason.
+/// The limit on programs named in a failure reason.
 const MAX_PROGRAMS: usize = 4;
 
-/// What is known of the nodes before all are ready.
+/// Tracks whether each node's programs have started and whether it can still become ready.
 #[derive(Debug, Clone)]
 pub(super) struct StartupMonitor {
-    /// Whether a node has to do something to be ready. Otherwise only time has to pass.
+    /// Whether readiness depends on a signal from the guest, rather than only on elapsed time.
     needs_signal: bool,
     nodes: Vec<NodeStartup>,
 }
@@ -32,15 +33,15 @@ pub(super) struct StartupMonitor {
 #[derive(Debug, Clone)]
 struct NodeStartup {
     name: String,
-    /// Whether it has programs, of which readiness can be expected.
+    /// Whether the node has programs that could signal readiness.
     has_programs: bool,
-    /// How its programs ended or failed to start, in its present life.
+    /// For each program that ended or failed to start during this boot, a message that says how.
     ended: BTreeMap<String, String>,
     /// For each program, why the last attempt to start it failed, if it did.
     start_failures: BTreeMap<String, Option<String>>,
-    /// What init could not do.
+    /// The last error that init reported.
     init_error: Option<String>,
-    /// When and why it was lost.
+    /// When and why the node became unable to get ready.
     failure: Option<(u64, String)>,
 }
 
@@ -64,24 +65,24 @@ impl StartupMonitor {
         }
     }
 
-    /// A node was switched on: nothing that was before counts any more.
+    /// Forgets a node's earlier failures when it boots.
     pub fn on_start(&mut self, node: usize) {
         let startup = &mut self.nodes[node];
         startup.ended.clear();
         (startup.init_error, startup.failure) = (None, None);
     }
 
-    /// The machine of a node ended at `time`, and nothing starts it again.
+    /// Records that a node's machine stopped at `time` and will not restart.
     pub fn on_down(&mut self, node: usize, time: u64, how: &str) {
         let name = &self.nodes[node].name;
         let why = format!(
-            "the machine of {name} ended at {} ({how}), and nothing starts it again",
+            "the machine of {name} stopped at {} ({how}) and will not restart",
             human_duration(time)
         );
         self.nodes[node].failure.get_or_insert((time, why));
     }
 
-    /// The init of a node reported at `time`.
+    /// Handles a report that a node's init sent at `time`.
     pub fn on_init_report(&mut self, node: usize, time: u64, report: &InitObservation) {
         let startup = &mut self.nodes[node];
         let at = human_duration(time);
@@ -110,7 +111,7 @@ impl StartupMonitor {
                 startup.ended.insert(process.clone(), message);
             }
             InitObservation::Trouble(text) => startup.init_error = Some(text.clone()),
-            // A node without programs has nobody to wait for but its kernel, which goes on.
+            // A node without programs runs only its kernel, which may still print the ready signal.
             InitObservation::NothingLeft if startup.has_programs => {
                 let why = startup.no_process_reason();
                 if startup.ended.is_empty() {
@@ -125,7 +126,7 @@ impl StartupMonitor {
         }
     }
 
-    /// An inconclusive judgement if a program could not be started, or not again after a fault.
+    /// An inconclusive result if a program failed to start, including after a restart.
     pub fn check_starts(&self) -> Option<CheckResult> {
         let reasons = self
             .nodes
@@ -142,7 +143,7 @@ impl StartupMonitor {
         })
     }
 
-    /// Those of `missing`, which are not ready, that can't be any more.
+    /// The nodes among `missing` that can no longer become ready.
     pub fn failed_nodes(&self, missing: &[usize]) -> Vec<FailedToStart> {
         let lost = |node: &usize| {
             let (at_ns, why) = self.nodes[*node].failure.clone()?;
@@ -158,7 +159,7 @@ impl StartupMonitor {
 }
 
 impl NodeStartup {
-    /// Why no process is left.
+    /// Explains why the node has no process left.
     fn no_process_reason(&self) -> String {
         let programs = self.ended.values().take(MAX_PROGRAMS).cloned();
         let mut reasons: Vec<String> = programs.collect();
@@ -167,14 +168,14 @@ impl NodeStartup {
                 .init_error
                 .as_deref()
                 .unwrap_or("no program was started");
-            reasons.push(format!("the init of {}: {trouble}", self.name));
+            reasons.push(format!("init on {}: {trouble}", self.name));
         }
         let more = self.ended.len().saturating_sub(MAX_PROGRAMS);
         if more > 0 {
-            reasons.push(format!("{more} more ended"));
+            reasons.push(format!("{more} more programs ended"));
         }
         let reasons = reasons.join("; ");
-        format!("{reasons}; nothing starts again, and no other process is left")
+        format!("{reasons}; no process is left and none will restart")
     }
 }
 

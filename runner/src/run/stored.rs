@@ -1,7 +1,7 @@
-//! Runs that are kept at a moment, and go on from there later and elsewhere.
+//! The serializable form of a run, from which another process can resume it.
 //!
-//! Of the world its state is kept. Of what observes it and decides, nothing is: that is a function of what it
-//! was shown, which is kept instead and shown to it again.
+//! The world is stored as state. The controller is not: it is a function of the events that it has
+//! received, so those are stored instead and replayed into a new controller.
 
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -18,14 +18,14 @@ use super::outcome::{RunEndReason, RunOutcome};
 use super::simulation::{RunError, RunObserver, RunSetup, Simulation};
 use crate::outcome::time::human_duration;
 
-/// The longest course of a run, in bytes. Its consoles and messages are in it.
+/// The limit on a serialized event log, which includes all console output and SDK messages.
 const MAX_EVENT_LOG_BYTES: u64 = 4 << 30;
-/// The most that is remembered of what a world showed, in bytes. Guests may say any number of things.
+/// The limit on the events held in memory for a snapshot. Guests can produce any amount of output.
 pub(super) const MAX_BATCH_BYTES: usize = 2 << 30;
-/// How much is spent on compressing: memories are large, and most of what is in them is packed well at once.
+/// The fastest level: guest RAM is large, and most of it compresses well even so.
 const ZSTD_LEVEL: i32 = 1;
 
-/// What the world did up to the end of a window.
+/// The world's events from one window.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct EventBatch {
     now: VirtTime,
@@ -33,13 +33,13 @@ pub(super) struct EventBatch {
 }
 
 impl EventBatch {
-    /// Time has come to `now`, and this is what the world did until then.
+    /// Copies the events of the window that ended at `now`.
     pub fn new(now: VirtTime, events: &[WorldEvent]) -> Self {
         let events = events.to_vec();
         Self { now, events }
     }
 
-    /// About how much memory it takes, in bytes.
+    /// The approximate memory use of the batch.
     pub fn approximate_bytes(&self) -> usize {
         let weight = |event: &WorldEvent| match &event.kind {
             WorldEventKind::Machine(
@@ -54,21 +54,22 @@ impl EventBatch {
     }
 }
 
-/// A run up to a moment, without the state of its world.
+/// Everything about a run up to a snapshot except the world's state: events, state hashes and
+/// packet captures.
 #[derive(Serialize, Deserialize)]
 pub(super) struct EventLog {
     shown: Vec<EventBatch>,
     chain: Vec<StateHash>,
     next_hash: u64,
-    /// What was recorded of the networks.
+    /// The packets captured so far.
     pub traffic: PartialCaptures,
 }
 
 impl EventLog {
-    /// Reads the course of a run, behind which its world is.
+    /// Reads an event log, and leaves `input` at the world snapshot that follows it.
     ///
     /// # Errors
-    /// It is not there, or is not understood.
+    /// Fails if the log is truncated or malformed.
     pub fn read(input: &mut dyn Read) -> Result<Self, SnapshotReadError> {
         let mut length = [0; 8];
         input.read_exact(&mut length)?;
@@ -80,7 +81,7 @@ impl EventLog {
         Ok(postcard::from_bytes(&bytes)?)
     }
 
-    /// It as the way to a `world` whose nodes are all ready.
+    /// Combines the log with the snapshot of a `world` whose nodes have all become ready.
     pub fn into_ready_snapshot(self, world: WorldSnapshot) -> ReadySnapshot {
         ReadySnapshot {
             batches: self.shown,
@@ -90,23 +91,24 @@ impl EventLog {
     }
 }
 
-/// A run at a moment.
+/// A serializable snapshot of a run: a world snapshot and the event log that leads up to it.
 pub struct StoredRun {
     log: EventLog,
     world: WorldSnapshot,
 }
 
 impl StoredRun {
-    /// The moment, in nanoseconds of virtual time since power-on.
+    /// The time of the snapshot, in nanoseconds of virtual time since power-on.
     #[must_use]
     pub fn at_ns(&self) -> u64 {
         self.world.time().as_nanos()
     }
 
-    /// The run for a file, compressed. Whoever writes it seals it.
+    /// Serializes and compresses the run. The result has no file header or checksum; the caller
+    /// adds them.
     ///
     /// # Errors
-    /// There is no room for it.
+    /// Fails if serialization or compression fails.
     pub fn to_bytes(&self) -> io::Result<Vec<u8>> {
         let log = postcard::to_allocvec(&self.log).map_err(io::Error::other)?;
         let mut out = zstd::Encoder::new(Vec::new(), ZSTD_LEVEL)?;
@@ -117,31 +119,33 @@ impl StoredRun {
     }
 }
 
-/// Where a run is to end and be kept.
+/// A request to stop a run at a given time and store it.
 pub struct SnapshotRequest {
-    /// The moment, in nanoseconds of virtual time since power-on. The run ends where it looks around next.
+    /// The time, in nanoseconds of virtual time since power-on. The run stops at the first window
+    /// boundary at or after it.
     pub at_ns: u64,
-    /// The run, once it has come there.
+    /// Receives the stored run, unless the run ends earlier.
     pub kept: Mutex<Option<StoredRun>>,
 }
 
 impl Simulation<'_> {
-    /// The run as it is now, between two turns. `captures` is the folder of what is recorded of networks.
+    /// Takes a serializable snapshot between two steps. `captures` is the directory of the packet
+    /// captures.
     pub(super) fn store(&mut self, captures: Option<&Path>) -> Result<StoredRun, RunError> {
-        // Every field is named, so that a new one can't be forgotten.
+        // Name every field, so that a new one does not compile until it is handled.
         let Self {
             world,
-            // Comes to the same when it is shown the same.
+            // Rebuilt by replaying the events.
             controller: _,
             chain,
-            // Is the plan's.
+            // Constant, from the plan.
             hash_every: _,
             next_hash,
             event_batches: shown,
-            // Follow from the plan.
+            // Rebuilt from the plan during that replay.
             tape: _,
             forks: _,
-            // Are whoever's who drives.
+            // Settings of the caller, not state of the run.
             takes_hashes: _,
             pause_ns: _,
         } = self;
@@ -157,13 +161,13 @@ impl Simulation<'_> {
         Ok(StoredRun { log, world })
     }
 
-    /// Shows the mind what it was shown in a run that was kept.
+    /// Rebuilds the controller and the hash chain from the event log of a stored run.
     fn replay_log(&mut self, log: EventLog) -> Result<(), RunError> {
         let EventLog {
             shown,
             chain,
             next_hash,
-            // Is in the files already.
+            // Already written to the capture files.
             traffic: _,
         } = log;
         if self.replay_batches(shown)? {
@@ -173,7 +177,8 @@ impl Simulation<'_> {
         Ok(())
     }
 
-    /// Shows the mind what a world did that it did not observe. Returns whether other seeds decide since.
+    /// Replays stored events into the controller without running the world. Returns whether the
+    /// seeds changed during the replay.
     pub(super) fn replay_batches(
         &mut self,
         shown: impl IntoIterator<Item = EventBatch>,
@@ -183,7 +188,7 @@ impl Simulation<'_> {
             if let Some(before) = before {
                 self.controller.check_ready();
                 forks |= self.reseed_controller(before);
-                // The world has done what it was told then.
+                // The restored world already reflects these commands.
                 drop(self.controller.due_commands());
                 if self.controller.end_reason().is_some() {
                     return Err(RunError::OtherCourse);
@@ -196,10 +201,12 @@ impl Simulation<'_> {
     }
 }
 
-/// Runs a plan up to a moment, and keeps the run there. If it is over before, nothing is kept.
+/// Runs a plan to the requested time and stores the run there. Stores nothing if the run ends
+/// earlier.
 ///
 /// # Errors
-/// If the world fails, or what is recorded in the folder `captures` can't be kept.
+/// Fails if the VMM fails, if the guests produce too much output, or if the packet captures in
+/// `captures` cannot be read.
 pub(super) fn run_to_snapshot(
     setup: RunSetup<'_>,
     request: &SnapshotRequest,
@@ -221,7 +228,7 @@ pub(super) fn run_to_snapshot(
         }
         if simulation.now() >= request.at_ns {
             let stored = simulation.store(captures)?;
-            let why = format!("it was kept at {}", human_duration(stored.at_ns()));
+            let why = format!("a snapshot was taken at {}", human_duration(stored.at_ns()));
             *request.kept.lock().unwrap_or_else(|lock| lock.into_inner()) = Some(stored);
             return simulation.finish(RunEndReason::Stopped(why));
         }
@@ -231,10 +238,10 @@ pub(super) fn run_to_snapshot(
     }
 }
 
-/// Runs a plan to its end from where a run of it was kept, whose world is in `setup`.
+/// Resumes a stored run and runs it to its end. `setup` must hold the restored world.
 ///
 /// # Errors
-/// If the world fails, or the run that was kept is one of another plan.
+/// Fails if the VMM fails, or if this plan would have ended the run before the snapshot.
 pub(super) fn resume_run(
     setup: RunSetup<'_>,
     log: EventLog,

@@ -1,9 +1,10 @@
-//! Any moment of a run. It is run once and saved on the way, and gone on with from there whenever somebody
-//! wants to look at a moment.
+//! Time travel through a run, for the debugger. The run is executed once with periodic snapshots;
+//! seeking restores an earlier snapshot and runs forward.
 //!
-//! A run looks around at the ends of windows, and what it decides there depends on where these are. So a
-//! moment within a window is reached from its beginning, and left by going back there: whoever looks changes
-//! nothing. What is changed on purpose is beside the run, and given up with the next return to it.
+//! The controller acts at window boundaries, and its decisions depend on where those fall. A time
+//! inside a window is therefore reached from the window's start, and left by restoring that start,
+//! so inspection never changes the run. Deliberate changes go into a *diversion* (as in rr), which
+//! is discarded on returning to the run.
 
 use chaosrun_vmm::machine::{BreakpointHit, BreakpointSet, Machine, StateHash};
 use chaosrun_vmm::time::VirtTime;
@@ -14,28 +15,29 @@ use super::outcome::{RunEndReason, RunOutcome};
 use super::restore_stress::RunSnapshot;
 use super::simulation::{NoopObserver, RunError, RunObserver, RunSetup, Simulation};
 
-/// A moment is saved after so many instructions, which take about a quarter of a second.
+/// The initial number of instructions between snapshots, which take about a quarter of a second to
+/// execute.
 const SNAPSHOT_INTERVAL: u64 = 100_000_000;
-/// The most moments that are kept. With more, every second one is given up.
+/// The limit on snapshots. Beyond it, every second one is dropped and the interval doubles.
 const MAX_SNAPSHOTS: usize = 256;
 
-/// How long a world that was changed goes on at most, in nanoseconds of virtual time.
+/// How far a search for a breakpoint runs in a diversion, in virtual time.
 const MAX_DIVERSION_NS: u64 = 10_000_000_000;
 
-/// How long the parts of a run are of which it is known whether something was written in them, in nanoseconds
-/// of virtual time.
+/// The length of the segments in which a search for a write first checks whether the watched pages
+/// were written at all.
 const SCAN_SEGMENT_NS: u64 = 20_000_000;
-/// After how long it is looked whether something has come there, in nanoseconds of virtual time.
+/// How often a search in a diversion polls for hits, in virtual time.
 const POLL_NS: u64 = 1_000_000;
 
-/// Moments of a run, in their order, the first of which is power-on.
+/// The periodic snapshots of a run, in time order. The first is at power-on.
 struct TimelineSnapshots<'a> {
     all: Vec<RunSnapshot<'a>>,
     interval: u64,
-    /// How many instructions there were when the last one was saved.
+    /// The world's instruction count at the last snapshot.
     last_retired: u64,
     capacity: usize,
-    /// How much memory this process may take, in bytes.
+    /// The resident memory above which the number of snapshots stops growing, in bytes.
     memory: u64,
 }
 
@@ -50,10 +52,10 @@ impl<'a> TimelineSnapshots<'a> {
         }
     }
 
-    /// Saves the present moment, if it is time for that.
+    /// Takes a snapshot if enough instructions have been executed since the last one.
     fn take_if_due(&mut self, simulation: &mut Simulation<'a>) -> Result<(), RunError> {
         let retired = simulation.world.retired();
-        // Nodes that are switched off take their count with them.
+        // The total can decrease, because a node that is powered off no longer counts.
         let since = retired.abs_diff(self.last_retired);
         if !self.all.is_empty() && since < self.interval {
             return Ok(());
@@ -61,7 +63,8 @@ impl<'a> TimelineSnapshots<'a> {
         self.last_retired = retired;
         self.all.push(simulation.snapshot_without_logs()?);
         if resident_bytes() > self.memory {
-            // Memory that is free again stays with the process, so that moments are counted from now on.
+            // Freed memory stays resident, so limit the number of snapshots from now on instead of
+            // their size.
             self.capacity = self.capacity.min(self.all.len() - 1).max(2);
         }
         if self.all.len() > self.capacity {
@@ -76,7 +79,7 @@ impl<'a> TimelineSnapshots<'a> {
         Ok(())
     }
 
-    /// The last one that is not behind `ns`.
+    /// The latest snapshot at or before `ns`.
     fn at_or_before(&self, ns: u64) -> &RunSnapshot<'a> {
         let after = self
             .all
@@ -89,38 +92,39 @@ fn snapshot_time(snapshot: &RunSnapshot<'_>) -> u64 {
     snapshot.world.time().as_nanos()
 }
 
-/// See the module. Times are nanoseconds of virtual time since power-on.
+/// A finished run that can be inspected at any virtual time. Times are nanoseconds since power-on.
 pub struct ReplayTimeline<'a> {
     simulation: Simulation<'a>,
     snapshots: TimelineSnapshots<'a>,
-    /// When windows began; the last one is the end of the run.
+    /// The start time of each window. The last entry is the end of the run.
     windows: Vec<u64>,
-    /// The beginning of the present window, if the present moment lies within it.
+    /// A snapshot of the current window's start, if the current time is inside the window.
     window_start: Option<RunSnapshot<'a>>,
     diversion: Option<Diversion<'a>>,
-    /// The present moment as it was before somebody looked at a machine.
+    /// A snapshot from before [`Self::inspect`], which is restored before the next operation.
     before_inspection: Option<RunSnapshot<'a>>,
 }
 
-/// A part of the run that has to be looked at closely.
+/// A segment of the run that must be re-executed with breakpoints enabled.
 struct ScanSegment<'a> {
     start: RunSnapshot<'a>,
     end_ns: u64,
 }
 
-/// A world that somebody has changed, and that goes on without the run.
+/// A modified copy of the world, which runs without the controller and so without faults.
 struct Diversion<'a> {
-    /// The moment of the run that was left.
+    /// The time at which the diversion left the run.
     origin_ns: u64,
-    /// The world as it was after the last change.
+    /// A snapshot taken after the last modification.
     changed: RunSnapshot<'a>,
 }
 
 impl<'a> ReplayTimeline<'a> {
-    /// Runs a run to its end, and tells what it came to. The present moment is then power-on.
+    /// Executes a run to its end, and returns its timeline, positioned at power-on, and its
+    /// outcome.
     ///
     /// # Errors
-    /// If the world fails.
+    /// Fails if the VMM fails.
     pub fn new(
         setup: RunSetup<'a>,
         observer: &mut dyn RunObserver,
@@ -155,35 +159,35 @@ impl<'a> ReplayTimeline<'a> {
         Ok((timeline, outcome))
     }
 
-    /// The present moment.
+    /// The current position.
     #[must_use]
     pub fn now_ns(&self) -> u64 {
         self.simulation.now()
     }
 
-    /// The last moment of the run.
+    /// The end of the run.
     #[must_use]
     pub fn end_ns(&self) -> u64 {
         self.windows.last().copied().unwrap_or(0)
     }
 
-    /// The world at the present moment.
+    /// The world at the current position.
     #[must_use]
     pub fn world(&self) -> &World {
         &self.simulation.world
     }
 
-    /// How many moments are saved.
+    /// The number of periodic snapshots held.
     #[must_use]
     pub fn snapshot_count(&self) -> usize {
         self.snapshots.all.len()
     }
 
-    /// Changes the world at the present moment. It goes on from there without the run, until that is
-    /// [returned](Self::return_to_run) to.
+    /// Modifies the world at the current position. This starts a diversion, which lasts until
+    /// [`Self::return_to_run`].
     ///
     /// # Errors
-    /// If the world fails.
+    /// Fails if the VMM fails.
     pub fn divert<R>(
         &mut self,
         work: impl FnOnce(&mut World) -> Result<R, WorldError>,
@@ -202,16 +206,16 @@ impl<'a> ReplayTimeline<'a> {
         Ok(done?)
     }
 
-    /// Whether the present world is one that was changed.
+    /// Whether a diversion is active.
     #[must_use]
     pub fn is_diverted(&self) -> bool {
         self.diversion.is_some()
     }
 
-    /// Gives up what was changed, and goes back to the moment of the run at which it was.
+    /// Discards the diversion, and returns to the time at which it left the run.
     ///
     /// # Errors
-    /// If the world fails.
+    /// Fails if the VMM fails.
     pub fn return_to_run(&mut self) -> Result<(), RunError> {
         match self.diversion.take() {
             Some(diversion) => self.go_from_snapshot(diversion.origin_ns),
@@ -219,13 +223,13 @@ impl<'a> ReplayTimeline<'a> {
         }
     }
 
-    /// Has a changed world go on to a moment, or back to where it was changed if that comes later.
+    /// Seeks within a diversion, but not to before its last modification.
     fn go_in_diversion(&mut self, changed: &RunSnapshot<'a>, to_ns: u64) -> Result<(), RunError> {
         self.simulation.restore(changed, None)?;
         self.step_world(to_ns)
     }
 
-    /// Goes to a moment from a saved one before it.
+    /// Seeks by restoring a periodic snapshot, regardless of the current state.
     fn go_from_snapshot(&mut self, to_ns: u64) -> Result<(), RunError> {
         (self.window_start, self.before_inspection) = (None, None);
         self.simulation
@@ -233,11 +237,11 @@ impl<'a> ReplayTimeline<'a> {
         self.go_to(to_ns)
     }
 
-    /// Goes to a moment, or to the end if that comes before. A world that was changed goes there without the
-    /// run, and not further back than to its last change.
+    /// Seeks to `to_ns`, or to the end of the run if that is earlier. In a diversion, the world
+    /// runs without the controller, and cannot go back beyond its last modification.
     ///
     /// # Errors
-    /// If the world fails.
+    /// Fails if the VMM fails.
     pub fn go_to(&mut self, to_ns: u64) -> Result<(), RunError> {
         self.undo_inspection()?;
         if let Some(diversion) = self.diversion.take() {
@@ -252,7 +256,7 @@ impl<'a> ReplayTimeline<'a> {
             .windows
             .partition_point(|window| *window <= self.now_ns());
         if self.window_start.is_some() && here == begun && self.now_ns() <= to {
-            // Where steps end makes no difference to a world.
+            // Splitting a window into several steps does not affect the world.
             return self.step_world(to);
         }
         if let Some(began) = self.window_start.take() {
@@ -268,7 +272,7 @@ impl<'a> ReplayTimeline<'a> {
         assert_eq!(
             self.now_ns(),
             window,
-            "a run has the same windows each time"
+            "a replay must have the same window boundaries as the first run"
         );
         if to > window {
             self.window_start = Some(self.simulation.snapshot_without_logs()?);
@@ -278,7 +282,7 @@ impl<'a> ReplayTimeline<'a> {
         Ok(())
     }
 
-    /// Has the world go on within a window.
+    /// Runs the world to `to` without the controller.
     fn step_world(&mut self, to: u64) -> Result<(), RunError> {
         while self.now_ns() < to {
             self.simulation.world.step(VirtTime(to))?;
@@ -286,12 +290,12 @@ impl<'a> ReplayTimeline<'a> {
         Ok(())
     }
 
-    /// When a node does something that is waited for: the next time after now, or the last time before. None
-    /// if it never does, or if `goes_on` says no, which is asked again and again. The present moment stays
-    /// what it is.
+    /// Finds a node's next breakpoint or watchpoint hit after the current position or, unless
+    /// `forward`, the last one before it. Returns `None` if there is none, or if `keep_going`,
+    /// which is polled, returns `false`. The position does not change.
     ///
     /// # Errors
-    /// If the world fails, or the node's engine can't wait.
+    /// Fails if the VMM fails, or if the node's engine does not support breakpoints.
     pub fn find_hit(
         &mut self,
         node: usize,
@@ -310,7 +314,7 @@ impl<'a> ReplayTimeline<'a> {
             true => self.find_next_hit(node, breakpoints, keep_going)?,
             false => self.find_previous_hit(node, breakpoints, keep_going)?,
         };
-        // What waited is gone when the world is put back.
+        // Restoring a snapshot also removes the breakpoints.
         self.go_from_snapshot(now)?;
         Ok(found)
     }
@@ -325,7 +329,7 @@ impl<'a> ReplayTimeline<'a> {
         let end = VirtTime(world.now().as_nanos().saturating_add(MAX_DIVERSION_NS));
         while world.now() < end && keep_going() {
             world.watch(node, breakpoints)?;
-            // What comes after it is executed for nothing.
+            // Use short steps, because everything executed after the first hit is wasted.
             world.step(end.min(world.now().after(POLL_NS)))?;
             if let Some(hit) = world.take_hits(node).into_iter().next() {
                 return Ok(Some(hit));
@@ -350,7 +354,7 @@ impl<'a> ReplayTimeline<'a> {
                     self.simulation.restore(&segment.start, None)?;
                     segment.end_ns
                 }
-                // Nothing is written where it would have to be.
+                // The watched pages were not written in this segment.
                 None if breakpoints.what.is_write_only() => continue,
                 None => self.now_ns() + 1,
             };
@@ -407,11 +411,11 @@ impl<'a> ReplayTimeline<'a> {
         Ok(None)
     }
 
-    /// The frame that arrives next after now, or the last one that did before. None if there is none. The
-    /// present moment stays what it is.
+    /// Finds the next frame that arrives after the current position or, unless `forward`, the last
+    /// one before it. This ends any diversion, but does not otherwise change the position.
     ///
     /// # Errors
-    /// If the world fails.
+    /// Fails if the VMM fails.
     pub fn find_arrival(&mut self, forward: bool) -> Result<Option<InFlightInfo>, RunError> {
         self.return_to_run()?;
         self.undo_inspection()?;
@@ -424,7 +428,8 @@ impl<'a> ReplayTimeline<'a> {
         Ok(found)
     }
 
-    /// A frame that is sent in a window arrives behind its end, so that each is seen between two windows.
+    /// A frame always arrives after the window in which it was sent, so polling at window
+    /// boundaries sees every frame.
     fn next_arrival(&mut self, now: u64) -> Result<Option<InFlightInfo>, RunError> {
         if let Some(began) = self.window_start.take() {
             self.simulation.restore(&began, None)?;
@@ -474,9 +479,9 @@ impl<'a> ReplayTimeline<'a> {
         Ok(None)
     }
 
-    /// Goes on for a while, at most to `until`. If a node may have written there where somebody waits for
-    /// that, what was gone through has to be looked at closely. None if not, or if it is waited for something
-    /// else.
+    /// Runs one segment at full speed, at most to `until`, and returns it if the node may have
+    /// written to a watched address. Returns `None` at once unless `breakpoints` consists only of
+    /// write watchpoints.
     fn scan_segment(
         &mut self,
         node: usize,
@@ -506,14 +511,14 @@ impl<'a> ReplayTimeline<'a> {
         }))
     }
 
-    /// Goes on by a window.
+    /// Runs one window.
     fn step_window(&mut self) -> Result<(), RunError> {
         let end = self.simulation.step(&mut NoopObserver)?;
-        assert_eq!(end, None, "the run went on from here");
+        assert_eq!(end, None, "the replay ended earlier than the first run");
         Ok(())
     }
 
-    /// Goes on by a window, and tells what of what is waited for has come in it.
+    /// Runs one window with `breakpoints` set, and returns their hits.
     fn step_window_for_hits(
         &mut self,
         node: usize,
@@ -524,10 +529,10 @@ impl<'a> ReplayTimeline<'a> {
         Ok(self.simulation.world.take_hits(node))
     }
 
-    /// Does something with the world at the present moment, and goes back to it.
+    /// Calls `work` on the world at the current position, then restores the world.
     ///
     /// # Errors
-    /// If the world fails.
+    /// Fails if the VMM fails.
     pub fn with_scratch_world<R>(
         &mut self,
         work: impl FnOnce(&mut World) -> Result<R, WorldError>,
@@ -539,11 +544,11 @@ impl<'a> ReplayTimeline<'a> {
         Ok(done?)
     }
 
-    /// Looks at the machine of a node; none if it is off. What that leaves is removed before anything else is
-    /// done, so that looking again and again costs nothing.
+    /// Calls `inspect` on a node's machine, or returns `None` if the node is off. Any side effects
+    /// are undone only before the next other operation, so repeated inspections are cheap.
     ///
     /// # Errors
-    /// If the world fails.
+    /// Fails if the VMM fails.
     pub fn inspect<R>(
         &mut self,
         node: usize,
@@ -562,10 +567,11 @@ impl<'a> ReplayTimeline<'a> {
         }
     }
 
-    /// The state at the present moment, by its parts. It does not depend on the way here.
+    /// The state hash at the current position, with its components. It does not depend on the seeks
+    /// that led here.
     ///
     /// # Errors
-    /// If an engine failed.
+    /// Fails if an engine fails.
     pub fn state_hash(&mut self) -> Result<StateHash, RunError> {
         self.with_scratch_world(World::state_hash)
     }

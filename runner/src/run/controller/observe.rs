@@ -19,7 +19,7 @@ use crate::run::excerpt::LogExcerpt;
 use crate::run::injector::GuestActivity;
 
 impl RunController<'_> {
-    /// Takes notice of what the world did.
+    /// Dispatches one event of the world.
     pub(super) fn on_world_event(&mut self, event: WorldEvent) {
         let time = event.time.as_nanos();
         let Some(node) = event.node else {
@@ -43,7 +43,7 @@ impl RunController<'_> {
         }
     }
 
-    /// Takes notice of what a machine gave out.
+    /// Dispatches one output of a node's machine.
     fn on_machine_event(&mut self, time: u64, node: usize, event: MachineEvent) {
         match event {
             MachineEvent::Console(bytes) => self.on_console_output(time, node, bytes),
@@ -81,7 +81,7 @@ impl RunController<'_> {
         self.emit(time, Some(node), None, ObservationKind::Console(bytes));
     }
 
-    /// Lets patterns see the unfinished lines that rest.
+    /// Matches patterns against incomplete console lines that have been idle long enough.
     pub(super) fn flush_idle_lines(&mut self) {
         let now = self.now_ns;
         for node in 0..self.console_readers.len() {
@@ -89,7 +89,7 @@ impl RunController<'_> {
         }
     }
 
-    /// Takes the lines that a node's console hands out at `time`.
+    /// Calls `produce` on a node's console reader, and handles the lines that it yields.
     pub(super) fn with_console_lines(
         &mut self,
         time: u64,
@@ -103,7 +103,7 @@ impl RunController<'_> {
         self.console_readers[node] = console;
     }
 
-    /// A console shows a line, or as much of it as there is.
+    /// Handles a console line, which may be incomplete.
     fn on_console_line(&mut self, time: u64, node: usize, line: &ConsoleLine<'_>) {
         self.lifecycles[node].on_console_line(line.text);
         self.lost.console_line(node, line);
@@ -177,7 +177,7 @@ impl RunController<'_> {
                     }
                     self.readiness.on_event(node, name)
                 }
-                // Programs can send what init sends, though not in its place.
+                // Any program can send init's messages, so accept them only from PID 1.
                 ObservationKind::Init(report) if pid == Some(INIT_PID) => {
                     self.on_init_report(node, report);
                     self.startup.on_init_report(node, time, report);
@@ -192,7 +192,7 @@ impl RunController<'_> {
         }
     }
 
-    /// A node reports input of a program that it could not pass on, or not yet.
+    /// Handles init's report about program output that it could not forward, or not yet.
     fn on_input_status(&mut self, time: u64, node: usize, details: &serde_json::Value) {
         match InputStatus::deserialize(details) {
             Ok(status) => {
@@ -204,15 +204,15 @@ impl RunController<'_> {
         }
     }
 
-    /// Lets the director know what a node's init says.
+    /// Forwards a report of a node's init to the fault injector.
     fn on_init_report(&mut self, node: usize, report: &InitObservation) {
-        // Whatever follows is done at the present moment, and lasts from then.
+        // Use the current time, not the event's: any resulting fault starts now.
         let since = self.since_ready();
         match report {
             InitObservation::Stage(name) if name == "mounted" => {
                 self.injector.on_disks_mounted(node)
             }
-            // From then on it carries out commands.
+            // From this stage on, init accepts requests.
             InitObservation::Stage(name) if name == "workloads" => {
                 self.injector.on_init_listening(since, node)
             }
@@ -235,7 +235,8 @@ impl RunController<'_> {
         let change = match stop {
             MachineStop::Reached => return,
             MachineStop::PowerOff => NodeChange::Exited,
-            // Guests are started with `panic=-1`, so a panic ends in a reset. Such a node stays down.
+            // Guests boot with `panic=-1`, so a kernel panic ends in a reset. Such a node stays
+            // down.
             MachineStop::Reset if self.lifecycles[node].panicked() => NodeChange::Panicked {
                 detail: stop.to_string(),
             },
@@ -267,7 +268,7 @@ impl RunController<'_> {
         self.emit(time, Some(node), None, ObservationKind::Node(change));
     }
 
-    /// Shows something to the record and to the judges.
+    /// Numbers an observation and passes it to the event log and the checkers.
     pub(super) fn emit(
         &mut self,
         time: u64,
@@ -278,7 +279,8 @@ impl RunController<'_> {
         let previous = std::mem::replace(&mut self.last_emit_ns, time);
         debug_assert!(
             previous <= time && time <= self.now_ns,
-            "{kind:?} at {time} is told behind what happened at {previous}, at {}",
+            "{kind:?} at {time} ns is out of order: the previous observation was at {previous} \
+             ns, and now is {} ns",
             self.now_ns
         );
         self.seq += 1;
@@ -299,7 +301,7 @@ impl RunController<'_> {
         self.note_failure(failed);
     }
 
-    /// Notes whether a property has failed, and keeps what led to the first failure in the logs.
+    /// Records the first failure of a property, and protects the log entries that led to it.
     pub(super) fn note_failure(&mut self, failed: bool) {
         if failed && !self.failed {
             self.failed = true;

@@ -1,4 +1,5 @@
-//! A copy of a mind goes on as the mind does.
+//! Tests that a cloned controller behaves exactly like the original, and that it rejects
+//! out-of-order events.
 
 use chaosrun_protocol::{
     Assertion, Envelope, InitReport as Report, Kind, Message, OpKind, Operation, Site, Value,
@@ -16,12 +17,12 @@ use crate::scenario::load_text;
 use crate::scenario::source::ScenarioSyntax;
 
 const MS: u64 = 1_000_000;
-/// The most virtual time between two looks at the toy world.
+/// The longest window of the fake world.
 const STEP: u64 = 100 * MS;
-/// The number of the program of each node.
+/// The process ID of the program on each node.
 const PROGRAM: u32 = 70;
 
-/// A property of each kind, and faults with each kind of trigger.
+/// A scenario with every kind of property and every kind of fault trigger.
 const SCENARIO: &str = r#"scenario "m" schema=1 {
     guest "app" binary="app"
     network "lan"
@@ -68,15 +69,15 @@ fn plan() -> Plan {
     plans.remove(0).plan
 }
 
-/// What a world did up to a moment.
+/// The end time and the events of one window.
 type FakeBatch = (u64, Vec<WorldEvent>);
 
-/// Three nodes without machines: what they say is drawn.
+/// A world of three nodes without machines, which produce random events.
 struct FakeWorld {
     stream: Stream,
     now: u64,
     up: [bool; 3],
-    /// What the clients of each node have begun and not ended.
+    /// The pending history operation of each node's client.
     open: [Option<Operation>; 3],
     count: u64,
     events: Vec<WorldEvent>,
@@ -144,7 +145,7 @@ impl FakeWorld {
         }
     }
 
-    /// Lets time come to `now`.
+    /// Generates the events of a window that ends at `now`.
     fn advance(&mut self, now: u64) -> FakeBatch {
         let begin = self.now;
         for node in (0..3).filter(|node| self.up[*node]).collect::<Vec<usize>>() {
@@ -214,7 +215,7 @@ impl FakeWorld {
         self.send(node, PROGRAM, Message::Assert(assertion));
     }
 
-    /// Begins an operation, or ends the one that was begun.
+    /// Invokes a history operation, or completes the pending one.
     fn operate(&mut self, node: usize) {
         let count = self.count;
         let operation = match self.open[node].take() {
@@ -243,7 +244,7 @@ impl FakeWorld {
     }
 }
 
-/// What a mind says at a moment: what is to be done, when it wants to look next, and whether the run is over.
+/// The controller's response to a window: commands, next deadline and reason to end.
 type ControllerResponse = (Vec<WorldCommand>, Option<u64>, Option<RunEndReason>);
 
 fn deliver(controller: &mut RunController<'_>, (now, events): &FakeBatch) -> ControllerResponse {
@@ -257,7 +258,7 @@ fn deliver(controller: &mut RunController<'_>, (now, events): &FakeBatch) -> Con
     )
 }
 
-/// All that the toy world shows of a run.
+/// Runs a controller against the fake world, and returns the events of every window.
 fn recorded_run(plan: &Plan) -> Vec<FakeBatch> {
     let mut controller = RunController::new(plan, &Tape::new(3));
     let mut world = FakeWorld::new();
@@ -274,8 +275,8 @@ fn recorded_run(plan: &Plan) -> Vec<FakeBatch> {
     }
 }
 
-/// Shows a mind the rest of a run. Returns what it said, the bytes of the report, the events and the
-/// consoles.
+/// Delivers the remaining windows to a controller. Returns its responses, the report as JSON, and
+/// the outcome.
 fn finish_run(
     mut controller: RunController<'_>,
     rest: &[FakeBatch],
@@ -297,7 +298,7 @@ fn finish_run(
     };
     let report = build_report(plan, &PlanOrigins::default(), &outcome, &context);
     let document = ReportDocument::new("0", vec![report]);
-    let json = serde_json::to_string(&document).expect("a report can be written");
+    let json = serde_json::to_string(&document).expect("a report serializes");
     (responses, json, outcome)
 }
 
@@ -307,7 +308,7 @@ fn a_clone_taken_mid_run_produces_the_same_verdicts_and_report() {
     let run = recorded_run(&plan);
     let begin = RunController::new(&plan, &Tape::new(3));
     let (whole, report, outcome) = finish_run(begin.clone(), &run);
-    // The run must have something to lose.
+    // The comparison is meaningful only if the run has varied verdicts, faults and reboots.
     for verdict in [Verdict::Pass, Verdict::Fail] {
         let judgements = outcome.judgements.iter();
         let count = judgements.filter(|j| j.verdict == verdict).count();
@@ -318,7 +319,8 @@ fn a_clone_taken_mid_run_produces_the_same_verdicts_and_report() {
     let mut controller = begin;
     for (cut, batch) in run.iter().enumerate() {
         if cut % 9 == 5 {
-            // The first goes on before the second is shown anything, so that nothing may be shared.
+            // The first clone finishes before the second starts, which would expose any shared
+            // state.
             let (first, second) = (controller.clone(), controller.clone());
             for copy in [first, second] {
                 let (responses, bytes, other) = finish_run(copy, &run[cut..]);
@@ -332,14 +334,14 @@ fn a_clone_taken_mid_run_produces_the_same_verdicts_and_report() {
     }
 }
 
-/// A mind to which five milliseconds have passed.
+/// A controller at 5 ms of virtual time.
 fn at_five(plan: &Plan) -> RunController<'_> {
     let mut controller = RunController::new(plan, &Tape::new(3));
     controller.advance(5 * MS, Vec::new());
     controller
 }
 
-/// Something that happened at these moments, in milliseconds.
+/// Console events at these times, in milliseconds.
 fn events(at: &[u64]) -> Vec<WorldEvent> {
     let event = |ms: &u64| WorldEvent {
         time: VirtTime(ms * MS),
@@ -365,21 +367,21 @@ fn time_does_not_go_back() {
 }
 
 #[test]
-#[should_panic(expected = "events that did not happen between")]
+#[should_panic(expected = "outside the window")]
 fn events_from_the_past_are_rejected() {
     let plan = plan();
     at_five(&plan).advance(9 * MS, events(&[4]));
 }
 
 #[test]
-#[should_panic(expected = "events that did not happen between")]
+#[should_panic(expected = "outside the window")]
 fn events_from_the_future_are_rejected() {
     let plan = plan();
     at_five(&plan).advance(9 * MS, events(&[10]));
 }
 
 #[test]
-#[should_panic(expected = "not in this order")]
+#[should_panic(expected = "events are unsorted")]
 fn unsorted_events_are_rejected() {
     let plan = plan();
     at_five(&plan).advance(9 * MS, events(&[7, 6]));

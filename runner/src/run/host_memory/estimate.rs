@@ -1,8 +1,8 @@
-//! How much memory runs need, estimated before they start.
+//! Estimates of the host memory that runs need, made before they start.
 //!
-//! Guest RAM is mapped lazily and shared between nodes that boot the same image, so its size says little
-//! about what a run will touch. A run is therefore refused only if its minimum does not fit, while the number
-//! of concurrent runs follows from a typical need.
+//! Guest RAM is mapped lazily and shared between nodes that boot the same image, so its size says
+//! little about what a run will touch. A run is therefore refused only if its minimum does not fit,
+//! while the number of concurrent runs follows from typical usage.
 
 use miette::Diagnostic;
 use thiserror::Error;
@@ -11,14 +11,14 @@ use super::limits::{self, LimitSource, MEMORY_VARIABLE, MemoryLimit};
 use super::{approximately, notify};
 use crate::plan::Plan;
 
-/// What a run needs besides its nodes, in bytes.
+/// The memory that a run needs in addition to its nodes.
 const RUN_BYTES: u64 = 32 << 20;
-/// What a machine needs besides its RAM, at least, in bytes.
+/// The minimum that a machine needs in addition to its RAM.
 const MACHINE_BYTES: u64 = 1 << 20;
-/// What a small Linux node typically adds to a run, in bytes.
+/// The memory that a small Linux node typically adds to a run.
 const TYPICAL_NODE_BYTES: u64 = 48 << 20;
 
-/// Why machines are not started.
+/// An error from the memory check that precedes a run.
 #[derive(Debug, Error, Diagnostic)]
 pub(crate) enum MemoryRefused {
     #[error(
@@ -49,18 +49,19 @@ pub(crate) enum MemoryRefused {
     Variable(String),
 }
 
-/// Refuses machines with these sizes of RAM if they cannot fit. `subject` names them in the error, and
-/// `runs_linux` is given an index into `ram`.
+/// Checks that machines with these RAM sizes can fit into the host's memory. `subject` names them
+/// in the error, and `runs_linux` receives an index into `ram`.
 ///
 /// # Errors
-/// They need more than one of the limits leaves, or [`MEMORY_VARIABLE`] is invalid.
+/// Fails if they need more than a limit leaves free, or if [`MEMORY_VARIABLE`] is invalid.
 pub(crate) fn check_memory(
     subject: &str,
     ram: &[u64],
     runs_linux: impl Fn(usize) -> bool,
 ) -> Result<(), MemoryRefused> {
     limits::configured().map_err(MemoryRefused::Variable)?;
-    // Recognising a kernel means searching it, so ask as rarely as possible.
+    // Recognizing a Linux kernel means scanning its image, so call `runs_linux` as rarely as
+    // possible.
     let larger = |largest, (index, &bytes)| match bytes > largest && runs_linux(index) {
         true => bytes,
         false => largest,
@@ -82,7 +83,7 @@ pub(crate) fn check_memory(
     Ok(())
 }
 
-/// The least that one run needs under a limit, in bytes.
+/// The minimum that one run needs under a limit of this kind, in bytes.
 fn minimum(ram: &[u64], largest_linux: u64, source: LimitSource) -> u64 {
     // Each machine keeps a 16-byte hash of every page.
     let machines = sum(ram, |bytes| MACHINE_BYTES + bytes / 256);
@@ -125,7 +126,8 @@ pub(crate) fn concurrent_runs(plan: &Plan, wanted: usize) -> usize {
 fn runs_within(ram: &[u64], limit: MemoryLimit) -> usize {
     let largest = ram.iter().copied().max().unwrap_or(0);
     let (shared, nodes) = match limit.source.counts_mappings() {
-        // The boot's snapshot is mapped once more, and the JIT takes an eighth of the addresses.
+        // The boot snapshot is mapped once more, and the JIT reserves an eighth of the address
+        // space.
         true => (
             largest.saturating_add((limit.total / 8).min(2 << 30)),
             sum(ram, |bytes| bytes.saturating_add(TYPICAL_NODE_BYTES)),

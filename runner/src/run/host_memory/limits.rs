@@ -1,4 +1,5 @@
-//! The limits on the memory of this process, and how much is left under each.
+//! Discovery of the limits on this process's memory (host, cgroups, `ulimit`), and of how much is
+//! free under each.
 
 use std::fmt;
 use std::path::Path;
@@ -10,7 +11,7 @@ use crate::scenario::scalar;
 /// The environment variable that replaces what the host and its control groups report.
 pub(super) const MEMORY_VARIABLE: &str = "CHAOSRUN_MEMORY";
 
-/// What sets a limit.
+/// The origin of a memory limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LimitSource {
     /// The host's memory and swap.
@@ -44,7 +45,7 @@ impl fmt::Display for LimitSource {
     }
 }
 
-/// A limit, in bytes.
+/// A memory limit and the amount free under it, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct MemoryLimit {
     pub source: LimitSource,
@@ -70,7 +71,7 @@ pub(super) fn limits() -> Vec<MemoryLimit> {
     limits
 }
 
-/// The limits on touched memory. Exceeding one gets the process killed.
+/// The limits on resident memory. The kernel kills a process that exceeds one.
 pub(super) fn resident_limits() -> Vec<MemoryLimit> {
     match configured() {
         Ok(Some(total)) => vec![MemoryLimit::with_usage(
@@ -82,7 +83,7 @@ pub(super) fn resident_limits() -> Vec<MemoryLimit> {
     }
 }
 
-/// The limits on mappings. Exceeding one makes a call fail.
+/// The limits on mapped memory. Exceeding one makes an allocation fail.
 pub(super) fn mapping_limits() -> Vec<MemoryLimit> {
     let limit = |(source, resource, usage)| {
         let total = getrlimit(resource).current?;
@@ -100,7 +101,7 @@ pub(super) fn mapping_limits() -> Vec<MemoryLimit> {
 /// The size in [`MEMORY_VARIABLE`], if it is set.
 ///
 /// # Errors
-/// It is not a size; the error is its text.
+/// Returns the variable's value if it is not a size.
 pub(super) fn configured() -> Result<Option<u64>, String> {
     let value = std::env::var_os(MEMORY_VARIABLE).filter(|value| !value.is_empty());
     let text = value.map(|value| value.to_string_lossy().into_owned());
@@ -108,7 +109,7 @@ pub(super) fn configured() -> Result<Option<u64>, String> {
         .transpose()
 }
 
-/// The names that one version of control groups uses.
+/// The file names of one version of the cgroup interface.
 struct CgroupFiles {
     mount: &'static str,
     limit: &'static str,

@@ -1,7 +1,8 @@
-//! Notices that memory is running out while there is still enough to write reports.
+//! The memory monitor, which detects a shortage while enough memory is left to write reports.
 //!
-//! The kernel kills a process that exceeds a limit on resident memory, so a thread polls those limits.
-//! Limits on mappings make allocations fail instead, which the [allocator](crate::allocator) notices.
+//! The kernel kills a process that exceeds a limit on resident memory, so a thread polls those
+//! limits. Limits on mappings make allocations fail instead, which the
+//! [allocator](crate::allocator) detects.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,15 +12,15 @@ use super::limits::{self, MemoryLimit};
 use super::{approximately, resident_bytes};
 use crate::allocator;
 
-/// The start of every reason for stopping that is a lack of memory.
+/// The prefix of every stop reason that is caused by a memory shortage.
 pub(crate) const OUT_OF_MEMORY: &str = "out of memory";
 
-/// How the monitor reaches the user.
+/// The callbacks through which the monitor prints messages and exits.
 #[derive(Clone, Copy)]
 pub(crate) struct MonitorHooks {
     /// Prints a line.
     pub print: fn(&str),
-    /// Ends the process because the host cannot run it.
+    /// Exits the process with the code for "the host cannot run it".
     pub exit: fn() -> !,
 }
 
@@ -27,7 +28,8 @@ static HOOKS: OnceLock<MonitorHooks> = OnceLock::new();
 /// Whether the last poll found memory low.
 static LOW: AtomicBool = AtomicBool::new(false);
 
-/// Starts monitoring, unless that has happened already. Without it, [`shortage`] never reports one.
+/// Starts the monitor thread, unless it is already running. Without it, [`shortage`] never reports
+/// a shortage.
 pub(crate) fn start_monitor(hooks: MonitorHooks) {
     if HOOKS.set(hooks).is_ok() {
         // Without the reserve or the thread, runs still work; they only end less gracefully.
@@ -44,14 +46,14 @@ pub(crate) fn notify(line: &str) {
     }
 }
 
-/// The reason for which runs have to stop now, if memory is running out. Cheap while it is not.
+/// The reason why runs must stop now, if memory is running out. The call is cheap otherwise.
 pub(crate) fn shortage() -> Option<String> {
     let exhausted = if allocator::reserve_is_spent() && !allocator::renew_reserve() {
         limits::mapping_limits()
             .into_iter()
             .min_by_key(|limit| limit.free)
     } else if LOW.load(Ordering::Relaxed) {
-        // A run that has just ended may have made room.
+        // A run that has just ended may have freed memory.
         allocator::release_unused();
         let low = limits::resident_limits().into_iter().find(is_low);
         LOW.store(low.is_some(), Ordering::Relaxed);
@@ -62,7 +64,7 @@ pub(crate) fn shortage() -> Option<String> {
     exhausted.map(describe)
 }
 
-/// Whether the reason for which a run or a search stopped is a [`shortage`].
+/// Whether a stop reason came from [`shortage`].
 pub(crate) fn is_shortage(reason: &str) -> bool {
     reason.starts_with(OUT_OF_MEMORY)
 }
@@ -93,7 +95,8 @@ fn poll(hooks: MonitorHooks) {
         let low = limits.iter().find(|limit| is_low(limit));
         LOW.store(low.is_some(), Ordering::Relaxed);
         resident_when_low = low.map(|_| resident_when_low.unwrap_or_else(resident_bytes));
-        // Work that cannot be stopped, such as a boot, has used up the margin: the kernel would be next.
+        // Work that cannot be stopped, such as a boot, has used up the margin. Exit before the OOM
+        // killer acts.
         if let (Some(limit), Some(before)) = (low, resident_when_low)
             && limit.free < margin(limit) / 8
             && resident_bytes() > before + margin(limit) / 2

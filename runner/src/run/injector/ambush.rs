@@ -1,10 +1,13 @@
-//! Ambushes: crashes that wait for the worst moment.
+//! Ambushes: crashes that are triggered by guest activity instead of a random time.
 //!
-//! A node is vulnerable for milliseconds: while a write is not flushed, and when it has just promised or
-//! decided something. Drawn moments hardly ever lie there. Where the tape asks for ambushes, a crash whose
-//! moment was drawn, and could have been this one, happens to the node that gives such a cue. So, as in
-//! storms, nothing happens that the plan does not allow. (Crashes at I/O: Gao and others, CrashFuzz, 2023; at
-//! changes of a cluster's roles: Lu and others, CrashTuner, 2019.)
+//! A node is vulnerable for only milliseconds: while a write is unflushed, or just after it has
+//! promised or decided something. Random times rarely fall into those intervals. When the tape
+//! enables ambushes, the injector takes a crash that is scheduled for a random later time, and
+//! injects it into the node that shows such activity. It does so only if the plan would have
+//! allowed the crash at this time, so, like a storm, an ambush never exceeds the plan.
+//!
+//! Crashes at I/O follow CrashFuzz (Gao et al., 2023); crashes at role changes follow CrashTuner
+//! (Lu et al., 2019).
 
 use super::FaultInjector;
 use super::budget::FaultCost;
@@ -12,44 +15,50 @@ use super::queue::ScheduledEvent;
 use crate::plan::fault::{FaultEffect, FaultSpec};
 use crate::scenario::vocab::{FaultKind, NodeKind, ProcessKind};
 
-/// The stream of all that is drawn about ambushes.
+/// The stream of all random decisions about ambushes.
 const STREAM: &str = "storm/ambushes";
-/// The most crashes of an ambush. The first one makes the others recover, which gives cues for the next.
+/// The limit on crashes per ambush. The first crash starts a recovery, whose activity triggers the
+/// next ones.
 const MAX_CRASHES: u64 = 3;
-/// How long the first crash waits for its cue, in nanoseconds.
+/// How long the first crash waits for its trigger before it hits a random node.
 const TRIGGER_TIMEOUT_NS: u64 = 400_000_000;
-/// The time from one ambush to the next one, in nanoseconds.
+/// The range of the time between two ambushes.
 const INTERVAL_NS: (u64, u64) = (2_000_000_000, 6_000_000_000);
-/// What a node has not told for so long is as rare as can be, in nanoseconds.
+/// Activity that a node has not shown for this long counts as maximally rare.
 const RARE_NS: u64 = 1_000_000_000;
-/// The longest time from news to the crash, in nanoseconds: what a node does next may matter, too.
+/// The longest delay between rare activity and the crash. The delay lets the node's next steps
+/// matter too.
 const MAX_DELAY_NS: u64 = 4_000_000;
-/// The most looks at unflushed writes that are let pass, to learn which are large.
+/// The limit on samples of unflushed writes that are taken to learn what a large write is.
 const MAX_SAMPLES: u64 = 48;
-/// How many names of news are told apart. Guests could make up any number.
+/// The number of hash buckets for kinds of activity. It is fixed because guests can invent any
+/// number of names.
 const ACTIVITY_BUCKETS: usize = 251;
 
-/// What a crash waits for.
+/// The guest activity that an ambush waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum AmbushTrigger {
-    /// Unflushed writes, about as many bytes as the most that were seen in so many looks.
+    /// Unflushed writes of about `bytes`, which is the maximum seen while `samples` counts down to
+    /// zero.
     Writes { samples: u64, bytes: u64 },
-    /// An event, a published value or a line: the longer that node has not told the like, the likelier.
+    /// An SDK event, published value or console line. The longer the node has not produced a
+    /// similar one, the more likely it triggers the crash.
     RareActivity,
 }
 
-/// The ambushes of a run.
+/// The state of the current ambush.
 #[derive(Debug, Clone)]
 pub(super) struct AmbushState {
     trigger: Option<AmbushTrigger>,
-    /// How many crashes are to come.
+    /// How many more crashes this ambush may inject.
     crashes_left: u64,
-    /// The nodes that were hit and are left alone: one that starts tells so much that is rare that it would
-    /// take all crashes. None in an ambush that is after just that.
+    /// Nodes that were already crashed and are now exempt, because a restarting node produces so
+    /// much rare activity that it would attract every crash. `None` if this ambush allows crashes
+    /// during recovery.
     exempt: Option<Vec<usize>>,
-    /// Whom the fault hits that is being drawn.
+    /// The node that the fault being prepared must target.
     pub victim: Option<usize>,
-    /// When each kind of news was last told, by the hash of its node and name.
+    /// When each kind of activity was last seen, indexed by a hash of its node and name.
     last_seen_ns: [u64; ACTIVITY_BUCKETS],
 }
 
@@ -66,13 +75,13 @@ impl Default for AmbushState {
 }
 
 impl FaultInjector<'_> {
-    /// Whether it wants to be told of [unflushed](Self::on_unflushed) writes after each window.
+    /// Whether the caller must report [unflushed writes](Self::on_unflushed) after each window.
     #[must_use]
     pub fn awaits_writes(&self) -> bool {
         matches!(self.ambush.trigger, Some(AmbushTrigger::Writes { .. }))
     }
 
-    /// Tells that the disks of a node have so many bytes that are not flushed at the present moment `now`.
+    /// Reports that a node's disks hold `unflushed` bytes of unflushed writes at `now`.
     pub fn on_unflushed(&mut self, now: u64, node: usize, unflushed: u64) {
         let Some(AmbushTrigger::Writes {
             samples: looks,
@@ -84,16 +93,17 @@ impl FaultInjector<'_> {
         if *looks > 0 {
             (*looks, *bytes) = (*looks - 1, unflushed.max(*bytes));
         } else if unflushed < *bytes {
-            // So large a write may never come again.
+            // Lower the threshold gradually, because a write as large as the maximum may never
+            // recur.
             *bytes -= *bytes / MAX_SAMPLES;
         } else if !self.pending_crashes(now, node).is_empty() {
             self.schedule_ambush_crash(now, node);
         }
     }
 
-    /// Tells that a node has told something of this name by the present moment `now`.
+    /// Reports that a node has produced an event, published value or console line called `name`.
     pub fn on_activity(&mut self, now: u64, node: usize, name: &str) {
-        // Lines that differ in their numbers only are the same news.
+        // Lines that differ only in their numbers count as the same activity.
         let letters = name.bytes().filter(u8::is_ascii_alphabetic);
         let hash = letters.fold(node % ACTIVITY_BUCKETS, |hash, byte| {
             (hash * 31 + usize::from(byte)) % ACTIVITY_BUCKETS
@@ -115,7 +125,7 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// How many crashes an ambush could bring about that begins at `now`.
+    /// How many crashes an ambush that starts at `now` could inject.
     #[must_use]
     pub fn available_crashes(&self, now: u64) -> u64 {
         let of = |node| {
@@ -131,7 +141,7 @@ impl FaultInjector<'_> {
         (0..self.plan.nodes.len()).map(of).max().unwrap_or(0)
     }
 
-    /// Begins an ambush in place of the last one, if the tape asks for them.
+    /// Cancels the current ambush and arms a new one, if the tape enables ambushes.
     pub(super) fn arm_ambush(&mut self, now: u64) {
         self.queue.remove_where(|item| {
             matches!(
@@ -162,7 +172,8 @@ impl FaultInjector<'_> {
             .add(now.saturating_add(interval), ScheduledEvent::ArmAmbush);
     }
 
-    /// Waits for writes in so many of eight cases, where there are disks, and else for news.
+    /// Chooses the next trigger: unflushed writes with probability `writes`/8 if any node has a
+    /// disk, and otherwise rare activity.
     fn choose_ambush_trigger(&mut self, writes: u64) {
         let has_disks = self.plan.nodes.iter().any(|node| !node.disks.is_empty());
         let stream = self.stream(STREAM);
@@ -182,7 +193,7 @@ impl FaultInjector<'_> {
         self.queue.add(at, ScheduledEvent::AmbushCrash(node));
     }
 
-    /// Has a crash happen to a node now that was to come later.
+    /// Brings one scheduled crash forward to `at` and aims it at `node`.
     pub(super) fn inject_ambush_crash(&mut self, at: u64, node: usize) {
         let candidates = self.pending_crashes(at, node);
         if let Some(&item) =
@@ -203,15 +214,16 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// Whether the node that is being crashed is back as soon as it may be, while the others still count on
-    /// what it did. The first one of an ambush has to be missed.
+    /// Draws whether the node being crashed restarts as early as the plan allows, while its peers
+    /// still rely on its earlier state. This applies only from the second crash on: the peers must
+    /// notice the first one.
     pub(super) fn draw_fast_restart(&mut self) -> bool {
         self.ambush.victim.is_some()
             && self.ambush.crashes_left + 1 < MAX_CRASHES
             && self.stream(STREAM).below(2) == 0
     }
 
-    /// What on the agenda could crash a node at this moment.
+    /// The scheduled events that could crash `node` at time `at`.
     fn pending_crashes(&self, at: u64, node: usize) -> Vec<ScheduledEvent> {
         let faults = &self.plan.faults;
         let cost = FaultCost {
@@ -249,7 +261,7 @@ impl FaultInjector<'_> {
     }
 }
 
-/// Whether a fault of this kind ends programs without a warning.
+/// Whether a fault of this kind terminates programs without warning.
 #[must_use]
 pub fn is_crash(kind: FaultKind) -> bool {
     matches!(

@@ -1,25 +1,26 @@
-//! How much goes wrong at once, and whether more may.
+//! The fault budget, which limits how many faults, impaired nodes and damaged disks a run may have
+//! at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::plan::fault::FaultBudget;
 
-/// What a fault would cost.
+/// The share of the budget that a fault uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct FaultCost {
-    /// Nodes that it puts down, pauses or cuts off.
+    /// The nodes that the fault kills, pauses or partitions off.
     pub nodes: BTreeSet<usize>,
-    /// Nodes whose disks it may damage.
+    /// The nodes whose disks it may corrupt.
     pub disks: BTreeSet<usize>,
-    /// Whether it goes on for a while.
+    /// Whether it has a duration.
     pub lasts: bool,
 }
 
-/// The budget and what is spent of it.
+/// A budget and its current usage.
 #[derive(Debug, Clone)]
 pub(super) struct BudgetUsage {
     budget: FaultBudget,
-    /// Nodes that are impaired by each active fault.
+    /// The nodes that each active fault impairs, by fault ID.
     impaired: BTreeMap<u64, BTreeSet<usize>>,
     damaged: BTreeSet<usize>,
     last_begin: Option<u64>,
@@ -35,7 +36,8 @@ impl BudgetUsage {
         }
     }
 
-    /// Whether a fault may begin at `at`, when `active` others go on and `down` nodes are down.
+    /// Whether a fault may start at `at`, given the number of `active` faults and the nodes that
+    /// are `down`.
     pub fn allows(&self, at: u64, cost: &FaultCost, active: usize, down: &BTreeSet<usize>) -> bool {
         let max =
             |limit: Option<u64>, count: usize| limit.is_none_or(|limit| count as u64 <= limit);
@@ -44,14 +46,14 @@ impl BudgetUsage {
         nodes.extend(&cost.nodes);
         let mut disks = self.damaged.clone();
         disks.extend(&cost.disks);
-        // What a fault does not add to is not its business.
+        // A fault is checked only against the limits that it adds to.
         (cost.nodes.is_empty() || max(self.budget.nodes, nodes.len()))
             && (cost.disks.is_empty() || max(self.budget.disks, disks.len()))
             && (!cost.lasts || max(self.budget.faults, active + 1))
             && self.gap_end().is_none_or(|gap_end| at >= gap_end)
     }
 
-    /// When the gap behind the last fault is over, if there is a gap.
+    /// When the minimum gap after the last fault's start ends, if the budget has a gap.
     pub fn gap_end(&self) -> Option<u64> {
         let last = self.last_begin.filter(|_| self.budget.gap_ns > 0)?;
         Some(last.saturating_add(self.budget.gap_ns))
@@ -69,7 +71,8 @@ impl BudgetUsage {
         self.impaired.remove(&id);
     }
 
-    /// Whether no more nodes are impaired, or down by faults, than may be, and each by a fault that goes on.
+    /// Checks the invariant that impaired and killed nodes are within the limit, and that each
+    /// impairment belongs to an active fault.
     pub fn is_respected(&self, down: &BTreeSet<usize>, is_active: impl Fn(u64) -> bool) -> bool {
         let mut nodes: BTreeSet<usize> = self.impaired.values().flatten().copied().collect();
         nodes.extend(down);

@@ -1,4 +1,5 @@
-//! Programs that nodes were told to run once, and how they end.
+//! Tracking of one-shot guest commands, from the request to their exit: test commands and `exec`
+//! faults.
 
 use std::collections::BTreeSet;
 
@@ -11,38 +12,38 @@ use crate::plan::fault::{FaultEffect, ProcessAction};
 use crate::property::observation::{InitObservation, ProcessExitStatus};
 use crate::scenario::vocab::Family;
 
-/// Linux's number of the signal (signal(7)).
+/// The signal's number on Linux; see signal(7).
 const SIGKILL: i32 = 9;
 
-/// A program that runs, or is about to.
+/// A one-shot command that is running or about to start.
 #[derive(Debug, Clone)]
 pub(super) struct OneShotCommand {
     pub node: usize,
-    /// What the node's init calls it, and maybe others.
+    /// The process name that the node's init reports. Several commands may share it.
     pub process: String,
-    /// The number of the command to the node's init, once it is given.
+    /// The ID of the request to init, once it has been sent.
     pub request_id: Option<u64>,
-    /// Its number, once it has started.
+    /// The process ID, once the command has started.
     pid: Option<u32>,
-    /// When it started.
+    /// When the command started.
     pub started_ns: Option<u64>,
-    /// What is asserted when it ends, if it has to end well.
+    /// The message of the assertion that the command succeeds, if it must.
     message: Option<String>,
-    /// What it is for, if it is a test command.
+    /// The command's role, if it is a test command.
     pub role: Option<Role>,
 }
 
-/// How a program has ended.
+/// The result of a one-shot guest command.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CommandResult {
-    /// Whether that is as it has to be.
+    /// Whether the command exited with code 0.
     pub well: bool,
-    /// More about it.
+    /// The exit code, signal or start error, as the details of an assertion.
     pub details: Value,
 }
 
 impl FaultInjector<'_> {
-    /// A node has been told to run a program.
+    /// Starts tracking a command that a node is about to run.
     pub(super) fn track_command(
         &mut self,
         node: usize,
@@ -61,7 +62,7 @@ impl FaultInjector<'_> {
         });
     }
 
-    /// A fault begins; if it is a command that has to end well, it is waited for.
+    /// Tracks the command of an `exec` fault on each target, unless the command may fail.
     pub(super) fn track_exec_fault(&mut self, action: &FaultEffect, nodes: &BTreeSet<usize>) {
         if let FaultEffect::Process(ProcessAction::Exec {
             command,
@@ -69,7 +70,8 @@ impl FaultInjector<'_> {
             ..
         }) = action
         {
-            // As it is written, so that it is one property on all nodes.
+            // Use the command before placeholders are filled in, so that all nodes share one
+            // property.
             let message = format!("`{}` ends with code 0", shell_line(command));
             for node in nodes {
                 self.track_command(*node, &process_name(command), Some(message.clone()), None);
@@ -77,7 +79,7 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// A node is about to be told to run this program by the command of this number.
+    /// Associates a tracked command with the ID of the request that starts it.
     pub(super) fn assign_request_id(&mut self, node: usize, process: &str, command: u64) {
         let mut commands = self.commands.iter_mut();
         let new =
@@ -87,7 +89,7 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// A node's init could not do what the command of this number asks.
+    /// Handles a request that init rejected. If it was to start a command, that command has failed.
     pub(super) fn on_request_failed(&mut self, now: u64, node: usize, command: u64, why: &str) {
         let mut commands = self.commands.iter();
         let of =
@@ -101,9 +103,9 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// What a node's init says about a program.
+    /// Handles init's report that a process started, ended or could not start.
     pub fn on_process_report(&mut self, now: u64, node: usize, report: &InitObservation) {
-        // Those of one name start in the order in which they were sent.
+        // Commands with the same name start in the order in which they were requested.
         let (process, pid) = match report {
             InitObservation::Started { process, pid } => {
                 let mut commands = self.commands.iter_mut();
@@ -138,7 +140,7 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// A node's machine is no more, and with it all that ran there.
+    /// Forgets the commands of a node that has gone down, and counts its test commands as killed.
     pub(super) fn drop_node_commands(&mut self, node: usize) {
         let lost = self.commands.extract_if(.., |command| command.node == node);
         let lost: Vec<OneShotCommand> = lost.filter(|command| command.role.is_some()).collect();
@@ -150,7 +152,7 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// Whether the kernel killed a program while a fault took the node's memory.
+    /// Whether the kernel killed a process while a memory fault was active on its node.
     fn is_killed_for_memory(&self, node: usize, report: &InitObservation) -> bool {
         let name = &self.plan.nodes[node].name;
         let mut faults = self.active.values().map(|active| &active.event);
@@ -172,7 +174,7 @@ impl OneShotCommand {
     }
 }
 
-/// How a program ended, unless a fault did that.
+/// The result of a command, or `None` if a fault killed it.
 fn command_result(report: &InitObservation) -> Option<CommandResult> {
     let (well, details) = match report {
         InitObservation::Ended { by_fault: true, .. } => return None,

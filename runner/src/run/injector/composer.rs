@@ -1,7 +1,7 @@
-//! Test commands: which of them runs when, and on which node, by the rules of Antithesis's test composer.
+//! The scheduler of test commands, which follows the rules of Antithesis's Test Composer.
 //!
-//! Nodes tell which commands they have, and are told to run one after the other. What all nodes do together
-//! is decided here, so that a driver that has to be alone is alone in the cluster.
+//! Each node lists its commands, and the scheduler chooses which one runs when and where. It
+//! schedules for the whole cluster, so a driver that must run alone is alone on all nodes.
 
 mod audit;
 
@@ -13,64 +13,64 @@ use super::queue::ScheduledEvent;
 use super::{FaultAction, FaultInjector};
 use audit::TestAudit;
 
-/// The most drivers that run at the same time.
 const MAX_CONCURRENT_DRIVERS: u64 = 4;
-/// The longest pause between the starts of two commands, in parts of [`PAUSE_UNIT_NS`].
+/// The longest pause between the starts of two commands, in units of [`PAUSE_UNIT_NS`].
 const MAX_PAUSE_UNITS: u64 = 20;
-/// Nanoseconds of virtual time.
 const PAUSE_UNIT_NS: u64 = 10_000_000;
-/// Whose choices these are. By this name they are inputs, as guests' random numbers are.
+/// The stream of the scheduler's decisions. The name puts it in the same topic as the guests'
+/// random inputs.
 const STREAM: &str = "tests/sdk";
-/// The most commands of a node, which tells of them itself.
+/// The limit on the commands of one test. The guest supplies the list, so it must be bounded.
 const MAX_COMMANDS: usize = 10_000;
 
-/// A command on a node.
+/// A test command on a particular node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct TestStep {
     node: usize,
     role: Role,
     path: String,
-    /// The workload whose user, environment and directory it has.
+    /// The workload whose user, environment and working directory the command inherits.
     workload: String,
 }
 
 impl TestStep {
-    /// What reports call it.
+    /// The command's name in reports.
     fn name(&self) -> &str {
         file_name(&self.path)
     }
 }
 
-/// How far the test is.
+/// The phase of the test.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 enum TestStage {
-    /// Not all nodes are ready.
+    /// Some nodes are not ready yet.
     #[default]
     NotStarted,
-    /// Not all guests have listed their commands.
+    /// Some guests have not listed their commands yet.
     Listing,
-    /// The command runs that comes before all others.
+    /// The `first_` command is running.
     First,
-    /// Drivers run, and what looks at them.
+    /// Drivers and `anytime_` commands are running.
     Drivers,
-    /// This command waits until it may run, and nothing comes behind it.
+    /// This final command waits until it may run. No other command starts.
     Last(TestStep),
-    /// The last command runs, has run, or must not run.
+    /// The final command has started, or must not run.
     Done,
 }
 
-/// See the module.
+/// The state of the test command scheduler.
 #[derive(Debug, Clone, Default)]
 pub(super) struct TestComposer {
-    /// What nodes have told, by node and workload.
+    /// The commands that guests have listed, by node and workload.
     listings: BTreeMap<(usize, String), TestListing>,
     audit: TestAudit,
     stage: TestStage,
-    /// The test of this run.
+    /// The name of the test chosen for this run.
     test: String,
-    /// The only driver of this run, which is gone once it has begun; none if there may be any number.
+    /// `Some` if this run has a singleton driver; the inner value is taken when it starts. `None`
+    /// if any number of drivers may run.
     singleton: Option<Option<TestStep>>,
-    /// The driver that begins as soon as it may, and how many may run then, with itself.
+    /// The driver that starts next, and how many drivers may run at once with it, itself included.
     next: Option<(TestStep, u64)>,
 }
 
@@ -100,12 +100,12 @@ impl TestComposer {
 }
 
 impl FaultInjector<'_> {
-    /// A node tells which test commands it has.
+    /// Reports the test commands that a node has.
     pub fn on_test_commands(&mut self, node: usize, commands: TestCommands) {
         self.on_test_listing(self.now, node, commands.into());
     }
 
-    /// A guest of a node has listed its test directory by `now`.
+    /// Reports that a guest has listed its test directory.
     pub(in crate::run) fn on_test_listing(
         &mut self,
         now: u64,
@@ -143,7 +143,7 @@ impl FaultInjector<'_> {
         })
     }
 
-    /// Those of them that have not listed their commands.
+    /// The guests that have test commands but have not listed them yet.
     fn unlisted_guests(&self) -> impl Iterator<Item = (usize, &str)> {
         self.guests_with_tests().filter(|(node, guest)| {
             let mut listed = self.composer.listings.keys();
@@ -157,14 +157,15 @@ impl FaultInjector<'_> {
             && self.protects_test_commands()
     }
 
-    /// Tries again to begin a test that waits for its nodes.
+    /// Retries starting a test that is waiting for its nodes.
     pub(super) fn retry_test(&mut self, now: u64) {
         if self.composer.stage == TestStage::Listing {
             self.queue.add(now, ScheduledEvent::BeginTest);
         }
     }
 
-    /// All nodes are ready, though their guests may still have to list their commands.
+    /// Starts the test once all nodes are ready, or keeps waiting for guests to list their
+    /// commands.
     pub(super) fn begin_test(&mut self, at: u64) {
         if !matches!(
             self.composer.stage,
@@ -214,7 +215,7 @@ impl FaultInjector<'_> {
         self.queue.add(at, ScheduledEvent::TestTick);
     }
 
-    /// Something may begin, and another time after that.
+    /// Starts a command if one may start, and schedules the next tick.
     pub(super) fn test_tick(&mut self, at: u64) {
         if self.composer.stage != TestStage::Drivers {
             return;
@@ -227,7 +228,7 @@ impl FaultInjector<'_> {
         );
     }
 
-    /// A command has ended, or its node has.
+    /// Handles the end of a test command, including its loss with its node.
     pub(super) fn step_ended(&mut self, at: u64) {
         match self.composer.stage {
             TestStage::First => self.begin_drivers(at),
@@ -236,7 +237,8 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// Nothing goes wrong any more. Where no command is there for that, all go on.
+    /// Chooses the final command when the quiet period begins. If the test has none, the drivers
+    /// continue.
     pub(super) fn end_test(&mut self) {
         if self.is_setting_up_test() {
             self.composer.audit.setup_overran = true;
@@ -284,7 +286,7 @@ impl FaultInjector<'_> {
             || !self.protects_test_commands()
     }
 
-    /// Runs the last command, if its time has come and its node is there.
+    /// Starts the final command once no other command is running and its node accepts requests.
     pub(super) fn try_last_step(&mut self) {
         let TestStage::Last(step) = &self.composer.stage else {
             return;
@@ -297,7 +299,7 @@ impl FaultInjector<'_> {
             return;
         }
         let step = step.clone();
-        // It has to come to its end, or the run has not shown what it is there for.
+        // Declare the assertion now, so that the run cannot pass unless the command finishes.
         if self.has_quiet_period() {
             self.actions.push(FaultAction::Assert {
                 node: step.node,
@@ -314,7 +316,7 @@ impl FaultInjector<'_> {
         self.plan.faults.quiet_from_ns < self.plan.run.duration_ns
     }
 
-    /// Runs what begins now, if anything does.
+    /// Starts the next command, if the scheduling rules allow one now.
     fn next_step(&mut self) {
         let running = self.commands.iter().filter_map(|command| command.role);
         let running: Vec<Role> = running.collect();
@@ -346,7 +348,7 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// Draws a driver, and how many may run with it.
+    /// Draws a driver and its concurrency limit.
     fn next_driver(&mut self) -> Option<(TestStep, u64)> {
         let step = self.draw_step(&[Role::Parallel, Role::Serial])?;
         let concurrency = match step.role {
@@ -356,7 +358,7 @@ impl FaultInjector<'_> {
         Some((step, concurrency))
     }
 
-    /// Draws a command of a node that is there.
+    /// Draws a command with one of `roles` from the nodes that accept requests.
     fn draw_step(&mut self, roles: &[Role]) -> Option<TestStep> {
         let mut steps = self.composer.steps(roles);
         steps.retain(|step| self.nodes.accepts_requests(step.node));
@@ -392,7 +394,7 @@ impl FaultInjector<'_> {
     }
 }
 
-/// Whether a workload of this name lists a guest's commands.
+/// Whether `workload` is the one that lists the test commands of `guest`.
 fn lists_for_guest(workload: &str, guest: &str) -> bool {
     matches!(workload.strip_prefix(guest), Some("" | "-tests"))
 }

@@ -1,9 +1,9 @@
-//! Faults of the date.
+//! Faults of the guests' real-time clocks: skews and jumps.
 //!
-//! How far faults have moved a node's date is a fact of the world, also while the node is down, boots or
-//! stands still. Its init sets the guest's clock by it before the first program starts. While programs run
-//! it is told each time that there is a change, and asks how far the date is moved; so it does not matter
-//! which change it hears of, or whether it had heard already.
+//! The world stores each node's total clock offset, even while the node is down, booting or paused.
+//! Init sets the guest's clock from that offset before it starts the first program. Afterwards it
+//! is notified of each change and reads the total again, so a missed or repeated notification does
+//! no harm.
 
 use chaosrun_protocol::control::Action as GuestAction;
 use chaosrun_vmm::world::WorldCommand;
@@ -13,7 +13,7 @@ use super::init_requests::RequestPurpose;
 use super::nodes::ActiveSkew;
 
 impl FaultInjector<'_> {
-    /// A skew begins.
+    /// Starts a clock skew.
     pub(super) fn begin_skew(&mut self, id: u64, node: usize, by_ns: i64) {
         let skew = ActiveSkew {
             by_ns,
@@ -23,18 +23,22 @@ impl FaultInjector<'_> {
         self.update_date(id, node, RequestPurpose::Begin);
     }
 
-    /// A skew ends.
+    /// Ends a clock skew.
     pub(super) fn end_skew(&mut self, id: u64, node: usize) {
         let Some(skew) = self.nodes.get_mut(node).skews.remove(&id) else {
             return;
         };
         if !skew.applied && !self.has_pending_begin(id, node) {
-            self.mark_ineffective(id, node, "the node did not run programs while it lasted");
+            self.mark_ineffective(
+                id,
+                node,
+                "the node ran no programs while the fault was active",
+            );
         }
         self.update_date(id, node, RequestPurpose::End);
     }
 
-    /// The date jumps, for good.
+    /// Steps the clock permanently.
     pub(super) fn jump_date(&mut self, id: u64, node: usize, by_ns: i64) {
         let status = self.nodes.get_mut(node);
         status.jumped_ns = status.jumped_ns.saturating_add(by_ns);
@@ -42,7 +46,7 @@ impl FaultInjector<'_> {
         self.update_date(id, node, RequestPurpose::Jump { by_ns });
     }
 
-    /// A node's kernel did not want the date that a skew or a jump gives it: then there is none.
+    /// Cancels a skew or jump whose resulting date the guest kernel rejected.
     pub(super) fn revert_date_change(&mut self, id: u64, node: usize, purpose: RequestPurpose) {
         let status = self.nodes.get_mut(node);
         let had = match purpose {
@@ -54,7 +58,7 @@ impl FaultInjector<'_> {
             RequestPurpose::End => false,
         };
         if had {
-            // What the guest's clock shows is what it would be without.
+            // The guest's clock did not change, so restore the world's offset to match it.
             let moved_ns = status.date_offset_ns();
             self.command_world(WorldCommand::MoveWall { node, moved_ns });
         }
@@ -64,7 +68,7 @@ impl FaultInjector<'_> {
         let up = self.nodes.is_up(node);
         let status = self.nodes.get_mut(node);
         let (moved_ns, listens) = (status.date_offset_ns(), status.accepts_requests);
-        // One that boots may have set its clock already.
+        // A booting node may have set its clock already, and must be notified later.
         status.date_is_stale |= up && !listens;
         self.command_world(WorldCommand::MoveWall { node, moved_ns });
         if up && listens {

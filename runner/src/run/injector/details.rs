@@ -1,4 +1,4 @@
-//! Faults in the words of the scenario language, with everything that was drawn.
+//! Formatting of a fault's resolved parameters in the syntax of the scenario language.
 
 use chaosrun_chance::Chance;
 
@@ -6,7 +6,7 @@ use crate::outcome::event::InjectedFault;
 use crate::plan::model::DurationRange;
 use crate::scenario::units::duration;
 
-/// Something that is told of a fault: a key of the language and its value.
+/// A parameter of a fault's event: a key of the scenario language and its value.
 pub(super) type FaultDetail = (&'static str, serde_json::Value);
 
 pub(super) fn signed(ns: i64) -> String {
@@ -22,13 +22,13 @@ pub(super) fn range(range: &DurationRange) -> String {
 }
 
 pub(super) fn ratio(chance: Chance) -> String {
-    // In millionths of a percent, which is finer than the language reads.
+    // Millionths of a percent, which is finer than the scenario parser accepts.
     let scaled = u128::from(chance.num()) * 100_000_000 / u128::from(chance.den());
     let text = format!("{}.{:06}", scaled / 1_000_000, scaled % 1_000_000);
     format!("{}%", text.trim_end_matches('0').trim_end_matches('.'))
 }
 
-/// A fault of a record as one line of a scenario.
+/// Renders a logged fault as one line of a KDL scenario.
 #[must_use]
 pub fn fault_to_kdl(fault: &InjectedFault) -> String {
     crate::kdl_writer::fault(fault).to_string()

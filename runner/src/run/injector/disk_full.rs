@@ -1,13 +1,14 @@
-//! Disks that are full.
+//! The `disk-full` fault on mounted disks.
 //!
-//! Where a node's init has mounted the disk, init makes its file system full: the device can't say "no
-//! space" but only "error", which ext4 takes as a reason to become read-only. What of a node is full is
-//! known here, for all lives: init is told all of it whenever it changes, and in each life when it has
-//! mounted its disks, before it starts programs. A node that is down or boots is told nothing: the kernel's
-//! driver would lose what comes before it is ready.
+//! A block device can only report a generic I/O error, to which ext4 responds by becoming
+//! read-only. For a mounted disk, the node's init therefore makes the file system itself full. The
+//! injector tracks the full disks across reboots. It sends init the complete set whenever the set
+//! changes, and after each boot, between mounting the disks and starting the programs. It sends
+//! nothing to a node that is down or booting, because the guest's console driver drops input that
+//! arrives before it is ready.
 //!
-//! Elsewhere, and where a fault is about single operations, the device itself fails writes to what was
-//! never written, like a thin pool without space.
+//! For an unmounted disk, or a fault that is limited to some operations, the device instead fails
+//! writes to blocks that were never written, like an exhausted thin pool.
 
 use chaosrun_protocol::control::Action as GuestAction;
 
@@ -15,7 +16,7 @@ use super::FaultInjector;
 use crate::plan::fault::DiskOpFilter;
 
 impl FaultInjector<'_> {
-    /// Whether a fault fills the file system on a disk, rather than failing operations of the disk.
+    /// Whether a fault fills the file system on a disk instead of failing the disk's operations.
     pub(super) fn fills_filesystem(&self, node: usize, disk: usize, ops: &DiskOpFilter) -> bool {
         let DiskOpFilter {
             chance,
@@ -31,20 +32,21 @@ impl FaultInjector<'_> {
         chance.is_certain() && disk.mount.is_some() && !disk.read_only
     }
 
-    /// The fault `id` fills a disk.
+    /// Marks a disk as full on behalf of the fault `id`.
     pub(super) fn begin_disk_full(&mut self, id: u64, node: usize, disk: usize) {
         self.nodes.get_mut(node).full.insert((id, disk));
         self.send_full_disks(node);
     }
 
-    /// It ends.
+    /// Ends the effect of the fault `id` on a disk.
     pub(super) fn end_disk_full(&mut self, id: u64, node: usize, disk: usize) {
         if self.nodes.get_mut(node).full.remove(&(id, disk)) {
             self.send_full_disks(node);
         }
     }
 
-    /// The init of a node has mounted its disks, knows of none that is full, and waits a little for that.
+    /// Reports that a node's init has mounted its disks. Init then waits briefly for the set of
+    /// full disks.
     pub fn on_disks_mounted(&mut self, node: usize) {
         let status = self.nodes.get_mut(node);
         status.mounted = Some(status.boot);

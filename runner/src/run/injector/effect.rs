@@ -1,4 +1,5 @@
-//! What a fault does to the world, with everything drawn, and how that is undone. Each family has its own.
+//! The effects of faults and their undo steps, with dispatch to the fault families in
+//! [`kinds`](super::kinds).
 
 use chaosrun_protocol::control::Action as GuestAction;
 use chaosrun_vmm::world::WorldCommand;
@@ -10,7 +11,7 @@ use super::kinds::{
 };
 use super::{FaultAction, FaultInjector};
 
-/// One thing that a fault does.
+/// One effect of a fault, with all random parameters resolved.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum ResolvedEffect {
     Network(NetworkEffect),
@@ -18,14 +19,14 @@ pub(super) enum ResolvedEffect {
     Node(NodeEffect),
     Clock(ClockEffect),
     Interrupt(InterruptEffect),
-    /// What the node's init does, for faults of processes and memory.
+    /// A request to the node's init, for process and memory faults.
     Guest {
         node: usize,
         action: GuestAction,
     },
 }
 
-/// How something is undone.
+/// A step that undoes one effect of a fault.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum UndoStep {
     Network(NetworkUndo),
@@ -33,7 +34,7 @@ pub(super) enum UndoStep {
     Node(NodeUndo),
     Clock(ClockUndo),
     Interrupt(InterruptUndo),
-    /// Something to tell the node's init. It is forgotten when the node's life ends.
+    /// A request to the node's init. It is discarded when the node goes down.
     Guest {
         node: usize,
         action: GuestAction,
@@ -41,7 +42,7 @@ pub(super) enum UndoStep {
 }
 
 impl FaultInjector<'_> {
-    /// Carries out `effect` of the fault `id` at `at`, and tells how to undo it.
+    /// Applies `effect` of the fault `id` at time `at`, and returns its undo step if it has one.
     pub(super) fn perform(&mut self, at: u64, id: u64, effect: ResolvedEffect) -> Option<UndoStep> {
         match effect {
             ResolvedEffect::Network(effect) => self.perform_on_network(effect),
@@ -66,7 +67,7 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// Drops parts of an active fault; without any it is over.
+    /// Discards the matching undo steps of an active fault. The fault ends when none is left.
     pub(super) fn discard_undo(&mut self, id: u64, part: impl Fn(&UndoStep) -> bool) {
         let Some(active) = self.active.get_mut(&id) else {
             return;

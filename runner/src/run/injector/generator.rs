@@ -1,4 +1,4 @@
-//! Faults that are drawn altogether: kind, target, strength and moment.
+//! Generators of `random` faults, which draw each fault's time, kind, target and strength.
 
 use super::FaultInjector;
 use super::kinds::{DrawContext, draw};
@@ -7,11 +7,12 @@ use crate::plan::fault::{FaultGenerator, FaultSpec, FaultTarget, NodePick};
 use crate::scenario::vocab::{Family, FaultKind};
 
 impl FaultInjector<'_> {
-    /// Puts the next occasion of a generator on the agenda.
+    /// Schedules the next fault of a generator.
     pub(super) fn schedule_generator(&mut self, after: u64, index: usize) {
         let generator = &self.plan.faults.random[index];
         let mean = generator.rate.per_ns / generator.rate.count.max(1);
-        // Evenly from nothing to twice the mean: the rate is right and no floats are needed.
+        // Uniform between zero and twice the mean, which gives the right rate without floating
+        // point.
         let wait = self
             .stream(&generator.name)
             .range(1, mean.saturating_mul(2).max(1));
@@ -21,7 +22,7 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// Draws a fault and starts it, if it is possible.
+    /// Draws a fault, tries to start it, and schedules the next one.
     pub(super) fn generate(&mut self, at: u64, index: usize) {
         let generator = &self.plan.faults.random[index];
         let kinds = generator.kinds.iter().copied();
@@ -39,7 +40,7 @@ impl FaultInjector<'_> {
         self.schedule_generator(at, index);
     }
 
-    /// Whether the cluster has what a kind of fault is about.
+    /// Whether the cluster has the hardware that this kind of fault needs.
     fn is_possible(&self, kind: FaultKind) -> bool {
         match kind.family() {
             Family::Network => {
@@ -54,7 +55,7 @@ impl FaultInjector<'_> {
     }
 
     fn draw_fault(&mut self, generator: &FaultGenerator, kind: FaultKind) -> Option<FaultSpec> {
-        // `all` nodes at once would be past any budget; a drawn fault hits one of them.
+        // Hitting `all` nodes at once would exceed any budget, so a random fault hits one of them.
         let target = match generator.target.pick {
             NodePick::All => FaultTarget {
                 pick: NodePick::Any { count: 1 },
@@ -69,7 +70,7 @@ impl FaultInjector<'_> {
         let plan = self.plan;
         let networks = plan.networks.iter().map(|network| network.name.clone());
         let memory = plan.nodes.iter().map(|node| node.memory_bytes).min();
-        // One node can't be parted from itself.
+        // A partition needs at least two nodes.
         let among = match self.node_set(&all.from).len() {
             0 | 1 => "all".to_owned(),
             _ => all.from.clone(),
@@ -84,7 +85,7 @@ impl FaultInjector<'_> {
             memory_bytes: memory.unwrap_or(0),
         };
         let action = draw(kind, &mut from)?;
-        // What restarts by itself has its duration there.
+        // A fault that restarts its target has used the duration as the restart delay.
         let duration = action.restart_after().is_none();
         Some(FaultSpec {
             name: generator.name.clone(),

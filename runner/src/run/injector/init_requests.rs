@@ -1,8 +1,8 @@
-//! What is told to the inits of nodes, and what they answer.
+//! Requests from the fault injector to the nodes' init processes, and their replies.
 //!
-//! An init takes commands from when it has started its programs until the node's life ends. Faults that need
-//! it wait for that, see [`FaultInjector::is_eligible`]. What it could not do was without effect, which is recorded;
-//! what it could not undo is a reason to trust no verdict.
+//! Init accepts requests from the time it has started its programs until the node goes down. Faults
+//! that need init wait for that; see [`FaultInjector::is_eligible`]. If init cannot apply a fault,
+//! the fault is recorded as having had no effect. If init cannot undo one, the run is inconclusive.
 
 use std::collections::BTreeSet;
 
@@ -16,21 +16,21 @@ use super::queue::ScheduledEvent;
 use super::{FaultAction, FaultInjector, FaultTransition};
 use crate::outcome::event::InjectedFault as FaultEvent;
 
-/// An init that has not answered in this many nanoseconds does not.
+/// A request that has had no reply for this long counts as failed.
 const REPLY_TIMEOUT_NS: u64 = 1_000_000_000;
 
-/// Which part of a fault a command is about.
+/// The step of a fault that a request to init carries out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RequestPurpose {
-    /// It begins, or happens in a moment.
+    /// Starts the fault, which may be instantaneous.
     Begin,
-    /// The date jumps.
+    /// Steps the guest's real-time clock.
     Jump { by_ns: i64 },
-    /// It ends.
+    /// Undoes the fault.
     End,
 }
 
-/// Something that a node was told.
+/// A request that a node's init has not answered yet.
 #[derive(Debug, Clone)]
 pub(super) struct PendingRequest {
     fault: u64,
@@ -39,17 +39,18 @@ pub(super) struct PendingRequest {
     at: u64,
 }
 
-/// A fault of which nodes were told something, or will be.
+/// A fault that depends on the init of its targets.
 #[derive(Debug, Clone)]
 pub(super) struct InitFault {
     source: String,
     event: FaultEvent,
-    /// The nodes of which it is not known that it had no effect there.
+    /// The targets on which the fault is not known to have failed.
     effective_on: BTreeSet<usize>,
 }
 
 impl FaultInjector<'_> {
-    /// Keeps in mind what is needed to tell later that a fault had no effect.
+    /// Remembers a fault that depends on init, so that it can later be recorded as having had no
+    /// effect.
     pub(super) fn track_init_fault(
         &mut self,
         id: u64,
@@ -67,7 +68,7 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// Has a node's init do something, and tells how that is undone.
+    /// Asks a node's init to apply a fault, and returns the undo step.
     pub(super) fn perform_in_guest(
         &mut self,
         at: u64,
@@ -75,7 +76,7 @@ impl FaultInjector<'_> {
         node: usize,
         action: GuestAction,
     ) -> Option<UndoStep> {
-        // The number of the order that is about to be given.
+        // The ID that the request below will get.
         let of = self.next_id;
         let undo = match action {
             GuestAction::ProcessPause { .. } => Some(GuestAction::ProcessResume { of }),
@@ -107,7 +108,7 @@ impl FaultInjector<'_> {
         undo.map(|action| UndoStep::Guest { node, action })
     }
 
-    /// Tells a node's init to do something for a fault.
+    /// Sends a node's init a request on behalf of a fault, and tracks the reply.
     pub(super) fn send_fault_request(
         &mut self,
         fault: u64,
@@ -125,7 +126,7 @@ impl FaultInjector<'_> {
         self.pending_requests.insert(id, request);
     }
 
-    /// Sends an action to a node's init, and returns the command's number.
+    /// Sends an action to a node's init, and returns the request's ID.
     pub(super) fn send_to_init(&mut self, node: usize, action: GuestAction) -> u64 {
         let id = self.fresh_id();
         let bytes = GuestCommand { id, action }.to_line().into_bytes();
@@ -133,7 +134,7 @@ impl FaultInjector<'_> {
         id
     }
 
-    /// Whether a node was told of the beginning of a fault and has not answered.
+    /// Whether a node has yet to answer the request that starts a fault.
     pub(super) fn has_pending_begin(&self, fault: u64, node: usize) -> bool {
         let of = |request: &PendingRequest| {
             request.fault == fault
@@ -143,18 +144,18 @@ impl FaultInjector<'_> {
         self.pending_requests.values().any(of)
     }
 
-    /// A node's init takes commands from `now` on.
+    /// Reports that a node's init accepts requests from `now` on.
     pub fn on_init_listening(&mut self, now: u64, node: usize) {
         let status = self.nodes.get_mut(node);
         status.accepts_requests = true;
         let reseed = std::mem::take(&mut status.needs_reseed);
-        // It has set its clock by all that there is.
+        // Init has set the guest's clock, including all skews and jumps so far.
         status.unconfirmed_jumps.clear();
         for skew in status.skews.values_mut() {
             skew.applied = true;
         }
         if std::mem::take(&mut status.date_is_stale) {
-            // Unless that was before the last of it.
+            // The date changed during the boot, possibly after init had read it.
             self.send_to_init(node, GuestAction::ClockFollow {});
         }
         if reseed {
@@ -165,12 +166,13 @@ impl FaultInjector<'_> {
         self.queue.add(now, ScheduledEvent::Retry);
     }
 
-    /// A node's init has done what the command of this number asks, or says why it has not.
+    /// Reports init's reply to the request with the ID `command`. `failure` is the error, if there
+    /// was one.
     pub fn on_init_reply(&mut self, now: u64, node: usize, command: u64, failure: Option<&str>) {
         if let Some(why) = failure {
             self.on_request_failed(now, node, command, why);
         }
-        // What guests say is not trusted: one node cannot answer for another.
+        // Guests are untrusted: one node must not answer for another.
         let of_node = |request: &PendingRequest| request.node == node;
         let request = self
             .pending_requests
@@ -198,7 +200,8 @@ impl FaultInjector<'_> {
         self.queue.add(now, ScheduledEvent::Retry);
     }
 
-    /// A node's machine is no more, and with it all that its init did. What was done to its date is not.
+    /// Forgets the requests and in-guest effects of a node that has gone down. Changes to its date
+    /// persist.
     pub(super) fn on_node_down(&mut self, node: usize) {
         self.nodes.get_mut(node).end_incarnation();
         self.drop_node_commands(node);
@@ -217,7 +220,7 @@ impl FaultInjector<'_> {
             .map(|request| request.fault)
             .collect();
         for fault in lost {
-            self.mark_ineffective(fault, node, "the node went down before it had done it");
+            self.mark_ineffective(fault, node, "the node went down before applying it");
         }
         let in_guest =
             |undo: &UndoStep| matches!(undo, UndoStep::Guest { node: of, .. } if *of == node);
@@ -228,7 +231,7 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// Records that a fault did nothing to a node.
+    /// Records that a fault had no effect on a node.
     pub(super) fn mark_ineffective(&mut self, fault: u64, node: usize, why: &str) {
         let Some(sent) = self.init_faults.get_mut(&fault) else {
             return;
@@ -265,28 +268,28 @@ impl FaultInjector<'_> {
             .get(&fault)
             .map_or("a fault", |s| &s.event.name);
         let name = &self.plan.nodes[node].name;
-        let text = format!("{kind} of {name} was not undone: {why}");
+        let text = format!("cannot undo {kind} on {name}: {why}");
         self.unhealed.push(text);
     }
 
-    /// What is known so far not to have been undone, in sentences.
+    /// A message for each fault that is known not to have been undone.
     pub fn unhealed(&self) -> &[String] {
         &self.unhealed
     }
 
-    /// The run ends at `now`: what is to be recorded of nodes that never answered, and what could not be
-    /// undone, in sentences.
+    /// Ends the run at `now`. Returns the records for unanswered requests, and a message for each
+    /// fault that could not be undone.
     pub fn close(&mut self, now: u64) -> (Vec<FaultAction>, Vec<String>) {
         for request in std::mem::take(&mut self.pending_requests).into_values() {
             let timed_out = now.saturating_sub(request.at) >= REPLY_TIMEOUT_NS;
             match request.purpose {
                 _ if !timed_out => {}
                 RequestPurpose::End if self.nodes.accepts_requests(request.node) => {
-                    self.record_unhealed(request.fault, request.node, "its init does not answer");
+                    self.record_unhealed(request.fault, request.node, "its init did not respond");
                 }
                 RequestPurpose::End => {}
                 RequestPurpose::Begin | RequestPurpose::Jump { .. } => {
-                    self.mark_ineffective(request.fault, request.node, "its init does not answer");
+                    self.mark_ineffective(request.fault, request.node, "its init did not respond");
                 }
             }
         }
@@ -298,7 +301,7 @@ impl FaultInjector<'_> {
             .flat_map(|(node, status)| status.unconfirmed_jumps.iter().map(move |id| (node, *id)))
             .collect();
         for (node, fault) in unnoticed {
-            self.mark_ineffective(fault, node, "the node did not run programs again");
+            self.mark_ineffective(fault, node, "the node never started its programs again");
         }
         let unhealed = std::mem::take(&mut self.unhealed);
         (std::mem::take(&mut self.actions), unhealed)
@@ -306,7 +309,7 @@ impl FaultInjector<'_> {
 }
 
 impl ResolvedEffect {
-    /// Whether the node's init is told to do something, or to look at the date.
+    /// Whether the effect needs the node's init, to act or to update the guest's clock.
     fn involves_init(&self) -> bool {
         match self {
             Self::Guest { .. }
@@ -321,7 +324,7 @@ impl ResolvedEffect {
 }
 
 impl UndoStep {
-    /// Whether it concerns what the init of this node was told.
+    /// Whether this step undoes something that the init of `node` was asked to do.
     fn involves_init_of(&self, node: usize) -> bool {
         match self {
             Self::Guest { node: of, .. } | Self::Clock(ClockUndo::Skew { node: of }) => *of == node,

@@ -1,5 +1,6 @@
-//! The families of faults, a file for each: how its kinds are drawn, what they do to the world and how that
-//! is undone, and how they are told of. The compiler sees to it that none of that leaves out a kind.
+//! The fault families, one file each. A file defines how its kinds are drawn at random, applied,
+//! undone and described. All matches are exhaustive, so a new kind does not compile until it is
+//! handled everywhere.
 
 mod clock;
 mod disk;
@@ -25,24 +26,25 @@ pub(super) use network::{NetworkEffect, NetworkUndo};
 pub(super) use node::{NodeEffect, NodeUndo};
 pub(super) use process::{process_name, shell_line};
 
-/// Nanoseconds of a millisecond.
+/// One millisecond, in nanoseconds.
 const MS: u64 = 1_000_000;
 
-/// What a fault of `random` is drawn from. The ranges of the strengths are with the kinds and not in the
-/// plan. They are wide enough to hurt and small enough that a sound system survives them.
+/// The inputs for drawing one `random` fault. The ranges of the strengths are defined with each
+/// kind, not in the plan. They are wide enough to expose bugs and narrow enough that a correct
+/// system survives.
 pub(super) struct DrawContext<'a> {
     pub stream: &'a mut Stream,
-    /// Whom the generator may hit.
+    /// All nodes that the generator may target.
     pub all: FaultTarget,
-    /// Whom this fault hits.
+    /// The target of this fault.
     pub target: FaultTarget,
-    /// The node set among which a partition may cut.
+    /// The node set that a partition may split.
     pub among: String,
     /// The networks of the plan.
     pub networks: Vec<String>,
-    /// How long the generator's faults last.
+    /// The range of the faults' durations.
     pub duration: DurationRange,
-    /// The least memory of a node in bytes.
+    /// The RAM of the smallest node.
     pub memory_bytes: u64,
 }
 
@@ -51,10 +53,11 @@ impl DrawContext<'_> {
         self.stream.range(low, high)
     }
 
-    /// So many percent.
+    /// Draws a probability between `low` and `high` percent.
     fn percent(&mut self, low: u64, high: u64) -> Chance {
         let percent = self.range(low, high).min(100);
-        // As the language reads it, so that a fault that is written out is the same one.
+        // Reduce the fraction as the scenario parser does, so that the fault is identical when it
+        // is rendered and parsed again.
         let shared = (1..=100)
             .rev()
             .find(|by| percent.is_multiple_of(*by) && 100_u64.is_multiple_of(*by));
@@ -62,14 +65,14 @@ impl DrawContext<'_> {
         Chance::new(percent / shared, 100 / shared)
     }
 
-    /// A number in this range, or what it is below zero.
+    /// Draws a magnitude between `low` and `high`, and a sign.
     fn signed(&mut self, low: u64, high: u64) -> i64 {
         let by = i64::try_from(self.range(low, high)).unwrap_or(i64::MAX);
         if self.stream.below(2) == 0 { by } else { -by }
     }
 }
 
-/// A fault of this kind with a strength that is drawn; none of a kind that is never drawn.
+/// Draws the parameters of a fault of this kind. Returns `None` for kinds that are never random.
 pub(super) fn draw(kind: FaultKind, draw: &mut DrawContext<'_>) -> Option<FaultEffect> {
     Some(match kind {
         FaultKind::Network(kind) => FaultEffect::Network(network::draw(kind, draw)?),
@@ -83,7 +86,8 @@ pub(super) fn draw(kind: FaultKind, draw: &mut DrawContext<'_>) -> Option<FaultE
 }
 
 impl FaultInjector<'_> {
-    /// Draws what the plan leaves open. None if there is nobody to hit.
+    /// Resolves the targets and parameters that the plan leaves open. Returns `None` if too few
+    /// targets are eligible.
     pub(super) fn prepare(&mut self, name: &str, action: &FaultEffect) -> Option<PreparedFault> {
         match action {
             FaultEffect::Network(action) => self.prepare_network(name, action),

@@ -1,4 +1,4 @@
-//! A fault from its beginning to its end: whether it may begin, what it did, and what is undone.
+//! The lifecycle of a fault: admission by the budget, injection, logging and healing.
 
 use super::prepare::PreparedFault;
 use super::queue::ScheduledEvent;
@@ -8,7 +8,8 @@ use crate::plan::fault::{FaultEffect, FaultSpec};
 use crate::plan::model::DurationRange;
 
 impl FaultInjector<'_> {
-    /// Starts a fault, if somebody can be hit and the budget allows it.
+    /// Starts a fault if it has an eligible target and the budget allows it. Returns `false` if it
+    /// cannot start now.
     pub(super) fn try_start(&mut self, at: u64, fault: &FaultSpec) -> bool {
         if self.is_setting_up_test() {
             return false;
@@ -19,7 +20,7 @@ impl FaultInjector<'_> {
         };
         let (active, down) = (self.active.len(), self.nodes.down());
         if !self.budget.allows(at, &prepared.cost, active, &down) {
-            // Without this, a fault that only the gap forbids would wait for the end of another.
+            // Retry when the gap ends. Otherwise this fault would wait until another one ends.
             if let Some(gap_end) = self.budget.gap_end().filter(|gap_end| *gap_end > at) {
                 self.queue.add(gap_end, ScheduledEvent::Retry);
             }
@@ -82,7 +83,8 @@ impl FaultInjector<'_> {
             self.queue
                 .add(at.saturating_add(duration), ScheduledEvent::EndFault(id));
         }
-        // The record comes before what is done, and only now it is known whether that lasts.
+        // The record must precede the fault's commands, but only now is it known whether the fault
+        // lasts.
         let stage = if instantaneous {
             FaultTransition::Moment
         } else {
@@ -99,12 +101,12 @@ impl FaultInjector<'_> {
             },
         );
         for node in missed {
-            let why = "it did not take commands";
+            let why = "its init was not accepting commands";
             self.record_ineffective(id, node, why, false);
         }
     }
 
-    /// Ends a fault and undoes what it did.
+    /// Ends a fault and undoes its effects.
     pub(super) fn end_fault(&mut self, at: u64, id: u64) {
         let Some(active) = self.active.get_mut(&id) else {
             return;
@@ -117,7 +119,7 @@ impl FaultInjector<'_> {
         self.retry_waiting(at);
     }
 
-    /// Takes a fault of which nothing is left to undo from the list.
+    /// Removes a fault that has nothing left to undo from the active set, and records its end.
     pub(super) fn retire_fault(&mut self, id: u64) {
         if let Some(ActiveFault { source, event, .. }) = self.active.remove(&id) {
             self.budget.end(id);

@@ -1,16 +1,17 @@
-//! Decides when which fault hits whom, from the plan and the tape alone.
+//! The fault injector (Jepsen's nemesis), which schedules, injects and heals faults.
 //!
-//! The director is a state machine in virtual time: the run loop asks for its next moment, tells it
-//! when that moment has come and what the guests did, and carries out the deeds that it returns.
-//! Times here are nanoseconds since all nodes were ready, as in the plan.
+//! [`FaultInjector`] is a state machine in virtual time, and its decisions depend only on the plan,
+//! the tape and the guests' activity. The run's controller asks for its next deadline, advances it
+//! to that time, reports what the guests did, and carries out the [`FaultAction`]s that it returns.
+//! As in the plan, times in this module are nanoseconds since all nodes became ready.
 //!
-//! What the plan leaves open is decided here, once:
-//! - A fault that the budget forbids waits if it has a moment of its own (`at`, `between`, `after`)
-//!   and is tried again whenever another fault ends; an occasion of `every` or `random` is left out,
-//!   because the next one comes anyway.
-//! - The same holds for all faults until a test's `first_` command has finished.
-//! - `budget gap=` counts from the beginning of one fault to the beginning of the next.
-//! - A partition cuts off the nodes that are not on its largest side.
+//! These rules cover the cases that the plan leaves open:
+//! - A one-time fault (`at`, `between`, `after`) that the budget forbids waits, and is retried
+//!   whenever another fault ends. An occurrence of `every` or `random` is skipped instead, because
+//!   another will follow.
+//! - The same applies to all faults until a test's `first_` command has finished.
+//! - `budget gap=` is measured from the start of one fault to the start of the next.
+//! - For the budget, a partition impairs the nodes outside its largest side.
 
 mod ambush;
 mod budget;
@@ -59,70 +60,74 @@ pub use ambush::is_crash;
 pub use commands::CommandResult;
 pub use details::fault_to_kdl;
 
-/// The stream in which decision K is whether a fault of the plan happens when it begins for the K-th time,
-/// counted from zero. It does, unless the tape says 0; all else that was drawn for it stays drawn.
+/// The name of the stream that can suppress single occurrences of a fault. If the tape overrides
+/// decision K with 0, the fault's K-th occurrence (from zero) is skipped. Its other random
+/// decisions are still drawn, so later faults do not change.
 #[must_use]
 pub fn occurrence_stream(fault: &str) -> String {
     format!("fault/happens/{fault}")
 }
 
-/// What the run has to do for the director, in order.
+/// An action that the fault injector asks the run to perform. Actions must be performed in order.
 #[derive(Debug, Clone, PartialEq)]
 pub enum FaultAction {
-    /// Something for the world.
+    /// Sends a command to the world.
     World(WorldCommand),
-    /// A fault began, ended or was left out: a record for the reports.
+    /// Logs that a fault started, ended or was skipped.
     Record {
-        /// A number that no other fault of the run has.
+        /// The fault's ID, unique within the run.
         id: u64,
-        /// The name that the plan gives the fault or its generator.
+        /// The name of the fault or its generator in the plan.
         source: String,
-        /// Which of these.
+        /// What happened to the fault.
         stage: FaultTransition,
-        /// What it is and whom it hits.
+        /// The fault's kind, targets and parameters.
         fault: FaultEvent,
     },
-    /// Something on a node has to end well, which is judged as its guest's assertions are.
+    /// Asserts that a guest command succeeded. The checkers treat this like an assertion made by
+    /// the guest.
     Assert {
-        /// The node.
+        /// The node's index in the plan.
         node: usize,
-        /// What has to be so.
+        /// The assertion's message, which is also the name of its property.
         message: String,
-        /// How it has ended; none if it has only begun, and has to come to its end.
+        /// The command's result. `None` declares the assertion when the command starts, so that it
+        /// must finish.
         ended: Option<CommandResult>,
     },
-    /// The quiet period begins.
+    /// Announces the start of the quiet period.
     Quiet,
 }
 
-/// What a record says about a fault.
+/// A change in the state of a fault, as logged by [`FaultAction::Record`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FaultTransition {
-    /// It begins.
+    /// A fault with a duration starts.
     Begin,
-    /// It happens in a moment.
+    /// An instantaneous fault happens.
     Moment,
-    /// It ends.
+    /// A fault ends.
     End,
-    /// The budget forbade it for good, or nobody could be hit.
+    /// A fault is skipped: the budget forbade it, it had no eligible target, or the tape suppressed
+    /// it.
     LeftOut,
-    /// A node did not do it.
+    /// A target node did not apply the fault.
     WithoutEffect {
-        /// Whether that is true of all whom it hit.
+        /// Whether none of the targets applied it.
         entirely: bool,
     },
 }
 
-/// Something that a guest did, to which triggers react.
+/// Guest activity that can fire an `after` trigger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GuestActivity<'a> {
-    /// It sent an SDK event of this name.
+    /// The guest sent an SDK event with this name.
     Event(&'a str),
-    /// Its console shows this line, or as much of it as there is.
+    /// The guest printed this console line, which may be incomplete.
     Console(&'a ConsoleLine<'a>),
 }
 
-/// A fault that goes on.
+/// A fault that has started and not yet ended.
 #[derive(Debug, Clone)]
 struct ActiveFault {
     source: String,
@@ -130,15 +135,15 @@ struct ActiveFault {
     undo: Vec<UndoStep>,
 }
 
-/// A trigger that waits for something in a guest.
+/// An `after` trigger that is waiting for its condition.
 #[derive(Debug, Clone)]
 struct TriggerWatcher {
     trigger: usize,
     pattern: TriggerCondition,
     nodes: Vec<usize>,
     remaining: u64,
-    /// The line of each node's console that was the last to match: a line is one occasion, in however
-    /// many pieces it comes.
+    /// The number of the last matching console line of each node. A line fires the trigger once,
+    /// even if it arrives in pieces.
     matched: BTreeMap<usize, u64>,
 }
 
@@ -149,7 +154,7 @@ enum TriggerCondition {
     FaultEnded(Vec<FaultKind>),
 }
 
-/// See the module.
+/// The state machine that decides which fault hits which node and when.
 #[derive(Debug, Clone)]
 pub struct FaultInjector<'p> {
     plan: &'p Plan,
@@ -159,7 +164,7 @@ pub struct FaultInjector<'p> {
     queue: FaultQueue,
     watchers: Vec<TriggerWatcher>,
     active: BTreeMap<u64, ActiveFault>,
-    /// Faults that the budget made wait, oldest first.
+    /// The one-time faults that could not start yet, oldest first, as indices of trigger and fault.
     waiting: VecDeque<(usize, usize)>,
     nodes: NodeFaultStates,
     composer: TestComposer,
@@ -168,23 +173,24 @@ pub struct FaultInjector<'p> {
     storm: Option<StormState>,
     ambush: AmbushState,
     next_id: u64,
-    /// How often each fault of the plan has begun, or would have.
+    /// How often each fault of the plan has started, including occurrences that the tape
+    /// suppressed.
     start_counts: BTreeMap<String, u64>,
-    /// When the last fault ended or, without duration, happened.
+    /// When the last fault ended, or happened if it was instantaneous.
     last_fault: Option<u64>,
     actions: Vec<FaultAction>,
-    /// The moment of what is being done.
+    /// The time of the event being handled.
     now: u64,
-    /// What nodes were told and have not answered, by the number of the command.
+    /// Unanswered requests to init, by request ID.
     pending_requests: BTreeMap<u64, PendingRequest>,
-    /// Faults of which nodes were told something, by number.
+    /// The faults that depend on init, by fault ID.
     init_faults: BTreeMap<u64, InitFault>,
-    /// What faults did and could not be undone, in sentences.
+    /// A message for each fault that could not be undone.
     unhealed: Vec<String>,
 }
 
 impl<'p> FaultInjector<'p> {
-    /// A director of `plan`, whose choices come from `tape`.
+    /// Creates the injector for `plan`, which draws its random decisions from `tape`.
     #[must_use]
     pub fn new(plan: &'p Plan, tape: &Tape) -> Self {
         let index: BTreeMap<&str, usize> = plan
@@ -229,34 +235,38 @@ impl<'p> FaultInjector<'p> {
         injector
     }
 
-    /// The next moment at which it wants to act.
+    /// The time of the next scheduled event.
     #[must_use]
     pub fn next_deadline(&self) -> Option<u64> {
         self.queue.next_deadline()
     }
 
-    /// When the last fault ended or, without a duration, happened; faults may still go on.
+    /// When a fault last started or ended. Other faults may still be active.
     #[must_use]
     pub fn last_fault(&self) -> Option<u64> {
         self.last_fault
     }
 
-    /// How far the streams are from which faults were drawn.
+    /// The positions of the random streams that the injector has used.
     pub fn stream_states(&self) -> impl Iterator<Item = &StreamState> {
         self.streams.values().map(Stream::state)
     }
 
-    /// Whether a fault goes on.
+    /// Whether any fault is active.
     #[must_use]
     pub fn has_active_faults(&self) -> bool {
         !self.active.is_empty()
     }
 
-    /// Does everything that is due at or before `now`.
+    /// Handles all events that are due at or before `now`, and returns the resulting actions.
     pub fn advance(&mut self, now: u64) -> Vec<FaultAction> {
         while let Some((at, item)) = self.queue.pop_due(now) {
-            // A fault that began in the past would be told behind what it did.
-            assert!(self.now <= at, "{at} is before {}", self.now);
+            // A fault that started in the past would be logged after its own consequences.
+            assert!(
+                self.now <= at,
+                "event scheduled at {at} ns, but the injector is already at {} ns",
+                self.now
+            );
             self.handle(at, item);
         }
         debug_assert!(
@@ -266,8 +276,8 @@ impl<'p> FaultInjector<'p> {
         std::mem::take(&mut self.actions)
     }
 
-    /// Tells what the guest of a node did at `now`. Triggers act on it later, at a moment of the
-    /// agenda, which may be this one.
+    /// Reports a guest's activity at `now`. Matching triggers are scheduled, possibly for `now`
+    /// itself, and fire in [`Self::advance`].
     pub fn observe(&mut self, now: u64, node: usize, activity: GuestActivity<'_>) {
         let mut hits = Vec::new();
         for watcher in &mut self.watchers {
@@ -283,7 +293,7 @@ impl<'p> FaultInjector<'p> {
         self.schedule_triggers(now, hits);
     }
 
-    /// A fault has ended, for which triggers may wait.
+    /// Schedules the triggers that wait for the end of this fault.
     fn fault_ended(&mut self, fault: &FaultEvent) {
         let kind = FaultKind::from_name(&fault.name);
         let plan = self.plan;
@@ -302,7 +312,7 @@ impl<'p> FaultInjector<'p> {
         self.schedule_triggers(self.now, hits);
     }
 
-    /// Puts triggers for which something happened on the agenda.
+    /// Schedules `after` triggers whose condition was met, each with its random delay.
     fn schedule_triggers(&mut self, now: u64, triggers: Vec<usize>) {
         for trigger in triggers {
             let scheduled = &self.plan.faults.schedule[trigger];
@@ -317,18 +327,18 @@ impl<'p> FaultInjector<'p> {
         }
     }
 
-    /// Tells that a node ended by itself, so that no fault counts on it.
+    /// Reports that a node stopped by itself, which makes it ineligible for most faults.
     pub fn on_node_exit(&mut self, node: usize) {
         self.nodes.mark_exited(node);
         self.on_node_down(node);
     }
 
-    /// A node that ended by itself is about to start again at `now`. False if it has not ended, or has
-    /// started.
+    /// Reports that a node that stopped by itself is about to reboot at `now`. Returns `false` if a
+    /// fault has meanwhile restarted or killed it.
     pub fn on_node_reboot(&mut self, now: u64, node: usize) -> bool {
         let starts = self.nodes.mark_rebooted(node);
         if starts {
-            // A fault may wait for somebody whom it can hit.
+            // A fault may be waiting for an eligible target.
             self.queue.add(now, ScheduledEvent::Retry);
         }
         starts
@@ -368,7 +378,7 @@ impl<'p> FaultInjector<'p> {
         }
     }
 
-    /// Puts everything of the plan that has a moment on the agenda.
+    /// Schedules the plan's timed triggers and generators, and installs its `after` triggers.
     fn schedule_all(&mut self) {
         if self.plan.guests.values().any(|guest| guest.tests.is_some()) {
             self.queue.add(0, ScheduledEvent::BeginTest);
@@ -422,7 +432,7 @@ impl<'p> FaultInjector<'p> {
         }
     }
 
-    /// The faults of a trigger with a moment of its own.
+    /// Injects the faults of a one-time trigger. Those that cannot start now wait.
     fn fire_trigger(&mut self, at: u64, trigger: usize) {
         for index in 0..self.plan.faults.schedule[trigger].faults.len() {
             if !self.try_start(at, self.fault(trigger, index)) {
@@ -431,7 +441,7 @@ impl<'p> FaultInjector<'p> {
         }
     }
 
-    /// One occasion of `every`, and the next one.
+    /// Injects one occurrence of an `every` trigger, and schedules the next.
     fn fire_periodic(&mut self, at: u64, trigger: usize, occurrence: u64) {
         let scheduled = &self.plan.faults.schedule[trigger];
         let FaultTrigger::Every {
@@ -455,7 +465,7 @@ impl<'p> FaultInjector<'p> {
         }
         let next = occurrence + 1;
         let jitter = self.stream(&scheduled.name).range(0, jitter_ns);
-        // Occasions keep their rhythm: the jitter of one does not shift the ones behind it.
+        // Compute each occurrence from the start, so that jitter does not accumulate.
         let time = start_ns
             .saturating_add(period_ns.saturating_mul(next))
             .saturating_add(jitter);
@@ -468,7 +478,7 @@ impl<'p> FaultInjector<'p> {
         );
     }
 
-    /// Tries the faults that wait, oldest first.
+    /// Retries the waiting faults, oldest first.
     fn retry_waiting(&mut self, at: u64) {
         for _ in 0..self.waiting.len() {
             let Some((trigger, index)) = self.waiting.pop_front() else {
@@ -484,9 +494,10 @@ impl<'p> FaultInjector<'p> {
         &self.plan.faults.schedule[trigger].faults[index]
     }
 
-    /// Everything heals, and nothing more goes wrong.
+    /// Heals all faults and restarts all killed nodes. No fault starts afterwards.
     fn begin_quiet_period(&mut self, at: u64) {
-        // These first: each fault that ends makes room for one that waits.
+        // Skip the waiting faults first: ending an active fault would free budget and start one of
+        // them.
         for (trigger, index) in std::mem::take(&mut self.waiting) {
             let fault = self.fault(trigger, index);
             self.record_skipped(&fault.name, &fault.action);
@@ -503,16 +514,22 @@ impl<'p> FaultInjector<'p> {
         self.end_test();
     }
 
-    /// Liveness is judged from here on, so that whatever a fault still did would be blamed on the system
-    /// under test, or excuse it.
+    /// Panics if any fault is still in effect. Liveness is checked from here on, so a leftover
+    /// fault could be blamed on the system under test or excuse its failure.
     fn assert_healed(&self) {
         let (active, waiting) = (&self.active, &self.waiting);
-        assert!(active.is_empty(), "faults after the quiet: {active:?}");
-        assert!(waiting.is_empty(), "faults that wait for ever: {waiting:?}");
+        assert!(
+            active.is_empty(),
+            "faults active in the quiet period: {active:?}"
+        );
+        assert!(
+            waiting.is_empty(),
+            "faults waiting in the quiet period: {waiting:?}"
+        );
         let disturbed = self.nodes.first_unhealed();
         assert!(
             disturbed.is_none(),
-            "disturbed after the quiet: {disturbed:?}"
+            "node not healed in the quiet period: {disturbed:?}"
         );
     }
 
@@ -529,7 +546,7 @@ impl<'p> FaultInjector<'p> {
 }
 
 impl TriggerWatcher {
-    /// Whether a match is not of a line that has matched before.
+    /// Records a match, and returns `false` if the same console line has matched before.
     fn is_new(&mut self, node: usize, activity: GuestActivity<'_>) -> bool {
         match activity {
             GuestActivity::Event(_) => true,
@@ -546,7 +563,7 @@ impl TriggerCondition {
         match signal {
             TriggerSignal::Event { name } => Self::Event(name.clone()),
             TriggerSignal::FaultEnded { kinds } => Self::FaultEnded(kinds.clone()),
-            // Plans are checked when they are made; a pattern that does not compile is seen there.
+            // Plan compilation has already rejected invalid patterns.
             TriggerSignal::Console { pattern } => Self::Console(Box::new(
                 ConsoleMatcher::new(pattern).unwrap_or_else(|_| {
                     let (ConsolePattern::Text(text) | ConsolePattern::Regex(text)) = pattern;

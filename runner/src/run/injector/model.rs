@@ -1,4 +1,4 @@
-//! How the fault injector differs between machine models.
+//! Differences in the fault injector's behavior between machine models.
 
 use chaosrun_vmm::model::MachineModel;
 

@@ -1,56 +1,57 @@
-//! What faults have done to each node, so that overlapping ones add up and end independently.
+//! Per-node state of the active faults, which lets overlapping faults combine and end
+//! independently.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::plan::Plan;
 
-/// What faults do to one node.
+/// The combined effect of the active faults on one node.
 #[derive(Debug, Clone, Default)]
 pub(super) struct NodeFaultState {
-    /// Down because of a fault.
+    /// Whether a fault has killed the node.
     pub down: bool,
-    /// It ended by itself; faults leave it alone until it is started again.
+    /// Whether the node stopped by itself. Most faults skip it until it starts again.
     pub ended: bool,
-    /// How often it was started again.
+    /// How often the node has been restarted.
     pub boot: u64,
-    /// The faults that pause it.
+    /// The IDs of the faults that pause the node.
     pub pauses: BTreeSet<u64>,
-    /// Parts of its speed that are left, by fault.
+    /// The remaining fraction of the node's speed, by fault ID.
     pub throttles: BTreeMap<u64, (u64, u64)>,
-    /// Drifts in parts per billion, by fault.
+    /// Clock drift in parts per billion, by fault ID.
     pub drifts: BTreeMap<u64, i64>,
-    /// Delays of timers in nanoseconds, by fault.
+    /// Timer delay in nanoseconds, by fault ID.
     pub delays: BTreeMap<u64, u64>,
-    /// The life in which its init has last said that its disks are mounted.
+    /// The boot in which init last reported that it had mounted the disks.
     pub mounted: Option<u64>,
-    /// The mounted disks that are full, by fault.
+    /// The mounted disks that are full, as pairs of fault ID and disk index.
     pub full: BTreeSet<(u64, usize)>,
-    /// Skews of the date, by fault.
+    /// Skews of the real-time clock, by fault ID.
     pub skews: BTreeMap<u64, ActiveSkew>,
-    /// Nanoseconds by which jumps have moved the date for good.
+    /// The permanent offset of the real-time clock that jumps have added up to.
     pub jumped_ns: i64,
-    /// Jumps of which it is not known that the node has noticed them.
+    /// The IDs of the clock jumps that the guest is not known to have applied.
     pub unconfirmed_jumps: BTreeSet<u64>,
-    /// Whether its init takes commands.
+    /// Whether the node's init accepts requests.
     pub accepts_requests: bool,
-    /// Whether faults have moved the date in this life, before its init took commands.
+    /// Whether a fault changed the date during this boot, before init accepted requests.
     pub date_is_stale: bool,
-    /// Whether its kernel is to be reseeded once its init takes commands.
+    /// Whether the guest kernel must be reseeded once init accepts requests.
     pub needs_reseed: bool,
 }
 
-/// A skew of a node's date.
+/// An active skew of a node's real-time clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ActiveSkew {
     pub by_ns: i64,
-    /// Whether the node has noticed it.
+    /// Whether the guest has applied the skew.
     pub applied: bool,
 }
 
 impl NodeFaultState {
-    /// The speed that all throttles leave.
+    /// The fraction of its speed that the node has under all active throttles.
     pub fn speed(&self) -> (u64, u64) {
-        // The strongest one decides: throttles are limits, and the lowest limit is the one felt.
+        // Throttles are upper limits, so the lowest one applies; they do not multiply.
         let slowest = |a: (u64, u64), b: (u64, u64)| {
             let (left, right) = (
                 u128::from(a.0) * u128::from(b.1),
@@ -61,20 +62,20 @@ impl NodeFaultState {
         self.throttles.values().copied().fold((1, 1), slowest)
     }
 
-    /// How far faults have moved the date.
+    /// The total offset of the real-time clock, from jumps and active skews.
     pub fn date_offset_ns(&self) -> i64 {
         let skews = self.skews.values().map(|skew| skew.by_ns);
         skews.fold(self.jumped_ns, i64::saturating_add)
     }
 
-    /// Another life begins, or none.
+    /// Resets the state that belongs to one boot.
     pub fn end_incarnation(&mut self) {
         self.accepts_requests = false;
         self.date_is_stale = false;
         self.needs_reseed = false;
     }
 
-    /// Whether no fault does anything to it any more.
+    /// Whether no fault affects the node any more, apart from permanent clock jumps.
     pub fn is_healed(&self) -> bool {
         !self.down
             && self.pauses.is_empty()
@@ -86,13 +87,13 @@ impl NodeFaultState {
             && self.date_offset_ns() == self.jumped_ns
     }
 
-    /// The longest of the delays.
+    /// The longest active timer delay, in nanoseconds.
     pub fn delay(&self) -> u64 {
         self.delays.values().copied().max().unwrap_or(0)
     }
 }
 
-/// All nodes, in the order of the plan.
+/// The fault state of all nodes, in the order of the plan.
 #[derive(Debug, Clone)]
 pub(super) struct NodeFaultStates {
     all: Vec<NodeFaultState>,
@@ -123,7 +124,7 @@ impl NodeFaultStates {
         !self.all[node].pauses.is_empty()
     }
 
-    /// Whether its init could carry out a command now.
+    /// Whether the node's init can handle a request now.
     pub fn accepts_requests(&self, node: usize) -> bool {
         self.is_up(node) && self.all[node].accepts_requests && !self.is_paused(node)
     }
@@ -132,18 +133,19 @@ impl NodeFaultStates {
         self.all[node].ended = true;
     }
 
-    /// The first node to which faults still do something.
+    /// The first node that a fault still affects.
     pub fn first_unhealed(&self) -> Option<(usize, &NodeFaultState)> {
         let mut all = self.all.iter().enumerate();
         all.find(|(_, status)| !status.is_healed())
     }
 
-    /// The nodes with their status.
+    /// Each node's index and fault state.
     pub fn all(&self) -> impl Iterator<Item = (usize, &NodeFaultState)> {
         self.all.iter().enumerate()
     }
 
-    /// Starts a node that ended by itself. False if there is none to start.
+    /// Marks a node that stopped by itself as started again. Returns `false` if it had not stopped,
+    /// or if a fault keeps it down.
     pub fn mark_rebooted(&mut self, node: usize) -> bool {
         let status = &mut self.all[node];
         let starts = status.ended && !status.down;
@@ -158,14 +160,15 @@ impl NodeFaultStates {
         self.all[node].down && self.all[node].boot == boot
     }
 
-    /// The nodes that faults have put down.
+    /// The nodes that faults have killed.
     pub fn down(&self) -> BTreeSet<usize> {
         (0..self.all.len())
             .filter(|node| self.all[*node].down)
             .collect()
     }
 
-    /// The drift of a node's clock with that of its faults.
+    /// A node's clock drift in parts per billion: the configured drift plus that of all active
+    /// faults.
     pub fn drift(&self, node: usize) -> i64 {
         self.all[node]
             .drifts

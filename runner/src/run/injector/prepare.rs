@@ -1,4 +1,4 @@
-//! What a fault of the plan does, to whom, with everything drawn that the plan leaves open.
+//! Preparation of a fault for injection: resolving its targets, effects and cost in the budget.
 
 use std::collections::BTreeSet;
 
@@ -8,36 +8,36 @@ use super::details::FaultDetail;
 use super::effect::ResolvedEffect;
 use crate::plan::fault::{FaultTarget, NodePick};
 
-/// A fault with everything drawn.
+/// A fault whose targets and random parameters have been resolved.
 #[derive(Debug, Default)]
 pub(super) struct PreparedFault {
     pub effects: Vec<ResolvedEffect>,
     pub cost: FaultCost,
     pub targets: BTreeSet<usize>,
-    /// Nodes that it would hit if their inits took commands.
+    /// Nodes of the target set that were skipped because their init was not accepting requests.
     pub missed: BTreeSet<usize>,
     pub details: Vec<FaultDetail>,
 }
 
-/// The state in which a node has to be, so that a fault makes sense on it.
+/// The state that a node must be in to be a fault's target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TargetRequirement {
     Nothing,
     Up,
-    /// Up, and not paused.
+    /// Up and not paused.
     Running,
     Paused,
-    /// Its init carries the fault out, and takes commands.
+    /// The node's init, which applies the fault, accepts requests.
     Init,
 }
 
-/// What is to be known of a fault of nodes besides what it does.
+/// The properties of a fault that determine its targets and its cost in the budget.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FaultTraits {
     pub needs: TargetRequirement,
-    /// Whether the nodes are missing in the cluster for a while.
+    /// Whether the fault makes its targets unavailable to the cluster.
     pub impairs: bool,
-    /// Whether it goes on after its moment.
+    /// Whether the fault has a duration.
     pub lasts: bool,
 }
 
@@ -49,7 +49,7 @@ impl FaultInjector<'_> {
             .collect()
     }
 
-    /// The nodes on a network.
+    /// The indices of the nodes on a network.
     pub(super) fn members(&self, network: usize) -> Vec<usize> {
         let names = &self.plan.networks[network].members;
         let all = self.plan.nodes.iter().enumerate();
@@ -58,7 +58,7 @@ impl FaultInjector<'_> {
             .collect()
     }
 
-    /// Draws the nodes that a fault hits, and what it does to each.
+    /// Draws a fault's targets, and calls `effect` to resolve its effect on each.
     pub(super) fn prepare_on_nodes(
         &mut self,
         name: &str,

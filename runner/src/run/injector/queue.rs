@@ -1,45 +1,45 @@
-//! What will happen, in the order of its moments.
+//! The fault injector's queue of scheduled events, ordered by virtual time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Something that will happen.
+/// An event that the fault injector has scheduled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ScheduledEvent {
-    /// All nodes are ready.
+    /// Tries to start the test commands. First due when all nodes are ready.
     BeginTest,
-    /// A test command may begin.
+    /// An opportunity to start the next test command.
     TestTick,
     /// The quiet period begins.
     Quiet,
-    /// The faults of a trigger happen.
+    /// Injects the faults of the trigger with this index.
     Trigger(usize),
-    /// An occasion of a trigger that comes again and again, counted from zero.
+    /// One occurrence of a periodic trigger, counted from zero.
     Every { trigger: usize, occurrence: u64 },
-    /// A generator draws a fault.
+    /// The `random` generator with this index draws a fault.
     Generator(usize),
-    /// A storm has something happen that was to come later.
+    /// A storm brings a scheduled fault forward.
     StormFollowUp,
-    /// An ambush begins.
+    /// Arms a new ambush.
     ArmAmbush,
-    /// An ambush has a crash happen to this node that was to come later.
+    /// An ambush brings a scheduled crash forward and aims it at this node.
     AmbushCrash(usize),
-    /// An active fault ends.
+    /// Ends the active fault with this ID.
     EndFault(u64),
-    /// A node starts again, unless it has been started since the boot of this number.
+    /// Restarts a node, unless it has been restarted since boot number `boot`.
     RestartNode { node: usize, boot: u64 },
-    /// A killed process comes back, which ends its part of a fault.
+    /// A killed process restarts, which ends the fault on this node.
     RestartProcess { id: u64, node: usize },
-    /// A stray timer interrupt, and the next one.
+    /// Injects a spurious timer interrupt and schedules the next one.
     SpuriousTimer {
         id: u64,
         node: usize,
         period_ns: u64,
     },
-    /// The budget's gap is over: faults that wait are tried again.
+    /// Retries the waiting faults, for example because the budget's gap has ended.
     Retry,
 }
 
-/// Items by moment; items of the same moment keep the order in which they were added.
+/// Scheduled events in time order. Events with equal times keep their insertion order.
 #[derive(Debug, Clone, Default)]
 pub(super) struct FaultQueue {
     items: BTreeMap<(u64, u64), ScheduledEvent>,
@@ -48,7 +48,7 @@ pub(super) struct FaultQueue {
 
 impl FaultQueue {
     pub fn add(&mut self, at: u64, item: ScheduledEvent) {
-        // The quiet period comes before whatever else happens at its moment.
+        // The quiet period precedes every other event at the same time.
         let rank = if item == ScheduledEvent::Quiet {
             0
         } else {
@@ -62,7 +62,7 @@ impl FaultQueue {
         self.items.keys().next().map(|(at, _)| *at)
     }
 
-    /// Takes what `chosen` chooses, in order.
+    /// Removes and returns the events that match `predicate`, in order.
     pub fn remove_where(
         &mut self,
         predicate: impl Fn(&ScheduledEvent) -> bool,
@@ -71,23 +71,23 @@ impl FaultQueue {
         taken.map(|(_, item)| item).collect()
     }
 
-    /// All items in order.
+    /// All events, in order.
     pub fn iter(&self) -> impl Iterator<Item = ScheduledEvent> {
         self.items.values().copied()
     }
 
-    /// All items in order, those that are equal once.
+    /// All events in order, without duplicates.
     pub fn distinct(&self) -> Vec<ScheduledEvent> {
         let mut seen = BTreeSet::new();
         self.iter().filter(|item| seen.insert(*item)).collect()
     }
 
-    /// Takes the first item that is equal to this one.
+    /// Removes the first event that equals `wanted`.
     pub fn remove_first(&mut self, wanted: ScheduledEvent) {
         self.items.extract_if(.., |_, item| *item == wanted).next();
     }
 
-    /// Takes the first item that is due.
+    /// Removes and returns the first event that is due at `now`, with its scheduled time.
     pub fn pop_due(&mut self, now: u64) -> Option<(u64, ScheduledEvent)> {
         let entry = self.items.first_entry()?;
         let at = entry.key().0;

@@ -1,4 +1,4 @@
-//! Going on by another tape in the middle of a run.
+//! Switching the fault injector to another tape in the middle of a run, as branches and forks do.
 
 use chaosrun_protocol::control::RESEED_LINE;
 use chaosrun_vmm::tape::{StreamTopic, Tape};
@@ -9,8 +9,9 @@ use super::queue::ScheduledEvent;
 use crate::plan::fault::FaultTrigger;
 
 impl FaultInjector<'_> {
-    /// From `now` on, choices are those of `tape`. If that has other faults, then what was drawn and has not
-    /// happened yet is drawn again: else the next fault of each kind would be that of the old tape.
+    /// Draws all decisions from `tape` from `now` on. If its fault seed or its storm or ambush
+    /// setting differs, randomly timed faults that have not happened yet are rescheduled. Otherwise
+    /// the next fault of each trigger would still come from the old tape.
     pub fn switch_tape(&mut self, now: u64, tape: &Tape) {
         let leaves_boot_seed = self.tape.has_boot_seed()
             && tape.seed_of(StreamTopic::Inputs) != self.tape.seed_of(StreamTopic::Inputs);

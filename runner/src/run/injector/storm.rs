@@ -1,12 +1,13 @@
-//! Storms: faults that come close behind each other, and mostly hit one node.
+//! Storms: bursts of faults in quick succession that mostly hit one node.
 //!
-//! What breaks a system is seldom one fault, but another one while it recovers from the first. Faults that
-//! are drawn independently hardly ever come so. Where the tape asks for storms, a fault is therefore
-//! followed by gusts: each has something happen at once whose moment was drawn and could have been this
-//! one. So nothing happens that the plan does not allow, but what is unlikely happens often.
+//! Systems rarely break on a single fault, but often on a second one during recovery, and
+//! independently drawn faults rarely come that close together. When the tape enables storms, a
+//! fault is followed by several follow-up faults. Each follow-up takes a fault that is scheduled
+//! for a random later time and injects it now, provided that the plan would have allowed this time.
+//! A storm thus never exceeds the plan; it only makes unlikely schedules common.
 //!
-//! Each seed has a climate of its own, in which some kinds of faults are left out, since many hide what
-//! others would show (swarm testing: Groce and others, 2012).
+//! With storms, each seed also disables a random subset of fault kinds, because some kinds mask the
+//! bugs that others would expose (swarm testing; Groce et al., 2012).
 
 use chaosrun_vmm::tape::Stream;
 
@@ -18,29 +19,29 @@ use crate::plan::fault::FaultTrigger;
 use crate::plan::model::DurationRange;
 use crate::scenario::vocab::{FaultKind, NetworkKind, NodeKind};
 
-/// The stream of all that is drawn about storms.
+/// The stream of all random decisions about storms.
 const STREAM: &str = "storm/gusts";
-/// The longest time between two gusts is one of these, in nanoseconds: systems recover at different paces.
+/// The choices for a storm's longest interval between follow-ups. They vary because systems recover
+/// at different speeds.
 const PACES_NS: [u64; 4] = [200_000_000, 400_000_000, 800_000_000, 3_200_000_000];
-/// The shortest time is that, halved so often.
+/// The number of powers of two that [`log_uniform`] spans.
 const HALVINGS: u64 = 5;
-/// The most gusts of a storm.
+/// The limit on follow-up faults per storm.
 const MAX_FOLLOW_UPS: u64 = 6;
 
-/// A storm that goes on.
+/// The state of a storm in progress.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct StormState {
-    /// The node that its first fault hit.
+    /// The node that the storm's first fault hit, which follow-ups prefer.
     focus: usize,
-    /// How many gusts are to come.
     follow_ups_left: u64,
-    /// The longest time between two of them, in nanoseconds.
+    /// The longest interval between two follow-ups.
     pace_ns: u64,
 }
 
 impl FaultInjector<'_> {
-    /// Other faults are drawn from `now` on. If they come in storms, the first one does not keep a short
-    /// branch waiting.
+    /// Reschedules the next follow-up after a change of tape. With storms enabled it comes soon, so
+    /// that even a short branch gets a fault.
     pub(super) fn reschedule_storm(&mut self, now: u64) {
         self.queue
             .remove_where(|item| *item == ScheduledEvent::StormFollowUp);
@@ -51,7 +52,8 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// A fault begins. One that takes a node out of the cluster begins a storm, and now and then another.
+    /// Starts a storm after a fault, unless one is in progress: always if the fault impairs a node,
+    /// and otherwise half of the time.
     pub(super) fn maybe_start_storm(&mut self, at: u64, fault: &PreparedFault) {
         if !self.tape.has_storms() || self.storm.is_some() {
             return;
@@ -80,12 +82,12 @@ impl FaultInjector<'_> {
             .add(after.saturating_add(wait), ScheduledEvent::StormFollowUp);
     }
 
-    /// Has something happen now that was to come later.
+    /// Brings one scheduled fault forward to `at`, and schedules the storm's next follow-up.
     pub(super) fn inject_follow_up(&mut self, at: u64) {
         let storm = self.storm;
         let mut candidates = self.queue.distinct();
         candidates.retain(|item| self.could_be_at(at, *item));
-        // Generators go on for ever, and what is scheduled is soon used up.
+        // Prefer generators, which never run out, to the limited number of scheduled faults.
         let is_generator = |item: &ScheduledEvent| matches!(item, ScheduledEvent::Generator(_));
         if candidates.iter().any(is_generator) && self.stream(STREAM).below(2) == 0 {
             candidates.retain(is_generator);
@@ -107,7 +109,7 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// Whether the moment that was drawn for an item could have been this earlier one.
+    /// Whether the random time of a scheduled event could also have been the earlier time `at`.
     pub(super) fn could_be_at(&self, at: u64, item: ScheduledEvent) -> bool {
         let faults = &self.plan.faults;
         let earliest = match item {
@@ -132,7 +134,7 @@ impl FaultInjector<'_> {
         earliest <= at
     }
 
-    /// Those of a generator's kinds of which its next fault is one.
+    /// The subset of a generator's kinds from which its next fault is drawn.
     pub(super) fn enabled_kinds(&mut self, all: Vec<FaultKind>) -> Vec<FaultKind> {
         if self.ambush.victim.is_some() {
             return all.into_iter().filter(|kind| is_crash(*kind)).collect();
@@ -144,7 +146,7 @@ impl FaultInjector<'_> {
         if self.storm.is_none() && self.stream(STREAM).below(2) == 0 {
             some.retain(|kind| removes_node(*kind));
         } else {
-            // From its first decision on, so that it says the same as long as the seed is.
+            // Read the stream from its start each time, so that the subset is constant for a seed.
             let mut swarm = self.tape.stream("fault/storm/climate");
             let one_in = swarm.range(2, 5);
             some.retain(|_| swarm.below(one_in) == 0);
@@ -152,14 +154,14 @@ impl FaultInjector<'_> {
         if some.is_empty() { all } else { some }
     }
 
-    /// The eye of the storm, if it is the one among these that the next fault hits.
+    /// Returns the storm's focus node half of the time, if it is among `nodes`.
     pub(super) fn draw_storm_focus(&mut self, nodes: &[usize]) -> Option<usize> {
         let focus = self.storm?.focus;
         (nodes.contains(&focus) && self.stream(STREAM).below(2) == 0).then_some(focus)
     }
 
-    /// How long something takes for which `drawn` was drawn evenly. In storms and ambushes it is often much
-    /// shorter, or nothing would ever recover.
+    /// Adjusts a duration that was `drawn` uniformly from `range`. Storms and ambushes often
+    /// shorten it a lot; otherwise the system would never get to recover between faults.
     pub(super) fn shorten_duration(&mut self, drawn: u64, range: &DurationRange) -> u64 {
         if self.draw_fast_restart() {
             return range.min_ns;
@@ -172,7 +174,7 @@ impl FaultInjector<'_> {
     }
 }
 
-/// Whether the others miss a node that has such a fault.
+/// Whether a fault of this kind makes a node unavailable to its peers.
 fn removes_node(kind: FaultKind) -> bool {
     use NodeKind::{Kill, Pause, PowerLoss, Restart};
     matches!(
@@ -182,7 +184,8 @@ fn removes_node(kind: FaultKind) -> bool {
     )
 }
 
-/// A number up to `most`, as likely to be about half of that as about a quarter, and so on.
+/// Draws a number up to `max` whose order of magnitude is uniform: about half of `max` is as likely
+/// as about a quarter, and so on.
 fn log_uniform(stream: &mut Stream, max: u64) -> u64 {
     let max = max >> stream.below(HALVINGS);
     stream.range(max / 2, max)

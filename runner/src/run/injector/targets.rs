@@ -1,11 +1,11 @@
-//! Whom a fault hits.
+//! Random selection of a fault's target nodes and of a partition's groups.
 
 use chaosrun_vmm::tape::Stream;
 
 use super::FaultInjector;
 use crate::plan::fault::{FaultTarget, NodePick};
 
-/// Draws `count` of `from`, which keep their order.
+/// Draws `count` distinct elements of `from`, and returns them sorted.
 pub(super) fn sample(stream: &mut Stream, from: &[usize], count: usize) -> Vec<usize> {
     let mut left = from.to_vec();
     let mut drawn = Vec::new();
@@ -17,8 +17,8 @@ pub(super) fn sample(stream: &mut Stream, from: &[usize], count: usize) -> Vec<u
 }
 
 impl FaultInjector<'_> {
-    /// Draws the targets among those of the set that `eligible` accepts. The counts of `minority`
-    /// and `majority` are about the whole set. None if too few are eligible.
+    /// Draws targets from the members of the target set that are `eligible`. `minority` and
+    /// `majority` are relative to the whole set. Returns `None` if too few nodes are eligible.
     pub(super) fn pick_targets(
         &mut self,
         name: &str,
@@ -52,7 +52,7 @@ impl FaultInjector<'_> {
             .then(|| sample(self.stream(name), &candidates, count))
     }
 
-    /// Parts `members` into `count` groups, each with at least one of them.
+    /// Splits `members` at random into `count` non-empty groups.
     pub(super) fn draw_groups(
         &mut self,
         name: &str,

@@ -1,4 +1,4 @@
-//! The director against plans made of real scenarios.
+//! Tests of the fault injector, with plans compiled from scenario text.
 
 mod ambushes;
 mod composer;
@@ -19,12 +19,12 @@ use crate::scenario::{example_value, load_text};
 const MS: u64 = 1_000_000;
 const S: u64 = 1000 * MS;
 
-/// The plan of five nodes with these faults.
+/// A plan with five nodes and these faults.
 fn plan(faults: &str) -> Plan {
     plan_with("size=\"1MiB\"", faults)
 }
 
-/// The plan of five nodes with such a disk and these faults.
+/// A plan with five nodes, each with this disk, and these faults.
 fn plan_with(disk: &str, faults: &str) -> Plan {
     let text = format!(
         "scenario \"d\" schema=1 {{\n guest \"app\" binary=\"app\"\n network \"lan\"\n \
@@ -37,7 +37,11 @@ fn plan_with(disk: &str, faults: &str) -> Plan {
         "d.kdl",
         std::path::Path::new(""),
     );
-    let scenario = loaded.scenarios.first().expect("it has a scenario").clone();
+    let scenario = loaded
+        .scenarios
+        .first()
+        .expect("the text has a scenario")
+        .clone();
     let plan = compile(
         &scenario,
         &loaded.sources,
@@ -49,12 +53,12 @@ fn plan_with(disk: &str, faults: &str) -> Plan {
     plan
 }
 
-/// Lets a director run to the end and returns its deeds with their moments. Nodes boot in no time.
+/// Runs an injector to the end and returns its actions with their times. Nodes boot instantly.
 fn play(plan: &Plan, seed: u64) -> Vec<(u64, FaultAction)> {
     play_with_tape(plan, &Tape::new(seed))
 }
 
-/// The same by any tape.
+/// Like [`play`], with a given tape.
 fn play_with_tape(plan: &Plan, tape: &Tape) -> Vec<(u64, FaultAction)> {
     let mut injector = FaultInjector::new(plan, tape);
     (0..plan.nodes.len()).for_each(|node| injector.on_disks_mounted(node));
@@ -83,7 +87,7 @@ fn commands(actions: &[(u64, FaultAction)]) -> Vec<(u64, WorldCommand)> {
     actions.iter().filter_map(command).collect()
 }
 
-/// How many nodes are down, over time.
+/// The largest number of nodes that are down at once.
 fn max_nodes_down(actions: &[(u64, FaultAction)]) -> usize {
     let mut down = std::collections::BTreeSet::new();
     let mut max = 0;
@@ -146,7 +150,7 @@ fn a_partition_cuts_both_ways_or_one_way_and_heals() {
     assert!(matches!(one.last(), Some((at, WorldCommand::DisarmLink { .. })) if *at == 2 * S));
 }
 
-/// The nodes that a partition parts.
+/// The nodes on both ends of each link that a partition cuts.
 fn partitioned_nodes(actions: &[(u64, FaultAction)]) -> Vec<std::collections::BTreeSet<usize>> {
     let cut = |command: &WorldCommand| match command {
         WorldCommand::ArmLink { fault, .. } if fault.kind == LinkFaultKind::Down => {
@@ -180,7 +184,7 @@ fn random_partitions_cut_targets_from_all_nodes_or_from_each_other() {
         }
     }
     assert!(all > 10 && some > 10, "{all} and {some}");
-    // Of one node there are no two sides.
+    // A single target cannot form two sides, so it is cut off from all other nodes.
     let plan = plan_with(
         "size=\"1MiB\"",
         "random rate=\"3/s\" from=\"partition\" target=\"n1\"",
@@ -200,12 +204,12 @@ fn at_quiet_everything_heals_and_nothing_begins() {
     let quiet = actions
         .iter()
         .position(|(_, action)| *action == FaultAction::Quiet)
-        .expect("it comes");
+        .expect("the quiet period begins");
     assert_eq!(actions[quiet].0, 20 * S);
     assert_eq!(
         quiet,
         actions.len() - 1,
-        "something happens in the quiet period"
+        "an action follows the start of the quiet period"
     );
     let all = commands(&actions);
     let count = |test: fn(&WorldCommand) -> bool| all.iter().filter(|(_, c)| test(c)).count();
@@ -323,14 +327,14 @@ fn drawn_faults_differ_by_seed_and_repeat_with_it() {
     }
 }
 
-/// A fault of this kind with everything that has to be written.
+/// The scenario text of a fault of this kind, with only its required keys.
 fn minimal_fault_text(kind: FaultKind) -> String {
     let required = kind.section().keys().filter(|key| key.required);
     let keys = required.map(|key| {
         let value = example_value(key.kind).expect("a plain value");
         format!(" {}={value}", key.name)
     });
-    // One of several keys is required here.
+    // A partition requires one of several keys.
     let one_of = match kind {
         FaultKind::Network(NetworkKind::Partition) => " groups=2",
         _ => "",
@@ -343,7 +347,7 @@ fn every_kind_has_the_same_name_in_scenario_plan_and_event() {
     for kind in FaultKind::ALL {
         let (name, family) = (kind.name(), kind.family().name());
         let before = match kind {
-            // Something has to be paused to go on again.
+            // `resume` needs a paused node.
             FaultKind::Node(NodeKind::Resume) => "pause; ",
             _ => "",
         };
@@ -396,7 +400,10 @@ fn a_fault_waits_for_a_node_that_is_about_to_start_again() {
     injector.on_node_exit(1);
     assert_eq!(kills(injector.advance(S + 50 * MS)), 0);
     assert!(injector.on_node_reboot(S + 100 * MS, 1));
-    assert!(!injector.on_node_reboot(S + 100 * MS, 1), "it runs");
+    assert!(
+        !injector.on_node_reboot(S + 100 * MS, 1),
+        "the node is already running"
+    );
     assert_eq!(kills(injector.advance(S + 100 * MS)), 1);
 }
 
@@ -423,7 +430,7 @@ fn waiting_faults_are_skipped_when_the_quiet_period_begins() {
     assert_eq!(actions.iter().filter(left_out).count(), 1);
 }
 
-/// The nanoseconds by which the world is told that the date of node n1 is moved, with the moments.
+/// The offsets that the world is given for n1's real-time clock, with their times.
 fn date_offsets(actions: &[(u64, FaultAction)]) -> Vec<(u64, i64)> {
     let moved = |(at, command): (u64, WorldCommand)| match command {
         WorldCommand::MoveWall { node: 0, moved_ns } => Some((at, moved_ns)),
@@ -432,15 +439,18 @@ fn date_offsets(actions: &[(u64, FaultAction)]) -> Vec<(u64, i64)> {
     commands(actions).into_iter().filter_map(moved).collect()
 }
 
-/// The actions that inits are told, with the moments.
+/// The requests sent to init, with their times.
 fn init_requests(
     actions: &[(u64, FaultAction)],
 ) -> Vec<(u64, chaosrun_protocol::control::Command)> {
     use chaosrun_protocol::control::Command as Told;
     let told = |(at, command): (u64, WorldCommand)| match command {
         WorldCommand::Control { bytes, .. } => {
-            let line = String::from_utf8(bytes).expect("it is a line");
-            Some((at, Told::from_line(&line).expect("it is a command")))
+            let line = String::from_utf8(bytes).expect("requests are UTF-8");
+            Some((
+                at,
+                Told::from_line(&line).expect("requests are well-formed"),
+            ))
         }
         _ => None,
     };
@@ -462,7 +472,7 @@ fn skews_of_a_node_that_is_down_add_up_and_end_one_by_one() {
         (6 * S, hour),
     ];
     assert_eq!(date_offsets(&actions), expected);
-    // No init takes commands any more, for nobody says that it started.
+    // The test never reports that the restarted init accepts requests, so none is sent.
     assert_eq!(init_requests(&actions), []);
 }
 
@@ -505,7 +515,7 @@ fn a_failed_init_request_is_recorded_and_not_undone() {
     let orders = init_requests(&advance(&mut injector, S));
     assert_eq!(orders.len(), 2);
     for (_, order) in &orders {
-        // Another node's word does not count.
+        // A reply from another node is ignored.
         injector.on_init_reply(S, 1, order.id, Some("no"));
         injector.on_init_reply(S, 0, order.id, Some("it is full"));
     }
@@ -545,10 +555,10 @@ fn a_failed_or_unanswered_undo_is_reported() {
         injector.on_init_reply(2 * S, 0, ends[0].1.id, Some("no such date"));
         injector.close(closed).1
     };
-    let refused = "clock-skew of n1 was not undone: no such date";
-    // The other one has not had the time to answer.
+    let refused = "cannot undo clock-skew on n1: no such date";
+    // The second node's request has not timed out yet.
     assert_eq!(unhealed(2 * S + S / 2), [refused]);
-    let silent = "clock-skew of n2 was not undone: its init does not answer";
+    let silent = "cannot undo clock-skew on n2: its init did not respond";
     assert_eq!(unhealed(4 * S), [refused, silent]);
 }
 
@@ -585,7 +595,7 @@ fn a_node_that_accepts_no_requests_is_recorded_as_missed_or_waited_for() {
         })
         .collect();
     assert_eq!(sent, [(S, 0), (3 * S, 2)]);
-    // One never comes to take commands.
+    // The fault on n4 has been waiting for its init.
     injector.on_init_listening(4 * S, 3);
     assert!(injector.advance(4 * S).iter().any(|action| {
         matches!(
@@ -616,7 +626,7 @@ fn no_end_of_a_fault_reads_like_a_beginning() {
             let (name, class) = (fault.name.clone(), fault.class.clone());
             let told = log.record(at, id, stage, source, fault).summary();
             assert_eq!(
-                told.contains(" ends after "),
+                told.contains(" ended after "),
                 stage == FaultTransition::End,
                 "{told}"
             );
@@ -654,9 +664,12 @@ fn a_budget_that_is_exceeded_is_noticed() {
     assert!(usage.is_respected(&[0].into(), |_| true));
     assert!(
         !usage.is_respected(&[1].into(), |_| true),
-        "two are impaired"
+        "two nodes are impaired"
     );
-    assert!(!usage.is_respected(&[0].into(), |_| false), "by nothing");
+    assert!(
+        !usage.is_respected(&[0].into(), |_| false),
+        "the impairment has no active fault"
+    );
 }
 
 #[test]

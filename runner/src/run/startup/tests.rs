@@ -1,4 +1,4 @@
-//! Which nodes are given up, and which are waited for.
+//! Tests of which nodes count as failed to start and which are still waited for.
 
 use super::*;
 use crate::plan::{NameOnlyResolver, compile};
@@ -8,7 +8,7 @@ use crate::scenario::source::ScenarioSyntax;
 
 const SECOND: u64 = 1_000_000_000;
 
-/// Two nodes with two programs each and one with none.
+/// A monitor for two nodes with two programs each, and one node with none.
 fn monitor(ready: &str) -> StartupMonitor {
     let text = format!(
         "scenario \"p\" schema=1 {{\n guest \"a\" binary=\"a\"\n guest \"b\" binary=\"b\"\n \
@@ -21,7 +21,11 @@ fn monitor(ready: &str) -> StartupMonitor {
         "p.kdl",
         std::path::Path::new(""),
     );
-    let scenario = loaded.scenarios.first().expect("it has a scenario").clone();
+    let scenario = loaded
+        .scenarios
+        .first()
+        .expect("the text has a scenario")
+        .clone();
     let plan = compile(
         &scenario,
         &loaded.sources,
@@ -48,17 +52,25 @@ fn startup_fails_when_no_process_is_left() {
     all.on_init_report(0, SECOND, &ended("a", ProcessExitStatus::Code(1)));
     all.on_init_report(0, 2 * SECOND, &ended("b", ProcessExitStatus::Signal(9)));
     all.on_init_report(0, 2 * SECOND, &InitObservation::AllEnded);
-    assert_eq!(all.failed_nodes(&[0, 1]), [], "a child of theirs may go on");
+    assert_eq!(
+        all.failed_nodes(&[0, 1]),
+        [],
+        "an orphaned child may still be running"
+    );
     all.on_init_report(0, 3 * SECOND, &InitObservation::NothingLeft);
     let lost = all.failed_nodes(&[0, 1]);
     assert_eq!(lost.len(), 1);
     assert_eq!((lost[0].node, lost[0].at_ns), (0, 3 * SECOND));
     assert_eq!(
         lost[0].why,
-        "a on n1 ended with exit code 1 at 1 s; b on n1 ended with signal 9 at 2 s; \
-         nothing starts again, and no other process is left"
+        "a on n1 ended with exit code 1 at 1 s; b on n1 ended with signal 9 at 2 s; no \
+         process is left and none will restart"
     );
-    assert_eq!(all.failed_nodes(&[1]), [], "it is ready");
+    assert_eq!(
+        all.failed_nodes(&[1]),
+        [],
+        "only unready nodes are reported"
+    );
 }
 
 #[test]
@@ -81,7 +93,7 @@ fn a_node_whose_programs_did_not_start_says_why() {
     all.on_init_report(1, 1, &InitObservation::NothingLeft);
     let why = all.failed_nodes(&[1]).remove(0).why;
     assert!(
-        why.contains("init of n2: no program is started without its disk"),
+        why.contains("init on n2: no program is started without its disk"),
         "{why}"
     );
 }
@@ -94,7 +106,8 @@ fn a_stopped_machine_has_failed_until_it_restarts() {
     let why = all.failed_nodes(&[2]).remove(0).why;
     assert_eq!(
         why,
-        "the machine of bare ended at 1 s (the guest switched the machine off), and nothing starts it again"
+        "the machine of bare stopped at 1 s (the guest switched the machine off) and will \
+         not restart"
     );
     all.on_start(2);
     assert_eq!(all.failed_nodes(&[2]), []);
@@ -106,13 +119,17 @@ fn a_node_that_may_still_become_ready_has_not_failed() {
     all.on_init_report(0, 1, &InitObservation::NothingLeft);
     let process = "a".to_owned();
     all.on_init_report(0, 2, &InitObservation::Started { process, pid: 71 });
-    assert_eq!(all.failed_nodes(&[0]), [], "it was started again");
+    assert_eq!(all.failed_nodes(&[0]), [], "the program was restarted");
     all.on_init_report(2, 1, &InitObservation::NothingLeft);
-    assert_eq!(all.failed_nodes(&[2]), [], "its kernel goes on");
+    assert_eq!(all.failed_nodes(&[2]), [], "the kernel is still running");
     let mut timed = monitor("ready after=\"3s\"");
     timed.on_down(0, 1, "triple fault");
     timed.on_init_report(1, 1, &InitObservation::NothingLeft);
-    assert_eq!(timed.failed_nodes(&[0, 1]), [], "time passes all the same");
+    assert_eq!(
+        timed.failed_nodes(&[0, 1]),
+        [],
+        "readiness depends only on time"
+    );
 }
 
 #[test]

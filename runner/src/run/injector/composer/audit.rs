@@ -1,4 +1,5 @@
-//! Which test commands ran to their end. One that did not is never passed over in silence.
+//! Built-in properties that check whether the test commands ran to completion, so that a skipped or
+//! unfinished command is always reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,21 +14,21 @@ use crate::run::injector::FaultInjector;
 use crate::run::injector::commands::OneShotCommand;
 use crate::scenario::suggest::nearest;
 
-/// The property about all commands but the last.
+/// The name of the property that covers all commands except the final one.
 const PROPERTY: &str = "test commands run";
-/// The most names in one note.
+/// The limit on names in one note.
 const MAX_NAMED: usize = 12;
 
-/// What became of the commands so far.
+/// The outcomes of the test commands so far.
 #[derive(Debug, Clone, Default)]
 pub(super) struct TestAudit {
-    /// How often each command that was started has finished by itself, by name.
+    /// For each command that was started, how often it finished without being killed.
     finished: BTreeMap<String, u64>,
     /// The first driver that was killed.
     pub killed_driver: Option<String>,
     /// The `first_` command, if it was killed.
     killed_setup: Option<String>,
-    /// Whether the set-up was still going on when the time for faults ended.
+    /// Whether the set-up was still running when the quiet period began.
     pub setup_overran: bool,
     /// The `eventually_` or `finally_` command that was started.
     pub last: Option<TestStep>,
@@ -47,7 +48,7 @@ impl TestComposer {
             .or_default();
     }
 
-    /// A program has finished by itself, or was killed.
+    /// Records that a command finished or was killed.
     pub(in crate::run::injector) fn count_end(&mut self, command: &OneShotCommand, finished: bool) {
         let (audit, name) = (&mut self.audit, command.process.clone());
         match command.role {
@@ -61,14 +62,14 @@ impl TestComposer {
         }
     }
 
-    /// Whether a command of this path was never started.
+    /// Whether the command at `path` was never started.
     fn is_unused(&self, path: &str) -> bool {
         !self.audit.finished.contains_key(file_name(path))
     }
 }
 
 impl FaultInjector<'_> {
-    /// Whether the test commands of a complete run did their checks.
+    /// The results of the built-in properties about test commands, for a complete run.
     pub(in crate::run) fn test_judgements(&self) -> Vec<CheckResult> {
         if self.guests_with_tests().next().is_none() {
             return Vec::new();
@@ -107,7 +108,7 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// What is wrong with the test directories.
+    /// Problems with the contents of the test directories.
     fn listing_problems(&self) -> BTreeSet<String> {
         let mut problems = BTreeSet::new();
         for (node, guest) in self.unlisted_guests() {
@@ -118,7 +119,7 @@ impl FaultInjector<'_> {
         }
         for listing in self.composer.listings.values() {
             problems.extend(listing.error.clone());
-            // One that was started has failed, with the cause.
+            // If such a command was started, it has already failed with this cause.
             let unusable = listing
                 .not_executable
                 .iter()
@@ -134,7 +135,7 @@ impl FaultInjector<'_> {
         problems
     }
 
-    /// What kept a command that runs once from doing its work.
+    /// Problems that kept a `first_` or singleton command from completing.
     fn progress_problems(&self) -> Vec<String> {
         let (audit, faults) = (&self.composer.audit, &self.plan.faults);
         let running = self.running(&[Role::First, Role::Singleton]);
@@ -155,7 +156,7 @@ impl FaultInjector<'_> {
         problems
     }
 
-    /// Whether an `eventually_` or `finally_` command ran to its end, if the test has one.
+    /// Checks that an `eventually_` or `finally_` command ran to completion, if the test has one.
     fn check_last_command(&self) -> Option<CheckResult> {
         let TestComposer {
             audit, stage, test, ..
@@ -226,7 +227,8 @@ impl FaultInjector<'_> {
         running.map(|command| &*command.process)
     }
 
-    /// What a run that ends at `now` left out by the rules of the test, in sentences.
+    /// Notes about the commands that the scheduling rules skipped, killed or left running in a run
+    /// that ends at `now`.
     pub(in crate::run) fn test_notes(&self, now: u64) -> Vec<String> {
         let composer = &self.composer;
         let listings = || composer.listings.values();
@@ -263,7 +265,7 @@ impl FaultInjector<'_> {
             ("test commands that did not run with this seed", unused),
             ("tests that did not run, since each seed picks one", others),
             (
-                "programs that are not test commands, by their names",
+                "programs ignored because their names have no test command prefix",
                 ignored,
             ),
             ("test commands that were killed and never finished", killed),
@@ -276,14 +278,14 @@ impl FaultInjector<'_> {
     }
 }
 
-/// An inconclusive judgement that passes if another seed or branch passes it.
+/// An inconclusive result that becomes a pass if another seed or branch passes the property.
 fn inconclusive_for_this_run(property: &str, reason: &str) -> CheckResult {
     let mut judgement = completeness_result(property, Verdict::Inconclusive, reason);
     judgement.unreached = true;
     judgement
 }
 
-/// A sorted list without repetitions.
+/// Joins names in sorted order, without duplicates, and abbreviates a long list.
 fn join_names<'a>(names: impl Iterator<Item = &'a str>) -> String {
     let names: BTreeSet<&str> = names.collect();
     let shown = names
@@ -298,7 +300,7 @@ fn join_names<'a>(names: impl Iterator<Item = &'a str>) -> String {
     }
 }
 
-/// The prefix of a role that a program's name seems to be a misspelling of.
+/// The test command prefix that a program's name appears to misspell.
 fn intended_prefix(name: &str) -> Option<&'static str> {
     let stem = name
         .rsplit_once('.')

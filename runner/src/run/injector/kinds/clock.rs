@@ -1,4 +1,4 @@
-//! Faults of clocks.
+//! Clock faults: skew, drift and jumps.
 
 use chaosrun_vmm::world::WorldCommand;
 
@@ -10,7 +10,7 @@ use crate::run::injector::effect::{ResolvedEffect, UndoStep};
 use crate::run::injector::prepare::{FaultTraits, PreparedFault, TargetRequirement};
 use crate::scenario::vocab::ClockKind;
 
-/// What a fault does to a node's clock.
+/// The effect of a fault on a node's clock.
 #[derive(Debug, Clone, PartialEq)]
 pub(in crate::run::injector) enum ClockEffect {
     Drift { node: usize, ppb: i64 },
@@ -18,14 +18,14 @@ pub(in crate::run::injector) enum ClockEffect {
     Jump { node: usize, by_ns: i64 },
 }
 
-/// How that is undone.
+/// The undo step of a clock fault.
 #[derive(Debug, Clone, PartialEq)]
 pub(in crate::run::injector) enum ClockUndo {
     Drift { node: usize },
     Skew { node: usize },
 }
 
-/// A fault of this kind with a drawn strength.
+/// Draws the parameters of a clock fault.
 pub(super) fn draw(kind: ClockKind, draw: &mut DrawContext<'_>) -> ClockAction {
     let target = draw.target.clone();
     match kind {
@@ -44,7 +44,7 @@ pub(super) fn draw(kind: ClockKind, draw: &mut DrawContext<'_>) -> ClockAction {
     }
 }
 
-/// What it is made of besides its targets.
+/// The fault's parameter, for its event.
 fn detail(action: &ClockAction) -> FaultDetail {
     let by = match action {
         ClockAction::ClockSkew { by_ns, .. } | ClockAction::ClockJump { by_ns, .. } => {
@@ -62,7 +62,7 @@ impl FaultInjector<'_> {
         action: &ClockAction,
     ) -> Option<PreparedFault> {
         let traits = FaultTraits {
-            // A clock goes on, and goes wrong, whatever the machine around it does.
+            // A node's clock keeps running while the node is down, so every node is eligible.
             needs: TargetRequirement::Nothing,
             impairs: false,
             lasts: match action {

@@ -1,4 +1,4 @@
-//! Faults of disks.
+//! Disk faults: I/O errors, corruption, lost flushes, slow disks and full disks.
 
 use chaosrun_chance::Chance;
 use chaosrun_vmm::disk::{DiskFault, DiskFaultKind};
@@ -13,7 +13,7 @@ use crate::run::injector::effect::{ResolvedEffect, UndoStep};
 use crate::run::injector::prepare::PreparedFault;
 use crate::scenario::vocab::DiskKind;
 
-/// What a fault does to a disk.
+/// The effect of a fault on a disk.
 #[derive(Debug, Clone, PartialEq)]
 pub(in crate::run::injector) enum DiskEffect {
     Arm {
@@ -21,18 +21,18 @@ pub(in crate::run::injector) enum DiskEffect {
         disk: usize,
         fault: DiskFault,
     },
-    /// The file system on it is full.
+    /// Init makes the disk's file system full.
     Full { node: usize, disk: usize },
 }
 
-/// How that is undone.
+/// The undo step of a disk fault.
 #[derive(Debug, Clone, PartialEq)]
 pub(in crate::run::injector) enum DiskUndo {
     Disarm { node: usize, disk: usize, id: u64 },
     Full { node: usize, disk: usize },
 }
 
-/// A fault of this kind with a drawn strength.
+/// Draws the parameters of a disk fault.
 pub(super) fn draw(kind: DiskKind, draw: &mut DrawContext<'_>) -> DiskAction {
     let all = DiskOpFilter {
         target: draw.target.clone(),
@@ -76,7 +76,7 @@ pub(super) fn draw(kind: DiskKind, draw: &mut DrawContext<'_>) -> DiskAction {
     }
 }
 
-/// What the disk does, whether it may leave wrong bytes there, and what is told of it.
+/// Returns the device-level fault, whether it can corrupt data, and the parameters for its event.
 fn disk_fault(action: &DiskAction) -> (DiskFaultKind, bool, Vec<FaultDetail>) {
     match action {
         DiskAction::DiskReadError { .. } => (DiskFaultKind::ReadError, false, Vec::new()),

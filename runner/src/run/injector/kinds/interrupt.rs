@@ -1,4 +1,4 @@
-//! Faults of interrupts.
+//! Interrupt faults: stray IRQs and NMIs, and spurious or delayed timer interrupts.
 
 use chaosrun_vmm::machine::MachineInput;
 use chaosrun_vmm::world::WorldCommand;
@@ -14,7 +14,7 @@ use crate::run::injector::queue::ScheduledEvent;
 use crate::scenario::units::duration;
 use crate::scenario::vocab::InterruptKind;
 
-/// What a fault does with a node's interrupts.
+/// The effect of a fault on a node's interrupts.
 #[derive(Debug, Clone, PartialEq)]
 pub(in crate::run::injector) enum InterruptEffect {
     Delay { node: usize, by_ns: u64 },
@@ -22,19 +22,20 @@ pub(in crate::run::injector) enum InterruptEffect {
     Ticks { node: usize, period_ns: u64 },
 }
 
-/// How that is undone.
+/// The undo step of an interrupt fault.
 #[derive(Debug, Clone, PartialEq)]
 pub(in crate::run::injector) enum InterruptUndo {
     Delay {
         node: usize,
     },
-    /// Nothing has to be done, but the fault goes on until the ticks are over on the node.
+    /// Has no action. It keeps the fault active, and the spurious interrupts coming, until the
+    /// fault ends.
     Ticks {
         node: usize,
     },
 }
 
-/// A fault of this kind with a drawn strength.
+/// Draws the parameters of an interrupt fault.
 pub(super) fn draw(kind: InterruptKind, draw: &mut DrawContext<'_>) -> InterruptAction {
     let target = draw.target.clone();
     match kind {
@@ -60,7 +61,7 @@ pub(super) fn draw(kind: InterruptKind, draw: &mut DrawContext<'_>) -> Interrupt
     }
 }
 
-/// What it is made of besides its targets and what is drawn for each node.
+/// The parameters for the fault's event, except those that are drawn per node.
 fn details(action: &InterruptAction) -> Vec<FaultDetail> {
     match action {
         InterruptAction::Irq { line, .. } => vec![("line", (*line).into())],
@@ -113,7 +114,7 @@ impl FaultInjector<'_> {
                 input: MachineInput::Irq { line: *line },
             },
             InterruptAction::Nmi { vcpu, .. } => {
-                // A node with fewer processors gets it on its last one.
+                // A node with fewer vCPUs receives the NMI on its last one.
                 let vcpu = (*vcpu).min(self.plan.nodes[node].vcpus.saturating_sub(1));
                 InterruptEffect::Once {
                     node,
@@ -171,7 +172,7 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// A stray timer interrupt of an active fault.
+    /// Injects one spurious timer interrupt and schedules the next, if the fault is still active.
     pub(in crate::run::injector) fn inject_spurious_timer(
         &mut self,
         at: u64,

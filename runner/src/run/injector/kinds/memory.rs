@@ -1,4 +1,4 @@
-//! Faults of memory, which the node's init carries out.
+//! Memory faults, which the node's init applies by allocating guest memory.
 
 use chaosrun_protocol::control::Action as GuestAction;
 
@@ -9,7 +9,7 @@ use crate::run::injector::effect::ResolvedEffect;
 use crate::run::injector::prepare::{FaultTraits, PreparedFault, TargetRequirement};
 use crate::scenario::vocab::MemoryKind;
 
-/// A fault of this kind with a drawn strength.
+/// Draws the parameters of a memory fault.
 pub(super) fn draw(kind: MemoryKind, draw: &mut DrawContext<'_>) -> MemoryAction {
     match kind {
         MemoryKind::MemoryPressure => MemoryAction::MemoryPressure {

@@ -1,4 +1,4 @@
-//! Faults of networks.
+//! Network faults: partitions, and latency, loss, corruption and other degradation of links.
 
 use chaosrun_chance::Chance;
 use chaosrun_vmm::world::{LinkFault, LinkFaultKind, WorldCommand};
@@ -13,21 +13,21 @@ use crate::run::injector::prepare::PreparedFault;
 use crate::scenario::units::duration;
 use crate::scenario::vocab::NetworkKind;
 
-/// What a fault does to networks.
+/// The effect of a fault on networks.
 #[derive(Debug, Clone, PartialEq)]
 pub(in crate::run::injector) enum NetworkEffect {
     Link(LinkFault),
     Heal { networks: Vec<usize> },
 }
 
-/// How what was done to a network is undone: the number of what was armed there.
+/// The undo step of a network fault: the ID of the link fault to disarm, and its network.
 #[derive(Debug, Clone, PartialEq)]
 pub(in crate::run::injector) struct NetworkUndo {
     id: u64,
     network: usize,
 }
 
-/// A fault of this kind with a drawn strength.
+/// Draws the parameters of a network fault.
 pub(super) fn draw(kind: NetworkKind, draw: &mut DrawContext<'_>) -> Option<NetworkAction> {
     let frames = FrameFilter {
         networks: draw.networks.clone(),
@@ -36,7 +36,8 @@ pub(super) fn draw(kind: NetworkKind, draw: &mut DrawContext<'_>) -> Option<Netw
     };
     Some(match kind {
         NetworkKind::Partition => {
-            // Whoever can't be hit, such as a client, sees both sides every second time.
+            // In half of the cases, nodes outside the target set, such as clients, can reach both
+            // sides.
             let among = match draw.stream.below(2) {
                 0 => "all".to_owned(),
                 _ => draw.among.clone(),
@@ -99,7 +100,8 @@ pub(super) fn draw(kind: NetworkKind, draw: &mut DrawContext<'_>) -> Option<Netw
     })
 }
 
-/// What is done to frames, and how that is told of. None for what is done to networks as a whole.
+/// Returns the link-level fault and the parameters for its event, or `None` for `partition` and
+/// `heal`.
 fn link_fault(action: &NetworkAction) -> Option<(LinkFaultKind, Vec<FaultDetail>)> {
     let by = |ns: u64| ("by", duration(ns).into());
     let hits = |chance: Chance| ("chance", ratio(chance).into());
@@ -220,7 +222,7 @@ impl FaultInjector<'_> {
         Some(prepared)
     }
 
-    /// What is told of a fault that leaves other networks alone.
+    /// The `network` parameter for the event, if the fault affects just one of several networks.
     fn network_detail(&self, networks: &[String]) -> Option<FaultDetail> {
         let [one] = networks else {
             return None;
@@ -262,7 +264,7 @@ impl FaultInjector<'_> {
                     .copied()
                     .filter(|node| !off.contains(node))
                     .collect();
-                // Each of the isolated is off from the others, too.
+                // The isolated nodes are also cut off from each other.
                 let mut sides: Vec<Vec<usize>> = off.into_iter().map(|node| vec![node]).collect();
                 sides.push(rest);
                 sides
@@ -273,8 +275,8 @@ impl FaultInjector<'_> {
         for network in networks {
             for (i, from) in sides.iter().enumerate() {
                 for (j, to) in sides.iter().enumerate() {
-                    // One way: what the first side sends is lost; when nodes are isolated, what
-                    // each of them sends.
+                    // A one-way partition drops what the first side sends or, with `isolate`, what
+                    // each isolated node sends.
                     let sends = if isolates {
                         i + 1 < sides.len()
                     } else {

@@ -1,4 +1,4 @@
-//! Faults of nodes: of a machine as a whole.
+//! Node faults, which affect a whole machine: kill, power loss, restart, pause and throttle.
 
 use chaosrun_chance::Chance;
 use chaosrun_vmm::world::WorldCommand;
@@ -13,16 +13,16 @@ use crate::run::injector::queue::ScheduledEvent;
 use crate::scenario::units::duration;
 use crate::scenario::vocab::NodeKind;
 
-/// What a fault does to a node.
+/// The effect of a fault on a node.
 #[derive(Debug, Clone, PartialEq)]
 pub(in crate::run::injector) enum NodeEffect {
-    /// It loses power; this part of its unflushed writes is torn.
+    /// Cuts the power. `torn` is the probability that an unflushed write is torn.
     Down {
         node: usize,
         torn: Chance,
         restart_after: Option<u64>,
     },
-    /// It starts if it is down and is reset if it runs.
+    /// Starts the node if it is down, and resets it if it is running.
     Reset {
         node: usize,
     },
@@ -38,14 +38,14 @@ pub(in crate::run::injector) enum NodeEffect {
     },
 }
 
-/// How that is undone.
+/// The undo step of a node fault.
 #[derive(Debug, Clone, PartialEq)]
 pub(in crate::run::injector) enum NodeUndo {
     Pause { node: usize },
     Throttle { node: usize },
 }
 
-/// A fault of this kind with a drawn strength.
+/// Draws the parameters of a node fault.
 pub(super) fn draw(kind: NodeKind, draw: &mut DrawContext<'_>) -> Option<NodeAction> {
     let target = draw.target.clone();
     let restart_after = Some(draw.duration);
@@ -69,13 +69,13 @@ pub(super) fn draw(kind: NodeKind, draw: &mut DrawContext<'_>) -> Option<NodeAct
     })
 }
 
-/// Whom it can hit and what it costs.
+/// The fault's requirement on its targets and its cost in the budget.
 fn traits(action: &NodeAction) -> FaultTraits {
     let (needs, impairs, lasts) = match action {
         NodeAction::Kill { .. } | NodeAction::PowerLoss { .. } => {
             (TargetRequirement::Up, true, false)
         }
-        // Restarting is for nodes that are down as well, and for those that ended.
+        // A restart also applies to nodes that were killed or have exited.
         NodeAction::Restart { .. } => (TargetRequirement::Nothing, true, false),
         NodeAction::Pause { .. } => (TargetRequirement::Running, true, true),
         NodeAction::Resume { .. } => (TargetRequirement::Paused, false, false),
@@ -88,7 +88,7 @@ fn traits(action: &NodeAction) -> FaultTraits {
     }
 }
 
-/// What it is made of besides its targets.
+/// The parameters for the fault's event.
 fn details(action: &NodeAction) -> Vec<FaultDetail> {
     match action {
         NodeAction::PowerLoss { torn, .. } => vec![("torn", ratio(*torn).into())],
@@ -159,7 +159,7 @@ impl FaultInjector<'_> {
                 None
             }
             NodeEffect::Reset { node } => {
-                // A reset is no loss of power: the disks keep what they have taken.
+                // A reset is not a power loss: the disks keep their unflushed writes.
                 self.forget_pauses(node);
                 self.start_node(node);
                 None
@@ -203,7 +203,7 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// Starts a node that is down, with whatever faults still do to it.
+    /// Starts a new boot of a node. Active faults continue to apply to it.
     pub(in crate::run::injector) fn start_node(&mut self, node: usize) {
         self.on_node_down(node);
         let status = self.nodes.get_mut(node);
@@ -213,7 +213,7 @@ impl FaultInjector<'_> {
         self.command_world(WorldCommand::Start { node });
     }
 
-    /// Takes all pauses from a node.
+    /// Ends all pauses of a node.
     fn resume(&mut self, at: u64, node: usize) {
         let status = self.nodes.get_mut(node);
         let pauses = std::mem::take(&mut status.pauses);
@@ -224,7 +224,7 @@ impl FaultInjector<'_> {
         for id in pauses {
             self.discard_undo(id, |undo| *undo == UndoStep::Node(NodeUndo::Pause { node }));
         }
-        // A fault may wait for it to take commands.
+        // A fault may be waiting for this node's init to accept requests.
         self.queue.add(at, ScheduledEvent::Retry);
     }
 
@@ -243,7 +243,7 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// A machine is no more: a pause of it does not hold the next one.
+    /// Discards the pauses of a node that goes down, so that they do not apply to its next boot.
     fn forget_pauses(&mut self, node: usize) {
         for id in std::mem::take(&mut self.nodes.get_mut(node).pauses) {
             self.discard_undo(id, |undo| *undo == UndoStep::Node(NodeUndo::Pause { node }));

@@ -1,4 +1,4 @@
-//! Faults of processes, which the node's init carries out.
+//! Process faults, which the node's init applies: kill, pause, restart and `exec`.
 
 use std::path::Path;
 
@@ -14,7 +14,7 @@ use crate::run::injector::prepare::{FaultTraits, PreparedFault, TargetRequiremen
 use crate::scenario::units::duration;
 use crate::scenario::vocab::ProcessKind;
 
-/// A fault of this kind, if it is ever drawn.
+/// Draws the parameters of a process fault. Returns `None` for `exec`, which is never random.
 pub(super) fn draw(kind: ProcessKind, draw: &mut DrawContext<'_>) -> Option<ProcessAction> {
     let (target, process) = (draw.target.clone(), None);
     Some(match kind {
@@ -98,7 +98,7 @@ impl FaultInjector<'_> {
         Some(prepared)
     }
 
-    /// A killed process is back.
+    /// Ends a `process-kill` fault on one node, whose init restarts the process now.
     pub(in crate::run::injector) fn on_process_restarted(&mut self, at: u64, id: u64, node: usize) {
         self.discard_undo(id, |undo| {
             let of_node = |of: usize, action: &GuestAction| {
@@ -111,7 +111,7 @@ impl FaultInjector<'_> {
     }
 }
 
-/// What init is told on a node.
+/// The request that makes a node's init apply the fault.
 fn guest_action(
     action: &ProcessAction,
     restart_after_ns: Option<u64>,
@@ -131,7 +131,7 @@ fn guest_action(
             process,
             restart_after_ns: 0,
             grace_ns: *grace_ns,
-            // Linux's numbers on x86-64 (signal(7)).
+            // Signal numbers of Linux on x86-64; see signal(7).
             signal: match signal.as_str() {
                 "HUP" => 1,
                 "INT" => 2,
@@ -144,7 +144,7 @@ fn guest_action(
             let like = process.or_else(|| Some(first?.guest.clone()));
             let fill = |word: &String| {
                 let filled = PlaceholderExpander::new(nodes).expand(word, node, like.as_deref());
-                filled.expect("the plan's texts can be filled in")
+                filled.expect("placeholders were validated when the plan was compiled")
             };
             let mut words: Vec<String> = command.iter().map(fill).collect();
             GuestAction::Run {
@@ -157,14 +157,14 @@ fn guest_action(
     }
 }
 
-/// What a node's init calls a command that it runs.
+/// The process name under which init runs the command of an `exec` fault.
 pub(in crate::run::injector) fn process_name(command: &[String]) -> String {
     let program = Path::new(&command[0]);
     let name = program.file_name().unwrap_or(program.as_os_str());
     format!("exec {}", name.to_string_lossy())
 }
 
-/// A command as a shell takes it.
+/// Formats a command with shell quoting.
 pub(in crate::run::injector) fn shell_line(command: &[String]) -> String {
     let words = command.iter().map(String::as_str);
     shlex::try_join(words).unwrap_or_else(|_| command.join(" "))

@@ -1,4 +1,4 @@
-//! Crashes that wait for the worst moment.
+//! Tests of ambushes, the crashes that guest activity triggers.
 
 use super::*;
 
@@ -8,7 +8,8 @@ const FAULTS: &str = r#"
     quiet "5s"
 "#;
 
-/// When which nodes lost their power with twenty seeds, where `cue` tells the director of each millisecond.
+/// The times and nodes of all power losses over 20 seeds. `report` supplies the guests' activity
+/// for each millisecond.
 fn crashes(ambushes: bool, report: impl Fn(&mut FaultInjector<'_>, u64)) -> Vec<(u64, usize)> {
     let (plan, mut all) = (plan(FAULTS), Vec::new());
     for seed in 0..20 {

@@ -1,4 +1,4 @@
-//! Test commands that nodes have, or say that they have.
+//! Tests of the test command scheduler.
 
 use chaosrun_protocol::control::{Action as GuestAction, Command as Told, TestCommands};
 
@@ -6,13 +6,14 @@ use super::*;
 use crate::outcome::Verdict;
 use crate::property::observation::{InitObservation, ProcessExitStatus};
 
-/// The programs that nodes are told to run.
+/// The requests to run a program, as node, request ID and process name.
 fn runs(actions: &[FaultAction]) -> Vec<(usize, u64, String)> {
     let run = |action: &FaultAction| {
         let FaultAction::World(WorldCommand::Control { node, bytes }) = action else {
             return None;
         };
-        let request = Told::from_line(&String::from_utf8_lossy(bytes)).expect("it is a command");
+        let request =
+            Told::from_line(&String::from_utf8_lossy(bytes)).expect("requests are well-formed");
         match request.action {
             GuestAction::Run { process, .. } => Some((*node, request.id, process)),
             _ => None,
@@ -39,12 +40,12 @@ fn listing(names: &[&str]) -> TestCommands {
     }
 }
 
-/// What a run of 30 seconds came to.
+/// The results of a simulated test of 30 seconds.
 struct TestRunSummary {
     /// The commands that were started, with their times.
     started: Vec<(u64, String)>,
     power_losses: Vec<u64>,
-    /// The reasons of the inconclusive judgements.
+    /// The reasons of all inconclusive results.
     inconclusive: String,
     notes: String,
 }
@@ -246,7 +247,11 @@ fn a_check_that_does_not_finish_is_inconclusive_with_the_cause() {
 #[test]
 fn a_command_that_cannot_start_fails_and_the_test_continues() {
     let mut plan = plan("quiet \"1s\"");
-    let guest = plan.guests.values_mut().next().expect("there is one");
+    let guest = plan
+        .guests
+        .values_mut()
+        .next()
+        .expect("the plan has a guest");
     guest.tests = Some("/t".to_owned());
     let mut injector = FaultInjector::new(&plan, &Tape::new(1));
     for node in 0..5 {
@@ -261,7 +266,7 @@ fn a_command_that_cannot_start_fails_and_the_test_continues() {
         panic!("{began:?}");
     };
     assert_eq!(name, "first_a");
-    // Another node can't answer for it.
+    // A reply from another node is ignored.
     injector.on_init_reply(MS, 1, *first, Some("no such thing"));
     assert!(runs(&injector.advance(MS)).is_empty());
     injector.on_init_reply(MS, 0, *first, Some("no such thing"));
@@ -272,7 +277,7 @@ fn a_command_that_cannot_start_fails_and_the_test_continues() {
     };
     let process = name.clone();
     assert_eq!(process, "serial_driver_b");
-    // It is alone until it has ended.
+    // A serial driver runs alone until it ends.
     let later = injector.advance(2 * S);
     assert!(runs(&later).is_empty(), "{later:?}");
     let started = InitObservation::Started {

@@ -1,15 +1,15 @@
-//! Disks that are full, which a device tells of single operations and init of a mounted disk.
+//! Tests of `disk-full`, which init applies to mounted disks and the device applies otherwise.
 
 use super::*;
 
-/// What the world is told, in words: moments in seconds, starts, and which disks init is to fill.
+/// Summarizes the commands sent to the world, each with its time in seconds.
 fn disk_commands(disk: &str, faults: &str) -> Vec<(u64, String)> {
     let actions = play(&plan_with(disk, faults), 1);
     let word = |command| match command {
         WorldCommand::Control { bytes, .. } => {
-            let line = String::from_utf8(bytes).expect("commands are text");
+            let line = String::from_utf8(bytes).expect("requests are UTF-8");
             let command = chaosrun_protocol::control::Command::from_line(&line);
-            format!("{:?}", command.expect("it is a command").action)
+            format!("{:?}", command.expect("requests are well-formed").action)
         }
         WorldCommand::ArmDisk { .. } => "arm".to_owned(),
         WorldCommand::DisarmDisk { .. } => "disarm".to_owned(),
@@ -38,13 +38,13 @@ fn full_disks_are_sent_after_each_boot_and_never_to_a_down_node() {
     let expected = [
         (1, FULL),
         (2, FULL),
-        // One of two has ended.
+        // The first of the two faults has ended.
         (3, FULL),
         (4, "down"),
         (5, "start"),
         (5, FULL),
         (7, "down"),
-        // The other ends at 8 s.
+        // The second ends at 8 s, while the node is down.
         (9, "start"),
         (10, FULL),
         (18, EMPTY),
@@ -75,7 +75,7 @@ fn full_disks_are_sent_after_a_guest_reboot() {
     assert_eq!(request_count(&injector.advance(S)), 1);
     injector.on_node_exit(0);
     assert!(injector.on_node_reboot(3 * S, 0));
-    // Not while it boots, and not again when the fault ends before that.
+    // Nothing is sent during a boot, nor afterwards if the fault has ended by then.
     assert_eq!(request_count(&injector.advance(3 * S)), 0);
     injector.on_disks_mounted(0);
     assert_eq!(request_count(&injector.advance(4 * S)), 1);

@@ -1,19 +1,20 @@
-//! Faults as lines of a scenario, which have to do what they say of a run.
+//! Tests that an injected fault, rendered as scenario text, has the same effect when it is run
+//! again.
 
 use super::*;
 use crate::scenario::units::duration;
 
-/// What a run did to the world, without the numbers that faults and commands have.
+/// The commands sent to the world, as text without fault and request IDs.
 fn normalized_commands(actions: &[(u64, FaultAction)]) -> Vec<String> {
-    let number = regex::Regex::new(r"\bid: \d+").expect("it is one");
+    let number = regex::Regex::new(r"\bid: \d+").expect("the pattern is valid");
     let commands = commands(actions).into_iter();
-    // What inits are told has numbers in it, too.
+    // Requests to init also contain IDs.
     let commands = commands.filter(|(_, command)| !matches!(command, WorldCommand::Control { .. }));
     let shown = commands.map(|(at, command)| format!("{at} {command:?}"));
     let mut shown: Vec<String> = shown
         .map(|text| number.replace_all(&text, "id").into_owned())
         .collect();
-    // Faults of one moment are told in the order of the language.
+    // Faults with the same time may be injected in another order.
     shown.sort();
     shown
 }

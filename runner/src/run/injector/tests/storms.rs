@@ -1,4 +1,4 @@
-//! Faults that come in storms.
+//! Tests of storms, the bursts of follow-up faults.
 
 use super::*;
 
@@ -10,7 +10,7 @@ const FAULTS: &str = r#"
     quiet "5s"
 "#;
 
-/// The faults that began in a run, with their moments.
+/// The faults that started in a run, with their times.
 fn faults(plan: &Plan, seed: u64, storms: bool) -> Vec<(u64, FaultEvent)> {
     let mut tape = Tape::new(seed);
     tape.set_storms(storms);
