@@ -1,8 +1,8 @@
-//! What people are told when chaosrun itself goes wrong: a paragraph that says what to report, and a
-//! file with what is known.
+//! The panic hook, which turns a bug in chaosrun into a one-paragraph message and a crash report
+//! file.
 //!
-//! All is done where the panic begins, so that it does not matter whether somebody catches it, whether
-//! the thread can unwind, or whether others wait for it for ever.
+//! All the work happens in the hook, so the report is written even if the panic is caught, cannot
+//! unwind, or leaves other threads waiting forever.
 
 use std::backtrace::Backtrace;
 use std::cell::RefCell;
@@ -18,21 +18,21 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use crate::outcome::time::seconds_nanos;
 use crate::scenario::wording::clipped;
 
-/// A run of a scenario that is under way.
+/// A run in progress, as a crash report names it.
 #[derive(Debug)]
 struct ActiveRun {
     scenario: String,
     plan: String,
     seed: u64,
-    /// How far it has come, in nanoseconds of virtual time.
+    /// Its current virtual time, in nanoseconds.
     now_ns: AtomicU64,
 }
 
 struct CrashContext {
     command: String,
-    /// Prints a paragraph for people.
+    /// Prints a message to stderr.
     print: fn(&str),
-    /// Does what has to be done before the process ends, and ends it.
+    /// Cleans up and exits the process.
     exit: fn() -> !,
     runs: Vec<Arc<ActiveRun>>,
 }
@@ -41,9 +41,9 @@ static CONTEXT: Mutex<Option<CrashContext>> = Mutex::new(None);
 static PANICKED: AtomicBool = AtomicBool::new(false);
 
 thread_local! {
-    /// What runs on this thread.
+    /// The run that this thread is executing.
     static RUN: RefCell<Option<Arc<ActiveRun>>> = const { RefCell::new(None) };
-    /// The details of this thread's last defect.
+    /// The report file of this thread's last panic.
     static DETAILS: RefCell<Option<File>> = const { RefCell::new(None) };
 }
 
@@ -51,8 +51,8 @@ fn context() -> MutexGuard<'static, Option<CrashContext>> {
     CONTEXT.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// From now on, panics are told about. `command` is the command line; `print` prints a paragraph, `exit` ends
-/// the process if a thread cannot go on.
+/// Installs the panic hook and the handler for allocation failures. `command` is the command line,
+/// `print` prints a message, and `exit` ends the process after a panic that cannot unwind.
 pub fn install(command: &[OsString], print: fn(&str), exit: fn() -> !) {
     let words: Vec<_> = command.iter().map(|word| word.to_string_lossy()).collect();
     *context() = Some(CrashContext {
@@ -68,10 +68,11 @@ pub fn install(command: &[OsString], print: fn(&str), exit: fn() -> !) {
     unsafe { libc::signal(libc::SIGABRT, handler as libc::sighandler_t) };
 }
 
-/// The exit code for a host that lacks something.
+/// The exit code for a limitation of the host.
 const HOST_CANNOT: i32 = 69;
 
-/// The standard library aborts when an allocation that it needs fails. That is no defect of chaosrun.
+/// Handles `SIGABRT`. The standard library aborts when an allocation fails, which is reported as a
+/// limitation of the host rather than as a bug.
 extern "C" fn on_abort(signal: libc::c_int) {
     const MESSAGE: &str = "chaosrun: out of memory: the host refused an allocation. Raise `ulimit -v` or \
                            `ulimit -d`, or use fewer jobs or smaller nodes.\n";
@@ -97,18 +98,18 @@ fn is_refused_thread(message: &str) -> bool {
     starts.iter().any(|start| message.starts_with(start))
 }
 
-/// Whether there was a panic, caught or not.
+/// Whether any thread has panicked, even if the panic was caught.
 #[must_use]
 pub fn has_panicked() -> bool {
     PANICKED.load(Ordering::Relaxed)
 }
 
-/// A run that is told about as long as this lives.
+/// Registers a run for crash reports until it is dropped.
 #[derive(Debug)]
 pub struct ActiveRunGuard(Arc<ActiveRun>);
 
 impl ActiveRunGuard {
-    /// A run on this thread: the scenario's name, the plan's hash, and the seed.
+    /// Registers this thread's run by scenario name, plan hash and seed.
     #[must_use]
     pub fn new(scenario: &str, plan: String, seed: u64) -> Self {
         let about = Arc::new(ActiveRun {
@@ -124,7 +125,7 @@ impl ActiveRunGuard {
         Self(about)
     }
 
-    /// It has come so far, in nanoseconds of virtual time.
+    /// Updates the run's virtual time, in nanoseconds.
     pub fn set_time(&self, now_ns: u64) {
         self.0.now_ns.store(now_ns, Ordering::Relaxed);
     }
@@ -139,10 +140,9 @@ impl Drop for ActiveRunGuard {
     }
 }
 
-/// The panic hook.
 fn panic_hook(info: &PanicHookInfo<'_>) {
     PANICKED.store(true, Ordering::Relaxed);
-    let message = info.payload_as_str().unwrap_or("for an unknown reason");
+    let message = info.payload_as_str().unwrap_or("unknown panic payload");
     if is_refused_thread(message) {
         let text = "chaosrun: the host is out of memory or threads";
         let _ = writeln!(std::io::stderr(), "{text}: {message}");
@@ -150,8 +150,8 @@ fn panic_hook(info: &PanicHookInfo<'_>) {
     }
     let location = info.location().map(ToString::to_string).unwrap_or_default();
     let details = format!("message: {message}\nat: {location}\n");
-    // What the standard library says when a panic may not go further, which ends the process. What it was is
-    // told already.
+    // These are the standard library's follow-up panics; the original one has already been
+    // reported. A panic that cannot unwind ends the process.
     let cannot_unwind = message.starts_with("panic in a ");
     if cannot_unwind || message == "a scoped thread panicked" {
         append(&details);
@@ -166,7 +166,7 @@ fn panic_hook(info: &PanicHookInfo<'_>) {
     }
 }
 
-/// Tells of a panic.
+/// Writes the crash report for a panic and prints its summary.
 fn report_panic(message: &str, location: &str, details: &str) {
     let (command, print, runs) = {
         let state = context();
@@ -178,7 +178,7 @@ fn report_panic(message: &str, location: &str, details: &str) {
     let mut text = format!(
         "chaosrun {}, internal error\ncommand: {command}\nthread: {}\n{details}",
         env!("CARGO_PKG_VERSION"),
-        std::thread::current().name().unwrap_or("without a name"),
+        std::thread::current().name().unwrap_or("unnamed"),
     );
     for run in &runs {
         let (now_ns, plan) = (run.now_ns.load(Ordering::Relaxed), &run.plan);
@@ -196,7 +196,7 @@ fn report_panic(message: &str, location: &str, details: &str) {
     }
 }
 
-/// What people are told.
+/// The paragraph that is printed to the user.
 fn summary(
     message: &str,
     location: &str,
@@ -219,17 +219,17 @@ fn summary(
         );
     }
     let file = match details_file {
-        Ok(path) => format!("the file {}, which has the details", path.display()),
-        Err(why) => format!("the details, which follow, as there is no file for them: {why}"),
+        Ok(path) => format!("the crash report {}", path.display()),
+        Err(why) => format!("the details below, which could not be written to a file: {why}"),
     };
     format!(
-        "chaosrun: internal error: {message} ({location}). This is a defect of chaosrun, not of what it runs. \
-         Please report it at {}/issues with {file}. It was {invocation}.",
+        "chaosrun: internal error: {message} ({location}). This is a bug in chaosrun, not in \
+         the system under test. Please report it at {}/issues with {file}. Context: {invocation}.",
         env!("CARGO_PKG_REPOSITORY")
     )
 }
 
-/// Writes the details to a file of their own.
+/// Writes the crash report to a new file in the temporary directory.
 fn write_details(text: &str) -> Result<PathBuf, String> {
     static LAST: AtomicU64 = AtomicU64::new(0);
     let dir = std::env::temp_dir();
@@ -248,18 +248,18 @@ fn write_details(text: &str) -> Result<PathBuf, String> {
                 DETAILS.with_borrow_mut(|details| *details = Some(file));
                 return Ok(path);
             }
-            // Somebody else's process had the same number once.
+            // An earlier process with the same id left this file.
             Err(why) if why.kind() == std::io::ErrorKind::AlreadyExists && number < 1000 => {}
             Err(why) => return Err(format!("{}: {why}", path.display())),
         }
     }
 }
 
-/// Adds to the details of this thread's defect.
+/// Appends to this thread's crash report.
 fn append(text: &str) {
     DETAILS.with_borrow_mut(|details| {
         if let Some(file) = details {
-            // There is nobody to tell that it could not be written.
+            // A failed write cannot be reported from here.
             let _ = writeln!(file, "{text}");
         }
     });

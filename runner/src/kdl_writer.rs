@@ -1,7 +1,8 @@
-//! Builds scenario text with the `kdl` crate's document model, so that no string can become syntax.
+//! Generates scenario text through the `kdl` crate's document model, so that no string can inject
+//! syntax.
 //!
-//! The crate prints control and bidirectional characters as they are, although KDL 2.0 forbids them or
-//! takes them for line ends, and it does not check comments. This module escapes both.
+//! The crate prints control and bidirectional characters unescaped, although KDL 2.0 forbids them
+//! or treats them as newlines, and it does not check comments. This module escapes both.
 
 use std::fmt;
 
@@ -16,10 +17,11 @@ use crate::scenario::units::duration;
 use crate::scenario::vocab::{Family, FaultKind};
 
 const INDENT: &str = "    ";
-/// Longer lines of a comment are cut, in characters.
+/// The length in characters at which a comment line is truncated.
 const MAX_COMMENT_CHARS: usize = 2_000;
 
-/// A node and its layout. It is displayed on one line; [`NodeBuilder::into_file`] uses several.
+/// A KDL node and its layout. `Display` prints one line; [`NodeBuilder::into_file`] prints an
+/// indented document.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeBuilder {
     node: KdlNode,
@@ -90,7 +92,7 @@ impl NodeBuilder {
         self
     }
 
-    /// The text of a file with this node below a comment, which can be any text.
+    /// Renders a document with this node, preceded by `comment`, which may be arbitrary text.
     pub fn into_file(self, comment: &str) -> String {
         let line = |line| format!("// {}\n", text::line(line, MAX_COMMENT_CHARS));
         let mut document = KdlDocument::new();
@@ -130,7 +132,7 @@ impl NodeBuilder {
         self.assemble([leading, terminator], children.collect(), ["", " "])
     }
 
-    /// The node with the given white space around itself and around its children.
+    /// Builds the `kdl` node with the given whitespace around itself and around its children.
     fn assemble(&self, outer: [&str; 2], children: Vec<KdlNode>, inner: [&str; 2]) -> KdlNode {
         let mut node = self.node.clone();
         node.set_format(KdlNodeFormat {
@@ -162,7 +164,7 @@ pub(crate) fn entry_text(key: Option<&str>, value: &str) -> String {
     quoted(entry).to_string().trim_start().to_owned()
 }
 
-/// Gives a string its quotes and escapes, and drops any other formatting of the entry.
+/// Quotes and escapes a string value, and drops the entry's other formatting.
 fn quoted(mut entry: KdlEntry) -> KdlEntry {
     entry.clear_format();
     let Some(string) = entry.value().as_string() else {
@@ -198,9 +200,9 @@ fn scalar(value: Value) -> KdlValue {
     }
 }
 
-/// A recorded fault as a scenario declares it, with every random choice spelled out.
+/// Converts a recorded fault to its scenario declaration, with every random choice made explicit.
 pub(crate) fn fault(fault: &InjectedFault) -> NodeBuilder {
-    /// Details that are children, or that only describe what happened.
+    /// Details that become child nodes, or that only describe the fault's effect.
     const NOT_PROPERTIES: [&str; 5] = ["sides", "command", "source", "lasted_ns", "why"];
     let section = FaultKind::from_name(&fault.name).map(FaultKind::section);
     let (details, targets) = (&fault.details.named, &fault.affected_nodes);
@@ -223,7 +225,8 @@ pub(crate) fn fault(fault: &InjectedFault) -> NodeBuilder {
             value => node.prop(key, value.clone()),
         };
     }
-    // Generators give even instantaneous faults a duration, which the language would refuse.
+    // Fault generators give a duration even to instantaneous faults, which the language would
+    // reject.
     let lasts = section.is_none_or(|section| section.key("for", false).is_some());
     let list = |name, words: &Value| {
         NodeBuilder::new(name).args(words.as_array().cloned().unwrap_or_default())

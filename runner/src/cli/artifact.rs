@@ -1,4 +1,4 @@
-//! `chaosrun artifact list|build|clean`.
+//! `chaosrun artifact list|build|clean`: inspects and manages the artifact cache.
 
 use super::progress::say;
 use super::{Exit, Failure, OrExit, interrupt};
@@ -8,26 +8,26 @@ use crate::artifact::{
 };
 use crate::outcome::text::shell_line;
 
-/// List, build or remove kernels and other artifacts in the cache.
+/// List, build or remove cached kernels and other artifacts.
 #[derive(Debug, clap::Args)]
 pub(super) struct ArtifactArgs {
     #[command(subcommand)]
     action: ArtifactCommand,
 }
 
-/// What is done with the cache.
+/// The subcommands of `chaosrun artifact`.
 #[derive(Debug, clap::Subcommand)]
 enum ArtifactCommand {
-    /// Show what there is, and where.
+    /// List the known artifacts and their paths in the cache.
     List {
         /// Print JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Fetch or build anew, also what the cache has already.
+    /// Fetch or rebuild kernels, even if they are already cached.
     Build {
-        /// The names, as `artifact list` shows them, or another of Debian's kernels, e.g.
-        /// `debian:suite=sid` or `debian:package=linux-image-rt-amd64,version=6.12*`.
+        /// Names from `artifact list`, or another Debian kernel such as `debian:suite=sid` or
+        /// `debian:package=linux-image-rt-amd64,version=6.12*`.
         #[arg(required = true)]
         names: Vec<String>,
     },
@@ -46,14 +46,15 @@ impl ArtifactArgs {
     }
 }
 
-/// Opens the cache to fetch and build what is missing. What is run for that ends with chaosrun.
+/// Opens the artifact cache for fetching and building, and installs the signal handlers that kill
+/// build tools when chaosrun exits.
 pub(super) fn open_store() -> Result<ArtifactStore, Failure> {
     interrupt::install();
     ArtifactStore::open(ArtifactProgress::detect()).or_exit(Exit::HostCannot)
 }
 
-/// The exit code for an artifact that is not available: a wrong name is the user's error, all else is
-/// something that this host lacks.
+/// The exit code for an unavailable artifact: a usage error for a bad name or file, otherwise a
+/// limitation of the host.
 pub(super) fn exit_of(error: &ArtifactError) -> Exit {
     match error {
         ArtifactError::Unknown { .. }
@@ -98,11 +99,11 @@ fn list(store: &ArtifactStore, json: bool) -> Result<Exit, Failure> {
         super::print(&format!("{:<10} {}\n", item.name, item.description));
         match item.kernel {
             Some(kernel) => super::print(&format!("           {}\n", describe_kernel(&kernel))),
-            None => super::print("           not in the cache yet\n"),
+            None => super::print("           not cached yet\n"),
         }
         if let Some(version) = item.newer {
             let command = shell_line(&["chaosrun", "artifact", "build", &item.name]);
-            super::print(&format!("           {version} is newer: {command}\n"));
+            super::print(&format!("           {version} is available: {command}\n"));
         }
     }
     let ready = DiskCache::for_ready_snapshots(store)
@@ -112,17 +113,17 @@ fn list(store: &ArtifactStore, json: bool) -> Result<Exit, Failure> {
     let caches = [
         (
             "boots",
-            "what kernels and initial RAM disks did before their first program",
+            "boot snapshots, taken before a guest learns its identity",
             boots,
         ),
         (
             "ready",
-            "clusters that took long to get ready, at that moment",
+            "snapshots of clusters that are slow to become ready",
             ready,
         ),
         (
             "machines",
-            "what `chaosrun boot` has executed, where it ended",
+            "machine snapshots, taken where `chaosrun boot` stopped",
             machines.usage(),
         ),
     ];
@@ -154,7 +155,7 @@ fn clean(store: &ArtifactStore) -> Result<Exit, Failure> {
     Ok(Exit::Passed)
 }
 
-/// Version, size, the start of the hash, and the path.
+/// Formats a kernel's version, size, hash prefix and path on one line.
 fn describe_kernel(kernel: &KernelArtifact) -> String {
     let version = kernel.version.as_deref().unwrap_or("unknown version");
     let size = kernel.bytes.div_ceil(1 << 20);

@@ -1,4 +1,4 @@
-//! `chaosrun boot KERNEL [INITRD]`.
+//! `chaosrun boot KERNEL [INITRD]`: boots a single VM without a scenario and prints its console.
 
 pub(super) mod start;
 
@@ -26,35 +26,35 @@ use super::{Exit, Failure, OrExit, interrupt, units};
 use crate::outcome::time::seconds_nanos;
 use crate::recording::MachineSnapshot;
 
-/// Boot one machine, with its console on the terminal.
+/// Boot a single machine and print its console.
 #[derive(Debug, clap::Args)]
 pub(super) struct BootArgs {
     #[command(flatten)]
     guest: MachineArgs,
-    /// End when the console shows this text; without it by then, that is a failure.
+    /// Stop when the console prints this text, and fail if it never does.
     #[arg(long, value_name = "TEXT")]
     until: Option<String>,
-    /// End after this much virtual time.
+    /// Stop at this virtual time since power-on.
     #[arg(long = "for", value_name = "TIME", value_parser = units::duration)]
     limit: Option<u64>,
-    /// How often the machine's state is hashed, in virtual time.
+    /// Interval between state hashes, in virtual time.
     #[arg(long, value_name = "TIME", default_value = "100ms", value_parser = units::duration)]
     hash_every: u64,
-    /// Write a determinism log, for `chaosrun dlog`.
+    /// Write a determinism log for `chaosrun dlog`.
     #[arg(long, value_name = "FILE")]
     dlog: Option<PathBuf>,
-    /// Keep the machine at the end in a file. `chaosrun boot FILE` goes on from there.
+    /// Save a snapshot of the machine at the end. `chaosrun boot FILE` resumes it.
     #[arg(long, value_name = "FILE")]
     keep: Option<PathBuf>,
-    /// Whether what the same machine did before is executed again. It has no effect on results.
+    /// Whether to resume from a cached snapshot of an identical boot. Does not affect results.
     #[arg(long, value_enum, default_value_t, value_name = "HOW")]
     boot: BootMode,
-    /// Whether the machine is kept only if it gets to the end of the time.
+    /// Set by `snapshot take`: fail instead of saving if the guest stops before the time limit.
     #[arg(skip)]
     has_to_last: bool,
 }
 
-/// The options that say what a machine is, which one that was kept knows.
+/// The ids of the options that configure a new machine. A snapshot already fixes their values.
 const NEW_MACHINE_OPTIONS: [&str; 8] = [
     "initrd",
     "memory",
@@ -66,10 +66,10 @@ const NEW_MACHINE_OPTIONS: [&str; 8] = [
     "avx2",
 ];
 
-/// Whether all options that are given have a meaning for what is booted.
+/// Rejects machine configuration options when the `KERNEL` argument is a machine snapshot.
 ///
 /// # Errors
-/// One has none.
+/// A usage error that names the first such option.
 pub(super) fn check_options(command: &mut Command, given: &ArgMatches) -> Result<(), clap::Error> {
     let is_snapshot =
         |path: &String| matches!(MachineSnapshot::has_magic(Path::new(path)), Ok(true));
@@ -84,84 +84,72 @@ pub(super) fn check_options(command: &mut Command, given: &ArgMatches) -> Result
     let Some(option) = command.get_arguments().find(is_ignored) else {
         return Ok(());
     };
-    let message = format!("`{option}` is for a new machine, and this one was kept");
+    let message = format!("`{option}` configures a new machine and cannot be used with a snapshot");
     Err(command.error(ErrorKind::ArgumentConflict, message))
 }
 
-/// A run could not be finished, or ended in a way that is not the guest's normal end.
+/// A boot that failed, or that ended other than by the guest's normal shutdown.
 #[derive(Debug, Error, Diagnostic)]
 pub(super) enum BootError {
-    /// The machine stopped, and not because the guest wanted it to.
-    #[error("the guest ended badly: {stop}")]
+    /// The guest triple-faulted or halted with no way to wake up.
+    #[error("the guest crashed: {stop}")]
     #[diagnostic(
         code(chaosrun::boot::guest_died),
-        help("the console shows what it did last; `--dlog FILE` records every exit")
+        help("the console shows its last output; `--dlog FILE` records every VM exit")
     )]
-    Died {
-        /// How it stopped.
-        stop: MachineStop,
-    },
-    /// The guest needs an instruction that the CPU lacks.
-    #[error("the guest cannot go on: {stop}")]
+    Died { stop: MachineStop },
+    /// The guest executed an instruction that the emulator does not implement.
+    #[error("the guest cannot continue: {stop}")]
     #[diagnostic(
         code(chaosrun::boot::unimplemented),
-        help("this is a limit of chaosrun; please report the line above")
+        help("this is a limitation of chaosrun; please report the line above")
     )]
-    Unimplemented {
-        /// The instruction.
-        stop: MachineStop,
-    },
-    /// The kernel panicked.
-    #[error("the guest's kernel panicked")]
+    Unimplemented { stop: MachineStop },
+    /// The guest kernel panicked.
+    #[error("the guest kernel panicked")]
     #[diagnostic(code(chaosrun::boot::panic), help("the console shows the reason"))]
     Panicked,
-    /// The text that was waited for did not come.
-    #[error("the console did not show `{text}`: {why}")]
+    /// The console never printed the text of `--until`.
+    #[error("the console did not print `{text}`: {why}")]
     #[diagnostic(
         code(chaosrun::boot::not_found),
-        help("give it more time with `--for`, or wait for another text")
+        help("allow more time with `--for`, or wait for different text")
     )]
     NotFound {
-        /// The text.
         text: String,
-        /// Why no more is to come.
+        /// Why the run ended.
         why: String,
     },
-    /// The moment of a snapshot did not come.
-    #[error("the run was over before it could be kept: {why}")]
-    #[diagnostic(code(chaosrun::snapshot::over), help("`--at` counts from power-on"))]
+    /// The guest stopped before the time of the requested snapshot.
+    #[error("the run ended before the snapshot could be taken: {why}")]
+    #[diagnostic(
+        code(chaosrun::snapshot::over),
+        help("choose an earlier time; `--at` counts from power-on")
+    )]
     Over {
-        /// How it ended.
+        /// Why the run ended.
         why: String,
     },
-    /// The engine failed.
-    #[error("the machine cannot go on")]
+    /// The execution engine returned an error.
+    #[error("the engine failed to run the machine")]
     #[diagnostic(
         code(chaosrun::boot::engine),
         help(
-            "this is a defect of chaosrun or a limit of this host; the exact engine has no such limits, \
-             and `--allow-nondeterminism` lets a guest that does not exit go on"
+            "this is a bug in chaosrun or a limitation of this host; try `--engine exact`, \
+             or `--allow-nondeterminism` for a guest that runs too long without a VM exit"
         )
     )]
-    Engine {
-        /// What happened.
-        source: EngineError,
-    },
+    Engine { source: EngineError },
     /// The determinism log cannot be written.
     #[error("cannot write the determinism log `{}`", path.display())]
     #[diagnostic(
         code(chaosrun::dlog::unwritable),
         help("check the path and the free space")
     )]
-    Log {
-        /// Its path.
-        path: PathBuf,
-        /// What is wrong.
-        source: DlogError,
-    },
+    Log { path: PathBuf, source: DlogError },
 }
 
-/// Prints the console and keeps the last hash.
+/// Copies the guest's console to stdout and remembers the latest state hash.
 struct TerminalListener {
     chain: Option<u128>,
     console: ConsoleWriter,
@@ -179,7 +167,8 @@ impl MachineListener for TerminalListener {
 }
 
 impl BootArgs {
-    /// Those of `--for AT --keep FILE`, with `at_ns` in nanoseconds of virtual time since power-on.
+    /// The arguments for `boot --for AT --keep FILE`, as `snapshot take` uses them. `at_ns` is
+    /// virtual time since power-on.
     pub(super) fn for_snapshot(
         guest: MachineArgs,
         at_ns: u64,
@@ -202,7 +191,8 @@ impl BootArgs {
             end: self.limit,
             hash_every: Some(self.hash_every),
         };
-        // A log is of everything that is executed.
+        // A determinism log has to cover every instruction, so it cannot start from a cached
+        // snapshot.
         let cached = self.boot == BootMode::Once && self.dlog.is_none();
         let mut start = BootSession::new(self.guest, &limits, cached)?;
         if let Some(path) = &self.dlog {
@@ -255,7 +245,7 @@ impl BootArgs {
     }
 }
 
-/// Runs the machine and measures how long that takes.
+/// Runs the machine and measures the wall time.
 fn run_timed(
     start: &mut BootSession,
     limits: &MachineLimits,
@@ -279,7 +269,7 @@ pub(super) fn start_log(machine: &mut Machine, path: &Path, title: &str) -> Resu
         .map_err(failed)
 }
 
-/// How the guest ended, and what that means for the exit code.
+/// Maps the end of the run to an exit code or an error.
 fn exit_for(summary: MachineSummary, until: Option<String>) -> Result<Exit, Failure> {
     let fail = |error| Err(Failure::new(Exit::PropertyFailed, error));
     match (summary.end, until) {
@@ -304,16 +294,16 @@ fn exit_for(summary: MachineSummary, until: Option<String>) -> Result<Exit, Fail
     }
 }
 
-/// Why a run is over, in words.
+/// Describes why a run ended.
 pub(super) fn describe_end(end: &MachineEnd) -> String {
     match end {
         MachineEnd::Found => "the text was found".to_owned(),
-        MachineEnd::TimeUp => "the time is up".to_owned(),
+        MachineEnd::TimeUp => "time limit reached".to_owned(),
         MachineEnd::Interrupted => "interrupted".to_owned(),
         MachineEnd::Stopped(MachineStop::PowerOff) => "powered off".to_owned(),
         MachineEnd::Stopped(MachineStop::Reset) => "reset".to_owned(),
         MachineEnd::Stopped(MachineStop::TripleFault { .. }) => "triple fault".to_owned(),
-        MachineEnd::Stopped(MachineStop::HaltedForever { .. }) => "halted for ever".to_owned(),
+        MachineEnd::Stopped(MachineStop::HaltedForever { .. }) => "halted forever".to_owned(),
         MachineEnd::Stopped(MachineStop::Unimplemented(_)) => {
             "unimplemented instruction".to_owned()
         }
@@ -321,8 +311,8 @@ pub(super) fn describe_end(end: &MachineEnd) -> String {
     }
 }
 
-/// The last line: how it ended, virtual time, instructions, wall time, and speed. Instructions up to `before`
-/// were executed by somebody else.
+/// The summary line: outcome, virtual time, instructions, wall time and speed. The first `before`
+/// instructions were restored from a snapshot and do not count towards the speed.
 fn summary_line(
     machine: &Machine,
     summary: &MachineSummary,
@@ -338,7 +328,7 @@ fn summary_line(
         seconds_nanos(now),
     );
     if before > 0 {
-        line += &format!(", {before} of them by an earlier run");
+        line += &format!(", {before} of them restored from a snapshot");
     }
     line += &format!(", wall time {:.3} s", wall.as_secs_f64());
     if retired > before {

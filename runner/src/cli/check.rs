@@ -1,4 +1,4 @@
-//! `chaosrun check FILE...`.
+//! `chaosrun check FILE...`: validates scenarios without running them.
 
 use std::path::PathBuf;
 
@@ -7,14 +7,16 @@ use super::progress::say;
 use super::{Exit, Failure, files};
 use crate::scenario::diag::DiagSeverity;
 
-/// Check scenarios: every mistake at once, no guest is started. Also lists the commands that they run on
-/// the host and the files that they read from outside their folder.
+/// Validate scenarios without starting any guest.
+///
+/// Reports every error at once. Also lists the commands that a scenario runs on the host and the
+/// files that it reads from outside its directory.
 #[derive(Debug, clap::Args)]
 pub(super) struct CheckArgs {
-    /// Scenario files, in KDL or TOML, and folders that are searched for them.
+    /// Scenario files (KDL or TOML), or directories to search for them.
     #[arg(required = true)]
     files: Vec<PathBuf>,
-    /// Let warnings fail the check, too.
+    /// Treat warnings as errors.
     #[arg(long)]
     deny_warnings: bool,
     #[command(flatten)]
@@ -50,7 +52,7 @@ impl CheckArgs {
     }
 }
 
-/// One line for people, e.g. `2 errors, 1 warning`.
+/// The result for one file, such as `2 errors, 1 warning`.
 fn summary(errors: usize, warnings: usize, scenarios: usize) -> String {
     let count = |n: usize, what: &str| match n {
         0 => None,

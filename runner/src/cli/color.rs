@@ -1,20 +1,20 @@
-//! When output is coloured.
+//! The `--color` option and the environment variables that affect it.
 
-/// When colours are used.
+/// When to use color.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub enum ColorChoice {
-    /// On a terminal, unless `NO_COLOR` is set or the terminal is dumb.
+    /// On a terminal, unless `NO_COLOR` is set or `TERM` is `dumb`.
     #[default]
     Auto,
-    /// Always.
+    /// Even when the output is not a terminal.
     Always,
-    /// Never.
+    /// Plain text only.
     Never,
 }
 
 impl ColorChoice {
-    /// Decides whether to use colours. `is_terminal` tells about the stream that is written to,
-    /// `variable` looks up an environment variable.
+    /// Decides whether to use color. `is_terminal` describes the output stream, and `variable`
+    /// looks up an environment variable.
     ///
     /// An explicit choice wins; then `NO_COLOR` (set and not empty, <https://no-color.org>), then
     /// `CLICOLOR_FORCE` (set and not `0`), then `TERM=dumb`.

@@ -1,4 +1,5 @@
-//! `chaosrun dashboard DIR`, and `--dashboard` of searches.
+//! `chaosrun dashboard DIR` and the `--dashboard` option: start the web server of
+//! [`crate::dashboard`].
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -11,26 +12,25 @@ use super::progress::say;
 use super::{Exit, Failure, OrExit, interrupt};
 use crate::dashboard::{DashboardError, DashboardServer, WatchedDir};
 
-/// Where it listens if nobody says otherwise.
 const DEFAULT_ADDRESS: SocketAddr =
     SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 8080);
 
-/// Show a search in the browser, while it goes on or after it.
+/// Serve a web page about a running or finished search or sweep.
 #[derive(Debug, clap::Args)]
 pub(super) struct DashboardArgs {
-    /// The folder of a search: what `--out` names, by default `chaosrun-out/SCENARIO`.
+    /// The output directory: the value of `--out`, by default `chaosrun-out/SCENARIO`.
     folder: PathBuf,
-    /// The address to listen at. Where others can reach it, the page has an address that nobody guesses.
+    /// The address to listen on. Unless it is a loopback address, the URL contains a random token.
     #[arg(long, default_value_t = DEFAULT_ADDRESS, value_name = "ADDRESS:PORT")]
     listen: SocketAddr,
 }
 
-/// There is no dashboard.
+/// The dashboard's server could not start or keep running.
 #[derive(Debug, Error, Diagnostic)]
-#[error("there is no dashboard")]
+#[error("cannot serve the dashboard")]
 #[diagnostic(
     code(chaosrun::dashboard::unavailable),
-    help("`--listen 127.0.0.1:0` takes any port that is free")
+    help("`--listen 127.0.0.1:0` picks a free port")
 )]
 struct DashboardUnavailable {
     source: DashboardError,
@@ -55,7 +55,8 @@ fn print_url(server: &DashboardServer) {
     }
 }
 
-/// Shows a search for as long as this process goes on. A search without a page is better than none.
+/// Serves the dashboard on a background thread until the process exits. Failures are only warnings,
+/// so that the search continues.
 pub(super) fn spawn(dir: &Path, address: Option<SocketAddr>) {
     let server = |address| DashboardServer::new(WatchedDir::new(dir), address);
     let any = SocketAddr::new(DEFAULT_ADDRESS.ip(), 0);
@@ -65,15 +66,15 @@ pub(super) fn spawn(dir: &Path, address: Option<SocketAddr>) {
     };
     let server = match bound {
         Ok(server) => server,
-        Err(error) => return say(&format!("chaosrun: there is no dashboard: {error}")),
+        Err(error) => return say(&format!("chaosrun: cannot serve the dashboard: {error}")),
     };
     print_url(&server);
     let run = move || {
         if let Err(error) = server.run(&|| true) {
-            say(&format!("chaosrun: the dashboard ended: {error}"));
+            say(&format!("chaosrun: the dashboard stopped: {error}"));
         }
     };
-    // What the host does not give is done without.
+    // If the host refuses a thread, continue without the dashboard.
     let _ = std::thread::Builder::new()
         .name("dashboard".to_owned())
         .spawn(run);

@@ -1,4 +1,4 @@
-//! `chaosrun debug RECORDING`: any moment of a recorded run, at a prompt.
+//! `chaosrun debug RECORDING`: the prompt, script mode and gdb server of the time-travel debugger.
 
 use std::io::{BufRead, IsTerminal};
 use std::net::{SocketAddr, TcpListener};
@@ -23,61 +23,61 @@ use crate::report::terminal::TerminalStyle;
 use crate::run::cluster::{self, ClusterError, HostResources};
 use crate::run::{RunError, RunObserver, RunProgress, RunSetup};
 
-/// Look into any moment of a recording: events, consoles, values, registers, memory; and run programs there.
+/// Step through a recording forwards and backwards, or attach gdb.
 ///
-/// The run itself stays as it is, whatever is done. `help` at the prompt lists what there is.
+/// Shows events, consoles, published values, threads, registers and memory at any virtual time, and
+/// runs commands in a copy of a node. Nothing changes the recorded run. Type `help` at the prompt
+/// for the commands.
 #[derive(Debug, clap::Args)]
 pub(super) struct DebugArgs {
     #[command(flatten)]
     recorded: RecordingArgs,
-    /// Do this instead of asking, as in `-c 'goto 4.2s' -c nodes`. Lines on stdin are as good.
+    /// Run this debugger command instead of prompting, as in `-c 'goto 4.2s' -c nodes`. Commands
+    /// can also be piped to stdin.
     #[arg(short, long = "command", value_name = "LINE")]
     commands: Vec<String>,
-    /// Print a line of JSON for each command.
+    /// Print each command's result as one line of JSON.
     #[arg(long)]
     json: bool,
-    /// Wait for gdb at this address, by default 127.0.0.1:1234, and speak with it about one node.
+    /// Serve one node to gdb at this address (default: 127.0.0.1:1234).
     #[arg(long, value_name = "ADDRESS:PORT", num_args = 0..=1, require_equals = true,
           default_missing_value = "127.0.0.1:1234", conflicts_with = "commands")]
     gdb: Option<SocketAddr>,
-    /// The node for gdb; by default the one on which a property was violated first, or the first one.
+    /// The node to serve to gdb (default: the node of the first failure, or else the first node).
     #[arg(long, value_name = "NAME", requires = "gdb")]
     node: Option<String>,
-    /// When to use colours.
+    /// When to use color.
     #[arg(long, value_enum, default_value = "auto", value_name = "WHEN")]
     color: ColorChoice,
 }
 
-/// The session can't begin, or a script can't go on.
+/// A debug session cannot start, or one of its commands failed.
 #[derive(Debug, Error, Diagnostic)]
 pub(super) enum DebugCliError {
-    #[error("the recording could not be run")]
+    #[error("cannot replay the recording")]
     #[diagnostic(code(chaosrun::debug::failed))]
     Run { source: RunError },
-    #[error("the cluster could not be made")]
+    #[error("cannot create the cluster")]
     #[diagnostic(code(chaosrun::debug::cluster))]
     Cluster { source: ClusterError },
-    #[error("{address} can't be listened at")]
+    #[error("cannot listen on {address}")]
     #[diagnostic(
         code(chaosrun::debug::address),
-        help("`--gdb=127.0.0.1:0` takes any port that is free")
+        help("`--gdb=127.0.0.1:0` picks a free port")
     )]
     Address {
         address: SocketAddr,
         source: std::io::Error,
     },
-    #[error("`{line}` can't be done")]
+    #[error("`{line}` failed")]
     #[diagnostic(code(chaosrun::debug::refused))]
     Refused { line: String, source: DebugError },
-    #[error("`{line}` is not understood\n{why}")]
-    #[diagnostic(
-        code(chaosrun::debug::unknown),
-        help("`-c help` lists what can be said")
-    )]
+    #[error("invalid command `{line}`\n{why}")]
+    #[diagnostic(code(chaosrun::debug::unknown), help("`-c help` lists the commands"))]
     Unknown { line: String, why: String },
 }
 
-/// Ends the first run when the user says so.
+/// Stops the initial replay on Ctrl-C.
 struct InterruptWatch;
 
 impl RunObserver for InterruptWatch {
@@ -107,13 +107,14 @@ impl DebugArgs {
             return run_script(&mut session, lines, self.json);
         }
         print_output(&session.position(), self.json);
-        say("`help` lists what can be said, `quit` leaves");
+        say("Type `help` for a list of commands, or `quit` to exit.");
         run_prompt(&mut session, self.json);
         Ok(Exit::Passed)
     }
 }
 
-/// Runs a recording once, to look into it from then on.
+/// Replays a recording once, taking snapshots, and returns a session positioned at its first
+/// failure.
 pub(super) fn start_session<'a>(
     opened: &'a OpenRecording,
     style: TerminalStyle,
@@ -125,7 +126,7 @@ pub(super) fn start_session<'a>(
         boots: opened.boots.clone(),
         ..HostResources::default()
     };
-    say(&format!("chaosrun: running {} once", run_label(recording)));
+    say(&format!("chaosrun: replaying {}", run_label(recording)));
     let world = cluster::world(
         &recording.plan,
         &opened.inputs.images,
@@ -150,7 +151,7 @@ pub(super) fn start_session<'a>(
     Ok(session)
 }
 
-/// Waits for gdb, and speaks with it until it goes.
+/// Accepts one connection from gdb and serves it until gdb disconnects.
 fn serve_gdb(
     session: &mut DebugSession<'_>,
     address: SocketAddr,
@@ -167,7 +168,8 @@ fn serve_gdb(
     print_output(&session.position(), false);
     let command = gdb_command_line(&format!("target remote {local_address}"), symbols);
     say(&format!(
-        "chaosrun: waiting for gdb, which sees {node}, forwards and backwards:\n  {command}"
+        "chaosrun: waiting for gdb on {local_address} (node {node}, reverse execution \
+         enabled):\n  {command}"
     ));
     let (connection, _) = listener.accept().map_err(listen_failed)?;
     let gdb = session.serve_gdb(node, symbols.is_some(), base, connection);
@@ -175,9 +177,9 @@ fn serve_gdb(
     Ok(Exit::Passed)
 }
 
-/// The command that starts gdb.
+/// The shell command that starts gdb with the program's symbols and connects it to `target`.
 fn gdb_command_line(target: &str, symbols: Option<&GuestSymbols>) -> String {
-    // Only what was used is in the guest's memory, and code does not change.
+    // Have gdb read code from the file: the guest has only paged in the parts that it has used.
     let mut words = ["gdb", "-ex", "set trust-readonly-sections on"]
         .map(str::to_owned)
         .to_vec();
@@ -192,7 +194,7 @@ fn gdb_command_line(target: &str, symbols: Option<&GuestSymbols>) -> String {
     shell_line(&words)
 }
 
-/// Prints what a command led to.
+/// Prints a command's result as text or JSON.
 fn print_output(output: &DebugOutput, json: bool) {
     match json {
         true => print(&format!("{}\n", output.data)),
@@ -200,7 +202,7 @@ fn print_output(output: &DebugOutput, json: bool) {
     }
 }
 
-/// Does what lines say, up to the first that can't be done.
+/// Runs commands in order, and stops at the first that fails.
 fn run_script(
     session: &mut DebugSession<'_>,
     lines: impl Iterator<Item = String>,
@@ -215,13 +217,13 @@ fn run_script(
     Ok(Exit::Passed)
 }
 
-/// Asks what to do until the user leaves.
+/// Reads and runs commands until `quit` or end of input.
 fn run_prompt(session: &mut DebugSession<'_>, json: bool) {
     let mut editor = match DefaultEditor::new() {
         Ok(editor) => editor,
         Err(error) => {
             say(&format!(
-                "chaosrun: this terminal can't be read from: {error}"
+                "chaosrun: cannot read from this terminal: {error}"
             ));
             return;
         }
@@ -232,7 +234,7 @@ fn run_prompt(session: &mut DebugSession<'_>, json: bool) {
             Err(ReadlineError::Interrupted) => continue,
             Err(_) => return,
         };
-        // Without room for it there is no history.
+        // The history is optional.
         let _ = editor.add_history_entry(&line);
         match execute(session, &line) {
             Ok(Some(output)) => print_output(&output, json),
@@ -244,13 +246,13 @@ fn run_prompt(session: &mut DebugSession<'_>, json: bool) {
     }
 }
 
-/// What a line says can't be done.
+/// Wraps the error of a command together with its text.
 pub(super) fn command_failed(line: &str, source: DebugError) -> DebugCliError {
     let line = line.to_owned();
     DebugCliError::Refused { line, source }
 }
 
-/// Does what a line says. None ends the session.
+/// Runs one command. Returns `None` for `quit`.
 pub(super) fn execute(
     session: &mut DebugSession<'_>,
     line: &str,

@@ -1,4 +1,5 @@
-//! Showing what is wrong with scenarios; shared by the subcommands that read them.
+//! Loading and compiling scenario files for `check`, `plan`, `list` and `fmt`, and printing their
+//! diagnostics in the chosen format.
 
 use std::collections::BTreeSet;
 use std::io::{IsTerminal, Write};
@@ -18,47 +19,47 @@ use crate::scenario::diag::{Diag, DiagFormat, DiagSeverity, render};
 use crate::scenario::source::{SourceMap, Span};
 use crate::scenario::vocab::NEWEST_MODEL;
 
-/// How messages are written.
+/// The output format of diagnostics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum MessageFormat {
-    /// Drawn for people, on stderr.
+    /// With source excerpts, on stderr.
     Human,
-    /// In sentences, for screen readers, on stderr.
+    /// As sentences for screen readers, on stderr.
     Narrated,
     /// One JSON object per line, on stdout.
     Json,
-    /// GitHub's workflow commands, on stdout.
+    /// As GitHub workflow commands, on stdout.
     Github,
 }
 
-/// Flags about messages.
-#[derive(Debug, Default, clap::Args)]
+/// The options that control how diagnostics are printed.
+#[derive(Debug, Clone, Default, clap::Args)]
 pub(super) struct MessageArgs {
-    /// How messages are written; `json` goes to stdout, one object per line.
+    /// The format of diagnostics. `json` prints one object per line to stdout.
     #[arg(long, value_enum, value_name = "FORMAT")]
     message_format: Option<MessageFormat>,
-    /// When to use colours.
+    /// When to use color.
     #[arg(long, value_enum, default_value = "auto", value_name = "WHEN")]
     pub color: ColorChoice,
 }
 
-/// A file that was read and planned.
+/// A scenario file with its compiled plans and diagnostics.
 pub(super) struct CheckedFile {
     pub path: PathBuf,
     pub sources: SourceMap,
     /// One plan per variant; none if there are errors.
     pub plans: Vec<CompiledPlan>,
     pub diags: Vec<Diag>,
-    /// Whether this is a fragment that other files include, and no scenario.
+    /// Whether the file is a fragment for `include` rather than a scenario.
     pub fragment: bool,
-    /// What it does on the host, as lines to print.
+    /// The commands that it runs and the outside files that it reads on the host, one per line.
     pub host_access: String,
-    /// The files that it includes.
+    /// The canonical paths of the files that it includes.
     included: Vec<PathBuf>,
 }
 
 impl CheckedFile {
-    /// A file that was read and not planned.
+    /// A file that was parsed but not compiled.
     pub fn unplanned(path: &Path, sources: SourceMap, diags: Vec<Diag>) -> Self {
         Self {
             path: path.to_owned(),
@@ -71,20 +72,22 @@ impl CheckedFile {
         }
     }
 
-    /// How many diagnostics of a severity there are.
+    /// The number of diagnostics with this severity.
     pub fn count(&self, severity: DiagSeverity) -> usize {
         self.diags.iter().filter(|d| d.severity == severity).count()
     }
 }
 
-/// Reads scenarios and plans them. With `presence_only` files are not hashed. A fragment is no mistake if it
-/// was found in a folder; if no other of the files includes it, there is a warning, since a scenario whose
-/// name was forgotten looks like that.
+/// Loads and compiles scenario files. With `presence_only`, the files that they refer to are not
+/// hashed.
+///
+/// A fragment that was found in a directory is not an error. It gets a warning if none of `files`
+/// includes it, because it may be a scenario whose name was forgotten.
 pub(super) fn check_all(files: &[ScenarioFile], presence_only: bool) -> Vec<CheckedFile> {
     check_all_with_model(files, presence_only, NEWEST_MODEL)
 }
 
-/// As [`check_all`], with the machine model of scenarios that name none.
+/// Like [`check_all`], with `model` as the machine model of scenarios that do not pin one.
 pub(super) fn check_all_with_model(
     files: &[ScenarioFile],
     presence_only: bool,
@@ -97,13 +100,13 @@ pub(super) fn check_all_with_model(
     let included: BTreeSet<PathBuf> = all.iter().flat_map(|one| one.included.clone()).collect();
     for one in all.iter_mut().filter(|one| one.fragment) {
         if !included.contains(&identity(&one.path)) {
-            let message = "the file has no name, and none of these files includes it";
-            let help = "a scenario needs a name: without one this is a fragment for `include`, \
-                and does nothing by itself";
+            let message = "this file has no scenario name, and no other file includes it";
+            let help = "add a name to make it a scenario; without one it is a fragment for `include` \
+             and is never run";
             let place = Span::new(0, 0, 0);
             let diag = Diag::warning(codes::MISSING_KEY, message);
             one.diags
-                .push(diag.label(place, "taken for a fragment").help(help));
+                .push(diag.label(place, "treated as a fragment").help(help));
         }
     }
     all
@@ -113,7 +116,7 @@ fn identity(path: &Path) -> PathBuf {
     path.canonicalize().unwrap_or_else(|_| path.to_owned())
 }
 
-/// Reads a scenario and plans it.
+/// Loads and compiles one file.
 fn check(file: &ScenarioFile, presence_only: bool, model: u32) -> CheckedFile {
     let mut loaded = super::files::load(file);
     let files = HostFiles {
@@ -145,9 +148,10 @@ fn check(file: &ScenarioFile, presence_only: bool, model: u32) -> CheckedFile {
     }
 }
 
-/// Kernels that are in the cache: these are known by content, others by recipe.
+/// The hash and size of each cached kernel, by name. A plan identifies these by content, and other
+/// kernels by recipe.
 pub(super) fn cached_kernels() -> std::collections::BTreeMap<String, (String, u64)> {
-    // Without a cache nothing is in it; planning needs none.
+    // Planning works without a cache.
     let listed = ArtifactStore::open(ArtifactProgress::Silent)
         .and_then(|store| store.list())
         .unwrap_or_default();
@@ -158,7 +162,7 @@ pub(super) fn cached_kernels() -> std::collections::BTreeMap<String, (String, u6
 }
 
 impl MessageArgs {
-    /// Shows diagnostics of one file.
+    /// Prints the diagnostics of one file.
     pub fn show(&self, checked: &CheckedFile) -> std::io::Result<()> {
         let rendered = |rendering| render(&checked.sources, &checked.diags, rendering);
         match self.format() {
@@ -168,13 +172,13 @@ impl MessageArgs {
             MessageFormat::Human => {
                 let drawn = |color| rendered(DiagFormat::Graphical { color, width: 100 });
                 let plain = drawn(false);
-                // A scenario's own escape sequences could not be told from the colours.
+                // Escape sequences in the scenario would be indistinguishable from our colors.
                 let text = match self.color() && !plain.contains('\u{1b}') {
                     true => inert_colored(&drawn(true)),
                     false => inert(&plain),
                 };
                 write_unfiltered(std::io::stderr(), text.as_bytes())?;
-                // In GitHub's CI the mistakes become annotations, too.
+                // In GitHub Actions, also print the diagnostics as annotations.
                 if std::env::var_os("GITHUB_ACTIONS").is_some_and(|v| v == "true")
                     && self.message_format.is_none()
                 {
@@ -185,7 +189,7 @@ impl MessageArgs {
         Ok(())
     }
 
-    /// Whether messages are for a program.
+    /// Whether `--message-format json` is in effect.
     pub fn is_json(&self) -> bool {
         self.format() == MessageFormat::Json
     }

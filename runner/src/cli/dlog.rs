@@ -1,4 +1,4 @@
-//! `chaosrun dlog dump|stats|diff`.
+//! `chaosrun dlog dump|stats|diff`: tools for the determinism logs that `boot --dlog` writes.
 
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Write};
@@ -11,14 +11,14 @@ use thiserror::Error;
 use super::{Exit, Failure, OrExit};
 use crate::outcome::text::inert;
 
-/// Read and compare determinism logs.
+/// Print and compare determinism logs.
 #[derive(Debug, clap::Args)]
 pub(super) struct DlogArgs {
     #[command(subcommand)]
     action: DlogCommand,
 }
 
-/// What is done with logs.
+/// The subcommands of `chaosrun dlog`.
 #[derive(Debug, clap::Subcommand)]
 enum DlogCommand {
     /// Print every record as a line of text.
@@ -26,18 +26,18 @@ enum DlogCommand {
         /// A log written by `--dlog`.
         log: PathBuf,
     },
-    /// Count what a log contains.
+    /// Count the records of each kind.
     Stats {
         /// A log written by `--dlog`.
         log: PathBuf,
     },
-    /// Find the first record at which two logs part; exit code 6 if they do.
+    /// Find the first record at which two logs diverge. Exits with 6 if there is one.
     Diff {
-        /// The left log.
+        /// The first log; its record is marked `-`.
         left: PathBuf,
-        /// The right log.
+        /// The second log; its record is marked `+`.
         right: PathBuf,
-        /// Compare what happened, but not the values, bytes, registers and hashes.
+        /// Compare only the sequence of events, not their values, bytes, registers and hashes.
         #[arg(long)]
         ignore_payloads: bool,
         /// Do not compare virtual times and instruction counts.
@@ -46,9 +46,9 @@ enum DlogCommand {
     },
 }
 
-/// A log cannot be used.
+/// A determinism log cannot be opened or parsed.
 #[derive(Debug, Error, Diagnostic)]
-#[error("cannot use the determinism log `{}`", path.display())]
+#[error("cannot read the determinism log `{}`", path.display())]
 #[diagnostic(
     code(chaosrun::dlog::unreadable),
     help("write one with `chaosrun boot KERNEL --dlog FILE`")
@@ -99,7 +99,7 @@ fn dump(path: &Path) -> Result<Exit, Failure> {
     let mut out = BufWriter::new(std::io::stdout().lock());
     for record in open(path)? {
         let record = record.map_err(unreadable(path))?;
-        // A reader that went away needs no more lines.
+        // Stop when stdout is closed, as in `dlog dump | head`.
         if writeln!(out, "{}", inert(&record.to_string())).is_err() {
             break;
         }
@@ -109,7 +109,7 @@ fn dump(path: &Path) -> Result<Exit, Failure> {
 }
 
 fn diff(left: &Path, right: &Path, ignore: DlogIgnore) -> Result<Exit, Failure> {
-    // Which of the two logs an error is about is not told by it, so both are named.
+    // The error does not say which log is at fault, so name both.
     let both = PathBuf::from(format!("{}` or `{}", left.display(), right.display()));
     let found = dlog::diff(open(left)?, open(right)?, ignore)
         .map_err(|source| UnreadableLog { path: both, source })

@@ -1,12 +1,13 @@
-//! Tells where two determinism logs part, down to the register or the page.
+//! Formats the first divergence of two determinism logs, down to the registers or pages that
+//! differ.
 
 use chaosrun_vmm::dlog::{DlogDivergence, DlogEvent};
 use serde_json::Value;
 
-/// At most so many registers or pages are named.
+/// The maximum number of differing registers or pages to list.
 const MAX_DIFFERENCES: usize = 8;
 
-/// The records before the divergence, the two that differ, and what differs between them.
+/// Formats the preceding records, the two that differ, and their differing fields.
 pub(super) fn describe(divergence: &DlogDivergence) -> String {
     let mut text = format!("record {}: {}\n", divergence.index, divergence.what);
     for record in &divergence.context {
@@ -43,7 +44,7 @@ fn differing_fields(left: &DlogEvent, right: &DlogEvent) -> Vec<String> {
     }
 }
 
-/// Walks two values of the same shape and names the leaves that differ.
+/// Compares two JSON values of the same shape and appends the paths of the leaves that differ.
 fn differences(name: &str, left: &Value, right: &Value, found: &mut Vec<String>) {
     match (left, right) {
         (Value::Object(left), Value::Object(right)) => {

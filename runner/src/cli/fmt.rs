@@ -1,4 +1,4 @@
-//! `chaosrun fmt FILE...`.
+//! `chaosrun fmt FILE...`: formats scenario files in place.
 
 use std::path::{Path, PathBuf};
 
@@ -13,26 +13,27 @@ use crate::scenario::diag::{DiagSeverity, Diags};
 use crate::scenario::source::{ScenarioSyntax, SourceMap, read};
 use crate::scenario::{codes, kdl, toml, toml_format};
 
-/// Tidy scenarios in place: indentation, blanks and empty lines; comments and numbers stay as they
-/// are written.
+/// Format scenario files in place.
+///
+/// Changes only indentation, spaces and blank lines. Comments and numbers stay as written.
 #[derive(Debug, clap::Args)]
 pub(super) struct FmtArgs {
-    /// Scenario files, in KDL or TOML, and folders that are searched for them.
+    /// Scenario files (KDL or TOML), or directories to search for them.
     #[arg(required = true)]
     files: Vec<PathBuf>,
-    /// Change nothing; name the files that are not tidy and end with exit code 1.
+    /// Change nothing; list the unformatted files and exit with 1 if there are any.
     #[arg(long)]
     check: bool,
     #[command(flatten)]
     messages: MessageArgs,
 }
 
-/// A tidied file could not be written.
+/// A formatted file cannot be written.
 #[derive(Debug, Error, Diagnostic)]
-#[error("can't write `{}`", path.display())]
+#[error("cannot write `{}`", path.display())]
 #[diagnostic(
     code(chaosrun::cli::unwritable),
-    help("the file is as it was; check its permissions and the space on its disk")
+    help("the file is unchanged; check its permissions and the free disk space")
 )]
 struct FmtWriteError {
     path: PathBuf,
@@ -60,7 +61,10 @@ impl FmtArgs {
             }
             if self.check {
                 let command = shell_line(&["chaosrun", "fmt", &file.to_string_lossy()]);
-                say(&format!("{}: not tidy; run `{command}`", file.display()));
+                say(&format!(
+                    "{}: not formatted; run `{command}`",
+                    file.display()
+                ));
                 if exit == Exit::Passed {
                     exit = Exit::PropertyFailed;
                 }
@@ -74,14 +78,14 @@ impl FmtArgs {
                         },
                     )
                 })?;
-                say(&format!("{}: tidied", file.display()));
+                say(&format!("{}: formatted", file.display()));
             }
         }
         Ok(exit)
     }
 }
 
-/// The text as it is and as it should be; a text with mistakes in its syntax is not touched.
+/// Returns the file's current and formatted text, or the diagnostics if it has syntax errors.
 fn format_file(path: &Path) -> Result<(String, String), Box<CheckedFile>> {
     let name = path.display().to_string();
     let mut diags = Diags::default();
@@ -94,7 +98,7 @@ fn format_file(path: &Path) -> Result<(String, String), Box<CheckedFile>> {
                 ScenarioSyntax::Kdl => {
                     kdl::parse(&text, file, &mut diags);
                     let formatted = kdl::format(&text);
-                    // A text that would come to mean something else is left alone.
+                    // Refuse to format if the result would parse differently.
                     (diags.has_errors() || kdl::same(&text, &formatted)).then_some(formatted)
                 }
                 ScenarioSyntax::Toml => {
@@ -113,7 +117,7 @@ fn format_file(path: &Path) -> Result<(String, String), Box<CheckedFile>> {
                         Some(ScenarioSyntax::Toml) => codes::TOML_SYNTAX,
                         _ => codes::KDL_SYNTAX,
                     };
-                    let message = format!("`{name}` can't be tidied");
+                    let message = format!("cannot format `{name}`");
                     diags.push(crate::scenario::diag::Diag::error(code, message));
                 }
                 _ => {}
@@ -129,8 +133,8 @@ fn format_file(path: &Path) -> Result<(String, String), Box<CheckedFile>> {
     Err(Box::new(CheckedFile::unplanned(path, sources, diags)))
 }
 
-/// Replaces a file's content at once, so that an interruption can't leave half of it. A symbolic
-/// link stays one.
+/// Replaces a file atomically, keeping its permissions. For a symbolic link, the target is
+/// replaced.
 fn replace(path: &Path, text: &str) -> std::io::Result<()> {
     use std::io::Write;
     let path = path.canonicalize()?;

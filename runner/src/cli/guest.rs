@@ -1,4 +1,5 @@
-//! The machine that `boot` and `verify` make: its options, its kernel, and its initial RAM disk.
+//! The options of the single machine that `boot` and `verify` create, and the loading of its kernel
+//! and initrd.
 
 use std::fs::File;
 use std::io::Read;
@@ -19,44 +20,45 @@ use crate::artifact::KernelArtifact;
 use crate::artifact::initrd::{Compression, Initrd, InitrdError};
 use crate::recording::MachineSpec;
 
-/// The largest initial RAM disk that is read, in bytes.
+/// The maximum size of an initrd, in bytes.
 const INITRD_LIMIT: u64 = 2 << 30;
 
-/// Options of a machine.
+/// The options that configure a single machine.
 #[derive(Debug, clap::Args)]
 pub(super) struct MachineArgs {
-    /// The kernel: `debian`, `tiny`, `tiny-kcov`, `tiny-kvm`, another of Debian's such as
-    /// `debian:suite=sid`, or the path of a vmlinux or bzImage.
+    /// `debian`, `tiny`, `tiny-kcov`, `tiny-kvm`, another Debian kernel such as `debian:suite=sid`,
+    /// or the path of a vmlinux or bzImage.
     pub(super) kernel: String,
-    /// The initial RAM disk: a file, or a directory to make one of.
+    /// An initrd file, or a directory to pack into one.
     initrd: Option<PathBuf>,
-    /// RAM.
+    /// The size of the guest's RAM.
     #[arg(long, value_name = "SIZE", default_value = "256MiB", value_parser = units::size)]
     memory: u64,
-    /// Virtual CPUs, 1 to 8.
+    /// The number of vCPUs, 1 to 8.
     #[arg(long, value_name = "N", default_value_t = 1)]
     vcpus: u32,
-    /// The kernel's command line.
+    /// The kernel command line.
     #[arg(long, default_value = "console=ttyS0 panic=-1")]
     cmdline: String,
-    /// What all decisions are drawn from; by default 0, or the scenario's.
+    /// The seed of all random choices (default: 0, or the scenario's seed).
     #[arg(long, value_name = "N")]
     pub(super) seed: Option<u64>,
-    /// How virtual CPUs take turns: round-robin[:INSTRUCTIONS] or random[:MIN-MAX].
+    /// vCPU scheduling: round-robin[:INSTRUCTIONS] or random[:MIN-MAX].
     #[arg(long, value_name = "HOW", default_value = "round-robin",
           value_parser = units::interleaving)]
     interleave: Interleaving,
-    /// What executes the guest: the software CPU, the host's KVM, or what `chaosrun doctor` says.
+    /// The execution engine: the emulator (`exact`), the host's KVM, or the one that
+    /// `chaosrun doctor` recommends.
     #[arg(long, value_name = "ENGINE", default_value = "exact", value_enum)]
     engine: MachineEngineArg,
-    /// Bind the machine to one of the host's processors, which changes nothing but speed.
+    /// Pin the machine to this host CPU. Affects only speed.
     #[arg(long, value_name = "CPU")]
     pin: Option<u32>,
-    /// Give the guest an x86-64-v3 processor, with AVX2, FMA, BMI2 and the like, as the exact engine does by
-    /// default; `--avx2=false` gives it x86-64-v2. On KVM the host has to have them, too.
+    /// Emulate x86-64-v3 (AVX2, FMA, BMI2), the default on the exact engine; `--avx2=false` gives
+    /// x86-64-v2. With KVM, the host must support the level too.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     avx2: Option<bool>,
-    /// The machine model; by default the newest. Model 1 gives the state hashes of chaosrun 678e370.
+    /// The machine model. Model 1 reproduces the state hashes of chaosrun 678e370.
     #[arg(long, value_name = "N", default_value_t = MachineModel::NEWEST, value_parser = parse_model)]
     pub(super) model: MachineModel,
     #[command(flatten)]
@@ -64,12 +66,12 @@ pub(super) struct MachineArgs {
 }
 
 fn parse_model(text: &str) -> Result<MachineModel, String> {
-    let number: u32 = text.parse().map_err(|_| "write a number, such as 1")?;
+    let number: u32 = text.parse().map_err(|_| "expected a number, such as 1")?;
     MachineModel::try_from(number).map_err(|error| error.to_string())
 }
 
 impl MachineArgs {
-    /// A machine of which nothing else is said.
+    /// A machine with the default value for every other option.
     pub(super) fn of(kernel: String, initrd: Option<PathBuf>, seed: Option<u64>) -> Self {
         Self {
             kernel,
@@ -79,13 +81,12 @@ impl MachineArgs {
         }
     }
 
-    /// What the engine is told.
     pub(super) fn engine_options(&self) -> EngineOptions {
         self.stopping.options()
     }
 }
 
-/// The engines as words.
+/// The values of `--engine`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum MachineEngineArg {
     Auto,
@@ -93,67 +94,70 @@ enum MachineEngineArg {
     Kvm,
 }
 
-/// A machine cannot be made, or cannot go on.
+/// A machine cannot be created from the given options and files.
 #[derive(Debug, Error, Diagnostic)]
 pub(super) enum MachineSetupError {
-    /// The configuration or a file is at fault.
-    #[error("`{kernel}` cannot be booted")]
+    /// The VMM rejected the configuration, the kernel or the initrd.
+    #[error("cannot boot `{kernel}`")]
     #[diagnostic(
         code(chaosrun::boot::refused),
-        help("a kernel is an x86-64 vmlinux (ELF) or a bzImage; see `chaosrun boot --help`")
+        help(
+            "the kernel must be an x86-64 vmlinux (ELF) or a bzImage; see `chaosrun boot --help`"
+        )
     )]
     Refused {
-        /// The kernel, as it was asked for.
+        /// The kernel's name or path as given.
         kernel: String,
-        /// What is wrong.
+        /// The VMM's error.
         source: MachineError,
     },
-    /// The engine can't run this kernel.
+    /// KVM was requested, but it cannot run Linux on this host.
     #[error("this host's KVM cannot run Linux: {why}")]
     #[diagnostic(
         code(chaosrun::boot::engine_refused),
-        help(
-            "use `--engine exact`, which needs nothing of the host; `chaosrun doctor` tells more"
-        )
+        help("use `--engine exact`, which runs on any host; `chaosrun doctor` shows details")
     )]
     NoLinux {
-        /// What stands against it.
+        /// The finding of the probes.
         why: String,
     },
-    /// The processor to bind to is not there.
-    #[error("cannot bind to processor {cpu} of this host")]
+    /// The host CPU to pin to does not exist or is not available to this process.
+    #[error("cannot pin to host CPU {cpu}")]
     #[diagnostic(
         code(chaosrun::boot::pin),
-        help("`nproc` and `taskset -p $$` tell which there are")
+        help("`nproc` and `taskset -p $$` show the available CPUs")
     )]
     Pin {
-        /// Its number.
+        /// The number of the host CPU.
         cpu: u32,
-        /// What the operating system says.
+        /// The error from the operating system.
         source: std::io::Error,
     },
-    /// The initial RAM disk cannot be read.
+    /// The initrd cannot be read.
     #[error("cannot read the initrd `{}`", path.display())]
-    #[diagnostic(code(chaosrun::boot::initrd), help("give a file or a directory"))]
+    #[diagnostic(
+        code(chaosrun::boot::initrd),
+        help("pass a readable file or directory")
+    )]
     Initrd {
-        /// Its path.
+        /// The initrd's path.
         path: PathBuf,
-        /// What the operating system says.
+        /// The error from the operating system.
         source: std::io::Error,
     },
-    /// The initial RAM disk is too large to be read.
-    #[error("the initrd `{}` has more than {INITRD_LIMIT} bytes", path.display())]
+    /// The initrd exceeds the size limit.
+    #[error("the initrd `{}` is larger than {INITRD_LIMIT} bytes", path.display())]
     #[diagnostic(
         code(chaosrun::boot::initrd),
         help("put large files on a disk instead")
     )]
     InitrdTooLarge {
-        /// Its path.
+        /// The initrd's path.
         path: PathBuf,
     },
 }
 
-/// Everything that a machine is made of, read into memory; machines made of it are equal.
+/// A kernel and initrd in memory, with their options. Every machine created from them is identical.
 pub(super) struct LoadedGuest {
     kernel: KernelArtifact,
     kernel_bytes: Vec<u8>,
@@ -163,7 +167,7 @@ pub(super) struct LoadedGuest {
 }
 
 impl LoadedGuest {
-    /// Fetches or reads kernel and initial RAM disk.
+    /// Fetches or reads the kernel and the initrd, and checks that the host can run them.
     pub(super) fn load(args: MachineArgs) -> Result<Self, Failure> {
         let initrd = args.initrd.as_deref().map(read_initrd).transpose()?;
         let store = open_store()?;
@@ -171,7 +175,7 @@ impl LoadedGuest {
         let kernel = store.kernel(&args.kernel).map_err(failed)?;
         let kernel_bytes = kernel.read().map_err(failed)?;
         let engine = choose_engine(args.engine, &kernel_bytes)?;
-        // An impossible size is a usage error, which making the machine reports.
+        // A size above the maximum is a usage error, which `Machine::new` reports.
         if args.memory <= RAM_MAX {
             check_memory("the machine", &[args.memory], |_| is_linux(&kernel_bytes))?;
         }
@@ -189,7 +193,7 @@ impl LoadedGuest {
         })
     }
 
-    /// What machines of it are made of.
+    /// The machine's configuration, with the kernel and initrd identified by hash.
     pub(super) fn hardware(&self) -> MachineSpec {
         let hash = |bytes| blake3::hash(bytes).to_hex().to_string();
         MachineSpec {
@@ -205,7 +209,7 @@ impl LoadedGuest {
         }
     }
 
-    /// A machine that has not executed anything yet.
+    /// Creates a machine in its power-on state.
     pub(super) fn machine(&self, hardware: &MachineSpec) -> Result<Machine, Failure> {
         let options = self.args.engine_options();
         let initrd = self.initrd.as_deref();
@@ -214,7 +218,7 @@ impl LoadedGuest {
     }
 }
 
-/// A machine can't be made of what was asked for.
+/// Converts an error from creating a machine into a failure with the right exit code.
 pub(super) fn boot_refused(kernel: &str, source: MachineError) -> Failure {
     let exit = match source {
         MachineError::Engine(_) | MachineError::Memory(GuestRamError::Map { .. }) => {
@@ -226,10 +230,10 @@ pub(super) fn boot_refused(kernel: &str, source: MachineError) -> Failure {
     Failure::new(exit, MachineSetupError::Refused { kernel, source })
 }
 
-/// The engine for a kernel.
+/// Resolves `--engine` for a kernel.
 ///
 /// # Errors
-/// If the host's KVM is asked for and can't run it, in which case it is not even tried.
+/// KVM was requested and the probes show that it cannot run this kernel.
 fn choose_engine(choice: MachineEngineArg, kernel: &[u8]) -> Result<EngineKind, Failure> {
     match choice {
         MachineEngineArg::Exact => Ok(EngineKind::Exact),
@@ -242,7 +246,7 @@ fn choose_engine(choice: MachineEngineArg, kernel: &[u8]) -> Result<EngineKind, 
     }
 }
 
-/// The exit code of an engine's failure.
+/// The exit code for an engine error.
 pub(super) fn exit_of_engine(error: &EngineError) -> Exit {
     match error {
         EngineError::Unavailable { .. }
@@ -253,7 +257,7 @@ pub(super) fn exit_of_engine(error: &EngineError) -> Exit {
     }
 }
 
-/// Reads a file, or makes an archive of a directory.
+/// Reads an initrd file, or packs a directory into one.
 fn read_initrd(path: &Path) -> Result<Vec<u8>, Failure> {
     if path.is_dir() {
         return from_directory(path).or_exit(Exit::Usage);
@@ -263,7 +267,7 @@ fn read_initrd(path: &Path) -> Result<Vec<u8>, Failure> {
         if file.metadata()?.len() > INITRD_LIMIT {
             return Ok(None);
         }
-        // A pipe or a device has no length.
+        // Pipes and devices report no length, so limit the read too.
         let mut content = Vec::new();
         file.take(INITRD_LIMIT + 1).read_to_end(&mut content)?;
         Ok((content.len() as u64 <= INITRD_LIMIT).then_some(content))
@@ -277,8 +281,8 @@ fn read_initrd(path: &Path) -> Result<Vec<u8>, Failure> {
     .or_exit(Exit::Usage)
 }
 
-/// A directory as an archive. It gets a console if it has none, so that a directory made without
-/// root, which cannot hold device nodes, works as well.
+/// Packs a directory into a cpio archive. Adds `/dev/console` if it is missing, because only root
+/// can create device nodes in the directory.
 fn from_directory(path: &Path) -> Result<Vec<u8>, InitrdError> {
     let mut initrd = Initrd::new();
     initrd.console()?;

@@ -1,4 +1,4 @@
-//! `chaosrun list [PATH...]`.
+//! `chaosrun list [PATH...]`: lists the scenarios that a selection matches.
 
 use std::path::{Path, PathBuf};
 
@@ -11,31 +11,31 @@ use crate::outcome::text;
 use crate::outcome::time::counted;
 use crate::scenario::diag::{DiagFormat, render};
 
-/// How scenarios are listed.
+/// The output formats of `chaosrun list`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum ListFormat {
-    /// By file, with what each scenario has.
+    /// Grouped by file, with counts of nodes, faults and properties.
     Human,
-    /// One name a line, for scripts.
+    /// One scenario per line, for scripts.
     Oneline,
     /// One JSON document.
     Json,
 }
 
-/// List scenarios, without running them.
+/// List scenarios without running them.
 #[derive(Debug, clap::Args)]
 pub(super) struct ListArgs {
-    /// Scenario files, and folders that are searched for them.
+    /// Scenario files, or directories to search for them.
     #[arg(default_value = "scenarios")]
     paths: Vec<PathBuf>,
     #[command(flatten)]
     selection: SelectionArgs,
-    /// How the list is written.
+    /// The format of the list.
     #[arg(long, value_enum, default_value = "human", value_name = "FORMAT")]
     message_format: ListFormat,
 }
 
-/// One scenario of the list.
+/// One scenario in the list.
 #[derive(Debug, Serialize)]
 struct ListedScenario {
     name: String,
@@ -53,7 +53,7 @@ struct ListDocument<'a> {
     schema_version: u32,
     total: usize,
     scenarios: &'a [ListedScenario],
-    /// Files that are no scenarios, but what scenarios include.
+    /// Files that are fragments for `include` rather than scenarios.
     fragments: &'a [String],
 }
 
@@ -112,7 +112,7 @@ impl ListArgs {
     }
 }
 
-/// The fragments in a line, if there are any.
+/// A line that lists the fragments; empty if there are none.
 fn fragments_line(fragments: &[String]) -> String {
     if fragments.is_empty() {
         return String::new();
@@ -125,7 +125,7 @@ fn fragments_line(fragments: &[String]) -> String {
     format!("{count} for `include`: {}\n", names.join(", "))
 }
 
-/// Shows what is wrong with a file on stderr, and tells whether it has errors.
+/// Prints a file's diagnostics to stderr, and returns whether any is an error.
 fn print_diagnostics(checked: &CheckedFile) -> bool {
     let rendering = DiagFormat::Graphical {
         color: false,

@@ -1,25 +1,25 @@
-//! `chaosrun man FOLDER`.
+//! `chaosrun man DIR`: generates man pages from the clap definition.
 
 use std::io;
 use std::path::PathBuf;
 
-use clap::CommandFactory;
 use miette::Diagnostic;
 use thiserror::Error;
 
-use super::{Cli, Exit, Failure, OrExit};
+use super::{Exit, Failure, OrExit, help};
 
-/// Write manual pages for chaosrun and each of its commands.
+/// Write man pages for chaosrun and its commands.
 ///
-/// For yourself: `chaosrun man ~/.local/share/man/man1`, and then `man chaosrun-run`
+/// To install them for your user: `chaosrun man ~/.local/share/man/man1`. Then try
+/// `man chaosrun-run`.
 #[derive(Debug, clap::Args)]
 pub(super) struct ManArgs {
-    /// The folder for them, which is made if it is not there.
+    /// The output directory. It is created if necessary.
     folder: PathBuf,
 }
 
 #[derive(Debug, Error, Diagnostic)]
-#[error("can't write manual pages to `{}`", folder.display())]
+#[error("cannot write man pages to `{}`", folder.display())]
 #[diagnostic(code(chaosrun::man::write))]
 struct ManError {
     folder: PathBuf,
@@ -30,7 +30,7 @@ impl ManArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let Self { folder: dir } = self;
         std::fs::create_dir_all(&dir)
-            .and_then(|()| clap_mangen::generate_to(Cli::command(), &dir))
+            .and_then(|()| clap_mangen::generate_to(help::command(), &dir))
             .map_err(|source| ManError {
                 folder: dir,
                 source,

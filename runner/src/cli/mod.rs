@@ -1,8 +1,9 @@
-//! The command line: one file per subcommand, each of them thin.
+//! The `chaosrun` command line: argument parsing and printing on top of the library, with one file
+//! per subcommand.
 //!
-//! To add a subcommand, write a file with an `Args` struct (derive [`clap::Args`]) that has
-//! `fn run(self) -> Result<Exit, Failure>`, name the module below, and add one variant to
-//! [`Command`] and one arm to [`Command::run`].
+//! To add a subcommand, write a struct that derives [`clap::Args`] and has
+//! `fn run(self) -> Result<Exit, Failure>`. Add a variant to `CliCommand`, an arm to its `run`, and
+//! entries to the tables in `help/layout.rs`.
 
 use std::ffi::{OsStr, OsString};
 use std::num::NonZeroUsize;
@@ -37,9 +38,11 @@ mod findings;
 mod fmt;
 mod gaps;
 mod guest;
+mod help;
 mod inputs;
 mod interrupt;
 mod list;
+mod logging;
 mod man;
 mod minimize;
 mod new;
@@ -77,23 +80,25 @@ use crate::crash_report;
 use crate::scenario::source::ScenarioSyntax;
 use stdio::print;
 
-/// The version, with the commit in packages: `CHAOSRUN_COMMIT` is set where they are built.
+/// The version. Release packages set `CHAOSRUN_COMMIT` at build time to append their commit.
 static VERSION: LazyLock<String> = LazyLock::new(|| match option_env!("CHAOSRUN_COMMIT") {
     Some(commit) => format!("{} ({commit})", env!("CARGO_PKG_VERSION")),
     None => env!("CARGO_PKG_VERSION").to_owned(),
 });
 
-/// Deterministic simulation testing of whole clusters of Linux machines.
+/// Deterministic simulation testing for clusters of Linux machines.
 #[derive(Debug, Parser)]
-#[command(name = "chaosrun", version = VERSION.as_str(), propagate_version = true, after_help = exit::HELP)]
+#[command(name = "chaosrun", version = VERSION.as_str(), propagate_version = true)]
 struct Cli {
     #[command(subcommand)]
     command: CliCommand,
     #[command(flatten)]
     trust: files::TrustArgs,
+    #[command(flatten)]
+    logging: logging::LogArgs,
 }
 
-/// What chaosrun can be told to do.
+/// The subcommands. Each takes its help text from its argument struct.
 #[derive(Debug, Subcommand)]
 enum CliCommand {
     New(new::NewArgs),
@@ -128,7 +133,6 @@ enum CliCommand {
 }
 
 impl CliCommand {
-    /// Hands over to the subcommand.
     fn run(self) -> Result<Exit, Failure> {
         match self {
             Self::New(args) => args.run(),
@@ -164,15 +168,15 @@ impl CliCommand {
     }
 }
 
-/// Parses `args` (with the program's name first), runs the subcommand and tells the process's exit
-/// code. Errors are shown on stderr; stdout has nothing but what the subcommand is asked for.
+/// Parses `args`, which start with the program name, runs the subcommand and returns the exit code.
+/// Errors go to stderr; stdout carries only the subcommand's result.
 pub fn main(args: Vec<OsString>) -> ExitCode {
     crash_report::install(&args, progress::say, exit_at_once);
     chaosrun_vmm::ram::ignore_sigxfsz();
     let cli = match parse(with_implied_run(args)) {
         Ok(cli) => cli,
         Err(error) => {
-            // Clap prints help and the version to stdout and calls that an error, too.
+            // Clap also returns `--help` and `--version` as errors, which print to stdout.
             let shown = stdio::print_usage(&error);
             return match (error.use_stderr(), shown) {
                 (false, Ok(())) => Exit::Passed.into(),
@@ -181,12 +185,16 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
         }
     };
     cli.trust.apply();
-    guarded(|| cli.command.run()).into()
+    guarded(|| {
+        cli.logging.install().or_exit(Exit::Usage)?;
+        cli.command.run()
+    })
+    .into()
 }
 
-/// Runs a subcommand, shows its error, and tells how the program ends. A panic is a defect, of which
-/// people are told already, and the exit code has to tell it apart, even if whoever caught it got over
-/// it.
+/// Runs a subcommand, prints its error and returns the exit status. A panic gives
+/// [`Exit::Internal`], also one that was caught in a subcommand that then passed. The panic hook
+/// has already reported it.
 pub(crate) fn guarded(run: impl FnOnce() -> Result<Exit, Failure>) -> Exit {
     match catch_unwind(AssertUnwindSafe(run)) {
         Ok(Ok(Exit::Passed)) if crash_report::has_panicked() => Exit::Internal,
@@ -199,22 +207,28 @@ pub(crate) fn guarded(run: impl FnOnce() -> Result<Exit, Failure>) -> Exit {
     }
 }
 
-/// The arguments of a subcommand that is given one word and no option.
+/// The default arguments of a subcommand that takes one positional argument.
 fn default_args<A: clap::Args>() -> A {
     let given = A::augment_args(clap::Command::new("")).get_matches_from(["", "-"]);
-    A::from_arg_matches(&given).expect("it needs no more")
+    A::from_arg_matches(&given).expect("only one positional argument is required")
 }
 
-/// Ends the process where a thread cannot go on.
+/// Kills child processes and exits, for a panic that cannot unwind.
 fn exit_at_once() -> ! {
     crate::artifact::end_programs();
     std::process::exit(Exit::Internal as i32)
 }
 
-/// Clap's parsing, and what a subcommand adds to its rules.
+/// Parses the command line, including the subcommands' rules that clap cannot express.
 fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
     let mut command = Cli::command();
-    let matches = command.try_get_matches_from_mut(args)?;
+    // Only help needs the layout, so it is not built for a valid command line.
+    let matches = command.try_get_matches_from_mut(&args).map_err(|error| {
+        help::command()
+            .try_get_matches_from(&args)
+            .err()
+            .unwrap_or(error)
+    })?;
     if let Some((name, given)) = matches.subcommand()
         && let Some(subcommand) = command.find_subcommand_mut(name)
     {
@@ -227,22 +241,23 @@ fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
     Cli::from_arg_matches(&matches)
 }
 
-/// How many threads to use: so many, or one per core.
+/// The number of threads: `jobs` if given, or else one per core.
 fn cores(jobs: Option<NonZeroUsize>) -> usize {
     let all = || std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
     jobs.map_or_else(all, NonZeroUsize::get)
 }
 
-/// The columns of the terminal that stdout is, if it is one.
+/// The width of stdout in columns, if it is a terminal.
 fn terminal_width() -> Option<usize> {
     let (width, _) = terminal_size::terminal_size_of(std::io::stdout())?;
     Some(width.0.into())
 }
 
-/// `chaosrun FILE...` means `chaosrun run FILE...`: inserts the word when the first argument is the
-/// name of a scenario file, or of a folder and of no subcommand.
+/// Makes `chaosrun FILE...` mean `chaosrun run FILE...`. Inserts `run` if the first argument after any
+/// global flags is a scenario file, or a directory that is not named like a subcommand.
 fn with_implied_run(mut args: Vec<OsString>) -> Vec<OsString> {
-    let is_scenario = args.get(1).is_some_and(|first| {
+    let first = args.iter().skip(1).find(|word| !is_global_flag(word));
+    let is_scenario = first.is_some_and(|first| {
         ScenarioSyntax::of_path(Path::new(first)).is_some()
             || (files::is_directory(Path::new(first)) && !is_subcommand(first))
     });
@@ -250,6 +265,12 @@ fn with_implied_run(mut args: Vec<OsString>) -> Vec<OsString> {
         args.insert(1, "run".into());
     }
     args
+}
+
+fn is_global_flag(word: &OsStr) -> bool {
+    let word = word.to_str().unwrap_or_default();
+    let is_verbose = word.starts_with("-v") && word[1..].bytes().all(|byte| byte == b'v');
+    is_verbose || ["--verbose", "--no-build"].contains(&word)
 }
 
 fn is_subcommand(word: &OsStr) -> bool {
@@ -280,6 +301,10 @@ mod tests {
         assert_eq!(
             with_implied_run(words("chaosrun dir/a.toml")),
             words("chaosrun run dir/a.toml")
+        );
+        assert_eq!(
+            with_implied_run(words("chaosrun -vv --no-build a.kdl")),
+            words("chaosrun run -vv --no-build a.kdl")
         );
     }
 

@@ -1,4 +1,4 @@
-//! `chaosrun new FOLDER`.
+//! `chaosrun new DIR`: creates the starter project.
 
 use std::path::PathBuf;
 
@@ -6,10 +6,10 @@ use super::{Exit, Failure, OrExit, print};
 use crate::outcome::text::shell_line;
 use crate::starter;
 
-/// Make a project to begin with: a scenario, a program to test, and a mistake to find.
+/// Create a starter project with a scenario and a bug to find.
 #[derive(Debug, clap::Args)]
 pub(super) struct NewArgs {
-    /// A new or empty folder; its name is the project's.
+    /// A new or empty directory. Its name becomes the project's name.
     folder: PathBuf,
 }
 
@@ -18,11 +18,11 @@ impl NewArgs {
         let dir = &self.folder;
         let name = starter::write(dir).or_exit(Exit::Usage)?;
         print(&format!(
-            "created {name}: a counter that forgets, and a client that notices
+            "created {name}: a counter that loses acknowledged writes, and a client that checks it
 
 next:
   cd {}
-  chaosrun .        # find out when; README.md goes on from there
+  chaosrun .        # find the bug; README.md has the next steps
 ",
             shell_line(&[dir.to_string_lossy()])
         ));

@@ -1,4 +1,4 @@
-//! `chaosrun pack RECORDING`.
+//! `chaosrun pack RECORDING`: writes a self-contained copy of a recording.
 
 use std::path::PathBuf;
 
@@ -9,7 +9,9 @@ use super::recorded::RecordingArgs;
 use super::{Exit, Failure, OrExit, print};
 use crate::recording::{self, RecordingFileError};
 
-/// Write a recording as one file that also embeds Debian's kernels and packages, to replay it offline.
+/// Make a recording self-contained, for replay without a network.
+///
+/// The copy also embeds the Debian kernels and packages that a plain recording only names.
 #[derive(Debug, clap::Args)]
 pub(super) struct PackArgs {
     #[command(flatten)]
@@ -20,7 +22,7 @@ pub(super) struct PackArgs {
 }
 
 #[derive(Debug, Error, Diagnostic)]
-#[error("can't write `{}`", path.display())]
+#[error("cannot write `{}`", path.display())]
 #[diagnostic(code(chaosrun::recording::unwritable))]
 struct PackWriteError {
     path: PathBuf,

@@ -1,4 +1,4 @@
-//! `chaosrun plan FILE...`.
+//! `chaosrun plan FILE...`: prints the plans that scenarios compile to.
 
 use std::path::PathBuf;
 
@@ -9,18 +9,18 @@ use super::{Exit, Failure, files};
 use crate::plan::canonical;
 use crate::scenario::diag::DiagSeverity;
 
-/// Show what a scenario would do: names resolved, defaults explicit, files by hash. No guest is
-/// started.
+/// Show the plan that a scenario compiles to.
+///
+/// The plan has resolved names, explicit defaults and a hash for each file. No guest is started.
 #[derive(Debug, clap::Args)]
 pub(super) struct PlanArgs {
-    /// Scenario files, in KDL or TOML, and folders that are searched for them.
+    /// Scenario files (KDL or TOML), or directories to search for them.
     #[arg(required = true)]
     files: Vec<PathBuf>,
-    /// Print the plan itself, as canonical JSON: one line per variant, whose BLAKE3 hash is the
-    /// plan's name.
+    /// Print each variant's plan as one line of canonical JSON, whose BLAKE3 hash identifies it.
     #[arg(long)]
     json: bool,
-    /// Print the plan's hash only, one line per variant.
+    /// Print only the hash of each variant's plan.
     #[arg(long, conflicts_with = "json")]
     hash: bool,
     #[command(flatten)]
@@ -35,7 +35,7 @@ impl PlanArgs {
                 return Ok(Exit::Internal);
             }
             let is_valid = checked.count(DiagSeverity::Error) == 0;
-            // Output for programs stays as it is, so the list goes to stderr there.
+            // Keep machine-readable stdout clean: the host access list goes to stderr instead.
             if !checked.host_access.is_empty() && (self.json || self.hash || !is_valid) {
                 say(&checked.host_access);
             }

@@ -1,4 +1,4 @@
-//! `chaosrun schema [NAME]`.
+//! `chaosrun schema [NAME]`: prints or writes the schemas of the file formats.
 
 use std::path::PathBuf;
 
@@ -10,25 +10,26 @@ use chaosrun_language::scenario::suggest;
 use chaosrun_language::scenario::wording::clipped;
 use chaosrun_language::schema::SchemaFile;
 
-/// Print the schemas of what chaosrun reads and writes.
+/// Print the schemas of scenarios, plans, reports and events.
 ///
-/// In a TOML scenario, the line `#:schema https://…/scenario.schema.json` gives editors completion.
+/// In a TOML scenario, the line `#:schema https://…/scenario.schema.json` enables completion in
+/// editors.
 #[derive(Debug, clap::Args)]
 pub(super) struct SchemaArgs {
-    /// The schema to print; without it, the schemas are listed.
+    /// The schema to print. Without a name, the schemas are listed.
     #[arg(conflicts_with = "write")]
     name: Option<String>,
-    /// Write all schemas as files into this directory.
+    /// Write every schema to a file in this directory.
     #[arg(long, value_name = "DIR")]
     write: Option<PathBuf>,
 }
 
 #[derive(Debug, Error, Diagnostic)]
 enum SchemaCommandError {
-    #[error("there is no schema `{name}`")]
+    #[error("unknown schema `{name}`")]
     #[diagnostic(code(chaosrun::schema::unknown), help("{help}"))]
     Unknown { name: String, help: String },
-    #[error("can't write `{}`", path.display())]
+    #[error("cannot write `{}`", path.display())]
     #[diagnostic(code(chaosrun::schema::write))]
     Write {
         path: PathBuf,
@@ -36,7 +37,7 @@ enum SchemaCommandError {
     },
 }
 
-/// All schemas.
+/// The schemas of the language crate, then those of the reports.
 fn all() -> impl Iterator<Item = &'static SchemaFile> {
     use chaosrun_judge::schema::ALL as OF_REPORTS;
     use chaosrun_language::schema::ALL as OF_THE_LANGUAGE;
@@ -66,7 +67,7 @@ fn print_schema(name: &str) -> Result<(), SchemaCommandError> {
         let help = suggest::did_you_mean(name, names());
         SchemaCommandError::Unknown {
             name: clipped(name, 60),
-            help: help.unwrap_or_else(|| format!("it is one of {}", suggest::one_of(names()))),
+            help: help.unwrap_or_else(|| format!("expected one of {}", suggest::one_of(names()))),
         }
     })?;
     print(&schema.text());
@@ -101,7 +102,7 @@ mod tests {
             let path = schema_dir().join(schema.file);
             let text = schema.text();
             if write {
-                std::fs::write(&path, &text).expect("the folder of schemas can be written to");
+                std::fs::write(&path, &text).expect("the schema directory is writable");
             }
             let known = std::fs::read_to_string(&path).unwrap_or_default();
             assert!(
@@ -114,9 +115,9 @@ mod tests {
 
     #[test]
     fn the_schema_directory_has_no_unknown_file() {
-        let entries = std::fs::read_dir(schema_dir()).expect("the folder of schemas is there");
+        let entries = std::fs::read_dir(schema_dir()).expect("the schema directory exists");
         for entry in entries {
-            let name = entry.expect("it can be listed").file_name();
+            let name = entry.expect("the schema directory is readable").file_name();
             let name = name.to_string_lossy();
             let known = all().any(|schema| schema.file == name)
                 || name == "README.md"

@@ -1,4 +1,4 @@
-//! `chaosrun shell RUN NODE`: a shell on a node at any moment of a run.
+//! `chaosrun shell RECORDING NODE`: a shell in a guest at any virtual time of a recorded run.
 
 use std::io::{BufRead, IsTerminal};
 
@@ -11,18 +11,19 @@ use super::recorded::RecordingArgs;
 use super::{Exit, Failure, OrExit, debug, print, terminal_width};
 use crate::debug::session::DebugSession;
 
-/// Open a shell on a node at a moment of a run, with the cluster going on beside it.
+/// Open a shell on a node at any time of a recording.
 ///
-/// What is done there stays until the shell is left, and the run itself stays as it is. Lines on stdin are as
-/// good as a terminal. Runs that don't pass leave a recording, and others with `--record`.
+/// The shell runs in a copy of the cluster, which keeps running while a command does. Changes last
+/// until you exit and never affect the recording. Commands can also be piped to stdin. A run leaves
+/// a recording if it does not pass, or with `--record`.
 #[derive(Debug, clap::Args)]
 pub(super) struct ShellArgs {
     #[command(flatten)]
     recorded: RecordingArgs,
-    /// The node. It needs a shell, as nodes with packages, a tree or an image have.
+    /// The node. It must have `sh`, as nodes built from packages, a tree or an image do.
     node: String,
-    /// The moment: `4.2s` since power-on, `start`, `ready`, `failure` or `end`; by default the first
-    /// failure, or the end.
+    /// A virtual time since power-on such as `4.2s`, or `start`, `ready`, `failure` or `end`
+    /// (default: the first failure, or else the end).
     #[arg(long, value_name = "MOMENT")]
     at: Option<String>,
 }
@@ -42,18 +43,18 @@ impl ShellArgs {
         }
         let mut editor = DefaultEditor::new().ok();
         print(&session.position().text);
-        say("`exit` leaves");
+        say("Type `exit` to leave the shell.");
         let lines = std::iter::from_fn(|| {
             let editor = editor.as_mut()?;
             let line = editor.readline(&format!("{}# ", self.node)).ok()?;
-            // Without room for it there is no history.
+            // The history is optional.
             let _ = editor.add_history_entry(&line);
             Some(line)
         });
         self.run_lines(&mut session, lines)
     }
 
-    /// Has the shell do what all lines say, up to the one that leaves it.
+    /// Runs each line in the guest's shell, until `exit`.
     fn run_lines(
         &self,
         session: &mut DebugSession<'_>,

@@ -1,7 +1,8 @@
-//! Everything that the command line writes to stdout and stderr.
+//! Escaped output to stdout and stderr.
 //!
-//! Messages contain text from guests, scenarios, recordings and file names, so all output passes through
-//! [`inert`]. That keeps the value of JSON.
+//! Messages contain untrusted text from guests, scenarios, recordings and file names. All output
+//! therefore passes through [`inert`], which escapes terminal control sequences and CI workflow
+//! commands without changing what JSON parses to.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -15,7 +16,7 @@ pub(super) fn print(text: &str) {
     let _ = write_unfiltered(io::stdout(), inert(text).as_bytes());
 }
 
-/// Prints what a renderer has coloured. The renderer must have escaped the text that it was given.
+/// Prints text that contains color sequences. The renderer must already have escaped its input.
 pub(super) fn print_colored(text: &str) {
     let _ = write_unfiltered(io::stdout(), inert_colored(text).as_bytes());
 }
@@ -29,8 +30,8 @@ pub(super) fn print_annotations(commands: &str) {
     }
 }
 
-/// Writes output whose exact bytes are promised, such as a canonical plan, to stdout. It is only filtered
-/// [where it could act](stdout_is_interpreted).
+/// Writes byte-exact output, such as a canonical plan, to stdout. It is escaped only if [stdout is
+/// interpreted](stdout_is_interpreted).
 pub(super) fn write_exact(bytes: &[u8]) -> io::Result<()> {
     if stdout_is_interpreted() {
         let text = inert(&String::from_utf8_lossy(bytes));
@@ -44,15 +45,15 @@ fn stdout_is_interpreted() -> bool {
     io::stdout().is_terminal() || std::env::var_os("GITHUB_ACTIONS").is_some_and(|v| v == "true")
 }
 
-/// Copies a guest's console to stdout: byte for byte, or escaped line by line
-/// [where it could act](stdout_is_interpreted).
+/// Copies a guest's console to stdout: byte for byte, or escaped line by line if [stdout is
+/// interpreted](stdout_is_interpreted).
 pub(super) struct ConsoleWriter {
-    /// The unfinished line; `None` if nothing is escaped.
+    /// The incomplete line; `None` if output is not escaped.
     pending: Option<Vec<u8>>,
 }
 
 impl ConsoleWriter {
-    /// Longer lines are broken, in bytes.
+    /// The length in bytes at which a line is split.
     const MAX_LINE: usize = 64 * 1024;
 
     pub fn new() -> Self {
@@ -74,7 +75,8 @@ impl ConsoleWriter {
         }
     }
 
-    /// Prints the unfinished line, and ends it so that what follows cannot complete a command.
+    /// Prints the incomplete line and terminates it, so that later output cannot complete an escape
+    /// sequence or a workflow command.
     pub fn flush(&mut self) {
         if let Some(line) = self.pending.as_mut().filter(|line| !line.is_empty()) {
             print(&(text::line(&String::from_utf8_lossy(line), usize::MAX) + "\n"));
@@ -83,7 +85,7 @@ impl ConsoleWriter {
     }
 }
 
-/// Prints an error to stderr, in colours unless its own text contains an escape sequence.
+/// Prints an error to stderr, in color unless its own text contains an escape sequence.
 pub(super) fn print_error(report: &Report) {
     let mut plain = String::new();
     let handler = GraphicalReportHandler::new_themed(GraphicalTheme::none()).with_links(false);
@@ -105,7 +107,7 @@ pub(super) fn print_usage(error: &clap::Error) -> io::Result<()> {
     error.print()
 }
 
-/// Writes and flushes. A reader that went away, as in `chaosrun list | head`, is not an error.
+/// Writes and flushes. A closed pipe, as in `chaosrun list | head`, is not an error.
 pub(super) fn write_unfiltered(mut to: impl Write, bytes: &[u8]) -> io::Result<()> {
     match to.write_all(bytes).and_then(|()| to.flush()) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),

@@ -1,4 +1,4 @@
-//! `chaosrun triage RECORDING`: a failure as the text of an issue.
+//! `chaosrun triage RECORDING`: prints a bug report for a recorded failure.
 
 use std::fs::File;
 use std::io::BufWriter;
@@ -18,38 +18,39 @@ use crate::report::triage::TriageReport;
 use crate::run::RunOutcome;
 use crate::run::report::{ReportContext, build_report};
 
-/// Write what is known of a recorded failure as the text of an issue.
+/// Write a bug report for a recorded failure.
 #[derive(Debug, clap::Args)]
 pub(super) struct TriageArgs {
     #[command(flatten)]
     recorded: RecordingArgs,
-    /// Which property; by default the first that failed.
+    /// The property to report (default: the first that failed).
     #[arg(long, value_name = "NAME")]
     property: Option<String>,
-    /// What is written.
+    /// The output format.
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
     format: TriageFormat,
 }
 
-/// What a failure is written as.
+/// The output formats of `chaosrun triage`.
 #[derive(Debug, Clone, Copy, Default, clap::ValueEnum)]
 enum TriageFormat {
-    /// For people, and for forges.
+    /// For pasting into an issue tracker.
     #[default]
     Markdown,
-    /// For programs.
+    /// For scripts.
     Json,
-    /// The page of the run, with its timeline; it is one file.
+    /// A self-contained page with the run's timeline.
     Html,
 }
 
-/// The page could not be made.
+/// The HTML page cannot be written.
 #[derive(Debug, thiserror::Error, miette::Diagnostic)]
-#[error("the page can't be written: {0}")]
+#[error("cannot write the HTML page: {0}")]
 #[diagnostic(code(chaosrun::triage::unwritable))]
 struct TriageWriteError(#[from] std::io::Error);
 
-/// Writes the page of a run to stdout. What happened is read from a file there, which is none that stays.
+/// Writes a run's HTML report to stdout. The HTML writer reads events from a file, so they go
+/// through a temporary directory.
 fn write_page(mut report: RunReport, outcome: &RunOutcome) -> Result<(), TriageWriteError> {
     let scratch = tempfile::tempdir()?;
     let name = "events.jsonl";
@@ -73,7 +74,7 @@ impl TriageArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let opened = self.recorded.open()?;
         let Some(property) = opened.property(self.property.as_deref()) else {
-            super::progress::say("chaosrun: nothing of that kind failed in this run");
+            super::progress::say("chaosrun: no matching property failed in this recording");
             return Ok(Exit::NothingSelected);
         };
         let programs = |guest: &str| opened.program(guest);
@@ -86,7 +87,7 @@ impl TriageArgs {
             seed,
             command: reproduce.clone(),
             wall: HostTiming::default(),
-            replay: Err("the recording was run again instead".to_owned()),
+            replay: Err("the recording was replayed instead".to_owned()),
         };
         let outcome = session.outcome();
         if was_stopped(outcome) {
@@ -98,13 +99,13 @@ impl TriageArgs {
             return Ok(Exit::Passed);
         }
         let commands = [
-            ("It fails each time", reproduce),
+            ("Reproduce the failure", reproduce),
+            ("Open it in the debugger", opened.command("debug", &[])),
+            ("Minimize the faults", opened.command("minimize", &[])),
             (
-                "Any moment of it, at a prompt",
-                opened.command("debug", &[]),
+                "Find when the failure became likely",
+                opened.command("causes", &[]),
             ),
-            ("Which faults it needs", opened.command("minimize", &[])),
-            ("When it became likely", opened.command("causes", &[])),
         ];
         let commands = commands.map(|(about, command)| (command, about.to_owned()));
         let mut findings = report.findings.iter();
@@ -113,7 +114,7 @@ impl TriageArgs {
         let stack = stack.as_deref();
         let triage =
             finding.and_then(|finding| TriageReport::new(&report, finding, stack, &commands));
-        let triage = triage.expect("what failed in a run has a finding in its report");
+        let triage = triage.expect("every failed property has a finding in the report");
         match self.format {
             TriageFormat::Json => {
                 let json = serde_json::to_string_pretty(&triage).unwrap_or_default();
@@ -125,7 +126,7 @@ impl TriageArgs {
     }
 }
 
-/// The functions that a program was in when it told of a failure itself.
+/// The backtrace of the program whose SDK assertion failed; `None` for other kinds of properties.
 fn stack(session: &mut DebugSession<'_>, report: &RunReport, finding: &Finding) -> Option<String> {
     let mut properties = report.properties.iter();
     let is_sdk_assertion =

@@ -1,50 +1,48 @@
-//! Quantities on the command line: a number with its unit, as in scenarios.
+//! Value parsers for command-line options: durations and sizes, written as in scenarios, and
+//! vCPU scheduling.
 
 use chaosrun_vmm::machine::Interleaving;
 
-/// The units of time, in nanoseconds.
-const TIMES: &[(&str, u64)] = &[
-    ("ns", 1),
-    ("us", 1_000),
-    ("ms", 1_000_000),
-    ("s", 1_000_000_000),
-    ("m", 60_000_000_000),
-];
+use crate::scenario::scalar::{self, ScalarError, ScalarErrorKind};
 
-/// The units of size, in bytes.
-const SIZES: &[(&str, u64)] = &[
-    ("KiB", 1 << 10),
-    ("MiB", 1 << 20),
-    ("GiB", 1 << 30),
-    ("B", 1),
-];
+/// The longest duration of the scenario language, about 292 years, in nanoseconds.
+const DURATION_MAX: u64 = i64::MAX.unsigned_abs();
 
-/// A duration of virtual time in nanoseconds, such as `100ms`.
+/// Parses a positive duration such as `100ms` into nanoseconds.
 ///
 /// # Errors
-/// What is wrong, for clap to show.
+/// A message for clap to print.
 pub(super) fn duration(text: &str) -> Result<u64, String> {
-    match quantity(text, TIMES)? {
-        0 => Err("it has to be longer than nothing".to_owned()),
-        nanos => Ok(nanos),
+    match scalar::duration(text) {
+        Ok(0) => Err("the duration must be greater than zero".to_owned()),
+        Ok(nanos) => Ok(nanos),
+        // A huge limit such as `9999999999s` means "never".
+        Err(error) if error.fault == ScalarErrorKind::Range && !text.contains('-') => {
+            Ok(DURATION_MAX)
+        }
+        Err(error) => Err(message(text, &error)),
     }
 }
 
-/// A size in bytes, such as `256MiB`.
+/// Parses a size such as `256MiB` into bytes.
 ///
 /// # Errors
-/// What is wrong, for clap to show.
+/// A message for clap to print.
 pub(super) fn size(text: &str) -> Result<u64, String> {
-    quantity(text, SIZES)
+    scalar::size(text).map_err(|error| message(text, &error))
 }
 
-/// How vCPUs take turns: `round-robin`, `round-robin:5000`, `random`, or `random:1-1000`, where the
-/// numbers are instructions.
+fn message(text: &str, error: &ScalarError) -> String {
+    format!("`{text}` {}; {}", error.why, error.help)
+}
+
+/// Parses a vCPU scheduling policy: `round-robin`, `round-robin:5000`, `random` or `random:1-1000`.
+/// The numbers are time slices in instructions.
 ///
 /// # Errors
-/// What is wrong, for clap to show.
+/// A message for clap to print.
 pub(super) fn interleaving(text: &str) -> Result<Interleaving, String> {
-    const FORMS: &str = "write `round-robin`, `round-robin:5000`, `random`, or `random:1-1000`";
+    const FORMS: &str = "expected `round-robin`, `round-robin:5000`, `random` or `random:1-1000`";
     let count = |text: &str| match text.parse() {
         Ok(0) | Err(_) => Err(format!("`{text}` is not a number of instructions; {FORMS}")),
         Ok(count) => Ok(count),
@@ -62,37 +60,14 @@ pub(super) fn interleaving(text: &str) -> Result<Interleaving, String> {
             let (min, max) = range.split_once('-').ok_or(FORMS)?;
             let (min, max) = (count(min)?, count(max)?);
             if min > max {
-                return Err(format!("{min} is more than {max}"));
+                return Err(format!(
+                    "the minimum {min} is greater than the maximum {max}"
+                ));
             }
             Ok(Interleaving::Random { min, max })
         }
         _ => Err(FORMS.to_owned()),
     }
-}
-
-/// A whole number directly followed by one of the units.
-fn quantity(text: &str, units: &[(&str, u64)]) -> Result<u64, String> {
-    let end = text
-        .find(|c: char| !c.is_ascii_digit())
-        .unwrap_or(text.len());
-    let (number, unit) = text.split_at(end);
-    let names: Vec<&str> = units.iter().map(|(name, _)| *name).collect();
-    let names = names.join(", ");
-    if number.is_empty() {
-        return Err(format!(
-            "write a whole number with one of the units {names}"
-        ));
-    }
-    let Some((_, scale)) = units.iter().find(|(name, _)| *name == unit) else {
-        return Err(match unit {
-            "" => format!("the unit is missing; it is one of {names}"),
-            _ => format!("`{unit}` is not one of the units {names}"),
-        });
-    };
-    let number: Option<u64> = number.parse().ok();
-    number
-        .and_then(|number| number.checked_mul(*scale))
-        .ok_or("it is too large".to_owned())
 }
 
 #[cfg(test)]
@@ -103,6 +78,8 @@ mod tests {
     fn units_are_scaled() {
         assert_eq!(duration("100ms"), Ok(100_000_000));
         assert_eq!(duration("2m"), Ok(120_000_000_000));
+        assert_eq!(duration("1.5s"), Ok(1_500_000_000));
+        assert_eq!(duration("9999999999s"), Ok(DURATION_MAX));
         assert_eq!(size("256MiB"), Ok(256 << 20));
         assert_eq!(size("0B"), Ok(0));
     }
@@ -110,14 +87,11 @@ mod tests {
     #[test]
     fn invalid_quantities_are_refused_with_advice() {
         for (text, expected) in [
-            ("100", "the unit is missing"),
-            ("100kb", "not one of the units ns, us, ms, s, m"),
-            ("", "a whole number"),
-            ("-1s", "a whole number"),
-            ("1.5s", "`.5s` is not one of the units"),
-            ("99999999999999999999s", "too large"),
-            ("999999999999m", "too large"),
-            ("0s", "longer than nothing"),
+            ("100", "100ms"),
+            ("100kb", "`kb`"),
+            ("", "300ms"),
+            ("-1s", "negative"),
+            ("0s", "greater than zero"),
         ] {
             let error = duration(text).unwrap_err();
             assert!(error.contains(expected), "{text}: {error}");

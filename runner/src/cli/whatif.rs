@@ -1,4 +1,4 @@
-//! `chaosrun whatif RECORDING`: a recorded run with a difference, beside the run as it was.
+//! `chaosrun whatif RECORDING`: reruns a recording with a change and prints both runs side by side.
 
 use std::path::{Path, PathBuf};
 
@@ -25,32 +25,32 @@ use crate::run::RunOutcome;
 use crate::run::batch::RunTask;
 use crate::run::injector::fault_to_kdl;
 
-/// The most lines of the two runs that are shown.
+/// The maximum number of rows in the comparison.
 const MAX_LINES: usize = 40;
-/// The columns where there is no terminal.
+/// The width of the comparison when stdout is not a terminal.
 const DEFAULT_WIDTH: usize = 150;
 
-/// Run a recording again with a difference, and show where the two runs part.
+/// Rerun a recording with a change and show where the runs diverge.
 ///
-/// Without a difference, the run's faults are listed with their numbers.
+/// Without a change, lists the run's faults with their numbers.
 #[derive(Debug, clap::Args)]
 pub(super) struct WhatIfArgs {
     #[command(flatten)]
     recorded: RecordingArgs,
-    /// Leave out the fault with this number; all else is decided as it was.
+    /// Omit the fault with this number. All other random choices stay the same.
     #[arg(long, value_name = "NUMBER", value_delimiter = ',')]
     without_fault: Vec<usize>,
-    /// Put in a fault: when, in virtual time since power-on, and what, as scenarios write it. For instance
+    /// Add a fault: its virtual time since power-on, then the fault in scenario syntax, as in
     /// `4.2s kill "n1" restart-after="1s"`.
     #[arg(long, value_name = "TIME FAULT", value_parser = parse_timed_fault)]
     with_fault: Vec<(u64, String)>,
-    /// From this moment on, have another seed decide. It is virtual time since power-on, as in `4.2s`.
+    /// Switch to `--seed` at this virtual time since power-on, such as `4.2s`.
     #[arg(long, value_name = "TIME", value_parser = parse_time, requires = "seed")]
     at: Option<u64>,
-    /// The other seed.
+    /// The seed to use from `--at` on.
     #[arg(long, value_name = "SEED", requires = "at")]
     seed: Option<u64>,
-    /// What the other seed decides.
+    /// The random choices that `--seed` replaces.
     #[arg(
         long,
         value_enum,
@@ -59,38 +59,38 @@ pub(super) struct WhatIfArgs {
         requires = "seed"
     )]
     decides: ReseedScope,
-    /// Run this scenario instead, with the same seeds: an edited copy of the one that was recorded.
+    /// Run this edited copy of the recorded scenario, with the same seeds.
     #[arg(long, value_name = "FILE")]
     scenario: Option<PathBuf>,
-    /// Have a decision be another one: the name of its stream, its number from 0, and the value. For instance
-    /// `net/lan/n1->n2/loss:3=0`; docs/DETERMINISM.md says what streams there are.
+    /// Override one random choice by stream, index from 0 and value, as in
+    /// `net/lan/n1->n2/loss:3=0`. docs/DETERMINISM.md lists the streams.
     #[arg(long, value_name = "STREAM:NUMBER=VALUE", value_parser = parse_override)]
     set: Vec<(String, u64, u64)>,
-    /// Leave a recording of the other run in this new file.
+    /// Write a recording of the modified run to this new file.
     #[arg(long, value_name = "FILE")]
     record: Option<PathBuf>,
 }
 
-/// What another seed decides.
+/// The values of `--decides`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum ReseedScope {
-    /// All of the below.
+    /// Faults, inputs and scheduling.
     All,
-    /// Faults, and the weather on networks and disks.
+    /// Faults, and random network and disk behavior.
     Faults,
     /// The guests' random numbers.
     Inputs,
-    /// The turns of vCPUs.
+    /// vCPU scheduling.
     Schedule,
 }
 
-/// What was asked for can't be different.
+/// A requested change cannot be applied.
 #[derive(Debug, Error, Diagnostic)]
 enum WhatIfError {
-    #[error("this run has no fault with the number {number}")]
+    #[error("the recorded run has no fault number {number}")]
     #[diagnostic(
         code(chaosrun::whatif::no_such_fault),
-        help("`chaosrun whatif RECORDING` lists the faults of a run with their numbers")
+        help("`chaosrun whatif RECORDING` lists the faults with their numbers")
     )]
     NoSuchFault { number: usize },
     #[error(
@@ -100,16 +100,16 @@ enum WhatIfError {
     )]
     #[diagnostic(
         code(chaosrun::whatif::too_early),
-        help("what happens before is the same in all runs")
+        help("choose a later time; a change cannot take effect before all nodes are ready")
     )]
     TooEarly { at_ns: u64, ready_ns: u64 },
-    #[error("`{}` has no scenario `{name}`, as was recorded", file.display())]
+    #[error("`{}` does not contain the recorded scenario `{name}`", file.display())]
     #[diagnostic(
         code(chaosrun::whatif::other_scenario),
-        help("copy the scenario, and change in it what is to be different")
+        help("copy the recorded scenario and edit it without changing its name")
     )]
     OtherScenario { file: PathBuf, name: String },
-    #[error("`{}` can't be written", path.display())]
+    #[error("cannot write `{}`", path.display())]
     #[diagnostic(code(chaosrun::whatif::unwritable))]
     Unwritable {
         path: PathBuf,
@@ -144,7 +144,7 @@ impl WhatIfArgs {
                 let images = images(std::slice::from_ref(edited))?.pop();
                 base.plan = edited.compiled.plan.clone();
                 base.files = edited.compiled.origins.files.clone();
-                images.expect("there are images for each scenario")
+                images.expect("each scenario has images")
             }
         };
         let mut changed = self.change(&base, &original, &faults)?;
@@ -186,9 +186,7 @@ impl WhatIfArgs {
                 .or_exit(Exit::HostCannot)?;
         }
         if let Some(why) = modified.inconclusive_reason(&changed.plan) {
-            print(&format!(
-                "but with the difference not all was judged: {why}\n"
-            ));
+            print(&format!("the modified run was not fully checked: {why}\n"));
             return Ok(Exit::Inconclusive);
         }
         Ok(Exit::Passed)
@@ -199,7 +197,7 @@ impl WhatIfArgs {
         faults || !self.set.is_empty() || self.at.is_some() || self.scenario.is_some()
     }
 
-    /// The recording with the difference.
+    /// Returns a copy of the recording with the changes to its tape and seeds applied.
     fn change(
         &self,
         recording: &Recording,
@@ -223,7 +221,7 @@ impl WhatIfArgs {
                     .filter(|_| [ReseedScope::All, what].contains(&self.decides))
             };
             let forks = &mut changed.plan.run.forks;
-            // What the run itself decides anew later would take the difference back.
+            // A later fork of the recorded run would undo the new seed.
             forks.retain(|fork| fork.at_ns < since_ns);
             forks.push(ForkSpec {
                 at_ns: since_ns,
@@ -240,13 +238,15 @@ impl WhatIfArgs {
         let divergence = EventDivergence::new(&original.events, &modified.events);
         match divergence.at_ns() {
             None if !self.set.is_empty() => {
-                print("nothing else happens: there is no such decision, or that is how it was\n");
+                print(
+                    "the runs are identical: the choice does not exist, or already had that value\n",
+                );
             }
-            None => print("nothing else happens\n"),
+            None => print("the runs are identical\n"),
             Some(at) => {
-                print(&format!("the runs part at {} s\n\n", seconds_micros(at)));
+                print(&format!("the runs diverge at {} s\n\n", seconds_micros(at)));
                 let width = terminal_width().unwrap_or(DEFAULT_WIDTH);
-                print(&divergence.render(["as it was", "with the difference"], width, MAX_LINES));
+                print(&divergence.render(["original", "modified"], width, MAX_LINES));
             }
         }
         print("\n");
@@ -256,7 +256,7 @@ impl WhatIfArgs {
                 .judgements
                 .iter()
                 .find(|after| after.name == before.name);
-            let after = after.map_or("not judged", |after| after.verdict.as_str());
+            let after = after.map_or("not checked", |after| after.verdict.as_str());
             if after != before.verdict.as_str() {
                 print(&format!(
                     "{}: {}, now {after}\n",
@@ -266,7 +266,7 @@ impl WhatIfArgs {
                 same = false;
             }
         }
-        // Assertions that no property names are only judged where they are violated.
+        // An assertion that no property declares has a result only in a run that violates it.
         for after in modified
             .judgements
             .iter()
@@ -277,7 +277,7 @@ impl WhatIfArgs {
                 .iter()
                 .all(|before| before.name != after.name)
             {
-                print(&format!("{}: not judged, now fail\n", after.name));
+                print(&format!("{}: not checked, now fail\n", after.name));
                 same = false;
             }
         }
@@ -287,7 +287,8 @@ impl WhatIfArgs {
     }
 }
 
-/// The scenario in a file that stands for the one of a plan; none if it has mistakes, which have been shown.
+/// Loads the scenario in `file` that has the same name and variant as `plan`. Returns `None` after
+/// printing diagnostics if the file is invalid.
 fn load_edited(file: &Path, plan: &Plan) -> Result<Option<SelectedScenario>, Failure> {
     let options = CommonRunArgs::of_one(None, SelectionArgs::default());
     let Some(mut all) = options.select_with(&[file.to_owned()], plan.model, None)? else {
@@ -300,7 +301,7 @@ fn load_edited(file: &Path, plan: &Plan) -> Result<Option<SelectedScenario>, Fai
     match same {
         Some(index) => {
             let mut edited = all.swap_remove(index);
-            // Otherwise the model would be a difference too.
+            // Otherwise the machine model would be a second change.
             edited.compiled.plan.model = plan.model;
             Ok(Some(edited))
         }
@@ -311,24 +312,24 @@ fn load_edited(file: &Path, plan: &Plan) -> Result<Option<SelectedScenario>, Fai
     }
 }
 
-/// A decision and its value.
+/// Parses `STREAM:NUMBER=VALUE`.
 fn parse_override(text: &str) -> Result<(String, u64, u64), String> {
-    let form = "write it like `net/lan/n1->n2/loss:3=0`";
+    let form = "expected STREAM:NUMBER=VALUE, as in `net/lan/n1->n2/loss:3=0`";
     let (place, value) = text.rsplit_once('=').ok_or(form)?;
     let (stream, number) = place.rsplit_once(':').ok_or(form)?;
     let read = |digits: &str| digits.parse().map_err(|_| form.to_owned());
     Ok((stream.to_owned(), read(number)?, read(value)?))
 }
 
-/// A moment and a fault.
+/// Parses `TIME FAULT`.
 fn parse_timed_fault(text: &str) -> Result<(u64, String), String> {
     let (at, fault) = text
         .split_once(' ')
-        .ok_or("there is nothing behind the moment; write it like `4.2s kill \"n1\"`")?;
+        .ok_or("expected a time and a fault, as in `4.2s kill \"n1\"`")?;
     Ok((parse_time(at)?, fault.to_owned()))
 }
 
-/// A moment, counted from when all nodes were ready.
+/// Converts a time since power-on into a time since all nodes were ready.
 fn since_ready(original: &RunOutcome, at_ns: u64) -> Result<u64, Failure> {
     let ready_ns = original.ready_ns.unwrap_or(original.end_ns);
     at_ns
@@ -337,7 +338,7 @@ fn since_ready(original: &RunOutcome, at_ns: u64) -> Result<u64, Failure> {
         .or_exit(Exit::Usage)
 }
 
-/// Lists the faults of a run.
+/// Prints a run's faults with the numbers that `--without-fault` takes.
 fn list_faults(faults: &[RecordedFault]) {
     for (number, fault) in (1..).zip(faults) {
         let when = seconds_micros(fault.at_ns);
@@ -346,7 +347,7 @@ fn list_faults(faults: &[RecordedFault]) {
             fault_to_kdl(&fault.step.fault)
         ));
     }
-    super::progress::say("chaosrun: say what is to be different, as in `--without-fault 1`");
+    super::progress::say("chaosrun: specify a change, such as `--without-fault 1`");
 }
 
 fn recorded(images: &[NodeImage], changed: &Recording, outcome: &RunOutcome) -> Recording {

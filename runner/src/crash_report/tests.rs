@@ -1,5 +1,5 @@
-//! What a process prints and leaves behind when it panics. The tests start this program again, to be
-//! the process.
+//! Tests of the panic hook's output, crash report and exit code. Each test reruns the test binary
+//! as a child process that panics.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -10,8 +10,8 @@ use super::*;
 use crate::cli::Exit;
 use crate::cli::guarded;
 
-/// What the process that is started again is asked to do.
-const VARIABLE: &str = "CHAOSRUN_TEST_OF_DEFECTS";
+/// The environment variable that selects how the child process fails.
+const VARIABLE: &str = "CHAOSRUN_TEST_CRASH";
 
 fn print(text: &str) {
     let _ = writeln!(std::io::stderr(), "{text}");
@@ -22,10 +22,10 @@ fn exit() -> ! {
 }
 
 extern "C" fn cannot_unwind() {
-    panic!("behind a border");
+    panic!("across an FFI boundary");
 }
 
-/// Not a test: what the tests below start.
+/// The body of the child process. It does nothing in a normal test run.
 #[test]
 fn process_that_panics() {
     let Ok(kind) = std::env::var(VARIABLE) else {
@@ -49,7 +49,7 @@ fn process_that_panics() {
             "allocation" => drop(std::hint::black_box(vec![1_u8; 1 << 60])),
             "thread" => panic!("failed to spawn thread: no room"),
             "nothing" => {}
-            other => panic!("there is no {other}"),
+            other => panic!("unknown failure kind {other}"),
         }
         Ok(Exit::Passed)
     });
@@ -57,30 +57,30 @@ fn process_that_panics() {
 }
 
 fn process(kind: &str, dir: &Path) -> Output {
-    let me = std::env::current_exe().expect("this program has a file");
+    let me = std::env::current_exe().expect("the test binary has a path");
     Command::new(me)
         .args([
             "--exact",
-            "defect::tests::process_that_panics",
+            "crash_report::tests::process_that_panics",
             "--nocapture",
         ])
         .env(VARIABLE, kind)
         .env("TMPDIR", dir)
         .output()
-        .expect("this program can be started again")
+        .expect("the test binary can be started")
 }
 
-/// The exit code, the paragraphs, and the contents of the files.
+/// Runs the child, and returns its exit code, its stderr and the contents of its crash reports.
 fn outcome(kind: &str) -> (Option<i32>, String, Vec<String>) {
-    let dir = TempDir::new().expect("there is room for a folder");
+    let dir = TempDir::new().expect("a temporary directory can be created");
     let output = process(kind, dir.path());
-    let files = std::fs::read_dir(dir.path()).expect("the folder is there");
+    let files = std::fs::read_dir(dir.path()).expect("the directory exists");
     let files = files
         .map(|file| {
-            let path = file.expect("a file").path();
+            let path = file.expect("the entry is readable").path();
             let stderr = String::from_utf8_lossy(&output.stderr);
             assert!(stderr.contains(&path.display().to_string()), "{stderr}");
-            std::fs::read_to_string(path).expect("it is text")
+            std::fs::read_to_string(path).expect("the report is UTF-8")
         })
         .collect();
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -95,7 +95,7 @@ fn panic_in_a_run_is_one_paragraph_and_a_file_with_the_details() {
     for part in [
         "chaosrun: internal error: no entry found (",
         "crash_report/tests.rs:",
-        "/issues with the file ",
+        "/issues with the crash report ",
         concat!(
             "chaosrun ",
             env!("CARGO_PKG_VERSION"),
@@ -132,7 +132,7 @@ fn a_panic_that_cannot_unwind_is_reported_with_the_same_code() {
     assert_eq!(code, Some(70), "{stderr}");
     assert_eq!(stderr.trim_end().lines().count(), 1, "{stderr}");
     assert!(
-        stderr.contains("internal error: behind a border"),
+        stderr.contains("internal error: across an FFI boundary"),
         "{stderr}"
     );
     assert!(files[0].contains("cannot unwind"), "{files:?}");
@@ -151,7 +151,7 @@ fn details_that_cannot_be_written_are_printed() {
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(70), "{stderr}");
     assert!(
-        stderr.contains("as there is no file for them: /nowhere"),
+        stderr.contains("could not be written to a file: /nowhere"),
         "{stderr}"
     );
     assert!(stderr.contains("backtrace:\n"), "{stderr}");
@@ -160,7 +160,7 @@ fn details_that_cannot_be_written_are_printed() {
 #[test]
 fn a_refused_allocation_or_thread_is_the_fault_of_the_host() {
     for kind in ["allocation", "thread"] {
-        let dir = TempDir::new().expect("a folder can be made");
+        let dir = TempDir::new().expect("a temporary directory can be created");
         let output = process(kind, dir.path());
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert_eq!(

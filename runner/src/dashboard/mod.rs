@@ -1,7 +1,8 @@
-//! A page about a search, or about runs with many seeds, while they go on and after it.
+//! The web dashboard: a live page about a running or finished search or seed sweep.
 //!
-//! A server reads what they write into their folder, so that it does not matter who runs them, and that it
-//! costs them nothing. Whoever looks gets all there is to know, whenever it is another.
+//! The server only polls the output directory. It therefore works from any process and costs the
+//! search nothing. Whenever a file changes, it sends the complete status to every browser as a
+//! server-sent event.
 
 pub mod runs;
 mod server;

@@ -1,5 +1,5 @@
-//! What is told of the runs of a scenario while they go on: a file of lines of JSON, of which the first is
-//! about all of them.
+//! `progress.jsonl`, through which a seed sweep reports to the dashboard: a header line, then one
+//! JSON line per finished run.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -9,41 +9,42 @@ use serde::{Deserialize, Serialize};
 
 use crate::outcome::Verdict;
 
-/// The name of the file in the folder of a scenario's reports.
+/// The name of the file in a scenario's output directory.
 pub const PROGRESS_FILE: &str = "progress.jsonl";
 
-/// What is run.
+/// The first line of the file, which describes the sweep.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SweepHeader {
-    /// The scenario's name, with that of its variant.
+    /// The scenario's name, including its variant.
     pub name: String,
-    /// Its file, as it was given.
+    /// The scenario's path as given on the command line.
     pub file: String,
-    /// How many runs there are to be.
+    /// The number of planned runs.
     pub runs: u64,
 }
 
-/// A run that has ended.
+/// The line for one finished run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SweepEntry {
-    /// Its seed, a 64-bit number in decimal.
+    /// The seed in decimal. It is a string because JavaScript numbers cannot hold 64 bits.
     pub seed: String,
-    /// Its folder.
+    /// The run's directory, relative to the output directory.
     pub folder: String,
-    /// What can be said of it alone. What has to happen in one of all runs is settled when all are over.
+    /// The verdict of this run alone. Properties that only one run of the sweep has to satisfy are
+    /// decided at the end.
     pub verdict: Verdict,
-    /// The first property that is violated, and why; or what kept the run from being judged.
+    /// The first violated property and its message, or the reason why the run could not be checked.
     pub trouble: Option<(String, String)>,
 }
 
-/// Writes of runs when they end, from any thread.
+/// Appends finished runs to the progress file, from any thread.
 pub struct SweepProgressWriter(File);
 
 impl SweepProgressWriter {
-    /// Begins the file anew.
+    /// Creates or truncates the file, and writes the header.
     ///
     /// # Errors
-    /// It can't be written.
+    /// The file cannot be written.
     pub fn create(dir: &Path, header: &SweepHeader) -> io::Result<Self> {
         let path = dir.join(PROGRESS_FILE);
         fs::write(&path, "")?;
@@ -52,22 +53,23 @@ impl SweepProgressWriter {
         Ok(runs)
     }
 
-    /// A run has ended.
+    /// Appends a finished run.
     ///
     /// # Errors
-    /// It can't be written.
+    /// The file cannot be written.
     pub fn add(&self, finished: &SweepEntry) -> io::Result<()> {
         self.write(finished)
     }
 
     fn write(&self, line: &impl Serialize) -> io::Result<()> {
-        // In one piece, so that lines of several threads don't mix.
+        // A single write keeps lines from different threads from interleaving.
         let line = serde_json::to_string(line)? + "\n";
         (&self.0).write_all(line.as_bytes())
     }
 }
 
-/// What a folder tells of runs; none if it has none. A line that is not complete yet is left out.
+/// Reads a directory's progress file, skipping an incomplete line. Returns `None` if there is no
+/// valid header.
 pub(super) fn read(dir: &Path) -> Option<(SweepHeader, Vec<SweepEntry>)> {
     let text = fs::read_to_string(dir.join(PROGRESS_FILE)).ok()?;
     let (header, finished) = text.split_once('\n')?;
@@ -106,7 +108,7 @@ mod tests {
         let text = fs::read_to_string(&path).unwrap();
         fs::write(&path, &text[..text.len() - 5]).unwrap();
         assert_eq!(read(dir.path()), Some((header.clone(), vec![finished(1)])));
-        // Another sweep in the same folder begins anew.
+        // A new sweep in the same directory truncates the file.
         SweepProgressWriter::create(dir.path(), &header).unwrap();
         assert_eq!(read(dir.path()), Some((header, Vec::new())));
     }

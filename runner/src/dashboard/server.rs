@@ -1,4 +1,5 @@
-//! The server: the page, a stream of news, and the files of the search's folder.
+//! The dashboard's HTTP server: the page, a stream of status updates, and the files in the output
+//! directory.
 
 use std::convert::Infallible;
 use std::io;
@@ -21,36 +22,38 @@ use tokio_stream::{Stream, StreamExt};
 use super::status::WatchedDir;
 use crate::report::html::live;
 
-/// How often it is looked for news.
+/// The interval at which the output directory is checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The content security policy of files: a browser runs nothing in them and loads nothing for them.
+/// The content security policy for served files: the browser runs no scripts and loads no resources
+/// for them.
 const INERT_POLICY: &str = "sandbox; default-src 'none'";
-/// That of chaosrun's reports. Each also has its own, which allows only its script.
+/// The content security policy for chaosrun's reports. Each report also embeds its own, which
+/// allows only its script.
 const REPORT_POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; \
                              base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// Why there is no server.
+/// The server cannot start or keep running.
 #[derive(Debug, thiserror::Error)]
 pub enum DashboardError {
-    /// The address can't be listened at.
-    #[error("{address} can't be listened at: {source}")]
+    /// The address cannot be bound.
+    #[error("cannot listen on {address}: {source}")]
     Address {
-        /// The address.
+        /// The requested address.
         address: SocketAddr,
-        /// What the host says.
+        /// The error from the operating system.
         source: io::Error,
     },
-    /// The host does not give what a server needs.
+    /// Another I/O error, such as a failure to start the async runtime.
     #[error(transparent)]
     Host(#[from] io::Error),
 }
 
-/// A server that listens, and does not answer yet.
+/// A dashboard server that is bound to its address. [`run`](Self::run) serves requests.
 pub struct DashboardServer {
     listener: TcpListener,
     dir: WatchedDir,
-    /// What addresses begin with, for those who may read.
+    /// The secret prefix of all URL paths; empty on a loopback address.
     prefix: String,
 }
 
@@ -61,11 +64,11 @@ struct DashboardState {
 }
 
 impl DashboardServer {
-    /// Listens at an address. At one that others can reach, only those get something who know the address of
-    /// the page.
+    /// Binds to `address`. Unless that is a loopback address, all URLs get a random prefix as an
+    /// access token.
     ///
     /// # Errors
-    /// The address is taken, or is none of this host.
+    /// The address is in use or does not belong to this host.
     pub fn new(dir: WatchedDir, address: SocketAddr) -> Result<Self, DashboardError> {
         let listener = TcpListener::bind(address);
         let listener = listener.map_err(|source| DashboardError::Address { address, source })?;
@@ -81,10 +84,10 @@ impl DashboardServer {
         })
     }
 
-    /// The address of the page.
+    /// The URL of the page.
     ///
     /// # Errors
-    /// The host does not tell.
+    /// The socket's local address cannot be read.
     pub fn url(&self) -> io::Result<String> {
         Ok(format!(
             "http://{}{}/",
@@ -93,10 +96,10 @@ impl DashboardServer {
         ))
     }
 
-    /// Answers for as long as `goes_on` says.
+    /// Serves requests until `keep_running` returns false.
     ///
     /// # Errors
-    /// The host does not give what is needed.
+    /// The async runtime cannot be set up.
     pub fn run(self, keep_running: &dyn Fn() -> bool) -> Result<(), DashboardError> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -137,14 +140,15 @@ impl DashboardServer {
     }
 }
 
-/// A word that nobody guesses.
+/// Returns 128 random bits in hexadecimal.
 fn random_token() -> io::Result<String> {
     let mut bytes = [0; 16];
     io::Read::read_exact(&mut std::fs::File::open("/dev/urandom")?, &mut bytes)?;
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// Refuses requests for other hosts: a web page can point its own name at this address (DNS rebinding).
+/// Refuses requests whose `Host` is not a loopback name. Otherwise a web page could point its own
+/// name at this address (DNS rebinding).
 async fn require_loopback_host(request: Request, next: Next) -> Response {
     let host = request.headers().get(header::HOST);
     match host.and_then(|host| host.to_str().ok()) {
@@ -211,18 +215,19 @@ async fn file(
     }
 }
 
-/// Where `path` leads after links and dots, relative to the canonical `folder`. `None` unless that is a
-/// regular file inside it.
+/// Resolves links and `..` in `path`, and returns it relative to the canonical `dir`. Returns
+/// `None` unless it is a regular file inside `dir`.
 fn resolve_within(dir: &Path, path: &str) -> Option<PathBuf> {
     let path = dir.join(path).canonicalize().ok()?;
     let relative = path.strip_prefix(dir).ok()?;
     path.is_file().then(|| relative.to_owned())
 }
 
-/// How a file is served. Only chaosrun's own reports are pages; what guests wrote is a download.
+/// The response headers for a file. Only chaosrun's own reports are served as HTML; files from
+/// guests are downloads.
 fn file_headers(path: &Path) -> [(header::HeaderName, &'static str); 3] {
     const BYTES: &str = "application/octet-stream";
-    // Collected files are below `files` in the folder of their run, under names that the guest chose.
+    // Collected files are under `files` in their run's directory, with names that the guest chose.
     let is_collected = path.iter().any(|part| part == "files");
     let kind = match path.extension().and_then(|extension| extension.to_str()) {
         _ if is_collected => BYTES,
@@ -270,9 +275,9 @@ mod tests {
         "other.html",
     ];
 
-    /// Asks for a path, and returns what comes until the connection ends or is quiet.
+    /// Sends a GET request, and returns what arrives until the connection closes or goes idle.
     fn request(address: &str, path: &str, host: &str) -> String {
-        let mut stream = TcpStream::connect(address).expect("it listens");
+        let mut stream = TcpStream::connect(address).expect("the server is listening");
         stream
             .set_read_timeout(Some(Duration::from_millis(500)))
             .unwrap();
@@ -322,7 +327,7 @@ mod tests {
     fn only_the_page_the_event_stream_and_the_files_are_served() {
         with_server("127.0.0.1:0", |address, path| {
             assert_eq!(path, "");
-            assert!(request(address, "/", address).contains("Waiting for news"));
+            assert!(request(address, "/", address).contains("Waiting for the first update"));
             let updates = request(address, "/events", "localhost:8080");
             assert!(
                 updates.contains("text/event-stream") && updates.contains("\"findings\":[]"),
@@ -400,7 +405,10 @@ mod tests {
             let here = address.replace("0.0.0.0", "127.0.0.1");
             assert_eq!(path.len(), 33, "{path}");
             assert!(request(&here, "/", "a.host").starts_with("HTTP/1.1 404"));
-            assert!(request(&here, &format!("/{path}"), "a.host").contains("Waiting for news"));
+            assert!(
+                request(&here, &format!("/{path}"), "a.host")
+                    .contains("Waiting for the first update")
+            );
         });
     }
 }

@@ -1,4 +1,4 @@
-//! What the folder of a search says.
+//! Builds the dashboard's JSON status from the files in an output directory.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,19 +16,19 @@ use crate::report::html::live;
 
 use super::runs::{self, SweepEntry, SweepHeader};
 
-/// The most findings whose stories are told.
+/// The maximum number of findings whose details are loaded.
 const FINDINGS_MAX: usize = 50;
-/// The largest file of a finding that is read, in bytes.
+/// The maximum size of a finding's file, in bytes. Larger ones are skipped.
 const FINDING_BYTES_MAX: u64 = 1 << 20;
 
-/// The folder of a search.
+/// The output directory of a search or sweep, which the dashboard polls.
 #[derive(Debug, Clone)]
 pub struct WatchedDir(PathBuf);
 
-/// By which it is seen that a file is another one: when it was written, and its length.
+/// A file's modification time and length, to detect changes. `None` if it is missing.
 type FileVersion = Option<(SystemTime, u64)>;
 
-/// By which it is seen that there are news.
+/// The versions of all files that the status depends on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct DirVersions {
     search: FileVersion,
@@ -37,15 +37,15 @@ pub(super) struct DirVersions {
     findings: Vec<FileVersion>,
 }
 
-/// What was written of a finding.
+/// A finding as read from disk.
 struct FindingFile {
     finding: Finding,
-    /// Its folder, in that of the search.
+    /// The finding's directory, relative to the output directory.
     dir: PathBuf,
 }
 
 impl WatchedDir {
-    /// The folder at a path, which need not be there yet.
+    /// Watches the directory at `path`, which need not exist yet.
     #[must_use]
     pub fn new(path: &Path) -> Self {
         Self(path.to_owned())
@@ -71,13 +71,13 @@ impl WatchedDir {
         }
     }
 
-    /// The folders of the first findings, in that of the search.
+    /// The directories of the first [`FINDINGS_MAX`] findings, relative to the output directory.
     fn finding_dirs(&self) -> Vec<PathBuf> {
         let dirs = (1..=FINDINGS_MAX).map(|number| PathBuf::from(format!("findings/{number:03}")));
         dirs.take_while(|dir| self.0.join(dir).exists()).collect()
     }
 
-    /// What was written of violated properties, by their names.
+    /// The first finding of each failed property, by property name.
     fn finding_files(&self) -> BTreeMap<String, FindingFile> {
         let mut told = BTreeMap::new();
         for dir in self.finding_dirs() {
@@ -85,7 +85,7 @@ impl WatchedDir {
                 .into_iter()
                 .flatten();
             for file in files.flatten() {
-                // One that is not complete yet is news later.
+                // A partly written file is skipped until a later update.
                 let small = file
                     .metadata()
                     .is_ok_and(|info| info.len() <= FINDING_BYTES_MAX);
@@ -101,7 +101,7 @@ impl WatchedDir {
         told
     }
 
-    /// All that there is to know now.
+    /// The complete current status, in the form that the page's script expects.
     pub(super) fn status(&self) -> Value {
         if let Some((info, ended)) = runs::read(&self.0) {
             return self.sweep_status(&info, &ended);
@@ -111,7 +111,8 @@ impl WatchedDir {
             .as_ref()
             .and_then(|it| Some((it, it.search.as_ref()?)))
         else {
-            // It is not there yet, or of another chaosrun, whose report says all the same.
+            // The search state is not written yet, or has another version's format. Its report can
+            // still be shown.
             return json!({
                 "name": "",
                 "file": "",
@@ -120,9 +121,9 @@ impl WatchedDir {
                 "exploration": null,
             });
         };
-        // The report comes last.
+        // The report is written last.
         let ended = self.0.join("report.html").exists();
-        let why = if ended { "it was done or stopped" } else { "" };
+        let why = if ended { "finished or stopped" } else { "" };
         let files = self.finding_files();
         let finding = |(property, found): (&String, &PropertyViolations)| {
             json!({
@@ -148,7 +149,7 @@ impl WatchedDir {
         })
     }
 
-    /// What happened in a finding, and what to do with it.
+    /// A finding's details, with the commands that investigate it.
     fn finding_details(&self, files: &FindingFile) -> Value {
         let path = self.0.join(&files.dir).display().to_string();
         let command = |name: &str| shell_line(&["chaosrun", name, &path]);
@@ -157,14 +158,14 @@ impl WatchedDir {
             "finding": live::finding(&files.finding),
             "page": self.0.join(&page).exists().then(|| page.display().to_string()),
             "commands": {
-                "See it again": command("reproduce"),
-                "Look into it": command("debug"),
-                "Tell others": command("triage"),
+                "Reproduce": command("reproduce"),
+                "Debug": command("debug"),
+                "Write a bug report": command("triage"),
             },
         })
     }
 
-    /// What there is to know of runs with many seeds, in the form of a report's list of runs.
+    /// The status of a seed sweep, in the form of a report's list of runs.
     fn sweep_status(&self, info: &SweepHeader, ended: &[SweepEntry]) -> Value {
         let run = |(number, run): (usize, &SweepEntry)| {
             let path = self.0.join(&run.folder).display().to_string();
@@ -180,8 +181,8 @@ impl WatchedDir {
                 "sentence": run.verdict.as_str(),
                 "trouble": problem,
                 "commands": {
-                    "See it again": command("reproduce"),
-                    "Look into it": command("debug"),
+                    "Reproduce": command("reproduce"),
+                    "Debug": command("debug"),
                 },
             })
         };

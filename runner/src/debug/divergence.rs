@@ -1,14 +1,14 @@
-//! Two runs that began alike: where they part, and what each of them did from there.
+//! Finds where the event logs of two runs diverge, and renders them side by side from that point.
 
 use crate::outcome::event::RunEvent;
 use crate::outcome::{text, time};
 
-/// How many events are shown that both runs have.
+/// The number of common events shown before the divergence.
 const CONTEXT_EVENTS: usize = 3;
-/// The columns of the moment and of the gaps.
+/// The width of the time column.
 const TIME_WIDTH: usize = 16;
 
-/// See the module.
+/// Two event logs, split into their common prefix and the two remainders.
 #[derive(Debug, Clone, Copy)]
 pub struct EventDivergence<'a> {
     shared: &'a [RunEvent],
@@ -16,7 +16,7 @@ pub struct EventDivergence<'a> {
     second: &'a [RunEvent],
 }
 
-/// An event of one run or of both.
+/// An event, and which of the two runs have it.
 struct ComparisonRow<'a> {
     event: &'a RunEvent,
     first: bool,
@@ -40,8 +40,8 @@ impl<'a> EventDivergence<'a> {
         }
     }
 
-    /// When something is different for the first time, in nanoseconds of virtual time since power-on. None if
-    /// nothing is.
+    /// The time of the first difference, in nanoseconds of virtual time since power-on. `None` if
+    /// the logs are equal.
     #[must_use]
     pub fn at_ns(&self) -> Option<u64> {
         let times = [self.first.first(), self.second.first()];
@@ -52,8 +52,8 @@ impl<'a> EventDivergence<'a> {
             .min()
     }
 
-    /// Both runs side by side under these titles, in so many columns, from a little before they part; `most`
-    /// lines of them.
+    /// Renders both runs side by side in `width` columns, starting shortly before the divergence,
+    /// with at most `max_rows` rows.
     #[must_use]
     pub fn render(&self, titles: [&str; 2], width: usize, max_rows: usize) -> String {
         let half = width.saturating_sub(TIME_WIDTH + 4).max(40) / 2;
@@ -84,7 +84,7 @@ impl<'a> EventDivergence<'a> {
         out
     }
 
-    /// What is worth a line, in the order of time.
+    /// Merges the notable events of both runs in time order.
     fn rows(&self) -> Vec<ComparisonRow<'a>> {
         let notable = |events: &'a [RunEvent]| events.iter().filter(|event| event.is_notable());
         let shared: Vec<&RunEvent> = notable(self.shared).collect();

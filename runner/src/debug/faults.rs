@@ -1,4 +1,5 @@
-//! The faults of a recorded run: which there were, a run without one of them, and one with another.
+//! Editing the faults of a recorded run: listing them, suppressing one through the tape, and adding
+//! one to the plan.
 
 use std::path::Path;
 
@@ -15,22 +16,22 @@ use crate::scenario::diag::Diags;
 use crate::scenario::units::{duration, size};
 use crate::scenario::{LoadedFile, kdl, load_text, source::ScenarioSyntax};
 
-/// What a fault that is put in is called in messages.
+/// The file name that diagnostics use for the text of an added fault.
 pub const SOURCE_NAME: &str = "the fault";
 
-/// A fault that happened.
+/// A fault that was injected in a run.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RecordedFault {
-    /// The fault, with everything that was drawn.
+    /// The fault, with all of its random choices resolved.
     pub step: ScheduledFault,
-    /// When it began, in nanoseconds of virtual time since power-on.
+    /// Its start, in nanoseconds of virtual time since power-on.
     pub at_ns: u64,
-    /// The stream and the number of the decision that it happens.
+    /// The tape stream and index of the choice that decides whether the fault is injected.
     decision: (String, u64),
 }
 
 impl RecordedFault {
-    /// The faults of a run with this tape, in order.
+    /// The faults of a run, in order. `tape` must be the tape of that run.
     #[must_use]
     pub fn all(outcome: &RunOutcome, tape: &Tape) -> Vec<Self> {
         let started = outcome.events.iter().filter_map(|event| match &event.kind {
@@ -48,7 +49,7 @@ impl RecordedFault {
             let next = before
                 .find(|(name, _)| *name == stream)
                 .map_or(0, |(_, number)| number + 1);
-            // Those that did not happen left no trace but their number.
+            // Suppressed faults emit no event but still use an index, so skip them.
             let number = (next..).find(|number| tape.override_at(&stream, *number) != Some(0));
             let decision = (stream, number.unwrap_or(next));
             all.push(Self {
@@ -60,19 +61,22 @@ impl RecordedFault {
         all
     }
 
-    /// Decides that it does not happen; all else that was drawn for it stays drawn.
+    /// Overrides the tape so that the fault is not injected. Its other random choices are still
+    /// drawn, so later faults do not change.
     pub fn suppress(&self, tape: &mut Tape) {
         let (stream, number) = &self.decision;
         tape.set(stream, *number, 0);
     }
 }
 
-/// Adds a fault to a plan, as scenarios write it. It begins `at_ns` nanoseconds after all nodes were ready.
+/// Adds a fault, given in scenario syntax, to a plan. It starts `at_ns` nanoseconds after all nodes
+/// are ready.
 ///
 /// # Errors
-/// What is wrong with it, as with any scenario.
+/// The sources and diagnostics, if the fault is invalid for this plan.
 pub fn add_fault(plan: &mut Plan, at_ns: u64, fault: &str) -> Result<(), Box<LoadedFile>> {
-    // Unbalanced braces would reach out of the fault's block, so its syntax is checked by itself first.
+    // Unbalanced braces would escape the enclosing block, so check the fault's syntax on its own
+    // first.
     let mut syntax = Diags::default();
     kdl::parse(fault, 0, &mut syntax);
     if syntax.has_errors() {
@@ -94,7 +98,7 @@ pub fn add_fault(plan: &mut Plan, at_ns: u64, fault: &str) -> Result<(), Box<Loa
         return Err(Box::new(loaded));
     };
     for mut scheduled in new.plan.faults.schedule {
-        // Others of the same name must not share their luck with it.
+        // A fault's name selects its random streams, so it must be unique.
         while is_taken(&plan.faults, &scheduled.name) {
             scheduled.name.push('\'');
             scheduled
@@ -117,8 +121,8 @@ fn is_taken(faults: &FaultPlan, name: &str) -> bool {
         .any(|scheduled| scheduled.name == name)
 }
 
-/// A scenario with the nodes, networks and disks of a plan, as far as faults can be about them, and with one
-/// fault.
+/// The text of a scenario that has only `fault` and the parts of `plan` that faults can target:
+/// nodes, networks and disks.
 fn stub_scenario(plan: &Plan, at_ns: u64, fault: &str) -> String {
     let run_ns = plan.run.duration_ns;
     let quiet = duration(run_ns.saturating_sub(plan.faults.quiet_from_ns));
@@ -172,7 +176,11 @@ mod tests {
             run duration="10s"
         }"#;
         let mut loaded = load_text(text, ScenarioSyntax::Kdl, "s.kdl", Path::new(""));
-        let scenario = loaded.scenarios.first().expect("it has a scenario").clone();
+        let scenario = loaded
+            .scenarios
+            .first()
+            .expect("the text has a scenario")
+            .clone();
         let plan = compile(
             &scenario,
             &loaded.sources,
@@ -208,7 +216,7 @@ mod tests {
     fn identical_faults_get_separate_random_streams() {
         let mut changed = plan();
         for _ in 0..2 {
-            add_fault(&mut changed, 1_000_000_000, "kill \"n1\"").expect("it is a fault");
+            add_fault(&mut changed, 1_000_000_000, "kill \"n1\"").expect("the fault is valid");
         }
         let mut names: Vec<_> = changed
             .faults

@@ -1,5 +1,5 @@
-//! Looking into runs: any moment of one, why a property was violated, and what another choice would have
-//! changed.
+//! Debugging recorded runs: a time-travel debugger with a gdb server, analysis of what caused a
+//! failure, and reruns with a change.
 
 pub mod causes;
 pub mod divergence;

@@ -1,5 +1,8 @@
-//! A run that somebody looks into: the present moment, what each node was doing then, and what programs say
-//! when they are run there.
+//! The time-travel debugger's session: a current virtual time in a replayed run, and commands that
+//! move it or inspect the cluster there.
+//!
+//! Commands that need a guest's help, such as listing threads, run in a copy of the cluster, so the
+//! recorded run never changes.
 
 mod commands;
 mod disks;
@@ -33,16 +36,16 @@ pub use files::ProgramLookup;
 pub use output::DebugOutput;
 pub use stack::{StackFrame, format_stack};
 
-/// Why something that was asked for is not done.
+/// A debugger command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum DebugError {
-    /// The words are none of the prompt's.
+    /// The command line cannot be parsed.
     #[error("{0}")]
     Unknown(String),
-    /// There is nothing of that kind.
+    /// The requested node, time, address or other object is not available.
     #[error("{0}")]
     Nothing(String),
-    /// The world failed.
+    /// The simulation failed.
     #[error(transparent)]
     Run(#[from] RunError),
 }
@@ -53,7 +56,7 @@ impl DebugError {
     }
 }
 
-/// See the module.
+/// A debug session on one run. See [`execute_line`](Self::execute_line) for the text interface.
 pub struct DebugSession<'a> {
     plan: &'a Plan,
     outcome: RunOutcome,
@@ -63,11 +66,11 @@ pub struct DebugSession<'a> {
 }
 
 impl<'a> DebugSession<'a> {
-    /// Runs a run, and stops where a property was violated first, or else at the end. `programs` knows those
-    /// that were built for it.
+    /// Executes the run once, then seeks to its first failure, or else to its end. `programs` finds
+    /// the debug symbols of guests' programs.
     ///
     /// # Errors
-    /// If the world fails.
+    /// The simulation failed.
     pub fn new(
         setup: RunSetup<'a>,
         style: TerminalStyle,
@@ -88,13 +91,14 @@ impl<'a> DebugSession<'a> {
         Ok(session)
     }
 
-    /// What the run came to.
+    /// The outcome of the complete run.
     #[must_use]
     pub fn outcome(&self) -> &RunOutcome {
         &self.outcome
     }
 
-    /// The node on which a property was violated first; the first one if that is not known.
+    /// The name of the node on which the first failure occurred, or of the first node if that is
+    /// unknown.
     #[must_use]
     pub fn failing_node(&self) -> String {
         let failed = self.outcome.judgements.iter();
@@ -105,7 +109,7 @@ impl<'a> DebugSession<'a> {
         node.unwrap_or_else(|| self.plan.nodes[0].name.clone())
     }
 
-    /// When a property was violated first.
+    /// The virtual time of the first failure.
     fn failure_ns(&self) -> Option<u64> {
         let failed = self.outcome.judgements.iter();
         let failed = failed.filter(|judgement| judgement.verdict == Verdict::Fail);
@@ -114,28 +118,26 @@ impl<'a> DebugSession<'a> {
             .min()
     }
 
-    /// Does what a line of the prompt says, and returns what there is to be shown. None ends the session.
+    /// Parses and runs one command line, and returns its output. Returns `None` for `quit`.
     ///
     /// # Errors
-    /// It is not understood, there is nothing of that kind, or the world failed.
+    /// The line is invalid, refers to something unavailable, or the simulation failed.
     pub fn execute_line(&mut self, line: &str) -> Result<Option<DebugOutput>, DebugError> {
         let words = shlex::split(line);
-        let words = words.ok_or(DebugError::Unknown(
-            "a quotation mark has no end".to_owned(),
-        ))?;
+        let words = words.ok_or(DebugError::Unknown("unterminated quote".to_owned()))?;
         if words.is_empty() {
             return Ok(Some(DebugOutput::default()));
         }
         match PromptLine::try_parse_from(words) {
             Ok(line) => Ok(self.execute(&line.command)?.map(|mut output| {
-                // It can have names from guests in it, and gdb prints it as it is.
+                // The text can contain names from guests, and gdb prints it unescaped.
                 output.text = match self.style.color {
                     true => text::inert_colored(&output.text),
                     false => text::inert(&output.text),
                 };
                 output
             })),
-            // Help is an error to clap, which is what was asked for.
+            // Clap returns requested help as an error.
             Err(error) if !error.use_stderr() => {
                 Ok(Some(DebugOutput::new(error.to_string(), error.to_string())))
             }
@@ -143,10 +145,7 @@ impl<'a> DebugSession<'a> {
         }
     }
 
-    /// Does what a command says, and returns what there is to be shown. None ends the session.
-    ///
-    /// # Errors
-    /// There is nothing of that kind, or the world failed.
+    /// Runs a parsed command and returns its output. Returns `None` for `quit`.
     fn execute(&mut self, command: &DebugCommand) -> Result<Option<DebugOutput>, DebugError> {
         let output = match command {
             DebugCommand::Quit => return Ok(None),
@@ -206,10 +205,10 @@ impl<'a> DebugSession<'a> {
         Ok(Some(output))
     }
 
-    /// Goes to a moment, in nanoseconds of virtual time since power-on.
+    /// Seeks to a virtual time, in nanoseconds since power-on.
     ///
     /// # Errors
-    /// If the world fails.
+    /// The simulation failed.
     pub fn seek_to(&mut self, to_ns: u64) -> Result<(), DebugError> {
         Ok(self.timeline.go_to(to_ns)?)
     }
@@ -228,13 +227,13 @@ impl<'a> DebugSession<'a> {
                 .map(|node| node.name.as_str())
                 .collect();
             DebugError::unavailable(format!(
-                "there is no node `{name}`; there are {}",
+                "unknown node `{name}`; the nodes are {}",
                 names.join(", ")
             ))
         })
     }
 
-    /// The present moment in words, and what happened in it.
+    /// Describes the current time and lists the events that occurred at it.
     #[must_use]
     pub fn position(&self) -> DebugOutput {
         let now = self.now_ns();
@@ -255,7 +254,7 @@ impl<'a> DebugSession<'a> {
         )
     }
 
-    /// The events up to now that have a text in them.
+    /// The events up to the current time that contain `text`. `all` includes routine events.
     fn past_events<'s>(
         &'s self,
         all: bool,
@@ -275,13 +274,13 @@ impl<'a> DebugSession<'a> {
         let mut last: Vec<&RunEvent> = self.past_events(all, text).rev().take(count).collect();
         last.reverse();
         let text = match last.is_empty() {
-            true => "nothing of that kind happened up to now\n".to_owned(),
+            true => "no matching events up to this time\n".to_owned(),
             false => terminal::events(&last, self.style),
         };
         DebugOutput::new(text, last)
     }
 
-    /// What each node is doing, and the last line of its console.
+    /// The `nodes` command: each node's status and last console line.
     fn nodes(&self) -> DebugOutput {
         let (mut out, mut data) = (String::new(), Vec::new());
         for (index, node) in self.plan.nodes.iter().enumerate() {
@@ -300,7 +299,7 @@ impl<'a> DebugSession<'a> {
         DebugOutput::new(out, data)
     }
 
-    /// The lines of a node's console up to now.
+    /// A node's console lines up to the current time.
     fn console_lines<'s>(&'s self, node: &'s str) -> impl DoubleEndedIterator<Item = &'s str> {
         let now = self.now_ns();
         let events = self.outcome.events.iter();
@@ -323,7 +322,7 @@ impl<'a> DebugSession<'a> {
         Ok(DebugOutput::new(lines.collect::<String>(), &last))
     }
 
-    /// What programs have published last.
+    /// The `values` command: the latest value of each published key.
     fn values(&self, node: Option<&str>) -> Result<DebugOutput, DebugError> {
         if let Some(node) = node {
             self.node(node)?;
@@ -346,7 +345,7 @@ impl<'a> DebugSession<'a> {
         Ok(DebugOutput::new(out, data))
     }
 
-    /// The faults that go on.
+    /// The `faults` command: the faults that are active at the current time.
     fn faults(&self) -> DebugOutput {
         let now = self.now_ns();
         let mut all = FaultSpans::default();
@@ -378,7 +377,7 @@ impl<'a> DebugSession<'a> {
                 .map(|node| self.plan.nodes[*node].name.as_str());
             let nodes: Vec<&str> = nodes.collect();
             out.push_str(&format!(
-                "{name} of {} since {} s, for {} more  {description}\n",
+                "{name} on {} since {} s, {} left  {description}\n",
                 nodes.join(", "),
                 seconds_nanos(*from),
                 human_duration(to.unwrap_or(now) - now),
@@ -388,12 +387,12 @@ impl<'a> DebugSession<'a> {
             }));
         }
         if out.is_empty() {
-            out = "no fault goes on\n".to_owned();
+            out = "no active faults\n".to_owned();
         }
         DebugOutput::new(out, data)
     }
 
-    /// The frames that travel.
+    /// The `frames` command: the Ethernet frames in flight.
     fn frames(&self) -> DebugOutput {
         let now = self.now_ns();
         let (mut out, mut data) = (String::new(), Vec::new());
@@ -408,12 +407,12 @@ impl<'a> DebugSession<'a> {
             data.push(frame_json);
         }
         if out.is_empty() {
-            out = "no frame is on its way\n".to_owned();
+            out = "no frames in flight\n".to_owned();
         }
         DebugOutput::new(out, data)
     }
 
-    /// Goes to where the next frame arrives, or the last one did.
+    /// The `frame` command: seeks to the next or previous arrival of a frame.
     fn seek_frame(&mut self, forward: bool) -> Result<DebugOutput, DebugError> {
         let Some(frame) = self.timeline.find_arrival(forward)? else {
             let direction = if forward {
@@ -421,7 +420,9 @@ impl<'a> DebugSession<'a> {
             } else {
                 "arrived before"
             };
-            return Err(DebugError::unavailable(format!("no frame {direction} now")));
+            return Err(DebugError::unavailable(format!(
+                "no frame {direction} the current time"
+            )));
         };
         self.timeline.go_to(frame.arrival.as_nanos())?;
         let (description, frame_json) = format_frame(&frame);
@@ -435,7 +436,7 @@ impl<'a> DebugSession<'a> {
         ))
     }
 
-    /// The hash of the state, and the digests of its parts if these are wanted.
+    /// The `state` command: the state hash and, with `parts`, the digest of each component.
     fn state(&mut self, parts: bool) -> Result<DebugOutput, DebugError> {
         let state = self.timeline.state_hash()?;
         let parts = state.components.iter().filter(|_| parts);
@@ -452,10 +453,10 @@ impl<'a> DebugSession<'a> {
     }
 }
 
-/// What a frame is, for people and for programs.
+/// Returns a frame's one-line description and its JSON form.
 fn format_frame(frame: &InFlightInfo) -> (String, Value) {
     let description =
-        describe_frame(&frame.bytes).unwrap_or("nothing but what keeps it going".to_owned());
+        describe_frame(&frame.bytes).unwrap_or("control packet without payload".to_owned());
     let data = json!({
         "network": frame.network, "from": frame.from, "to": frame.to,
         "number": frame.number,
@@ -464,7 +465,7 @@ fn format_frame(frame: &InFlightInfo) -> (String, Value) {
     (description, data)
 }
 
-/// Whether an event has a text in its line, in any case.
+/// Whether an event's node and summary contain `wanted`, which must be lowercase.
 fn event_matches(event: &RunEvent, wanted: &str) -> bool {
     let node = event.node.as_deref().unwrap_or_default();
     wanted.is_empty()

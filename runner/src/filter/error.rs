@@ -1,16 +1,16 @@
-//! What can be wrong with a filterset, with the place in it.
+//! The parse error of filtersets, a miette diagnostic that points into the expression.
 
 use std::ops::Range;
 
 use miette::{Diagnostic, LabeledSpan, SourceCode};
 use thiserror::Error;
 
-/// A filterset that is not valid.
+/// An invalid filterset.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{}", .0.message)]
 pub struct FilterError(pub(super) Box<FilterErrorDetails>);
 
-/// What is wrong; boxed, so that a result is small.
+/// The fields of a [`FilterError`], boxed to keep results small.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct FilterErrorDetails {
     pub(super) code: &'static str,
@@ -22,12 +22,12 @@ pub(super) struct FilterErrorDetails {
 }
 
 impl FilterError {
-    /// The stable code, as in `chaosrun::filter::unknown_predicate`.
+    /// The stable diagnostic code, such as `chaosrun::filter::unknown_predicate`.
     pub fn code(&self) -> &'static str {
         self.0.code
     }
 
-    /// The bytes of the filterset that are wrong.
+    /// The byte range of the error in the filterset.
     pub fn span(&self) -> Range<usize> {
         self.0.span.clone()
     }

@@ -1,23 +1,23 @@
-//! The meaning of a filterset.
+//! The syntax tree of a filterset, and its evaluation against a scenario.
 
 use super::matcher::{MatchOperator, NameMatcher};
 
-/// What a filterset looks at.
+/// The attributes of a scenario that a filterset can test.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FilterSubject {
     /// The scenario's name.
     pub scenario: String,
-    /// Its tags, and those of its nodes.
+    /// The tags of the scenario and of its nodes.
     pub tags: Vec<String>,
     /// The names of its properties.
     pub properties: Vec<String>,
-    /// The kinds of its faults, as in `partition`.
+    /// The kinds of its faults, such as `partition`.
     pub faults: Vec<String>,
     /// The names of its nodes.
     pub nodes: Vec<String>,
 }
 
-/// What a predicate compares.
+/// The attribute of a scenario that a predicate tests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FilterPredicate {
     /// `scenario(…)`: the scenario's name.
@@ -42,7 +42,7 @@ impl FilterPredicate {
         Self::Node,
     ];
 
-    /// The word for it in a filterset.
+    /// The predicate's keyword in a filterset.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Scenario => "scenario",
@@ -53,8 +53,9 @@ impl FilterPredicate {
         }
     }
 
-    /// How it compares if the filterset doesn't say. Names are sentences and are searched in; tags
-    /// and faults are single words and are compared whole; nodes come in numbered families.
+    /// The operator for an argument without a prefix. Scenario and property names are phrases, so
+    /// they match by substring. Tags and fault kinds are single words and match exactly. Node names
+    /// are often numbered, so they match by glob.
     pub(super) const fn default_operator(self) -> MatchOperator {
         match self {
             Self::Scenario | Self::Property => MatchOperator::Contains,
@@ -74,8 +75,8 @@ impl FilterPredicate {
     }
 }
 
-/// One node of an expression. Chains of one operator are flat, so that only parentheses and `not`
-/// nest, whose depth the parser bounds.
+/// A node of the syntax tree. Chains of one operator are flat, so only parentheses and `not` nest,
+/// and the parser limits their depth.
 #[derive(Debug, Clone)]
 pub(super) enum FilterExpr {
     All,
@@ -109,7 +110,7 @@ pub struct Filterset {
 }
 
 impl Filterset {
-    /// Whether the filterset selects a subject.
+    /// Whether the filterset selects this scenario.
     pub fn matches(&self, subject: &FilterSubject) -> bool {
         self.root.matches(subject)
     }
@@ -178,7 +179,7 @@ mod tests {
             scenario: "a(b)c".to_owned(),
             ..FilterSubject::default()
         };
-        let filter = Filterset::parse(r"scenario(=a\(b\)c)").expect("it is escaped");
+        let filter = Filterset::parse(r"scenario(=a\(b\)c)").expect("the parentheses are escaped");
         assert!(filter.matches(&subject));
     }
 }

@@ -1,8 +1,8 @@
-//! The words and signs of a filterset, with their places.
+//! The lexer of filtersets, which yields tokens with their byte ranges.
 
 use std::ops::Range;
 
-/// A word or a sign.
+/// A keyword, operator or parenthesis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FilterToken<'a> {
     Word(&'a str),
@@ -16,7 +16,7 @@ pub(super) enum FilterToken<'a> {
     End,
 }
 
-/// Reads tokens one by one; the argument of a predicate is read raw, since it has its own rules.
+/// Yields tokens on demand. A predicate's argument has its own syntax and is read as raw text.
 #[derive(Debug, Clone)]
 pub(super) struct FilterLexer<'a> {
     text: &'a str,
@@ -28,12 +28,12 @@ impl<'a> FilterLexer<'a> {
         Self { text, position: 0 }
     }
 
-    /// The next token without taking it.
+    /// Returns the next token without consuming it.
     pub(super) fn peek(&self) -> (FilterToken<'a>, Range<usize>) {
         self.clone().next()
     }
 
-    /// Takes the next token. A sign may be doubled (`&&`, `||`), as habit from other languages has it.
+    /// Consumes the next token. `&&` and `||` are accepted for `&` and `|`.
     pub(super) fn next(&mut self) -> (FilterToken<'a>, Range<usize>) {
         let rest = &self.text[self.position..];
         let start = self.position + (rest.len() - rest.trim_start().len());
@@ -60,9 +60,9 @@ impl<'a> FilterLexer<'a> {
         (token, start..self.position)
     }
 
-    /// Takes a predicate's argument up to the parenthesis that ends it, which is taken, too; `None`
-    /// if there is none. A backslash takes the special meaning from the next character, and inside
-    /// `/…/` a parenthesis is part of the pattern.
+    /// Consumes a predicate's argument and its closing parenthesis, or returns `None` if there is
+    /// no such parenthesis. A backslash escapes the next character, and a parenthesis inside `/…/`
+    /// is part of the regular expression.
     pub(super) fn argument(&mut self) -> Option<(&'a str, Range<usize>)> {
         let start = self.position;
         let rest = &self.text[start..];

@@ -1,13 +1,13 @@
-//! How a predicate's argument is compared with a name.
+//! Name matchers in filtersets: exact, substring, glob and regular expression.
 
 use std::ops::Range;
 
 use regex::{Regex, RegexBuilder};
 
-/// The most memory that a compiled pattern may take, in bytes.
+/// The memory limit of a compiled regular expression, in bytes.
 const MAX_PATTERN_BYTES: usize = 1 << 20;
 
-/// How a matcher compares.
+/// The kind of comparison, selected by the argument's prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MatchOperator {
     /// `~text`
@@ -18,7 +18,7 @@ pub(super) enum MatchOperator {
     Glob,
 }
 
-/// A comparison with a text.
+/// A parsed predicate argument. Globs are compiled to regular expressions.
 #[derive(Debug, Clone)]
 pub(super) enum NameMatcher {
     Contains(String),
@@ -26,7 +26,7 @@ pub(super) enum NameMatcher {
     Pattern(Box<Regex>),
 }
 
-/// Why an argument is not a matcher, with the bytes of the argument that are wrong.
+/// An invalid predicate argument, with a byte range relative to the argument.
 #[derive(Debug)]
 pub(super) struct MatcherError {
     pub(super) code: &'static str,
@@ -37,7 +37,7 @@ pub(super) struct MatcherError {
 }
 
 impl NameMatcher {
-    /// Parses an argument; its first character chooses the operator.
+    /// Parses an argument. Its first character selects the operator.
     pub(super) fn parse(argument: &str, default: MatchOperator) -> Result<Self, MatcherError> {
         let start = argument.len() - argument.trim_start().len();
         let body = argument.trim();
@@ -45,8 +45,8 @@ impl NameMatcher {
         if body.is_empty() {
             return Err(MatcherError {
                 code: "chaosrun::filter::empty_matcher",
-                message: "a predicate needs something to compare with".to_owned(),
-                label: "nothing is here".to_owned(),
+                message: "the predicate needs an argument".to_owned(),
+                label: "empty argument".to_owned(),
                 help: "write a name, `=exact`, `~part`, `#glob*` or `/regex/`",
                 span: 0..argument.len(),
             });
@@ -55,9 +55,9 @@ impl NameMatcher {
             let Some(pattern) = rest.strip_suffix('/') else {
                 return Err(MatcherError {
                     code: "chaosrun::filter::unclosed_regex",
-                    message: "a regular expression ends with `/`".to_owned(),
-                    label: "the last `/` is missing".to_owned(),
-                    help: "write `/regex/`; a slash inside is written `\\/`",
+                    message: "unterminated regular expression".to_owned(),
+                    label: "the closing `/` is missing".to_owned(),
+                    help: "write `/regex/`, and escape a slash inside it as `\\/`",
                     span,
                 });
             };
@@ -77,8 +77,8 @@ impl NameMatcher {
                     code: "chaosrun::filter::bad_glob",
                     message,
                     label: "in this glob".to_owned(),
-                    help: "a glob has `*`, `?`, `[a-z]`, `[!a-z]` and `{one,other}`; a \
-                        backslash makes any of them plain",
+                    help: "a glob supports `*`, `?`, `[a-z]`, `[!a-z]` and `{one,other}`; a \
+                     backslash escapes them",
                     span: span.clone(),
                 })
                 .and_then(|pattern| Self::regex(&pattern, span)),
@@ -92,16 +92,17 @@ impl NameMatcher {
         match built {
             Ok(regex) => Ok(Self::Pattern(Box::new(regex))),
             Err(error) => {
-                // The crate draws the pattern above its last line; the place is shown by our label.
+                // The regex crate prints the pattern above its last line; our label already shows
+                // the position.
                 let text = error.to_string();
                 let reason = text.lines().last().unwrap_or_default();
                 let reason = reason.strip_prefix("error: ").unwrap_or(reason).to_owned();
                 Err(MatcherError {
                     code: "chaosrun::filter::bad_regex",
-                    message: "this is not a regular expression".to_owned(),
+                    message: "invalid regular expression".to_owned(),
                     label: reason,
-                    help: "the syntax is that of Rust's regex crate; put a backslash \
-                        before a special character that is meant as it is",
+                    help: "the syntax is that of Rust's regex crate; escape special characters \
+                     with a backslash",
                     span,
                 })
             }
@@ -117,7 +118,7 @@ impl NameMatcher {
     }
 }
 
-/// Removes the backslashes that take the special meaning from a character.
+/// Removes backslash escapes.
 fn unescaped(text: &str) -> String {
     let mut plain = String::new();
     let mut characters = text.chars();
@@ -140,7 +141,7 @@ fn glob_pattern(glob: &str) -> Result<String, String> {
             '*' => pattern.push_str(".*"),
             '?' => pattern.push('.'),
             '[' => glob_class(&mut characters, &mut pattern)?,
-            '{' if alternatives => return Err("`{` can't be inside another `{`".to_owned()),
+            '{' if alternatives => return Err("`{` cannot be nested".to_owned()),
             '{' => {
                 alternatives = true;
                 pattern.push_str("(?:");
@@ -155,19 +156,19 @@ fn glob_pattern(glob: &str) -> Result<String, String> {
         }
     }
     if alternatives {
-        return Err("`{` has no `}`".to_owned());
+        return Err("unclosed `{`".to_owned());
     }
     pattern.push('$');
     Ok(pattern)
 }
 
-/// Translates what is between `[` and `]`.
+/// Translates a character class, starting after its `[`.
 fn glob_class(characters: &mut std::str::Chars<'_>, pattern: &mut String) -> Result<(), String> {
     pattern.push('[');
     let mut first = true;
     loop {
         match characters.next() {
-            None => return Err("`[` has no `]`".to_owned()),
+            None => return Err("unclosed `[`".to_owned()),
             Some('!' | '^') if first => {
                 pattern.push('^');
                 continue;

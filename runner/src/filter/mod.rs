@@ -1,8 +1,9 @@
-//! Which scenarios to run: filtersets, partitions and seeds.
+//! Selecting what to run: filtersets (`-E`), CI partitions (`--partition`) and seed ranges
+//! (`--seeds`).
 //!
-//! A filterset is an expression in the style of nextest's: predicates such as `tag(slow)` joined by
-//! `and`, `or` and `not`. It is parsed by a small parser of its own, which bounds depth and length,
-//! because an expression may come from a CI system's configuration.
+//! A filterset is an expression like nextest's: predicates such as `tag(slow)` joined by `and`,
+//! `or` and `not`. The hand-written parser limits depth and length, because an expression may come
+//! from a CI system's configuration.
 
 mod error;
 mod expression;

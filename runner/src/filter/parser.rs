@@ -1,4 +1,4 @@
-//! From the text of a filterset to its expression, by recursive descent.
+//! The recursive descent parser of filtersets.
 
 use std::ops::Range;
 
@@ -9,9 +9,9 @@ use super::matcher::NameMatcher;
 use crate::scenario::suggest;
 use crate::scenario::wording::clipped;
 
-/// The longest filterset, in bytes.
+/// The maximum length of a filterset, in bytes.
 const MAX_BYTES: usize = 64 * 1024;
-/// How deep parentheses and `not` may nest.
+/// The maximum nesting depth of parentheses and `not`.
 const MAX_DEPTH: usize = 64;
 
 const PREDICATES: &str = "the predicates are `scenario()`, `tag()`, `property()`, `fault()`, `node()`, \
@@ -21,25 +21,24 @@ impl Filterset {
     /// Parses a filterset.
     ///
     /// # Errors
-    /// The first mistake, with its place and what to write instead.
+    /// The first syntax error, with its position and a suggestion.
     pub fn parse(text: &str) -> Result<Self, FilterError> {
         parse(text).map(|root| Self { root })
     }
 }
 
-/// Parses a whole filterset.
 fn parse(text: &str) -> Result<FilterExpr, FilterError> {
     if text.len() > MAX_BYTES {
-        // The text itself is not shown: it is what is too long.
+        // Show only the start of the oversized text.
         return Err(FilterError(Box::new(FilterErrorDetails {
             code: "chaosrun::filter::too_long",
             message: format!(
-                "a filterset has at most {MAX_BYTES} bytes, and this one has {}",
+                "the filterset is {} bytes long; the limit is {MAX_BYTES}",
                 text.len()
             ),
-            label: "it begins here".to_owned(),
+            label: "starts here".to_owned(),
             span: 0..1,
-            help: Some("give scenarios a common tag and select that".to_owned()),
+            help: Some("give the scenarios a common tag and select that".to_owned()),
             filterset: clipped(text, 40),
         })));
     }
@@ -52,8 +51,8 @@ fn parse(text: &str) -> Result<FilterExpr, FilterError> {
         (FilterToken::End, _) => Ok(root),
         (FilterToken::Close, span) => Err(parser.error(
             "chaosrun::filter::unbalanced",
-            "this parenthesis closes nothing",
-            "it was not opened",
+            "unmatched closing parenthesis",
+            "no matching `(`",
             span,
             None,
         )),
@@ -67,7 +66,7 @@ struct FilterParser<'a> {
 }
 
 impl FilterParser<'_> {
-    /// Terms joined by `or`.
+    /// Parses terms joined by `or`.
     fn parse_or(&mut self, depth: usize) -> Result<FilterExpr, FilterError> {
         let mut parts = vec![self.parse_and(depth)?];
         while self.lexer.peek().0 == FilterToken::Or {
@@ -77,7 +76,7 @@ impl FilterParser<'_> {
         Ok(single_or(parts, FilterExpr::Any))
     }
 
-    /// Factors joined by `and`, or by `-`, which takes away.
+    /// Parses factors joined by `and` or by `-` (set difference).
     fn parse_and(&mut self, depth: usize) -> Result<FilterExpr, FilterError> {
         let mut parts = vec![self.unary(depth)?];
         loop {
@@ -100,8 +99,8 @@ impl FilterParser<'_> {
         if depth > MAX_DEPTH {
             return Err(self.error(
                 "chaosrun::filter::too_deep",
-                &format!("parentheses and `not` nest at most {MAX_DEPTH} deep"),
-                "this is one too many",
+                &format!("parentheses and `not` can nest at most {MAX_DEPTH} levels deep"),
+                "nested too deeply",
                 span,
                 None,
             ));
@@ -119,8 +118,8 @@ impl FilterParser<'_> {
             FilterToken::Word(word) => self.predicate(word, span),
             FilterToken::End if self.text.trim().is_empty() => Err(self.error(
                 "chaosrun::filter::empty",
-                "a filterset has at least one predicate",
-                "nothing is here",
+                "the filterset is empty",
+                "expected a predicate",
                 span,
                 Some(format!("write `all()` to select everything; {PREDICATES}")),
             )),
@@ -141,15 +140,14 @@ impl FilterParser<'_> {
                 "chaosrun::filter::no_argument",
                 format!("`{word}` needs parentheses"),
             );
-            return Err(self.error(code, &message, "they are missing here", span, Some(help)));
+            return Err(self.error(code, &message, "expected `(` after this", span, Some(help)));
         };
         self.lexer.next();
         let Some((argument, argument_span)) = self.lexer.argument() else {
             let mut error = self.unclosed(open.clone());
             if self.text[open.end..].trim_start().starts_with('/') {
-                error.0.help = Some(
-                    "a regular expression is written `/…/`, before the parenthesis".to_owned(),
-                );
+                error.0.help =
+                    Some("close the regular expression with `/` before the parenthesis".to_owned());
             }
             return Err(error);
         };
@@ -161,9 +159,9 @@ impl FilterParser<'_> {
                     FilterExpr::None
                 });
             }
-            let message = format!("`{word}()` takes nothing");
+            let message = format!("`{word}()` takes no argument");
             let code = "chaosrun::filter::unexpected_argument";
-            return Err(self.error(code, &message, "this has to go", argument_span, None));
+            return Err(self.error(code, &message, "remove this", argument_span, None));
         };
         match NameMatcher::parse(argument, predicate.default_operator()) {
             Ok(matcher) => Ok(FilterExpr::Test(predicate, matcher)),
@@ -179,7 +177,7 @@ impl FilterParser<'_> {
     fn unknown_predicate(&self, word: &str, span: Range<usize>) -> FilterError {
         let words = FilterPredicate::ALL.map(FilterPredicate::word);
         let known = words.into_iter().chain(["all", "none", "and", "or", "not"]);
-        // `test()` and `package()` are what nextest's users type first.
+        // Users of nextest tend to try `test()` and `package()` first.
         let alias_hint = match word {
             "test" | "package" | "binary" | "name" => Some("did you mean `scenario`?".to_owned()),
             "machine" | "host" | "kind" => Some("did you mean `node`?".to_owned()),
@@ -187,7 +185,7 @@ impl FilterParser<'_> {
         };
         let help = alias_hint.unwrap_or_else(|| PREDICATES.to_owned());
         let shown = clipped(word, 40);
-        let message = format!("there is no predicate `{shown}`");
+        let message = format!("unknown predicate `{shown}`");
         self.error(
             "chaosrun::filter::unknown_predicate",
             &message,
@@ -198,22 +196,16 @@ impl FilterParser<'_> {
     }
 
     fn unclosed(&self, open: Range<usize>) -> FilterError {
-        let help = Some("a parenthesis that is meant as text is written `\\)`".to_owned());
+        let help = Some("escape a literal parenthesis as `\\)`".to_owned());
         let code = "chaosrun::filter::unbalanced";
-        self.error(
-            code,
-            "a parenthesis is not closed",
-            "it was opened here",
-            open,
-            help,
-        )
+        self.error(code, "unclosed parenthesis", "opened here", open, help)
     }
 
     fn expected(&self, what: &str, span: Range<usize>) -> FilterError {
         let label = if span.is_empty() {
             "the filterset ends here"
         } else {
-            "this is something else"
+            "unexpected token"
         };
         let message = format!("expected {what}");
         self.error(
@@ -263,7 +255,7 @@ mod tests {
         GraphicalReportHandler::new_themed(GraphicalTheme::unicode_nocolor())
             .with_width(80)
             .render_report(&mut out, &error)
-            .expect("a string can be written to");
+            .expect("writing to a string cannot fail");
         out
     }
 
@@ -300,7 +292,7 @@ mod tests {
     #[test]
     fn depth_is_bounded_by_an_error_and_not_by_the_stack() {
         for opening in ["(", "!", "not "] {
-            let error = parse(&opening.repeat(5_000)).expect_err("it is too deep");
+            let error = parse(&opening.repeat(5_000)).expect_err("the nesting is too deep");
             assert_eq!(error.0.code, "chaosrun::filter::too_deep");
         }
         let fine = format!("{}all(){}", "(".repeat(MAX_DEPTH), ")".repeat(MAX_DEPTH));
@@ -311,13 +303,13 @@ mod tests {
     fn long_chains_are_fine_and_too_long_texts_are_refused() {
         let chain = vec!["tag(a)"; 5_000].join(" or ");
         assert!(parse(&chain).is_ok());
-        let error = parse(&"x".repeat(MAX_BYTES + 1)).expect_err("it is too long");
+        let error = parse(&"x".repeat(MAX_BYTES + 1)).expect_err("the filterset is too long");
         assert_eq!(error.0.code, "chaosrun::filter::too_long");
     }
 
     #[test]
     fn a_pattern_that_needs_too_much_memory_is_refused() {
-        let error = parse("tag(/(a{1000}){1000}/)").expect_err("it is too big");
+        let error = parse("tag(/(a{1000}){1000}/)").expect_err("the pattern is too large");
         assert_eq!(error.0.code, "chaosrun::filter::bad_regex");
     }
 

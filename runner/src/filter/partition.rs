@@ -1,4 +1,4 @@
-//! `--partition`: a share of the scenarios for each of several CI jobs.
+//! `--partition`: divides the selected scenarios among parallel CI jobs.
 
 use std::str::FromStr;
 
@@ -7,21 +7,21 @@ use thiserror::Error;
 
 use crate::scenario::wording::clipped;
 
-/// Which share of the selected scenarios to run. Shares are numbered from 1.
+/// One CI job's share of the selected scenarios. Shares are numbered from 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Partition {
-    /// By the hash of the name: a scenario stays in its share when others come and go.
+    /// Assigns by the hash of the name, so adding or removing scenarios does not move the others.
     Hash {
-        /// Which share.
+        /// This job's share, from 1.
         share: u64,
-        /// How many there are.
+        /// The total number of shares.
         shares: u64,
     },
-    /// Every n-th of the list: shares differ in size by one at most.
+    /// Assigns round-robin, so the shares differ in size by at most one.
     Slice {
-        /// Which share.
+        /// This job's share, from 1.
         share: u64,
-        /// How many there are.
+        /// The total number of shares.
         shares: u64,
     },
 }
@@ -37,27 +37,27 @@ impl Partition {
         }
     }
 
-    /// Whether a part of a sharded scenario, numbered from 0, belongs to this share.
+    /// Whether this share runs a shard, numbered from 0, of a scenario with a `shard` block.
     pub(super) const fn has_part(self, part: u64) -> bool {
         let (Self::Hash { share, shares } | Self::Slice { share, shares }) = self;
         part % shares == share - 1
     }
 }
 
-/// A partition that is not valid.
+/// An invalid `--partition` value.
 #[derive(Debug, Clone, PartialEq, Eq, Error, Diagnostic)]
 pub enum PartitionError {
-    /// It has another form.
-    #[error("`{0}` is not a partition; write `hash:1/4` or `slice:1/4`")]
+    /// The text is not of the form `KIND:M/N`.
+    #[error("invalid partition `{0}`; expected a form like `hash:1/4` or `slice:1/4`")]
     #[diagnostic(code(chaosrun::partition::syntax))]
     Syntax(String),
-    /// The share is not one of the shares.
+    /// The share is zero or greater than the total.
     #[error("share {share} of {shares} does not exist; shares are numbered from 1")]
     #[diagnostic(code(chaosrun::partition::range))]
     Range {
-        /// The share that was asked for.
+        /// The requested share.
         share: u64,
-        /// How many there are.
+        /// The total number of shares.
         shares: u64,
     },
 }
@@ -90,7 +90,11 @@ mod tests {
     fn every_scenario_is_in_exactly_one_share() {
         for kind in ["hash", "slice"] {
             let shares: Vec<Partition> = (1..=4)
-                .map(|share| format!("{kind}:{share}/4").parse().expect("it is valid"))
+                .map(|share| {
+                    format!("{kind}:{share}/4")
+                        .parse()
+                        .expect("the partition is valid")
+                })
                 .collect();
             for index in 0..100 {
                 let name = format!("scenario-{index}");
@@ -105,8 +109,8 @@ mod tests {
 
     #[test]
     fn hash_shares_do_not_depend_on_the_other_scenarios() {
-        // The value is part of the interface: a CI job's share must not change with a release.
-        let first: Partition = "hash:1/2".parse().expect("it is valid");
+        // The assignment is a stable interface: a release must not move scenarios between CI jobs.
+        let first: Partition = "hash:1/2".parse().expect("the partition is valid");
         let names = ["raft", "boot", "queue", "kv", "disk-full"];
         let held: Vec<&str> = names
             .into_iter()

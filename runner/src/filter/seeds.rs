@@ -1,4 +1,4 @@
-//! `--seeds A..B`: several seeds in one run.
+//! `--seeds A..B`: the inclusive range of seeds in a sweep.
 
 use std::str::FromStr;
 
@@ -7,7 +7,7 @@ use thiserror::Error;
 
 use crate::scenario::wording::clipped;
 
-/// A range of seeds, both ends included.
+/// An inclusive range of seeds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SeedRange {
     first: u64,
@@ -34,21 +34,21 @@ impl SeedRange {
         Self { first, last }
     }
 
-    /// How many there are.
+    /// The number of seeds.
     pub const fn count(self) -> u128 {
         (self.last - self.first) as u128 + 1
     }
 }
 
-/// Seeds that are not valid.
+/// An invalid `--seeds` value.
 #[derive(Debug, Clone, PartialEq, Eq, Error, Diagnostic)]
 pub enum SeedRangeError {
-    /// It has another form.
-    #[error("`{0}` is not a range of seeds; write the first and the last, as in `1..20`")]
+    /// The text is neither a number nor `A..B`.
+    #[error("invalid seed range `{0}`; expected the first and last seed, as in `1..20`")]
     #[diagnostic(code(chaosrun::seeds::syntax))]
     Syntax(String),
-    /// It has no seed in it.
-    #[error("the range `{0}` has no seed in it; the smaller number comes first")]
+    /// The first seed is greater than the last.
+    #[error("the seed range `{0}` is empty; put the smaller number first")]
     #[diagnostic(code(chaosrun::seeds::empty))]
     Empty(String),
 }
@@ -67,7 +67,7 @@ impl FromStr for SeedRange {
         let Some((first, end)) = text.split_once("..") else {
             return number(text).map(Self::one);
         };
-        // Both ends are included, as in the scenario's `seeds`; `..=` says so for those in doubt.
+        // Both ends are included, as in a scenario's `seeds`. `..=` is accepted too.
         let first = number(first)?;
         let last = number(end.strip_prefix('=').unwrap_or(end))?;
         if last < first {
@@ -95,7 +95,9 @@ mod tests {
 
     #[test]
     fn the_whole_range_of_seeds_can_be_named_and_counted() {
-        let all: SeedRange = "0..18446744073709551615".parse().expect("it is valid");
+        let all: SeedRange = "0..18446744073709551615"
+            .parse()
+            .expect("the range is valid");
         assert_eq!(all.count(), 1 << 64);
     }
 

@@ -1,4 +1,4 @@
-//! The flags that select scenarios, shared by every subcommand that takes scenario files.
+//! The `--filterset` and `--partition` options, and their application to a list of scenarios.
 
 use std::collections::BTreeMap;
 
@@ -8,22 +8,22 @@ use super::partition::Partition;
 use crate::plan::Plan;
 use crate::plan::model::ShardBy;
 
-/// Which of the scenarios are meant.
+/// The options that select scenarios.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct SelectionArgs {
-    /// Only scenarios that this filterset selects, e.g. `tag(slow) and not fault(kill)`.
+    /// Select scenarios with a filterset, such as `tag(slow) and not fault(kill)`.
     ///
-    /// The predicates are scenario(), tag(), property(), fault() and node(); their arguments are
-    /// ~part, =exact, #glob* or /regex/. They are joined by `and`, `or`, `not`, `-` and parentheses.
-    /// Given several times, one of the filtersets has to select a scenario.
+    /// The predicates are scenario(), tag(), property(), fault() and node(). Their argument is
+    /// ~substring, =exact, #glob* or /regex/. Combine them with `and`, `or`, `not`, `-` and
+    /// parentheses. If the option is repeated, a scenario has to match at least one filterset.
     #[arg(short = 'E', long = "filterset", value_name = "EXPRESSION")]
     filtersets: Vec<String>,
-    /// Only one share of the scenarios, `hash:1/4` or `slice:1/4`, for several CI jobs.
+    /// Select one CI job's share of the scenarios, such as `hash:1/4` or `slice:1/4`.
     #[arg(long, value_name = "SHARE")]
     partition: Option<Partition>,
 }
 
-/// Flags that were parsed.
+/// Parsed filtersets and a partition, ready to apply.
 #[derive(Debug, Clone)]
 pub struct ScenarioSelector {
     filters: Vec<Filterset>,
@@ -31,7 +31,7 @@ pub struct ScenarioSelector {
 }
 
 impl SelectionArgs {
-    /// Whether any flag was given.
+    /// Whether a filterset or a partition was given.
     #[must_use]
     pub const fn narrows(&self) -> bool {
         !self.filtersets.is_empty() || self.partition.is_some()
@@ -47,7 +47,7 @@ impl SelectionArgs {
     /// Parses the filtersets.
     ///
     /// # Errors
-    /// The first filterset that is not valid.
+    /// The error of the first invalid filterset.
     pub fn parse(&self) -> Result<ScenarioSelector, FilterError> {
         let filters: Result<Vec<Filterset>, FilterError> = self
             .filtersets
@@ -62,21 +62,21 @@ impl SelectionArgs {
 }
 
 impl ScenarioSelector {
-    /// Keeps what is selected, in order. `subject` says what there is to know about an item.
+    /// Returns the selected items in order. `subject` extracts an item's attributes.
     ///
-    /// A share is cut from what the filtersets select, so that the shares stay of similar size.
+    /// The partition applies after the filtersets, so that the shares stay similar in size.
     pub fn select<T>(&self, items: Vec<T>, subject: impl Fn(&T) -> FilterSubject) -> Vec<T> {
         self.select_where(items, subject, |_, _| None)
     }
 
-    /// As [`ScenarioSelector::select`], for plans. A plan with a `shard` block is divided among the shares instead
-    /// of going to one of them.
+    /// Like [`ScenarioSelector::select`], for plans. A plan with a `shard` block is divided among
+    /// the shares instead of assigned to one.
     pub(crate) fn select_plans<T>(&self, items: Vec<T>, plan: impl Fn(&T) -> &Plan) -> Vec<T> {
         let mut variants: BTreeMap<String, u64> = BTreeMap::new();
         let sharded = |item: &T, share: Partition| {
             let plan = plan(item);
             (plan.shard.count > 1).then(|| match plan.shard.by {
-                // Each job keeps its own seeds later.
+                // Each job filters the seeds later, with `has_seed`.
                 ShardBy::Seed => (0..plan.shard.count).any(|part| share.has_part(part)),
                 ShardBy::Variant => {
                     let seen = variants.entry(plan.name.clone()).or_default();
@@ -88,7 +88,7 @@ impl ScenarioSelector {
         self.select_where(items, |item| FilterSubject::of_plan(plan(item)), sharded)
     }
 
-    /// `overrides` decides whether an item is in a share, or leaves that to the share.
+    /// `overrides` may decide whether an item is in the share; `None` leaves it to the partition.
     fn select_where<T>(
         &self,
         items: Vec<T>,
@@ -117,7 +117,7 @@ impl ScenarioSelector {
 }
 
 impl FilterSubject {
-    /// What a plan tells about its scenario.
+    /// Extracts the attributes of a plan.
     pub fn of_plan(plan: &Plan) -> Self {
         let mut tags: Vec<String> = plan.tags.clone();
         tags.extend(plan.nodes.iter().flat_map(|node| node.tags.iter().cloned()));
@@ -150,7 +150,7 @@ impl FilterSubject {
     }
 }
 
-/// The scenario's name, with the combination of its matrix.
+/// The scenario's name, followed by its matrix variant in brackets.
 fn title(plan: &Plan) -> String {
     if plan.variant.is_empty() {
         return plan.name.clone();
@@ -177,7 +177,10 @@ mod tests {
 
     fn select(selection: &SelectionArgs) -> Vec<&'static str> {
         let names = vec!["raft", "raft-disk", "boot", "queue"];
-        selection.parse().expect("it is valid").select(names, named)
+        selection
+            .parse()
+            .expect("the selection is valid")
+            .select(names, named)
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! What `chaosrun new` makes: a project with a scenario, a program to test, and a mistake to find.
+//! The starter project that `chaosrun new` creates: a scenario, a counter service with a durability
+//! bug, a CI workflow and a copy of the SDK.
 
 use std::fs;
 use std::io;
@@ -9,35 +10,33 @@ use thiserror::Error;
 
 mod sdk;
 
-/// Why there is no project.
+/// The project cannot be created.
 #[derive(Debug, Error, Diagnostic)]
 pub enum StarterError {
-    /// cargo would not take the name.
-    #[error("`{name}` can't be the name of a project")]
+    /// The directory's name is not a valid cargo package name.
+    #[error("invalid project name `{name}`")]
     #[diagnostic(
         code(chaosrun::new::name),
-        help(
-            "a name begins with a letter, and has letters, digits, `-` and `_`, all of them ASCII"
-        )
+        help("start with a letter, and use only ASCII letters, digits, `-` and `_`")
     )]
     Name {
-        /// The name.
+        /// The rejected name.
         name: String,
     },
-    /// Something is there.
-    #[error("`{}` is there already, and not an empty folder", folder.display())]
-    #[diagnostic(code(chaosrun::new::exists), help("give another name"))]
+    /// The path exists and is not an empty directory.
+    #[error("`{}` already exists and is not an empty directory", folder.display())]
+    #[diagnostic(code(chaosrun::new::exists), help("choose another name"))]
     Exists {
-        /// The folder.
+        /// The requested path.
         folder: PathBuf,
     },
-    /// The file system does not do it.
-    #[error("can't write `{}`: {source}", path.display())]
+    /// A file or directory cannot be written.
+    #[error("cannot write `{}`: {source}", path.display())]
     #[diagnostic(code(chaosrun::new::unwritable))]
     Unwritable {
-        /// The file or folder.
+        /// The path of the file or directory.
         path: PathBuf,
-        /// What it says.
+        /// The error from the operating system.
         source: io::Error,
     },
 }
@@ -50,11 +49,11 @@ edition = "2024"
 [dependencies]
 chaosrun-sdk = { path = "sdk" }
 
-# So it stands alone, also in the folder of another project.
+# Keeps this package out of any enclosing workspace.
 [workspace]
 "#;
 
-/// The project's files, by their paths in its folder.
+/// The project's files: relative paths and contents.
 fn files(name: &str) -> Vec<(PathBuf, String)> {
     let own = [
         (format!("{name}.kdl"), include_str!("scenario.kdl")),
@@ -74,10 +73,11 @@ fn files(name: &str) -> Vec<(PathBuf, String)> {
     own.into_iter().chain(sdk::files()).collect()
 }
 
-/// Writes a project into a new or empty folder, and tells its name, which is the folder's.
+/// Writes the project into a new or empty directory, and returns its name, which is that of the
+/// directory.
 ///
 /// # Errors
-/// The folder has no name that suits, has something in it, or can't be written to.
+/// The name is invalid, or the directory is not empty or not writable.
 pub fn write(dir: &Path) -> Result<String, StarterError> {
     let name = dir.file_name().unwrap_or_default();
     let name = name.to_string_lossy().into_owned();

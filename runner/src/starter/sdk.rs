@@ -1,16 +1,17 @@
-//! The SDK's sources as packages that stand alone: they are parts of chaosrun's workspace, and of no other
-//! project's.
+//! The copy of the SDK in a starter project. Its manifests inherit from chaosrun's workspace, so
+//! they are rewritten to stand alone.
 
 use std::path::{Path, PathBuf};
 
 use toml::{Table, Value};
 
-/// The files of the SDK, its licences and the workspace's manifest, by their paths in chaosrun's sources.
+/// The SDK's files, its licenses and the workspace manifest, by their paths in chaosrun's
+/// repository.
 const SOURCES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/sdk.rs"));
-/// What can't fail, because the files are our own and a test has read them.
-const VALID_MANIFEST: &str = "chaosrun's own manifests are right";
+/// The `expect` message for parsing our own manifests, which a test exercises.
+const VALID_MANIFEST: &str = "chaosrun's own manifests are valid";
 
-/// The files, by their paths in a project.
+/// The SDK's files: paths relative to the project, and contents.
 pub(super) fn files() -> impl Iterator<Item = (PathBuf, String)> {
     let workspace = SOURCES.iter().find(|(path, _)| *path == "Cargo.toml");
     let workspace: Table =
@@ -33,8 +34,8 @@ pub(super) fn files() -> impl Iterator<Item = (PathBuf, String)> {
     })
 }
 
-/// The manifest of the package in `folder` with what it takes from its workspace written out, and without
-/// what only its own tests and lints need.
+/// Rewrites the manifest of the package in `dir`: inlines what it inherits from the workspace, and
+/// drops dev-dependencies and lints.
 fn standalone_manifest(manifest: &str, dir: &Path, shared: &Table) -> String {
     let mut manifest: Table = toml::from_str(manifest).expect(VALID_MANIFEST);
     manifest.remove("dev-dependencies");
@@ -52,12 +53,12 @@ fn standalone_manifest(manifest: &str, dir: &Path, shared: &Table) -> String {
     toml::to_string(&manifest).expect(VALID_MANIFEST)
 }
 
-/// An entry of the workspace with what the package adds to it.
+/// Merges a workspace entry with the keys that the package adds to it.
 fn merge_inherited(shared: &Value, own: &Table, dir: &Path) -> Value {
     let added = own.iter().filter(|(key, _)| *key != "workspace");
     let mut joined = match shared {
         Value::Table(table) => table.clone(),
-        // A text is a version, or the value of a key of `package`, to which nothing can be added.
+        // A plain string is a version or a `package` value. Without added keys it is used as is.
         text if own.len() == 1 => return text.clone(),
         version => Table::from_iter([("version".to_owned(), version.clone())]),
     };

@@ -6,8 +6,8 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v4
-      # Kernels, programs and boots are called by their content, so that an old cache does no harm. chaosrun
-      # itself is not: with another number in both keys it is installed anew.
+      # Kernels, programs and boot snapshots are keyed by content, so a stale cache is harmless. The chaosrun
+      # binary is not: to reinstall it, change the number in both keys.
       - uses: actions/cache@v4
         with:
           path: |

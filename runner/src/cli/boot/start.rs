@@ -1,5 +1,5 @@
-//! Where a machine begins: at power-on, where an earlier `chaosrun boot` of the same machine left it in the
-//! cache, or where one was kept in a file.
+//! The starting state of `chaosrun boot`: power-on, a cached snapshot of an identical earlier boot,
+//! or a snapshot file.
 
 use std::path::Path;
 
@@ -21,26 +21,26 @@ use crate::recording::{
     MachineEventLog, MachineSnapshot, MachineSnapshotError, MachineSpec, RecordingFileError,
 };
 
-/// How many instructions have to be executed for a machine to be kept in the cache. They take two seconds or
-/// so, and to write it half a second.
+/// The number of executed instructions from which a machine is worth caching. They take about 2 s
+/// to execute, and the snapshot takes about 0.5 s to write.
 const CACHE_THRESHOLD: u64 = 1_000_000_000;
 
-/// A file does not have a machine that can go on, or none can be kept.
+/// A machine snapshot cannot be loaded, resumed or saved.
 #[derive(Debug, Error, Diagnostic)]
 enum SavedMachineError {
-    #[error("the machine in `{path}` can't be used")]
+    #[error("cannot load the machine snapshot `{path}`")]
     #[diagnostic(
         code(chaosrun::boot::unusable),
-        help("`chaosrun boot KERNEL --for 5s --keep FILE` makes such a file")
+        help("create one with `chaosrun boot KERNEL --for 5s --keep FILE`")
     )]
     Unusable {
         path: String,
         source: RecordingFileError,
     },
-    #[error("the machine in `{path}` does not go on")]
+    #[error("cannot resume the machine snapshot `{path}`")]
     #[diagnostic(
         code(chaosrun::boot::unusable),
-        help("`chaosrun boot KERNEL --for 5s --keep FILE` makes such a file")
+        help("create one with `chaosrun boot KERNEL --for 5s --keep FILE`")
     )]
     ResumeFailed {
         path: String,
@@ -55,12 +55,15 @@ enum SavedMachineError {
     )]
     OtherBuild { path: String },
     #[error("the machine in `{path}` is already at {}", human_duration(*now_ns))]
-    #[diagnostic(code(chaosrun::boot::past), help("`--for` counts from power-on"))]
+    #[diagnostic(
+        code(chaosrun::boot::past),
+        help("choose a later time; `--for` counts from power-on")
+    )]
     Past { path: String, now_ns: u64 },
-    #[error("the machine can't be kept")]
+    #[error("cannot take a snapshot of the machine")]
     #[diagnostic(code(chaosrun::boot::not_kept))]
     SaveFailed { source: MachineSnapshotError },
-    #[error("can't write `{path}`")]
+    #[error("cannot write `{path}`")]
     #[diagnostic(code(chaosrun::boot::unwritable))]
     Unwritable {
         path: String,
@@ -68,23 +71,23 @@ enum SavedMachineError {
     },
 }
 
-/// A machine that is to go on.
+/// A machine that is ready to run, with the state needed to snapshot it afterwards.
 pub(super) struct BootSession {
     pub machine: Machine,
     pub course: MachineEventLog,
     pub hardware: MachineSpec,
-    /// Where it is kept for the next time, if it may be.
+    /// The cache entry for this machine; `None` if caching is off.
     cache: Option<MachineCacheSlot>,
 }
 
-/// A place in the cache.
+/// The entry of one machine configuration in the cache of machine snapshots.
 struct MachineCacheSlot {
     files: DiskCache,
     name: String,
 }
 
 impl MachineCacheSlot {
-    /// The place of a machine whose state is hashed so often.
+    /// The entry for a machine. The key includes the hash interval, which affects the hash chain.
     fn of(
         hardware: &MachineSpec,
         model: MachineModel,
@@ -97,7 +100,8 @@ impl MachineCacheSlot {
         Ok(Self { files, name })
     }
 
-    /// The machine that is there, if a run with these limits comes by. What is damaged is removed and told.
+    /// Restores the cached machine if a run with these limits would pass through its state. A
+    /// damaged entry is reported and removed.
     fn find(
         &self,
         limits: &MachineLimits,
@@ -105,8 +109,8 @@ impl MachineCacheSlot {
     ) -> Option<(Machine, MachineEventLog)> {
         let file = self.files.load(&self.name)?;
         let found = MachineSnapshot::from_bytes(&file).map_err(|error| error.to_string());
-        let found =
-            found.and_then(|snapshot| snapshot.ok_or_else(|| "it is of another kind".to_owned()));
+        let found = found
+            .and_then(|snapshot| snapshot.ok_or_else(|| "it is not a machine snapshot".to_owned()));
         let found =
             found.and_then(|snapshot| snapshot.resume(options).map_err(|error| error.to_string()));
         match found {
@@ -117,7 +121,7 @@ impl MachineCacheSlot {
                 let path = self.files.path(&self.name);
                 let path = path.display();
                 say(&format!(
-                    "chaosrun: {path} is not used, and executed again: {why}"
+                    "chaosrun: ignoring the cached snapshot {path} and booting again: {why}"
                 ));
                 self.files.remove(&self.name);
                 None
@@ -127,7 +131,7 @@ impl MachineCacheSlot {
 }
 
 impl BootSession {
-    /// The machine that a command line asks for. `cached` tells whether it may come from the cache.
+    /// Creates or restores the machine that `args` describe. `cached` allows using the cache.
     pub fn new(args: MachineArgs, limits: &MachineLimits, cached: bool) -> Result<Self, Failure> {
         if let Some(snapshot) = open(&args.kernel)? {
             return Self::from_file(snapshot, args, limits);
@@ -179,8 +183,8 @@ impl BootSession {
         })
     }
 
-    /// Keeps the machine as it is now: in `file` if there is one, and in the cache if many
-    /// instructions were `executed` for it.
+    /// Saves a snapshot to `file` if given, and to the cache if `executed` reaches
+    /// [`CACHE_THRESHOLD`].
     pub fn save(&mut self, file: Option<&Path>, executed: u64) -> Result<(), Failure> {
         let cache = self.cache.take().filter(|_| executed >= CACHE_THRESHOLD);
         if file.is_none() && cache.is_none() {
@@ -189,7 +193,7 @@ impl BootSession {
         let snapshot = MachineSnapshot::new(self.hardware.clone(), &mut self.machine, &self.course);
         let snapshot = match snapshot {
             Ok(snapshot) => snapshot,
-            // What can't be kept is executed again.
+            // The cache is only an optimization.
             Err(_) if file.is_none() => return Ok(()),
             Err(source) => {
                 return Err(SavedMachineError::SaveFailed { source }).or_exit(Exit::HostCannot);
@@ -206,7 +210,7 @@ impl BootSession {
                 .or_exit(Exit::HostCannot)?;
         }
         if let Some(MachineCacheSlot { files, name }) = cache {
-            // What the cache's disk refuses is executed again.
+            // A failed write only means that the next boot is executed again.
             let bytes = snapshot.to_bytes().map_err(|error| error.to_string());
             let store = |bytes: Vec<u8>| {
                 files
@@ -216,7 +220,7 @@ impl BootSession {
             if let Err(why) = bytes.and_then(store) {
                 let path = files.path(&name);
                 say(&format!(
-                    "chaosrun: the machine was not kept as {}: {why}",
+                    "chaosrun: cannot cache the machine as {}: {why}",
                     path.display()
                 ));
             }
@@ -225,10 +229,10 @@ impl BootSession {
     }
 }
 
-/// The machine in a file, if it has one.
+/// Reads a machine snapshot. Returns `None` if `path` is not one.
 ///
 /// # Errors
-/// It can't go on here.
+/// The snapshot is damaged, or this build cannot resume it.
 pub(in super::super) fn open(path: &str) -> Result<Option<MachineSnapshot>, Failure> {
     if !Path::new(path).is_file() {
         return Ok(None);
@@ -239,7 +243,7 @@ pub(in super::super) fn open(path: &str) -> Result<Option<MachineSnapshot>, Fail
             Err(SavedMachineError::OtherBuild { path }).or_exit(Exit::Usage)
         }
         Ok(snapshot) => Ok(snapshot),
-        // Whoever loads kernels says it better.
+        // The kernel loader reports an unreadable file with a better message.
         Err(RecordingFileError::Io(_)) => Ok(None),
         Err(source) => Err(SavedMachineError::Unusable { path, source }).or_exit(Exit::Usage),
     }

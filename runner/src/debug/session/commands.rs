@@ -1,169 +1,168 @@
-//! What can be said at the prompt.
+//! The grammar and help texts of the debugger's commands, parsed with clap.
 
 use clap::{Parser, Subcommand};
 
-/// A line of the prompt.
+/// One line typed at the debugger's prompt.
 #[derive(Debug, Parser)]
 #[command(multicall = true, help_template = "{subcommands}")]
 pub struct PromptLine {
-    /// What it says.
     #[command(subcommand)]
     pub command: DebugCommand,
 }
 
-/// See the module.
+/// A debugger command.
 #[derive(Debug, Subcommand)]
 pub enum DebugCommand {
-    /// Go to a moment: `4.2s` since power-on, `+10ms`, `-1s`, `start`, `ready`, `failure`, `end`.
+    /// Seek to a time: `4.2s` since power-on, `+10ms`, `-1s`, `start`, `ready`, `failure` or `end`.
     #[command(visible_alias = "g")]
     Goto {
-        /// The moment.
+        /// The target time.
         #[arg(allow_hyphen_values = true)]
         moment: String,
     },
-    /// Go to the next event, or to the next one with this text in it.
+    /// Seek to the next event, or to the next one that contains the text.
     #[command(visible_alias = "n")]
     Next {
-        /// A part of its line.
+        /// Text to search for (case-insensitive).
         text: Vec<String>,
     },
-    /// Go to the last event before now, or to the last one with this text in it.
+    /// Seek to the previous event, or to the previous one that contains the text.
     #[command(visible_alias = "b")]
     Back {
-        /// A part of its line.
+        /// Text to search for (case-insensitive).
         text: Vec<String>,
     },
-    /// Say what the present moment is.
+    /// Show the current time.
     Where,
-    /// List the last events up to now.
+    /// List the most recent events.
     #[command(visible_alias = "e")]
     Events {
-        /// How many.
+        /// The number of events.
         #[arg(short = 'n', long, default_value_t = 20)]
         count: usize,
-        /// Also published values, and assertions that hold.
+        /// Include published values and passing assertions.
         #[arg(short, long)]
         all: bool,
-        /// Only those with this text in them.
+        /// List only events that contain this text (case-insensitive).
         text: Vec<String>,
     },
-    /// List the nodes, with what each is doing.
+    /// List the nodes and their status.
     Nodes,
-    /// List what programs have published last.
+    /// List the latest values that programs have published.
     Values {
-        /// Only those of this node.
+        /// List only this node's values.
         node: Option<String>,
     },
-    /// List the faults that go on.
+    /// List the active faults.
     Faults,
-    /// List the frames that were sent and have not arrived yet.
+    /// List the network frames in flight.
     Frames,
-    /// Go to where the next frame arrives, or the last one did.
+    /// Seek to the next arrival of a network frame.
     Frame {
-        /// The last one before now.
+        /// Seek to the previous arrival instead.
         #[arg(short, long)]
         back: bool,
     },
-    /// Show what the disks of a node would lose if its power went now.
+    /// Show what a node's disks would lose in a power failure now.
     Disks {
-        /// The node.
+        /// The node's name.
         node: String,
     },
     /// Show the last lines of a node's console.
     #[command(visible_alias = "c")]
     Console {
-        /// The node.
+        /// The node's name.
         node: String,
-        /// How many.
+        /// The number of lines.
         #[arg(short = 'n', long, default_value_t = 20)]
         count: usize,
     },
-    /// List the threads of a node's programs, with what each waits for.
+    /// List a node's user threads and what each is waiting for.
     #[command(visible_alias = "t")]
     Threads {
-        /// The node.
+        /// The node's name.
         node: String,
     },
-    /// Show the functions that a thread is in, with their places in the source.
+    /// Show a thread's call stack with source locations.
     #[command(visible_alias = "bt")]
     Backtrace {
-        /// The node.
+        /// The node's name.
         node: String,
-        /// The thread, as `threads` lists it; by default the one that a processor is at.
+        /// A thread id from `threads` (default: the thread that is running).
         thread: Option<u32>,
     },
-    /// Show the registers of a node's processors.
+    /// Show the registers of a node's vCPUs.
     #[command(visible_alias = "regs")]
     Registers {
-        /// The node.
+        /// The node's name.
         node: String,
     },
-    /// Show memory as the processor of a node sees it that runs, or else the first one.
+    /// Dump memory as seen by the node's running vCPU, or else by its first.
     #[command(visible_alias = "mem")]
     Memory {
-        /// The node.
+        /// The node's name.
         node: String,
-        /// The linear address in hexadecimal digits, or a function or variable.
+        /// A virtual address in hexadecimal, or the name of a function or variable.
         address: String,
-        /// How many bytes.
+        /// The number of bytes.
         #[arg(default_value_t = 128, value_parser = clap::value_parser!(u64).range(1..=65_536))]
         length: u64,
     },
-    /// Show instructions, by default those that the node executes next.
+    /// Disassemble instructions, by default those that the node executes next.
     #[command(visible_alias = "dis")]
     Disassemble {
-        /// The node.
+        /// The node's name.
         node: String,
-        /// The linear address in hexadecimal digits, or a function.
+        /// A virtual address in hexadecimal, or the name of a function.
         address: Option<String>,
-        /// How many.
+        /// The number of instructions.
         #[arg(short = 'n', long, default_value_t = 10)]
         count: usize,
     },
-    /// Have a node execute one more instruction, or one fewer, with all others beside it.
+    /// Single-step a node. The rest of the cluster moves with it.
     #[command(visible_alias = "s")]
     Step {
-        /// The node.
+        /// The node's name.
         node: String,
-        /// How many.
+        /// The number of instructions.
         #[arg(short = 'n', long, default_value_t = 1)]
         count: usize,
-        /// Backwards.
+        /// Step backwards.
         #[arg(short, long)]
         back: bool,
     },
-    /// Go to where a node executes the instruction at this address next.
+    /// Run until a node executes the instruction at an address.
     Until {
-        /// The node.
+        /// The node's name.
         node: String,
-        /// The linear address in hexadecimal digits, or a function or variable.
+        /// A virtual address in hexadecimal, or the name of a function or variable.
         address: String,
     },
-    /// Go back to the last write to this address.
+    /// Seek back to the last write to an address.
     Written {
-        /// The node.
+        /// The node's name.
         node: String,
-        /// The linear address in hexadecimal digits, or a function or variable.
+        /// A virtual address in hexadecimal, or the name of a function or variable.
         address: String,
-        /// How many bytes.
+        /// The number of bytes to watch.
         #[arg(default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..=32))]
         size: u64,
     },
-    /// Run a program on a node as it is now, and show what it says. The run itself stays as it is.
+    /// Run a program in a copy of a node and show its output. The recorded run is unchanged.
     Run {
-        /// The node.
+        /// The node's name.
         node: String,
-        /// The program, with its arguments.
+        /// The program and its arguments.
         #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
         command: Vec<String>,
     },
-    /// Show the hash of the whole state, which is the same whatever the way to the moment was.
+    /// Show the cluster's state hash, which does not depend on how this time was reached.
     State {
-        /// Also those of its parts.
+        /// Also show the hash of each component.
         #[arg(short, long)]
         parts: bool,
     },
-    /// Leave.
+    /// Exit the debugger.
     #[command(visible_aliases = ["q", "exit"])]
     Quit,
 }

@@ -1,7 +1,8 @@
-//! What a power loss would take from the disks of a node, by places and by files.
+//! The debugger's `disks` command: the byte ranges and files that a power loss would cost a node
+//! now.
 //!
-//! Most of it never was on a disk: it is in the memory of the node's kernel. So the node is asked to write
-//! that, which is taken back then, and the files that there are after it are compared with those that are
+//! Most unsynced data is in the guest's page cache and has not reached the disk. So the command
+//! runs `sync` in a copy of the cluster, and compares the resulting ext4 files with those that are
 //! durable now.
 
 use std::collections::BTreeMap;
@@ -20,54 +21,55 @@ use crate::outcome::text;
 use crate::outcome::time::counted;
 use crate::run::guest_exec::{encode_request, run};
 
-/// How many places are listed of each disk.
+/// The maximum number of byte ranges listed per disk.
 const RANGES_MAX: usize = 16;
-/// How many files and folders are looked at of each disk.
+/// The maximum number of files, and of directories, examined per disk.
 const FILES_MAX: usize = 20_000;
-/// How many bytes of all files are compared.
+/// The maximum number of file bytes compared per disk.
 const BYTES_MAX: u64 = 256 << 20;
 
-/// What a disk would lose.
+/// The data that one disk would lose.
 #[derive(Debug, Serialize)]
 struct DiskLoss {
     disk: String,
     bytes: u64,
-    /// Offsets and lengths in bytes, of what is in the disk's cache.
+    /// The unflushed ranges in the disk's write cache, as offset and length in bytes.
     places: Vec<(u64, u64)>,
-    /// What there would be instead of each file that would change, if the disk has an ext4.
+    /// The files that would change, by path. `None` if they were not compared, as on a disk without
+    /// ext4.
     files: Option<BTreeMap<String, FileChange>>,
-    /// Whether these are all: the node could be asked to write what its kernel has in memory.
+    /// Whether `sync` succeeded in the guest, so that `files` also covers its page cache.
     memory: bool,
 }
 
-/// What a power loss does to a file.
+/// The effect of a power loss on a file.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 enum FileChange {
-    /// It is not there any more.
+    /// The file disappears.
     Gone,
-    /// It is there again.
+    /// The deleted file reappears.
     Back,
-    /// It has other bytes, this many of them, and this length.
+    /// The file reverts to older content: `bytes` bytes differ, and its size becomes `length`.
     Older { bytes: u64, length: u64 },
 }
 
 impl FileChange {
     fn describe(&self) -> String {
         match self {
-            Self::Gone => "would not be there".to_owned(),
-            Self::Back => "would be there again".to_owned(),
+            Self::Gone => "would be lost".to_owned(),
+            Self::Back => "would reappear".to_owned(),
             Self::Older { length: 0, .. } => "would be empty".to_owned(),
             Self::Older { bytes, length } => {
                 let bytes = counted(*bytes, "byte", "bytes");
-                format!("would have {bytes} from earlier, and a length of {length}")
+                format!("would have {bytes} of older data and a size of {length}")
             }
         }
     }
 }
 
 impl DebugSession<'_> {
-    /// The disks of a node as they are when it has written everything to them, if it can be asked.
+    /// A node's disks after `sync` in a copy of the cluster, or `None` if `sync` did not succeed.
     fn synced_disks(&mut self, node: &str) -> Result<Option<Vec<VirtualDisk>>, DebugError> {
         let index = self.node(node)?;
         let command = encode_request(&["sync".to_owned()]);
@@ -79,7 +81,7 @@ impl DebugSession<'_> {
         })?)
     }
 
-    /// What a power loss would take from the disks of a node.
+    /// The `disks` command.
     pub(super) fn disks(&mut self, node: &str) -> Result<DebugOutput, DebugError> {
         let disks = self.inspect(node, |machine| machine.disks().to_vec())?;
         if disks.is_empty() {
@@ -99,7 +101,7 @@ impl DebugSession<'_> {
                 let _ = writeln!(out, "  {length:>8} bytes at {from}");
             }
             if let Some(more @ 1..) = loss.places.len().checked_sub(RANGES_MAX) {
-                let _ = writeln!(out, "  and in {more} more places");
+                let _ = writeln!(out, "  and {more} more ranges");
             }
         }
         Ok(DebugOutput::new(out, losses))
@@ -112,16 +114,19 @@ impl DiskLoss {
         let count = self.files.as_ref().map_or(0, BTreeMap::len);
         let files = counted(count as u64, "file", "files");
         match (self.bytes, count, self.memory) {
-            (0, 0, true) => "all is durable".to_owned(),
-            (0, 0, false) => "all that was written to it is durable".to_owned(),
-            (0, ..) => format!("{files} would change, by what the node has not written yet"),
-            (_, 0, _) => format!("{cached} in its cache would be lost"),
-            _ => format!("{files} would change, and {cached} in its cache would be lost"),
+            (0, 0, true) => "all data is durable".to_owned(),
+            (0, 0, false) => {
+                "all data written to the disk is durable (the page cache was not checked)"
+                    .to_owned()
+            }
+            (0, ..) => format!("{files} would change because of unwritten data in the page cache"),
+            (_, 0, _) => format!("{cached} in the write cache would be lost"),
+            _ => format!("{files} would change, and {cached} in the write cache would be lost"),
         }
     }
 }
 
-/// `written` is the same disk when the node has written everything.
+/// Computes a disk's loss. `written` is the same disk after `sync`.
 fn loss(disk: &VirtualDisk, written: Option<&VirtualDisk>) -> DiskLoss {
     let ranges = disk.unflushed();
     DiskLoss {
@@ -136,7 +141,7 @@ fn loss(disk: &VirtualDisk, written: Option<&VirtualDisk>) -> DiskLoss {
     }
 }
 
-/// A copy of a disk, to be read.
+/// Lets the ext4 reader read a copy of a disk.
 struct DiskReader(VirtualDisk);
 
 impl Ext4Read for DiskReader {
@@ -146,16 +151,16 @@ impl Ext4Read for DiskReader {
                 self.0.peek(from, into);
                 Ok(())
             }
-            _ => Err("it ends before".into()),
+            _ => Err("read beyond the end of the disk".into()),
         }
     }
 }
 
-/// The files that would be other ones on `disk` after a power loss than they are on `now`. Both are read as
-/// they are after a start, when the journal has been played back.
+/// The files that differ between `disk` after a power loss and `now`. Both are read as after a
+/// mount, with the journal replayed.
 ///
 /// # Errors
-/// The disk has no ext4, or a damaged one.
+/// The disk has no ext4 file system, or a damaged one.
 fn changes(
     disk: &VirtualDisk,
     now: &VirtualDisk,
@@ -188,16 +193,16 @@ fn changes(
     Ok(changes)
 }
 
-/// How many bytes differ, as far as both go.
+/// Counts the bytes that differ, up to the length of the shorter slice.
 fn count_differing(a: &[u8], b: &[u8]) -> u64 {
     a.iter().zip(b).filter(|(a, b)| a != b).count() as u64
 }
 
-/// The regular files of a file system with their lengths. What is damaged is left out.
+/// The regular files of a file system, with their sizes. Damaged entries are skipped.
 fn files(system: &Ext4) -> BTreeMap<String, u64> {
     let mut files = BTreeMap::new();
     let mut dirs = vec![PathBuf::new("/")];
-    // A damaged folder may have itself in it.
+    // A damaged directory may contain itself.
     let mut left = FILES_MAX;
     while let Some(dir) = dirs.pop()
         && left > 0

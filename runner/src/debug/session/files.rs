@@ -1,4 +1,5 @@
-//! The files of a node, and the names that its programs have for addresses.
+//! Reads files from a guest for the debugger, and translates between addresses and symbols in its
+//! programs and kernel.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -16,18 +17,18 @@ use chaosrun_vmm::world::World;
 
 use crate::run::guest_exec::fetch;
 
-/// The most places of a name that are listed.
+/// The maximum number of addresses listed for an ambiguous symbol.
 const MATCHES_MAX: usize = 8;
-/// Where the kernel tells its own names.
+/// The guest kernel's symbol table.
 const KALLSYMS: &str = "/proc/kallsyms";
 
-/// Finds the program of a guest that was built for the run, with its symbols.
+/// Maps a guest's name to the host path of its program with debug information.
 pub type ProgramLookup<'a> = &'a dyn Fn(&str) -> Option<PathBuf>;
 
-/// What was read up to now.
+/// A cache of the files and ELF binaries read from guests.
 pub(super) struct GuestFileCache<'a> {
     programs: ProgramLookup<'a>,
-    /// By node and path; none for one that could not be read.
+    /// File contents by node and path; `None` if the file was unreadable.
     read: BTreeMap<(usize, String), Option<Rc<Vec<u8>>>>,
     binaries: BTreeMap<(usize, String), Option<Rc<SymbolizedElf>>>,
 }
@@ -42,19 +43,19 @@ impl<'a> GuestFileCache<'a> {
     }
 }
 
-/// A program or a library.
+/// An executable or shared library with its symbols and debug information.
 pub(super) struct SymbolizedElf {
     pub bytes: Rc<Vec<u8>>,
     loader: Loader,
 }
 
-/// A program or a library in the memory of a process.
+/// An executable or shared library as mapped into a process.
 pub(super) struct LoadedModule {
     pub binary: Rc<SymbolizedElf>,
-    /// Where its code begins and ends.
+    /// The start of the code mapping; `to` is its end.
     pub from: u64,
     pub to: u64,
-    /// What is added to the addresses in its file.
+    /// The load bias: run-time address minus address in the file.
     pub bias: u64,
 }
 
@@ -67,7 +68,7 @@ impl SymbolizedElf {
         })
     }
 
-    /// What is added to the addresses in its file when the part at `offset` lies at `at`.
+    /// Computes the load bias from one of the file's executable mappings.
     fn bias(&self, mapped: &CodeMapping) -> Option<u64> {
         let file = object::File::parse(&self.bytes[..]).ok()?;
         let mut segments = file.segments();
@@ -75,7 +76,7 @@ impl SymbolizedElf {
             let (from, length) = segment.file_range();
             let executed =
                 matches!(segment.flags(), SegmentFlags::Elf { p_flags } if p_flags & 1 != 0);
-            // A mapping begins at a page.
+            // Mappings start at a page boundary.
             executed && (from & !0xfff..from.saturating_add(length)).contains(&mapped.offset)
         })?;
         let at = segment
@@ -85,8 +86,8 @@ impl SymbolizedElf {
         Some(mapped.at.wrapping_sub(at))
     }
 
-    /// The functions at an address of the file, the innermost first: more than one where some were put into
-    /// others.
+    /// The function names and source locations at an address in the file, innermost first. Inlining
+    /// gives more than one.
     pub fn functions(&self, address: u64) -> Vec<(Option<String>, Option<String>)> {
         let mut found = Vec::new();
         if let Ok(mut frames) = self.loader.find_frames(address) {
@@ -94,7 +95,7 @@ impl SymbolizedElf {
                 let function = frame.function.as_ref();
                 let function = function.and_then(|name| Some(name.demangle().ok()?.into_owned()));
                 let place = frame.location.as_ref().and_then(|at| {
-                    // Guests that are crates are built there.
+                    // Guest crates are built with their project mapped to `/src`.
                     let file = at.file?.trim_start_matches("/src/");
                     Some(format!("{file}:{}", at.line.unwrap_or(0)))
                 });
@@ -108,7 +109,7 @@ impl SymbolizedElf {
         found
     }
 
-    /// The addresses in the file of what has a name, which may be the last part of a path.
+    /// The names and file addresses of the symbols that match `wanted`, as in [`symbol_matches`].
     fn find_symbols(&self, wanted: &str) -> Vec<(String, u64)> {
         let Ok(file) = object::File::parse(&self.bytes[..]) else {
             return Vec::new();
@@ -123,13 +124,14 @@ impl SymbolizedElf {
     }
 }
 
-/// Whether a name ends with the parts of another one: `a::<impl b::Node>::vote` with those of `Node::vote`.
+/// Whether a symbol ends with the path segments of `wanted`. For example, `a::<impl b::Node>::vote`
+/// matches `Node::vote`.
 fn symbol_matches(name: &str, wanted: &str) -> bool {
     fn parts(name: &str) -> impl DoubleEndedIterator<Item = &str> {
         let between = |character: char| !character.is_alphanumeric() && !"_$.".contains(character);
         name.split(between).filter(|part| !part.is_empty())
     }
-    // What a function was made for comes behind its name.
+    // Drop the generic arguments after the name.
     let name = match name.ends_with('>') {
         true => name.split_once("::<").map_or(name, |(name, _)| name),
         false => name,
@@ -143,13 +145,15 @@ fn demangled(name: &str) -> Cow<'_, str> {
 }
 
 impl DebugSession<'_> {
-    /// What is in a file of a node, or the names in a folder, as the first who asked has seen them.
+    /// A guest file's content, or a directory's listing. The result of the first read is cached,
+    /// whatever the current time.
     pub(super) fn file(&mut self, index: usize, path: &str) -> Option<Rc<Vec<u8>>> {
         let key = (index, path.to_owned());
         if let Some(known) = self.files.read.get(&key) {
             return known.clone();
         }
-        // Debuggers look for much that is not there, and each folder is asked once only.
+        // gdb probes many missing paths, so check the cached directory listing before running the
+        // guest.
         let read = match self.may_exist(index, Path::new(path)) {
             true => self.read_file(index, path).ok().flatten().map(Rc::new),
             false => None,
@@ -169,14 +173,14 @@ impl DebugSession<'_> {
         })
     }
 
-    /// Has init read a file in a copy of the cluster, and takes it out of its memory.
+    /// Has init load a file in a copy of the cluster, and extracts it from guest memory.
     fn read_file(&mut self, index: usize, path: &str) -> Result<Option<Vec<u8>>, DebugError> {
         let words = ["/proc/self/exe", "file", path].map(str::to_owned);
         let held = |world: &mut World| fetch(world, index, &words, QUERY_TIMEOUT_NS);
         Ok(self.timeline.with_scratch_world(held)?)
     }
 
-    /// A program or a library of a node, with symbols where there are any.
+    /// Loads a guest's executable or library, preferring the host's copy with debug information.
     fn binary(&mut self, index: usize, path: &str) -> Option<Rc<SymbolizedElf>> {
         let key = (index, path.to_owned());
         if let Some(known) = self.files.binaries.get(&key) {
@@ -191,7 +195,7 @@ impl DebugSession<'_> {
                 bytes.and_then(|bytes| SymbolizedElf::new(Rc::new(bytes), &path))
             }
             None => self.file(index, path).and_then(|bytes| {
-                // The file is mapped, and needs no name any more.
+                // The loader maps the file, so it can be unlinked afterwards.
                 let mut file = tempfile::NamedTempFile::new().ok()?;
                 file.write_all(&bytes).ok()?;
                 SymbolizedElf::new(bytes, file.path())
@@ -202,7 +206,7 @@ impl DebugSession<'_> {
         binary
     }
 
-    /// The programs and libraries of a process.
+    /// The executables and libraries mapped into a process.
     pub(super) fn modules(
         &mut self,
         index: usize,
@@ -225,8 +229,8 @@ impl DebugSession<'_> {
         own.filter_map(module).collect()
     }
 
-    /// The address that a word at the prompt means on a node: hexadecimal digits, or a name in one of its
-    /// programs or its kernel.
+    /// Resolves a hexadecimal address, or a symbol in one of the node's programs or else its
+    /// kernel.
     pub(super) fn resolve_address(&mut self, node: &str, word: &str) -> Result<u64, DebugError> {
         let digits = word.strip_prefix("0x").unwrap_or(word).replace('_', "");
         if let Ok(address) = u64::from_str_radix(&digits, 16) {
@@ -248,7 +252,7 @@ impl DebugSession<'_> {
         candidates.dedup_by_key(|(_, at)| *at);
         match candidates.as_slice() {
             [] => Err(DebugError::unavailable(format!(
-                "{node} has nothing of the name `{word}` at an address of its own"
+                "no symbol `{word}` with an address on {node}"
             ))),
             [(_, at)] => Ok(*at),
             several => {
@@ -257,7 +261,7 @@ impl DebugSession<'_> {
                     listed.map(|(name, at)| format!("{at:#x} {name}")).collect();
                 let count = several.len();
                 Err(DebugError::unavailable(format!(
-                    "`{word}` is at {count} addresses: {}",
+                    "`{word}` is ambiguous; it matches {count} addresses: {}",
                     listed.join(", ")
                 )))
             }
@@ -268,7 +272,7 @@ impl DebugSession<'_> {
         let Some(names) = self.file(index, KALLSYMS) else {
             return Vec::new();
         };
-        // `ffffffff81000000 T _text`, and behind it the module where it is in one.
+        // A line is `ffffffff81000000 T _text`, followed by the module's name if there is one.
         let place = |line: &str| {
             let mut words = line.split_ascii_whitespace();
             let at = u64::from_str_radix(words.next()?, 16).ok()?;
@@ -279,7 +283,7 @@ impl DebugSession<'_> {
     }
 }
 
-/// The functions at an address of a process, the innermost first.
+/// The stack frames at an address of a process, including inlined functions, innermost first.
 pub(super) fn symbolize(modules: &[LoadedModule], address: u64) -> Vec<StackFrame> {
     let module = modules
         .iter()
@@ -294,7 +298,7 @@ pub(super) fn symbolize(modules: &[LoadedModule], address: u64) -> Vec<StackFram
     functions.into_iter().map(frame).collect()
 }
 
-/// The data and the place of a section.
+/// The uncompressed data and the address range of an ELF section.
 pub(super) fn section(
     file: &object::File<'_>,
     name: &str,

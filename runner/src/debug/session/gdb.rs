@@ -1,8 +1,9 @@
-//! gdb's remote protocol for one node, forwards and backwards. Each of its processors is a thread, and so is
-//! each thread of its programs that waits.
+//! A gdb remote stub for one node, with reverse execution. gdb sees each vCPU as a thread, and each
+//! descheduled user thread as another.
 //!
-//! A recorded run can be looked at and not be changed. What gdb writes to registers and memory, as it does to
-//! call a function, is written to a copy, which is given up when the program is to go on from where it was.
+//! The recorded run is read-only. When gdb writes registers or memory, as it does to call a
+//! function, the writes go to a copy of the cluster. The copy is discarded when gdb resumes with
+//! the original registers.
 
 mod breakpoints;
 mod condition;
@@ -50,16 +51,16 @@ use condition::AgentExpression;
 use connection::{GdbConnection, LastPacket};
 use files::DebuggedProgram;
 
-/// gdb's order of the general registers, by the processor's numbers.
+/// The hardware register numbers, in gdb's order.
 const GDB_REGISTER_ORDER: [usize; 16] = [0, 3, 1, 2, 6, 7, 5, 4, 8, 9, 10, 11, 12, 13, 14, 15];
 
-/// The largest packet, in bytes.
+/// The maximum packet size, in bytes.
 const PACKET_MAX: usize = 1 << 17;
 
-/// At how many moments it is looked for a program.
+/// The maximum number of earlier event times at which to search for a program's load address.
 const BASE_PROBES_MAX: usize = 30;
 
-/// What gdb wants to be done next.
+/// gdb's pending resume request.
 #[derive(Debug, Clone, Copy)]
 enum ResumeAction {
     Continue {
@@ -69,44 +70,47 @@ enum ResumeAction {
         vcpu: usize,
         forward: bool,
     },
-    /// A thread that waits is to go on, or back, to where it is now.
+    /// A step of a descheduled thread: runs until an instruction at its current `rip` executes.
     Resume {
         rip: u64,
         forward: bool,
     },
 }
 
-/// A node for gdb.
+/// The gdbstub target for one node.
 struct GdbTarget<'s, 'a> {
     session: &'s mut DebugSession<'a>,
     node: usize,
-    /// The breakpoints, by address, each with its conditions, one of which has to hold if there are any.
+    /// The conditions of each breakpoint, by address. A breakpoint triggers if it has none or if
+    /// any holds.
     breakpoints: BTreeMap<u64, Vec<AgentExpression>>,
-    /// The data that are watched.
+    /// The aligned ranges that are watched.
     watchpoints: Vec<Watchpoint>,
-    /// What is waited for at each of them, as gdb has said it.
+    /// For each entry of `watchpoints`, the address and kind that gdb requested.
     watch_kinds: Vec<(u64, WatchKind)>,
-    /// What gdb has said last.
+    /// The last packet received from gdb.
     packet: LastPacket,
     action: ResumeAction,
     base: Option<u64>,
-    /// The threads that no processor is at, and the moment of which that is known.
+    /// The descheduled threads, as of `threads_at_ns`.
     waiting: Vec<GuestThread>,
     threads_at_ns: Option<u64>,
-    /// The program, if gdb has to ask for it.
+    /// The program to describe to gdb, if gdb was not started with one.
     program: Option<DebuggedProgram>,
-    /// The files that gdb has opened, by number.
+    /// The files that gdb has opened, by descriptor.
     open: Vec<Option<Rc<Vec<u8>>>>,
-    /// The registers of processors that were changed, as they were in the run.
+    /// The original registers of the vCPUs that gdb has modified.
     original_registers: BTreeMap<usize, X86_64CoreRegs>,
 }
 
 impl DebugSession<'_> {
-    /// Speaks with gdb about a node until it goes. If gdb `has_program`, `base` is where that lies, if that
-    /// is not where it says itself; else gdb is told of the program that runs, and given its files.
+    /// Serves a node to gdb until it disconnects.
+    ///
+    /// If gdb `has_program`, `base` is the load address of a position-independent executable.
+    /// Otherwise the stub tells gdb which program is running and serves the guest's files.
     ///
     /// # Errors
-    /// There is no such node, the connection ended, or the world failed.
+    /// The node does not exist, the connection broke, or the simulation failed.
     pub fn serve_gdb(
         &mut self,
         node: &str,
@@ -117,7 +121,7 @@ impl DebugSession<'_> {
         let node = self.node(node)?;
         let running = match has_program {
             true => ProcessTable::default(),
-            // A node that is off, or has an init of its own, does not tell.
+            // A node that is off or has its own init cannot list its processes.
             false => self.process_table(node).unwrap_or_default(),
         };
         let mut target = GdbTarget {
@@ -135,23 +139,26 @@ impl DebugSession<'_> {
             open: Vec::new(),
             original_registers: BTreeMap::new(),
         };
-        // Files come in parts of half of it.
+        // gdb transfers files in chunks of half the packet size.
         let wire = GdbConnection::new(connection, Rc::clone(&target.packet));
         let stub = GdbStub::builder(wire).packet_buffer_size(PACKET_MAX);
-        let stub = stub.build().expect("there is room for packets");
+        let stub = stub.build().expect("the packet buffer can be allocated");
         match stub.run_blocking::<GdbEventLoop<'_, '_>>(&mut target) {
             Ok(_) => Ok(()),
-            Err(error) => Err(DebugError::unavailable(format!("gdb is gone: {error}"))),
+            Err(error) => Err(DebugError::unavailable(format!(
+                "the connection to gdb failed: {error}"
+            ))),
         }
     }
 
-    /// Where a program lies in the memory of a node, which is known when it is on a processor: now, or when
-    /// the node did something before. None if it is at the addresses that it says itself, or was not seen.
+    /// Finds the load address of a position-independent executable on a node. It is visible only
+    /// while the program is on a vCPU, so this tries the current time and then the node's recent
+    /// events. Returns `None` if the program has fixed addresses or was not found.
     ///
     /// # Errors
-    /// There is no such node, or the world failed.
+    /// The node does not exist, or the simulation failed.
     pub fn load_address(&mut self, node: &str, program: &[u8]) -> Result<Option<u64>, DebugError> {
-        /// Of the type of an ELF file: it can lie anywhere.
+        /// The ELF type of a position-independent executable.
         const ET_DYN: Option<&u8> = Some(&3);
         let (index, now) = (self.node(node)?, self.now_ns());
         let Some(elf_header) = program.get(..64).filter(|_| program.get(16) == ET_DYN) else {
@@ -182,12 +189,12 @@ impl DebugSession<'_> {
         Ok(found)
     }
 
-    /// The processors of a node.
+    /// The register state of each of a node's vCPUs.
     pub(super) fn vcpu_states(&mut self, node: usize) -> Result<Vec<CpuState>, DebugError> {
         let seen = self
             .timeline
             .inspect(node, chaosrun_vmm::machine::Machine::cpu_states)?;
-        let seen = seen.ok_or_else(|| DebugError::unavailable("the node is off"))?;
+        let seen = seen.ok_or_else(|| DebugError::unavailable("the node is powered off"))?;
         seen.map_err(|error| DebugError::unavailable(error.to_string()))
     }
 
@@ -195,11 +202,11 @@ impl DebugSession<'_> {
         let cpus = self.vcpu_states(node)?;
         cpus.get(vcpu)
             .map(|cpu| cpu.retired)
-            .ok_or_else(|| DebugError::unavailable("there is no such processor"))
+            .ok_or_else(|| DebugError::unavailable("no such vCPU"))
     }
 
-    /// Goes to where a processor has executed one more instruction than now, or one fewer. False if it never
-    /// has, in which case the present moment stays what it is.
+    /// Seeks to the nearest time at which a vCPU has retired one more instruction, or one fewer.
+    /// Returns false, without moving, if there is no such time.
     pub(super) fn step(
         &mut self,
         node: usize,
@@ -208,7 +215,7 @@ impl DebugSession<'_> {
     ) -> Result<bool, DebugError> {
         let (start, end) = (self.now_ns(), self.timeline.end_ns());
         let count = self.retired(node, vcpu)?;
-        // It may halt, or it may not be its turn.
+        // The vCPU may be halted or descheduled for long, so search exponentially and then bisect.
         let (mut near, mut by) = (start, 1);
         let mut far = loop {
             let to = match forward {
@@ -239,7 +246,8 @@ impl DebugSession<'_> {
 }
 
 impl GdbTarget<'_, '_> {
-    /// Does what gdb wants, until something comes that it waits for. None if `goes_on` ended it.
+    /// Performs the pending resume action and returns the stop reason. Returns `None` if
+    /// `keep_running` interrupted it.
     fn run_until_stop(
         &mut self,
         keep_running: &mut dyn FnMut() -> bool,
@@ -292,20 +300,20 @@ impl GdbTarget<'_, '_> {
         };
         self.session.timeline.go_to(hit.time.as_nanos())?;
         if hit.data.is_some() && !forward {
-            // Backwards, what was written is not written any more.
+            // In reverse, stop before the write took effect.
             self.session.step(self.node, hit.vcpu as usize, false)?;
         }
         Ok(Some(self.stop_reason(hit)))
     }
 
-    /// Finds out which threads wait now.
+    /// Updates the list of descheduled threads for the current time.
     fn refresh_threads(&mut self) {
         let now = self.session.now_ns();
         if self.threads_at_ns == Some(now) {
             return;
         }
         self.threads_at_ns = Some(now);
-        // A node that is off, or has an init of its own, has none to tell of.
+        // A node that is off or has its own init cannot list its threads.
         let mut threads = self
             .session
             .process_table(self.node)
@@ -320,7 +328,7 @@ impl GdbTarget<'_, '_> {
         waiting.find(|thread| thread.thread as usize == tid.get())
     }
 
-    /// The processor that gdb means, or what one would be that went on with a thread that waits.
+    /// The registers of a gdb thread: those of a vCPU, or the saved ones of a descheduled thread.
     fn cpu(&mut self, tid: Tid) -> Option<CpuState> {
         if let Some(thread) = self.waiting_thread(tid) {
             return thread.cpu.clone();
@@ -329,7 +337,7 @@ impl GdbTarget<'_, '_> {
         cpus.into_iter().nth(tid.get() - 1)
     }
 
-    /// What is to be done if a thread is to execute one more instruction, or one fewer.
+    /// The action that single-steps a gdb thread.
     fn step_action(&self, tid: Tid, forward: bool) -> ResumeAction {
         match self
             .waiting_thread(tid)
@@ -346,7 +354,8 @@ impl GdbTarget<'_, '_> {
         }
     }
 
-    /// Gives up what gdb has changed, unless it has a function executed.
+    /// Discards the modified copy of the cluster, unless changed registers show that gdb is calling
+    /// a function.
     fn return_to_run(&mut self) -> Result<(), DebugError> {
         if self.session.timeline.is_diverted() {
             let cpus = self.session.vcpu_states(self.node)?;
@@ -358,7 +367,7 @@ impl GdbTarget<'_, '_> {
         Ok(())
     }
 
-    /// Changes a copy of the node.
+    /// Applies `change` to the node in a copy of the cluster.
     fn modify<R>(
         &mut self,
         change: impl FnOnce(&mut Machine) -> R,
@@ -371,7 +380,7 @@ impl GdbTarget<'_, '_> {
             .session
             .timeline
             .divert(|world| world.modify(node, change));
-        // A node that boots can't be changed.
+        // A node that is still booting cannot be modified.
         changed.ok().flatten().ok_or(TargetError::NonFatal)
     }
 
@@ -387,7 +396,7 @@ impl GdbTarget<'_, '_> {
     }
 }
 
-/// The run has no more.
+/// The stop reason for reaching the end, or the start, of the recording.
 fn end_of_recording(forward: bool) -> Reason<u64> {
     let pos = match forward {
         true => ReplayLogPosition::End,
@@ -396,7 +405,7 @@ fn end_of_recording(forward: bool) -> Reason<u64> {
     Reason::ReplayLog { tid: None, pos }
 }
 
-/// The registers of a processor in gdb's order.
+/// Converts a vCPU's registers to gdb's layout.
 fn registers(cpu: &CpuState) -> X86_64CoreRegs {
     let [es, cs, ss, ds, fs, gs] = cpu.segments.map(|segment| u32::from(segment.selector));
     X86_64CoreRegs {
@@ -419,12 +428,12 @@ fn registers(cpu: &CpuState) -> X86_64CoreRegs {
     }
 }
 
-/// gdb's number of a processor, which is never zero.
+/// The gdb thread id of a vCPU. Thread ids start at 1.
 fn vcpu_tid(vcpu: usize) -> Tid {
     NonZeroUsize::MIN.saturating_add(vcpu)
 }
 
-/// What gdb hears of while the node runs.
+/// The gdbstub event loop, which runs the node while polling the connection for an interrupt.
 struct GdbEventLoop<'s, 'a>(PhantomData<(&'s (), &'a ())>);
 
 impl<'s, 'a: 's> BlockingEventLoop for GdbEventLoop<'s, 'a> {
@@ -514,7 +523,8 @@ impl MultiThreadBase for GdbTarget<'_, '_> {
     }
 
     fn write_registers(&mut self, from: &X86_64CoreRegs, tid: Tid) -> TargetResult<(), Self> {
-        // Those of a thread that waits are in the kernel, and a program's functions need a program.
+        // Only a vCPU in user mode can call a function. A descheduled thread's registers are in
+        // kernel memory.
         let cpu = self.cpu(tid).filter(in_user_mode);
         let cpu = cpu.filter(|_| self.waiting_thread(tid).is_none());
         let mut cpu = cpu.ok_or(TargetError::NonFatal)?;
@@ -537,7 +547,8 @@ impl MultiThreadBase for GdbTarget<'_, '_> {
 
     fn read_addrs(&mut self, from: u64, data: &mut [u8], tid: Tid) -> TargetResult<usize, Self> {
         let by = self.cpu(tid).ok_or(TargetError::NonFatal)?;
-        // A processor that idles may have the memory of another program.
+        // An idle vCPU may have another process's page tables, so also try those of the debugged
+        // program.
         let program_cpu = self
             .program
             .as_ref()
@@ -589,7 +600,7 @@ impl ThreadExtraInfo for GdbTarget<'_, '_> {
     fn thread_extra_info(&self, tid: Tid, into: &mut [u8]) -> Result<usize, DebugError> {
         let description = match self.waiting_thread(tid) {
             Some(thread) => format!("{}, {}", text::line(&thread.name, 16), thread.activity),
-            None => format!("processor {}", tid.get() - 1),
+            None => format!("vCPU {}", tid.get() - 1),
         };
         let length = description.len().min(into.len());
         into[..length].copy_from_slice(&description.as_bytes()[..length]);
@@ -629,7 +640,7 @@ impl MultiThreadResume for GdbTarget<'_, '_> {
 }
 
 impl MultiThreadSchedulerLocking for GdbTarget<'_, '_> {
-    /// gdb wants all other threads to stand still. In a recorded run they do what they did.
+    /// Accepts and ignores scheduler locking: in a recording, the other threads do what they did.
     fn set_resume_action_scheduler_lock(&mut self) -> Result<(), DebugError> {
         Ok(())
     }
@@ -657,13 +668,13 @@ impl ReverseCont<Tid> for GdbTarget<'_, '_> {
 }
 
 impl MonitorCmd for GdbTarget<'_, '_> {
-    /// `monitor` takes what the prompt takes.
+    /// Runs a debugger prompt command for gdb's `monitor`.
     fn handle_monitor_cmd(
         &mut self,
         line: &[u8],
         mut out: ConsoleOutput<'_>,
     ) -> Result<(), DebugError> {
-        // What is asked there is about the run.
+        // These commands inspect the recorded run, not gdb's modified copy.
         self.session.timeline.return_to_run()?;
         let line = String::from_utf8_lossy(line);
         let output = match self.session.execute_line(&line) {

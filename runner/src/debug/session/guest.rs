@@ -1,4 +1,5 @@
-//! Inside of a node: registers, memory, instructions, and programs that are run there.
+//! The debugger's commands for one node: registers, memory, disassembly, stepping, watchpoints, and
+//! running programs in the guest.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -15,8 +16,8 @@ use crate::outcome::text;
 use crate::outcome::time::human_duration;
 use crate::run::guest_exec::{CommandOutput, encode_request, run};
 
-/// A shell that goes on from where the last one was. It can't be one process, since each line is a command of
-/// the host's.
+/// A script that runs one shell line and saves the environment and working directory for the next.
+/// Each line is a separate command from the host, so no shell process persists.
 const SHELL: &str = r#"state=/run/chaosrun/shell
 [ -f $state ] && . $state && cd "$PWD"
 eval "$1"
@@ -24,20 +25,20 @@ code=$?
 export PWD
 export -p > $state
 exit $code"#;
-/// How long a program may run, in nanoseconds of virtual time.
+/// The time limit of a command in a guest, in nanoseconds of virtual time.
 const COMMAND_TIMEOUT_NS: u64 = 10_000_000_000;
-/// The longest instruction, in bytes.
+/// The maximum length of an x86 instruction, in bytes.
 const INSTRUCTION_MAX: usize = 15;
-/// The most instructions that are shown.
+/// The maximum number of instructions that one command shows or steps.
 const COUNT_MAX: usize = 1_000;
-/// The names of the general registers in the order of their numbers.
+/// The general-purpose registers, by hardware number.
 const REGISTER_NAMES: [&str; 16] = [
     "rax", "rcx", "rdx", "rbx", "rsp", "rbp", "rsi", "rdi", "r8", "r9", "r10", "r11", "r12", "r13",
     "r14", "r15",
 ];
 
 impl DebugSession<'_> {
-    /// Looks at the machine of a node.
+    /// Calls `inspect` with a node's machine at the current time.
     pub(super) fn inspect<R>(
         &mut self,
         node: &str,
@@ -45,7 +46,7 @@ impl DebugSession<'_> {
     ) -> Result<R, DebugError> {
         let index = self.node(node)?;
         let seen = self.timeline.inspect(index, inspect)?;
-        seen.ok_or_else(|| DebugError::unavailable(format!("{node} is off")))
+        seen.ok_or_else(|| DebugError::unavailable(format!("{node} is powered off")))
     }
 
     pub(super) fn registers(&mut self, node: &str) -> Result<DebugOutput, DebugError> {
@@ -54,12 +55,12 @@ impl DebugSession<'_> {
         let (mut out, mut data) = (String::new(), Vec::new());
         for (number, cpu) in cpus.iter().enumerate() {
             let mode = match in_user_mode(cpu) {
-                true => "a program",
-                false => "the kernel",
+                true => "user mode",
+                false => "kernel mode",
             };
             let _ = writeln!(
                 out,
-                "processor {number}, {:?}, in {mode}, {} instructions",
+                "vCPU {number}, {:?}, in {mode}, {} instructions",
                 cpu.activity, cpu.retired
             );
             let special = [
@@ -91,8 +92,8 @@ impl DebugSession<'_> {
         Ok(DebugOutput::new(out, data))
     }
 
-    /// Reads memory as the processor of a node sees it that runs, or else the first one. Fewer bytes where
-    /// there are no more.
+    /// Reads virtual memory through the node's running vCPU, or else its first, at `address` or
+    /// else at `rip`. The result ends at the first unmapped byte.
     fn read(
         &mut self,
         node: &str,
@@ -115,7 +116,7 @@ impl DebugSession<'_> {
         bytes.truncate(length_read);
         match bytes.is_empty() {
             true => Err(DebugError::unavailable(format!(
-                "{node} has no memory at {from:#x} now"
+                "address {from:#x} is not mapped on {node} at this time"
             ))),
             false => Ok((from, bytes)),
         }
@@ -166,7 +167,7 @@ impl DebugSession<'_> {
         Ok(DebugOutput::new(out, data))
     }
 
-    /// Has the processor of a node that runs, or else the first one, execute more instructions or fewer.
+    /// The `step` command: steps the node's running vCPU, or else its first, `count` times.
     pub(super) fn steps(
         &mut self,
         node: &str,
@@ -180,9 +181,9 @@ impl DebugSession<'_> {
             .position(|cpu| cpu.activity == ActivityState::Running);
         for _ in 0..count.min(COUNT_MAX) {
             if !self.step(index, runs.unwrap_or(0), forward)? {
-                let direction = if forward { "more" } else { "fewer" };
+                let direction = if forward { "after" } else { "before" };
                 return Err(DebugError::unavailable(format!(
-                    "{node} never executes {direction}"
+                    "{node} executes no instruction {direction} the current time"
                 )));
             }
         }
@@ -191,7 +192,7 @@ impl DebugSession<'_> {
         Ok(DebugOutput::new(here.text + &next.text, data))
     }
 
-    /// Goes to where something is waited for comes next, or came last.
+    /// Seeks to the next or previous hit of a breakpoint or watchpoint.
     fn seek(
         &mut self,
         node: &str,
@@ -205,7 +206,7 @@ impl DebugSession<'_> {
         let Some(hit) = found else {
             let when = if forward { "after" } else { "before" };
             return Err(DebugError::unavailable(format!(
-                "{node} never does {when} now"
+                "{node} has no hit {when} the current time"
             )));
         };
         self.timeline.go_to(hit.time.as_nanos())?;
@@ -235,14 +236,14 @@ impl DebugSession<'_> {
         let data = aligned_watchpoints(address, size, false);
         if data.len() > WatchSet::DATA_MAX {
             return Err(DebugError::unavailable(
-                "so many bytes can't be waited for at once",
+                "cannot watch that many bytes at once; use a smaller size or an aligned address",
             ));
         }
         let code = Vec::new();
         self.seek(node, WatchSet { code, data }, false)
     }
 
-    /// Runs a program on a node, with the cluster going on beside it, and takes all of that back.
+    /// The `run` command: runs a program on a node in a copy of the cluster, and discards the copy.
     pub(super) fn run(
         &mut self,
         node: &str,
@@ -256,11 +257,11 @@ impl DebugSession<'_> {
         Ok(format_command_output(&output, false))
     }
 
-    /// Has the shell of a node do what a line says, with the cluster going on beside it. What came of it is
-    /// there for the next line: files, variables, the directory. The run itself stays as it is.
+    /// Runs one shell line on a node in a copy of the cluster. Files, variables and the working
+    /// directory persist for the next line. The recorded run is unchanged.
     ///
     /// # Errors
-    /// There is no such node, or the world failed.
+    /// The node does not exist, or the simulation failed.
     pub fn shell(&mut self, node: &str, line: &str) -> Result<DebugOutput, DebugError> {
         let index = self.node(node)?;
         let order = encode_request(&["sh", "-c", SHELL, "sh", line].map(str::to_owned));
@@ -271,7 +272,7 @@ impl DebugSession<'_> {
     }
 }
 
-/// What a program has said and how it ended, which nobody wants to know in a shell if that was well.
+/// Formats a command's output and exit status. In a shell, a successful status is omitted.
 fn format_command_output(output: &CommandOutput, in_shell: bool) -> DebugOutput {
     let lines: Vec<Cow<'_, str>> = output.lines().collect();
     let mut out: String = lines
@@ -285,14 +286,15 @@ fn format_command_output(output: &CommandOutput, in_shell: bool) -> DebugOutput 
         None => {
             let within = human_duration(COMMAND_TIMEOUT_NS);
             out.push_str(&format!(
-                "[it did not end within {within}; a node has to be up, and to have chaosrun's init]\n"
+                "[the command did not finish within {within}; the node must be up and run \
+                 chaosrun's init]\n"
             ));
         }
     }
     DebugOutput::new(out, data)
 }
 
-/// Whether a processor executes a program, and not the kernel.
+/// Whether a vCPU is at privilege level 3.
 pub(super) fn in_user_mode(cpu: &CpuState) -> bool {
     cpu.segments[1].selector & 3 == 3
 }

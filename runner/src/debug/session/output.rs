@@ -1,15 +1,15 @@
-//! What a line of the prompt leads to.
+//! The result type of debugger commands.
 
 use serde::Serialize;
 use serde_json::Value;
 
-/// The same for people and for programs.
+/// The result of a debugger command, as text and as JSON.
 #[derive(Debug, Clone, Default)]
 pub struct DebugOutput {
-    /// Lines of text.
+    /// The text for a terminal.
     pub text: String,
-    /// What they say, as JSON. Times are nanoseconds since power-on, addresses and registers hexadecimal
-    /// digits.
+    /// The same information as JSON. Times are nanoseconds since power-on; addresses and registers
+    /// are hexadecimal strings.
     pub data: Value,
 }
 
@@ -17,7 +17,7 @@ impl DebugOutput {
     pub(super) fn new(text: impl Into<String>, data: impl Serialize) -> Self {
         Self {
             text: text.into(),
-            // What is told has names and numbers only.
+            // Serializing these plain values cannot fail.
             data: serde_json::to_value(data).unwrap_or_default(),
         }
     }

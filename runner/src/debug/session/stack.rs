@@ -1,4 +1,5 @@
-//! The functions that a thread is in.
+//! Backtraces of guest threads, unwound on the host with the DWARF call frame information of their
+//! binaries.
 
 use std::fmt::Write;
 
@@ -13,26 +14,26 @@ use super::guest::in_user_mode;
 use super::{DebugError, DebugOutput, DebugSession};
 use crate::outcome::text;
 
-/// The most calls that are followed.
+/// The maximum number of frames to unwind.
 const DEPTH_MAX: usize = 200;
 
-/// A function that a thread is in.
+/// One frame of a backtrace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct StackFrame {
-    /// Where it is in it, in hexadecimal digits.
+    /// The code address, in hexadecimal.
     pub address: String,
-    /// Its name, if that is known.
+    /// The function's demangled name, if known.
     pub function: Option<String>,
-    /// The file and the line of its source, if they are known.
+    /// The source location as `file:line`, if known.
     pub place: Option<String>,
 }
 
 impl DebugSession<'_> {
-    /// The functions that a thread of a node is in, the innermost first. Without a number it is the thread
-    /// that the first processor is at that executes a program.
+    /// The backtrace of a thread, innermost frame first. Without a thread id, uses the thread on
+    /// the first vCPU that is in user mode.
     ///
     /// # Errors
-    /// There is no such node or thread, or the world failed.
+    /// The node or thread does not exist, or the simulation failed.
     pub fn stack(
         &mut self,
         node: &str,
@@ -51,15 +52,14 @@ impl DebugSession<'_> {
         let found = found.ok_or_else(|| {
             DebugError::unavailable(match thread {
                 Some(wanted) => format!("{node} has no thread {wanted}"),
-                None => format!(
-                    "no processor of {node} is in a program; `threads {node}` lists those that wait"
-                ),
+                None => {
+                    format!("{node} is not running user code; name a thread from `threads {node}`")
+                }
             })
         })?;
-        let cpu = found
-            .cpu
-            .as_ref()
-            .ok_or_else(|| DebugError::unavailable("where this thread is can't be told"))?;
+        let cpu = found.cpu.as_ref().ok_or_else(|| {
+            DebugError::unavailable("the registers of this thread are not available")
+        })?;
         let modules = self.modules(index, found.process, &table);
         let addresses = self
             .timeline
@@ -80,7 +80,8 @@ impl DebugSession<'_> {
     }
 }
 
-/// A stack for people, a line for each function. What calls the main function of a Rust program is left out.
+/// Formats a backtrace with one line per frame. The Rust runtime's frames that call `main` are
+/// omitted.
 #[must_use]
 pub fn format_stack(frames: &[StackFrame]) -> String {
     const SHORT_BACKTRACE_MARKER: &str = "__rust_begin_short_backtrace";
@@ -90,7 +91,7 @@ pub fn format_stack(frames: &[StackFrame]) -> String {
             .as_ref()
             .is_some_and(|name| name.contains(SHORT_BACKTRACE_MARKER))
     };
-    // In front of it is how it calls what it is given.
+    // The frame before the marker is the runtime's call shim.
     let count = frames
         .iter()
         .position(begins)
@@ -105,7 +106,7 @@ pub fn format_stack(frames: &[StackFrame]) -> String {
     out
 }
 
-/// The addresses at which a thread is in its functions, the innermost first.
+/// Unwinds a thread's stack into code addresses, innermost first.
 fn unwind(machine: &Machine, cpu: &CpuState, modules: &[LoadedModule]) -> Vec<u64> {
     let mut unwinder = UnwinderX86_64::<Vec<u8>>::new();
     for module in modules {
@@ -137,7 +138,7 @@ fn unwind(machine: &Machine, cpu: &CpuState, modules: &[LoadedModule]) -> Vec<u6
     addresses
 }
 
-/// What a file says of how its functions return.
+/// The ELF sections that the unwinder needs.
 fn sections(module: &LoadedModule) -> Option<ExplicitModuleSectionInfo<Vec<u8>>> {
     let file = object::File::parse(&module.binary.bytes[..]).ok()?;
     let part = |name: &str| section(&file, name).unzip();

@@ -1,7 +1,7 @@
-//! What the threads of a node's programs do, also of those that no processor is at.
+//! Lists a guest's processes and threads, including descheduled threads and their registers.
 //!
-//! Only the guest's kernel knows its threads. So a copy of the cluster goes on for a moment, in which init
-//! stops and lists them, and is thrown away.
+//! Only the guest kernel knows its threads. So a copy of the cluster runs briefly while init stops
+//! and lists them, and is then discarded.
 
 use std::fmt::Write;
 
@@ -15,9 +15,9 @@ use super::{DebugError, DebugOutput, DebugSession};
 use crate::outcome::text;
 use crate::run::guest_exec::{AddressSpaceMarker, encode_request, find_address_spaces, run};
 
-/// How long the list may take, in nanoseconds of virtual time.
+/// The time limit for a query to init, in nanoseconds of virtual time.
 pub(super) const QUERY_TIMEOUT_NS: u64 = 5_000_000_000;
-/// The processor's numbers of the general registers, with their places in Linux's `user_regs_struct`.
+/// Pairs of a hardware register number and its index in Linux's `user_regs_struct`.
 const PTRACE_REGISTER_ORDER: [(usize, usize); 16] = [
     (15, 0),
     (14, 1),
@@ -42,7 +42,7 @@ const RFLAGS: usize = 18;
 const SS: usize = 20;
 const FS_BASE: usize = 21;
 
-/// A line of init's.
+/// One JSON line of init's thread listing.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
 enum ThreadListLine {
@@ -51,63 +51,63 @@ enum ThreadListLine {
     Thread(ThreadRecord),
 }
 
-/// A process.
+/// A user process in a guest.
 #[derive(Debug, Clone, Deserialize)]
 pub(super) struct GuestProcess {
-    /// Its number.
+    /// The process id.
     pub process: u32,
-    /// The path of its program.
+    /// The path of its executable.
     pub program: String,
-    /// Keys and values of the auxiliary vector that say where things are (`getauxval(3)`).
+    /// The key-value pairs of its auxiliary vector that hold addresses (`getauxval(3)`).
     pub places: Vec<[u64; 2]>,
 }
 
-/// A part of a file that a program executes.
+/// An executable file mapping of a process.
 #[derive(Debug, Clone, Deserialize)]
 pub(super) struct CodeMapping {
-    /// The number of the process.
+    /// The process id.
     pub process: u32,
-    /// The path of the file.
+    /// The file's path in the guest.
     pub file: String,
-    /// Where it begins in memory.
+    /// The start address.
     pub at: u64,
-    /// Its length in bytes.
+    /// The length in bytes.
     pub length: u64,
-    /// Where it begins in the file.
+    /// The offset in the file.
     pub offset: u64,
 }
 
-/// A thread, as init tells of it.
+/// A thread as init reports it.
 #[derive(Debug, Deserialize)]
 struct ThreadRecord {
     process: u32,
     thread: u32,
     name: String,
-    /// The number of the system call in which it waits; none if it runs.
+    /// The number of the system call in which it is blocked; `None` if it is runnable.
     call: Option<i64>,
     registers: Option<Vec<u64>>,
     mark: Option<AddressSpaceMarker>,
 }
 
-/// A thread of a program.
+/// A user thread in a guest.
 #[derive(Debug, Clone)]
 pub(super) struct GuestThread {
-    /// The process that it belongs to.
+    /// The process id.
     pub process: u32,
-    /// Its number.
+    /// The thread id.
     pub thread: u32,
-    /// Its name, or its program's.
+    /// The thread's name, which defaults to that of its program.
     pub name: String,
-    /// What it does, in words.
+    /// A description of its state, such as the system call in which it is blocked.
     pub activity: String,
-    /// The number of the processor that is at it.
+    /// The vCPU that is running it.
     pub runs_on: Option<usize>,
-    /// What a processor would be that went on with it; none if it could not be stopped, or its memory was not
+    /// Its user-mode registers; `None` if init could not stop it or its address space was not
     /// found.
     pub cpu: Option<CpuState>,
 }
 
-/// All programs of a node but its init.
+/// All processes of a node except init, with their code mappings and threads.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ProcessTable {
     pub processes: Vec<GuestProcess>,
@@ -116,10 +116,11 @@ pub(super) struct ProcessTable {
 }
 
 impl DebugSession<'_> {
-    /// The programs of a node; none where that has no init of chaosrun's.
+    /// Queries init for a node's processes. The table is empty if the node does not run chaosrun's
+    /// init.
     pub(super) fn process_table(&mut self, index: usize) -> Result<ProcessTable, DebugError> {
         let cpus = self.vcpu_states(index)?;
-        // In a process that init starts, this is init's own file.
+        // In a child of init, this path is init's executable.
         let words = ["/proc/self/exe", "threads"].map(str::to_owned);
         let (lines, spaces) = self.timeline.with_scratch_world(|world| {
             let output = run(
@@ -154,16 +155,17 @@ impl DebugSession<'_> {
         Ok(table)
     }
 
-    /// The threads of a node for people.
+    /// The `threads` command.
     pub(super) fn threads(&mut self, node: &str) -> Result<DebugOutput, DebugError> {
         let index = self.node(node)?;
         let threads = self.process_table(index)?.threads;
         if threads.is_empty() {
             return Err(DebugError::unavailable(format!(
-                "{node} does not tell: it has to be up, to have chaosrun's init, and to run something"
+                "cannot list the threads of {node}: the node must be up, use chaosrun's init \
+                 and run a program"
             )));
         }
-        let mut out = format!("{:>7} {:>7}  {:<16} does\n", "process", "thread", "name");
+        let mut out = format!("{:>7} {:>7}  {:<16} state\n", "process", "thread", "name");
         let mut data = Vec::new();
         for GuestThread {
             process,
@@ -195,14 +197,14 @@ fn thread(record: ThreadRecord, space: Option<u64>, cpus: &[CpuState]) -> GuestT
         .registers
         .filter(|registers| registers.len() > FS_BASE);
     let base = registers.as_ref().map_or(0, |registers| registers[FS_BASE]);
-    // A processor that idles still has what it needed for the last program.
+    // An idle vCPU keeps the FS base of its last thread, so a matching base alone is not enough.
     let own = |cpu: &CpuState| {
         base != 0 && cpu.segments[4].base == base && (in_user_mode(cpu) || record.call.is_none())
     };
     let runs_on = cpus.iter().position(own);
     let does = match (runs_on, record.call) {
-        (Some(vcpu), _) => format!("is on processor {vcpu}"),
-        (_, None) => "wants to run".to_owned(),
+        (Some(vcpu), _) => format!("running on vCPU {vcpu}"),
+        (_, None) => "runnable".to_owned(),
         (_, Some(call)) => {
             let known = usize::try_from(call).ok().and_then(Sysno::new);
             known.map_or("waits".to_owned(), |call| {
@@ -222,7 +224,7 @@ fn thread(record: ThreadRecord, space: Option<u64>, cpus: &[CpuState]) -> GuestT
         cpu.segments[1].selector = registers[CS] as u16;
         cpu.segments[2].selector = registers[SS] as u16;
         cpu.segments[4].base = base;
-        // They are not asked for, and those of another thread would be believed.
+        // init does not report vector registers. Clear them rather than show another thread's.
         cpu.xmm = Default::default();
         cpu
     });

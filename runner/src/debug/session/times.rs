@@ -1,14 +1,14 @@
-//! Moments as people name them, and going from one event to another.
+//! The debugger's syntax for points in time, and seeking from event to event.
 
 use super::{DebugError, DebugOutput, DebugSession, event_matches};
 use crate::scenario::scalar;
 
-/// What may stand for a moment.
-const TIME_SYNTAX: &str = "write a time since power-on as `4.2s`, a step as `+10ms` or `-1s`, or `start`, `ready`, \
-    `failure`, `end`";
+/// The help for an invalid time.
+const TIME_SYNTAX: &str = "expected a time since power-on such as `4.2s`, an offset such as `+10ms` or `-1s`, or \
+ `start`, `ready`, `failure` or `end`";
 
 impl DebugSession<'_> {
-    /// The moment that a word means, in nanoseconds since power-on.
+    /// Parses a time expression into nanoseconds since power-on.
     pub(super) fn parse_time(&self, word: &str) -> Result<u64, DebugError> {
         let duration = |text: &str| {
             scalar::duration(text).map_err(|wrong| {
@@ -27,19 +27,19 @@ impl DebugSession<'_> {
             "end" => Ok(self.timeline.end_ns()),
             "ready" => {
                 let ready = self.outcome.ready_ns;
-                ready.ok_or_else(|| DebugError::unavailable("the nodes were never ready"))
+                ready.ok_or_else(|| DebugError::unavailable("the nodes never became ready"))
             }
             "failure" => {
                 let failure = self.failure_ns();
                 failure.ok_or_else(|| {
-                    DebugError::unavailable("nothing failed at a moment of this run")
+                    DebugError::unavailable("this run has no failure at a specific time")
                 })
             }
             _ => duration(word),
         }
     }
 
-    /// Goes to the next event with a text in it, or to the last one before now.
+    /// The `next` and `back` commands: seeks to the nearest event that contains `text`.
     pub(super) fn seek_event(
         &mut self,
         text: &[String],
@@ -56,9 +56,9 @@ impl DebugSession<'_> {
             false => events.take_while(|event| event.vtime_ns < now).last(),
         };
         let Some(at) = found.map(|event| event.vtime_ns) else {
-            let direction = if forward { "follows" } else { "came before" };
+            let direction = if forward { "after" } else { "before" };
             return Err(DebugError::unavailable(format!(
-                "nothing of that kind {direction}"
+                "no matching event {direction} the current time"
             )));
         };
         self.timeline.go_to(at)?;

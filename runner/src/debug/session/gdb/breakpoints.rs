@@ -1,4 +1,4 @@
-//! Breakpoints and watchpoints.
+//! The gdb stub's breakpoints and watchpoints. The VMM checks them without patching guest memory.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::GdbTarget;
 use super::condition::AgentExpression;
 
 impl GdbTarget<'_, '_> {
-    /// All that gdb waits for, and an instruction that always counts.
+    /// All of gdb's breakpoints and watchpoints, plus an unconditional breakpoint at `also`.
     pub(super) fn stop_points(&self, also: Option<u64>) -> BreakpointSet {
         let mut breakpoints = self.breakpoints.clone();
         breakpoints.extend(also.map(|address| (address, Vec::new())));
@@ -48,7 +48,7 @@ impl Breakpoints for GdbTarget<'_, '_> {
 }
 
 impl SwBreakpoint for GdbTarget<'_, '_> {
-    /// Said again, it replaces the conditions of the one that is there.
+    /// Adding a breakpoint again replaces its conditions.
     fn add_sw_breakpoint(&mut self, address: u64, _: usize) -> TargetResult<bool, Self> {
         let conditions = AgentExpression::parse_all(&self.packet.borrow());
         self.breakpoints.insert(address, conditions);
@@ -60,7 +60,8 @@ impl SwBreakpoint for GdbTarget<'_, '_> {
     }
 }
 
-/// Data as the processor can wait for it: in pieces that lie at multiples of their sizes.
+/// Splits a range into naturally aligned watchpoints of 1, 2, 4 or 8 bytes, as x86 debug registers
+/// require. Stops once there are more than the vCPU supports.
 pub fn aligned_watchpoints(address: u64, length: u64, reads: bool) -> Vec<Watchpoint> {
     let (mut at, end) = (address, address.saturating_add(length));
     let mut pieces = Vec::new();

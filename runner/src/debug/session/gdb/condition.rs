@@ -1,26 +1,28 @@
-//! Conditions of breakpoints, which gdb sends as agent expressions: programs for a machine with a stack
-//! ("GDB Agent Expressions", "Bytecode Descriptions" in gdb's manual). They are decided in front of the
-//! instruction, so that a breakpoint that does not count costs next to nothing.
+//! An interpreter for gdb's agent expressions, the stack bytecode in which gdb sends breakpoint
+//! conditions ("GDB Agent Expressions", "Bytecode Descriptions" in gdb's manual).
+//!
+//! Conditions are evaluated in the VMM before the instruction executes, so a breakpoint whose
+//! condition is false needs no round trip to gdb.
 
 use chaosrun_vmm::CpuState;
 use chaosrun_vmm::machine::Machine;
 
 use super::GDB_REGISTER_ORDER;
 
-/// How many values the stack can have.
+/// The maximum stack depth.
 const STACK_MAX: usize = 256;
-/// How many operations one decision may take.
+/// The maximum number of operations in one evaluation.
 const STEPS_MAX: u32 = 10_000;
 
-/// An expression.
+/// The bytecode of one breakpoint condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct AgentExpression(Vec<u8>);
 
-/// Where its values come from.
+/// The registers and memory that an expression reads.
 trait ExpressionContext {
-    /// A register by gdb's number.
+    /// Reads a register by its gdb number.
     fn register(&self, number: u16) -> Option<u64>;
-    /// Bytes of memory. False if they are not all there.
+    /// Reads memory. Returns false unless every byte is mapped.
     fn read(&self, address: u64, into: &mut [u8]) -> bool;
 }
 
@@ -44,8 +46,8 @@ impl ExpressionContext for (&Machine, &CpuState) {
 }
 
 impl AgentExpression {
-    /// The conditions in a `Z0` packet, behind what says where the breakpoint is: `;X` with the length of an
-    /// expression in bytes, a comma, and the expression, both as hexadecimal digits, again and again.
+    /// Parses the conditions of a `Z0` packet. After the breakpoint's location, each is `;X`, its
+    /// length in bytes, a comma and its bytecode, both in hexadecimal.
     pub fn parse_all(packet: &[u8]) -> Vec<Self> {
         let packet = String::from_utf8_lossy(packet);
         let parts = packet.split(';').skip(1);
@@ -54,13 +56,14 @@ impl AgentExpression {
         code.map(Self).collect()
     }
 
-    /// Whether it holds in front of an instruction. One that can't be decided here counts as one that holds:
-    /// gdb decides it again.
+    /// Whether the condition holds for this vCPU state. One that cannot be evaluated counts as
+    /// true, because gdb evaluates it again.
     pub fn holds(&self, machine: &Machine, cpu: &CpuState) -> bool {
         self.value(&(machine, cpu)) != Some(0)
     }
 
-    /// Its value; none if it has none, or uses what there is not.
+    /// Evaluates the expression. Returns `None` if it is invalid, unsupported or reads something
+    /// unavailable.
     fn value(&self, values: &impl ExpressionContext) -> Option<u64> {
         let mut run = Evaluator {
             code: &self.0,
@@ -76,7 +79,6 @@ impl AgentExpression {
     }
 }
 
-/// What hexadecimal digits stand for.
 fn decode_hex(digits: &str) -> Option<Vec<u8>> {
     let pairs = digits.as_bytes().chunks(2);
     let byte = |pair: &[u8]| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok();
@@ -90,7 +92,7 @@ struct Evaluator<'a> {
 }
 
 impl Evaluator<'_> {
-    /// A number of so many bytes behind the operation, the highest first.
+    /// Reads a big-endian operand of `bytes` bytes.
     fn operand(&mut self, bytes: usize) -> Option<u64> {
         let part = self.code.get(self.at..self.at.checked_add(bytes)?)?;
         self.at += bytes;
@@ -101,14 +103,14 @@ impl Evaluator<'_> {
         (self.stack.len() < STACK_MAX).then(|| self.stack.push(value))
     }
 
-    /// Replaces the two values on top.
+    /// Pops two values and pushes the result of `join`.
     fn binary_op(&mut self, join: impl FnOnce(u64, u64) -> Option<u64>) -> Option<()> {
         let (second, first) = (self.stack.pop()?, self.stack.pop()?);
         self.push(join(first, second)?)
     }
 
-    /// Does an operation. True if it was the last one; none if there is none, or one that conditions don't
-    /// have.
+    /// Executes one operation. Returns true at `end`, and `None` for an invalid or unsupported
+    /// operation.
     fn step(&mut self, values: &impl ExpressionContext) -> Option<bool> {
         let signed = |value: u64| value.cast_signed();
         let shift = |by: u64| u32::try_from(by).unwrap_or(u32::MAX);
@@ -142,7 +144,7 @@ impl Evaluator<'_> {
             0x13 => self.binary_op(|a, b| Some(u64::from(a == b)))?,
             0x14 => self.binary_op(|a, b| Some(u64::from(signed(a) < signed(b))))?,
             0x15 => self.binary_op(|a, b| Some(u64::from(a < b)))?,
-            // Of a value only the lowest bits count.
+            // `ext` and `zero_ext`: extend from the low bits.
             0x16 | 0x2a => {
                 let bits = self.operand(1)?;
                 let (value, unused) = (self.stack.pop()?, 64 - bits.clamp(1, 64) as u32);
@@ -198,7 +200,8 @@ impl Evaluator<'_> {
 mod tests {
     use super::*;
 
-    /// Each register is ten times its number, and each byte of memory its address, up to 0x100.
+    /// A context in which each register holds ten times its number, and each byte below 0x100 holds
+    /// its address.
     struct FakeContext;
 
     impl ExpressionContext for FakeContext {
@@ -233,7 +236,7 @@ mod tests {
 
     #[test]
     fn operations_do_what_the_manual_says() {
-        // Each expression leaves its value behind 0x27, its end.
+        // The loop appends 0x27 (`end`) to each expression.
         for (code, expected) in [
             (&[0x22, 7, 0x22, 5, 0x03][..], 2),
             (&[0x22, 7, 0x16, 3, 0x22, 2, 0x05], 0),
@@ -252,11 +255,11 @@ mod tests {
             (&[0x24, 0, 0, 0, 9, 0x0e], 0),
             (&[0x26, 0, 6], 60),
             (&[0x22, 0x10, 0x19], 0x1312_1110),
-            // Over the constant 1, to the constant 2.
+            // Jumps over the constant 1 to the constant 2.
             (&[0x22, 3, 0x20, 0, 8, 0x22, 1, 0x27, 0x22, 2], 2),
             (&[0x22, 0, 0x20, 0, 8, 0x22, 1, 0x27, 0x22, 2], 1),
             (&[0x22, 1, 0x22, 2, 0x2b, 0x03], 1),
-            // The top goes below the two others.
+            // `rot` moves the top value below the other two.
             (
                 &[0x22, 1, 0x22, 2, 0x22, 4, 0x33, 0x03],
                 (-1_i64).cast_unsigned(),

@@ -1,6 +1,8 @@
-//! The connection with gdb. gdbstub reads and writes single bytes, and files have millions of them. It
-//! leaves out the conditions of breakpoints, so that these are announced here, and the present packet is kept
-//! for them.
+//! The buffered TCP connection to gdb.
+//!
+//! gdbstub reads and writes single bytes, which is too slow for file transfers without a buffer. It
+//! also lacks conditional breakpoints, so this layer advertises them and keeps the last packet,
+//! from which the stub parses the conditions.
 
 use std::cell::RefCell;
 use std::io::{self, ErrorKind, Read, Write};
@@ -11,26 +13,26 @@ use gdbstub::conn::{Connection, ConnectionExt};
 
 use super::PACKET_MAX;
 
-/// How many bytes are read at once.
+/// The size of one read from the socket, in bytes.
 const READ_SIZE: usize = 1 << 16;
-/// What gdb asks for what can be done here.
+/// The packet in which gdb asks for the stub's features.
 const FEATURE_QUERY: &[u8] = b"qSupported";
-/// What gdbstub does not tell it ("General Query Packets" in gdb's manual).
+/// The features that gdbstub does not advertise ("General Query Packets" in gdb's manual).
 const EXTRA_FEATURES: &[u8] = b";ConditionalBreakpoints+";
 
-/// What the packet that came last says.
+/// The body of the last packet received, shared with the target.
 pub(super) type LastPacket = Rc<RefCell<Vec<u8>>>;
 
-/// See the module.
+/// A gdbstub connection that buffers I/O and records the last packet.
 pub(super) struct GdbConnection {
     stream: TcpStream,
-    /// What has come, of which the first `read` bytes were read.
+    /// Received bytes, of which the first `read` are consumed.
     input: Vec<u8>,
     read: usize,
-    /// What is to be sent.
+    /// Bytes waiting for the next flush.
     output: Vec<u8>,
     packet: LastPacket,
-    /// Whether the byte that is read next belongs to it.
+    /// Whether the next byte belongs to a packet's body.
     in_packet: bool,
 }
 
@@ -46,7 +48,7 @@ impl GdbConnection {
         }
     }
 
-    /// Takes what has come, and waits for it if there is nothing.
+    /// Refills the input buffer, blocking until data arrives.
     fn fill_input(&mut self) -> io::Result<()> {
         let mut part = vec![0; READ_SIZE];
         let length = Read::read(&mut self.stream, &mut part)?;
@@ -58,7 +60,7 @@ impl GdbConnection {
         Ok(())
     }
 
-    /// Notes a byte that was read.
+    /// Updates the last packet with a consumed byte.
     fn track_packet(&mut self, byte: u8) {
         let mut packet = self.packet.borrow_mut();
         match byte {
@@ -103,7 +105,7 @@ impl Connection for GdbConnection {
 impl ConnectionExt for GdbConnection {
     fn read(&mut self) -> io::Result<u8> {
         if self.read == self.input.len() {
-            // Nobody answers who has not heard.
+            // gdb sends nothing until it has our reply.
             self.flush()?;
             self.fill_input()?;
         }
@@ -127,7 +129,7 @@ impl ConnectionExt for GdbConnection {
     }
 }
 
-/// Adds to an answer what gdbstub does not tell.
+/// Appends [`EXTRA_FEATURES`] to a `qSupported` reply and updates its checksum.
 fn add_features(reply: &mut Vec<u8>) {
     let Some(end) = reply.iter().position(|byte| *byte == b'#') else {
         return;

@@ -1,5 +1,5 @@
-//! What lets gdb find a program and its libraries by itself: which file it is, where it lies, and the files
-//! of the node.
+//! The gdb stub's extensions that let gdb load a program and its libraries on its own: the
+//! executable's path, the auxiliary vector, and read-only access to the guest's files.
 
 use std::rc::Rc;
 
@@ -17,20 +17,20 @@ use gdbstub::target::ext::host_io::{
 use super::GdbTarget;
 use crate::debug::session::threads::{GuestProcess, ProcessTable};
 
-/// The most files that are open at a time.
+/// The maximum number of open files.
 const OPEN_MAX: usize = 256;
 
-/// A program that gdb knows nothing of yet.
+/// The guest program that the stub describes to gdb.
 pub(super) struct DebuggedProgram {
     path: Vec<u8>,
-    /// What the kernel has told it, in the form of Linux's auxiliary vector.
+    /// Its auxiliary vector, in Linux's binary form.
     auxv: Vec<u8>,
-    /// What a processor would be that went on with one of its threads.
+    /// The registers of one of its threads, whose page tables map its memory.
     pub cpu: Option<CpuState>,
 }
 
 impl DebuggedProgram {
-    /// The program that the first processor is at, or else the first one of a node.
+    /// Selects the process of the first running thread, or else the node's first process.
     pub fn of(running: &ProcessTable) -> Option<Self> {
         let mut threads = running
             .threads
@@ -41,7 +41,7 @@ impl DebuggedProgram {
         let wanted =
             |process: &&GuestProcess| on_processor.is_none_or(|own| own == process.process);
         let process = processes.find(wanted)?;
-        // It ends with a pair of zeros.
+        // The vector ends with `AT_NULL`, a pair of zeros.
         let words = process.places.as_flattened().iter().chain(&[0, 0]);
         Some(Self {
             path: process.program.clone().into_bytes(),
@@ -57,7 +57,7 @@ impl DebuggedProgram {
     }
 }
 
-/// Copies what there is from an offset on, and returns how much it was.
+/// Copies as much as fits from `offset` on, and returns the number of bytes.
 fn copy_from(of: &[u8], offset: u64, into: &mut [u8]) -> usize {
     let rest = usize::try_from(offset)
         .ok()

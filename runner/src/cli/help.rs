@@ -1,0 +1,108 @@
+//! The layout of `--help` and of the man pages: groups of commands, and each command's options in
+//! sections.
+//!
+//! Several commands share option structs, so they accept options that do not affect them. Those stay
+//! accepted for compatibility and are hidden here. Parsing uses the definition without this layout,
+//! which therefore cannot change what is accepted.
+
+mod layout;
+#[cfg(test)]
+mod tests;
+
+use std::fmt::Write;
+
+use clap::{Arg, ArgAction, Command, CommandFactory};
+
+use self::layout::{GROUPS, OptionLayout};
+use super::{Cli, exit};
+
+const USAGE: &str = "\
+chaosrun [OPTIONS] <COMMAND>
+       chaosrun <FILE>... [OPTIONS]    (short for `chaosrun run`)";
+
+const EXAMPLES: &str = "\
+Examples:
+  chaosrun new demo                     Create a starter project
+  chaosrun raft.kdl                     Run a scenario
+  chaosrun scenarios --seeds 1..20      Run every scenario in a directory with 20 seeds
+  chaosrun explore raft.kdl             Search for failures
+  chaosrun minimize chaosrun-out/raft   Reduce a failure to the faults that it needs
+  chaosrun debug chaosrun-out/raft      Step through a failure
+
+See `chaosrun <COMMAND> --help` for a command's options.";
+
+const ENVIRONMENT: &str = "\
+Environment:
+  CHAOSRUN_LOG  Log filter, such as `debug` or `info,chaosrun_vmm=trace`";
+
+/// The command-line definition with the help layout applied.
+pub(super) fn command() -> Command {
+    let root = Cli::command();
+    let globals = root.get_arguments().filter(|arg| arg.is_global_set());
+    let globals: Vec<Arg> = globals.cloned().collect();
+    let root = root.mut_subcommands(|command| arrange(command, "", &globals));
+    let template = template(&root);
+    root.help_template(template)
+        .override_usage(USAGE)
+        .after_help(format!("{EXAMPLES}\n\n{ENVIRONMENT}\n\n{}", exit::HELP))
+}
+
+/// The top-level help template. Clap has only one heading for subcommands, so the groups are
+/// rendered here.
+fn template(root: &Command) -> String {
+    let header = root.get_styles().get_header();
+    let literal = root.get_styles().get_literal();
+    let mut text = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
+    for (heading, names) in GROUPS {
+        let _ = writeln!(text, "\n{header}{heading}:{header:#}");
+        for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
+            let about = command.get_about().map(ToString::to_string);
+            let (name, about) = (command.get_name(), about.unwrap_or_default());
+            let _ = writeln!(text, "  {literal}{name:<12}{literal:#} {about}");
+        }
+    }
+    let _ = write!(
+        text,
+        "\n{header}Options:{header:#}\n{{options}}{{after-help}}"
+    );
+    text
+}
+
+/// Applies the layout to a subcommand of `parent` and to its own subcommands.
+fn arrange(command: Command, parent: &str, globals: &[Arg]) -> Command {
+    let path = format!("{parent} {}", command.get_name());
+    let path = path.trim_start();
+    let version = Arg::new("version").short('V').long("version");
+    // Clap does not propagate a global option to a command that has its own copy, which can be hidden.
+    let mut command = command
+        .args(globals)
+        .disable_version_flag(true)
+        .arg(version.action(ArgAction::Version).hide(true))
+        .mut_subcommands(|inner| arrange(inner, path, globals));
+    let OptionLayout { sections, hidden } = layout::options_of(path);
+    let listed = sections
+        .iter()
+        .flat_map(|(heading, names)| names.split_whitespace().map(move |name| (*heading, name)));
+    // `mut_arg` moves an option to the end, which also determines the order of the headings.
+    for (order, (heading, name)) in listed.enumerate() {
+        let heading = Some(heading).filter(|heading| *heading != layout::MAIN);
+        command = with_option(command, name, |arg| {
+            arg.help_heading(heading).display_order(order)
+        });
+    }
+    for name in hidden.split_whitespace() {
+        command = with_option(command, name, |arg| arg.hide(true));
+    }
+    command
+}
+
+/// Changes the option with the long name `name`, if the command has it.
+fn with_option(command: Command, name: &str, change: impl FnOnce(Arg) -> Arg) -> Command {
+    let found = command
+        .get_arguments()
+        .find(|arg| arg.get_long() == Some(name));
+    match found.map(|arg| arg.get_id().clone()) {
+        Some(id) => command.mut_arg(id, change),
+        None => command,
+    }
+}

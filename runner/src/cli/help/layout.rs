@@ -1,0 +1,211 @@
+//! The tables behind `--help`: the group of each command, and the section and order of each option.
+//!
+//! A test fails until a new command or option has a place here.
+
+/// The headings of `chaosrun --help`, with their commands in order.
+pub(super) const GROUPS: &[(&str, &[&str])] = &[
+    ("Write scenarios", &["new", "check", "fmt", "list", "plan"]),
+    (
+        "Run and search",
+        &["run", "explore", "resume", "dashboard", "verify"],
+    ),
+    (
+        "Investigate failures",
+        &[
+            "reproduce",
+            "replay",
+            "minimize",
+            "triage",
+            "causes",
+            "whatif",
+            "debug",
+            "shell",
+        ],
+    ),
+    ("Recordings and snapshots", &["info", "pack", "snapshot"]),
+    (
+        "Machines and the host",
+        &["boot", "dlog", "artifact", "doctor"],
+    ),
+    ("Reference", &["explain", "schema", "completions", "man"]),
+];
+
+/// The heading of a command's most important options, which clap prints first.
+pub(super) const MAIN: &str = "Options";
+
+/// A heading, and the long names of its options in order, separated by spaces.
+type Section = (&'static str, &'static str);
+
+/// How one command lists its options.
+pub(super) struct OptionLayout {
+    pub sections: &'static [Section],
+    /// The options that the command's parser takes but that have no use there, separated by spaces.
+    pub hidden: &'static str,
+}
+
+const SELECTION: Section = ("Scenario selection", "filterset partition");
+const REPORTS: Section = (
+    "Reports",
+    "junit junit-strict junit-undecided-is-error json ctrf message-format color",
+);
+const SEARCH_EXECUTION: Section = ("Execution", "jobs replay boot interpret no-build");
+const REPLAY_EXECUTION: Section = ("Execution", "jobs boot no-build");
+const MACHINE: Section = ("Machine", "memory vcpus cmdline interleave avx2 model");
+
+/// The layout of a command, such as `run` or `snapshot take`.
+pub(super) fn options_of(path: &str) -> OptionLayout {
+    let found = LAYOUTS.iter().find(|(name, ..)| *name == path);
+    let (_, sections, hidden) = found.unwrap_or(&("", &[], "no-build"));
+    OptionLayout { sections, hidden }
+}
+
+/// Each command's sections and hidden options. A command without an entry has no options of its own.
+const LAYOUTS: &[(&str, &[Section], &str)] = &[
+    (
+        "run",
+        &[
+            (
+                MAIN,
+                "seed seeds out fail-fast record from dashboard discard-findings",
+            ),
+            SELECTION,
+            REPORTS,
+            (
+                "Execution",
+                "jobs replay boot interpret allow-nondeterminism no-build",
+            ),
+        ],
+        "",
+    ),
+    (
+        "explore",
+        &[
+            (
+                MAIN,
+                "rounds wall-limit stop-after plateau out dashboard discard-findings fail-fast record",
+            ),
+            ("Search strategy", "mode coverage branches seed search-seed"),
+            SELECTION,
+            REPORTS,
+            SEARCH_EXECUTION,
+        ],
+        "seeds allow-nondeterminism",
+    ),
+    (
+        "resume",
+        &[
+            (
+                MAIN,
+                "rounds wall-limit stop-after dashboard discard-findings record",
+            ),
+            REPORTS,
+            SEARCH_EXECUTION,
+        ],
+        "seed seeds out filterset partition fail-fast allow-nondeterminism",
+    ),
+    (
+        "minimize",
+        &[
+            (MAIN, "keep property out discard-findings"),
+            REPORTS,
+            (
+                "Execution",
+                "jobs boot interpret allow-nondeterminism no-build",
+            ),
+        ],
+        "seed seeds filterset partition fail-fast replay record dashboard",
+    ),
+    (
+        "verify",
+        &[
+            (MAIN, "runs seed"),
+            (
+                "Scenarios",
+                "restore filterset partition jobs boot no-build",
+            ),
+            (
+                "Kernels",
+                "until for hash-every memory vcpus cmdline interleave avx2 model engine pin",
+            ),
+            ("Execution", "interpret allow-nondeterminism"),
+        ],
+        "",
+    ),
+    (
+        "boot",
+        &[
+            (MAIN, "until for seed keep dlog hash-every"),
+            MACHINE,
+            (
+                "Execution",
+                "engine boot pin interpret allow-nondeterminism",
+            ),
+        ],
+        "no-build",
+    ),
+    (
+        "check",
+        &[(MAIN, "deny-warnings no-build message-format color")],
+        "",
+    ),
+    (
+        "plan",
+        &[(MAIN, "json hash no-build message-format color")],
+        "",
+    ),
+    ("fmt", &[(MAIN, "check message-format color")], "no-build"),
+    (
+        "list",
+        &[(MAIN, "filterset partition message-format no-build")],
+        "",
+    ),
+    ("dashboard", &[(MAIN, "listen")], "no-build"),
+    ("reproduce", &[(MAIN, "current"), REPLAY_EXECUTION], ""),
+    (
+        "replay",
+        &[
+            (MAIN, "from until node grep all json color"),
+            REPLAY_EXECUTION,
+        ],
+        "",
+    ),
+    ("triage", &[(MAIN, "format property"), REPLAY_EXECUTION], ""),
+    (
+        "causes",
+        &[(MAIN, "property runs search-seed"), REPLAY_EXECUTION],
+        "",
+    ),
+    (
+        "whatif",
+        &[
+            (
+                MAIN,
+                "without-fault with-fault at seed decides set scenario record",
+            ),
+            REPLAY_EXECUTION,
+        ],
+        "",
+    ),
+    (
+        "debug",
+        &[(MAIN, "command gdb node json color"), REPLAY_EXECUTION],
+        "",
+    ),
+    ("shell", &[(MAIN, "at"), REPLAY_EXECUTION], ""),
+    ("info", &[(MAIN, "scenario events json")], "no-build"),
+    ("pack", &[(MAIN, "output"), REPLAY_EXECUTION], ""),
+    (
+        "snapshot take",
+        &[(MAIN, "at output seed"), SELECTION, REPLAY_EXECUTION],
+        "",
+    ),
+    ("snapshot info", &[(MAIN, "json")], "no-build"),
+    ("artifact list", &[(MAIN, "json")], "no-build"),
+    (
+        "dlog diff",
+        &[(MAIN, "ignore-payloads ignore-times")],
+        "no-build",
+    ),
+    ("doctor", &[(MAIN, "json")], "no-build"),
+    ("schema", &[(MAIN, "write")], "no-build"),
+];
