@@ -1,6 +1,8 @@
-//! How long it takes to judge histories of 10,000 operations on one object, with 20 and 50 clients at once
-//! and a twentieth of the operations without an answer; and how long Porcupine's published method takes,
-//! as far as it gets in 300,000 steps.
+//! Benchmarks of the history checkers.
+//!
+//! The linearizability benchmark checks 10,000 operations on one object, with 5, 20 and 50
+//! concurrent clients and 5 % unknown outcomes. For comparison it also runs Porcupine's published
+//! algorithm, limited to 300,000 steps.
 
 use std::hint::black_box;
 
@@ -11,7 +13,7 @@ use chaosrun_judge::property::{append_list, linearizable};
 use chaosrun_language::plan::property::{ConsistencyLevel, HistoryModel};
 use criterion::{Criterion, criterion_group, criterion_main};
 
-/// How many operations a history has.
+/// Operations per history.
 const OPERATIONS: usize = 10_000;
 
 fn linearizability(c: &mut Criterion) {
@@ -29,8 +31,8 @@ fn linearizability(c: &mut Criterion) {
             let mut bad = good.clone();
             let corrupted = inject_stale_read(model, &mut bad);
             let indices: Vec<usize> = (0..good.len()).collect();
-            for (kind, history) in [("an order", &good), ("no order", &bad)] {
-                if kind == "no order" && !corrupted {
+            for (kind, history) in [("linearizable", &good), ("not linearizable", &bad)] {
+                if kind == "not linearizable" && !corrupted {
                     continue;
                 }
                 let verdict = linearizable::check_object(model, "", history, &indices);
@@ -58,7 +60,8 @@ fn linearizability(c: &mut Criterion) {
     group.finish();
 }
 
-/// Lets a late read see what an earlier one saw. True if there were two to do it with.
+/// Makes a late read return the result of an earlier one. Returns false if the history has no
+/// suitable pair of reads.
 fn inject_stale_read(model: HistoryModel, history: &mut [ClientOperation]) -> bool {
     let read = if model == HistoryModel::Set {
         "contains"

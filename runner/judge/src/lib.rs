@@ -1,7 +1,56 @@
-//! What is found in a run: the words of a verdict, the properties that come to it, and the reports about it.
+//! Property checkers and report writers for chaosrun.
 //!
-//! The order of the folders, each of which knows only those before it: `outcome`, then `property` and
-//! `report` side by side. Nothing in here knows machines: a run hands over what it has observed.
+//! The crate has two independent halves. They share only a data model, neither imports the other,
+//! and neither depends on the VMM.
+//!
+//! | module | role | entry points |
+//! |---|---|---|
+//! | [`property`] | turns observations into verdicts | [`property::Checkers`] |
+//! | [`outcome`] | the shared data model | [`outcome::RunReport`], [`outcome::ReportDocument`] |
+//! | [`report`] | renders results | [`report::terminal::render`], [`report::write::write_all`] |
+//!
+//! [`property::ReachabilityTally`] combines the verdicts of several runs, and [`schema`] has the
+//! JSON Schemas of the output files. To run a scenario rather than check observations of your own,
+//! use the `chaosrun` crate, which re-exports the three modules.
+//!
+//! # Example
+//!
+//! Check a console line against a scenario's properties, and render the result:
+//!
+//! ```
+//! use std::path::Path;
+//!
+//! use chaosrun_judge::outcome::{ReportDocument, RunInfo, RunReport, Verdict};
+//! use chaosrun_judge::property::{Checkers, Observation, ObservationKind, RunEnd};
+//! use chaosrun_judge::report::terminal::{self, TerminalStyle};
+//! use chaosrun_language::plan::{NameOnlyResolver, compile_all};
+//! use chaosrun_language::scenario::{load_text, source::ScenarioSyntax};
+//!
+//! let scenario = r#"
+//!     scenario "demo" schema=1 {
+//!         guest "app" binary="app"
+//!         node "n1" { guest "app" }
+//!         properties { never "corruption" console="bad checksum" }
+//!         run duration="10s"
+//!     }"#;
+//! let mut loaded = load_text(scenario, ScenarioSyntax::Kdl, "demo.kdl", Path::new("."));
+//! let plan = compile_all(&mut loaded, &NameOnlyResolver).remove(0).plan;
+//!
+//! // Check: observations in, one result per property out.
+//! let mut checkers = Checkers::new(&plan);
+//! let output = ObservationKind::Console(b"page 7: bad checksum\n".to_vec());
+//! checkers.observe(&Observation::of_node(0, 2_000_000_000, "n1", output));
+//! let results = checkers.finish(&RunEnd::completed(10_000_000_000));
+//!
+//! // Report: results in, text out.
+//! let mut report = RunReport::new(RunInfo::default());
+//! report.properties.extend(results.iter().map(|result| result.to_property(None)));
+//! let document = ReportDocument::new("0.1.0", vec![report.finish()]);
+//! assert_eq!(document.verdict, Verdict::Fail);
+//!
+//! let text = terminal::render(&document, TerminalStyle::PLAIN, None);
+//! assert!(text.contains("the console of n1 printed `bad checksum`"));
+//! ```
 
 pub mod outcome;
 pub mod property;

@@ -1,7 +1,7 @@
-//! Events: what happened in a timeline, in the order of virtual time.
+//! The events of a run, in virtual-time order.
 //!
-//! An event is one line of `events.jsonl`. Records of SDK assertions and of faults have the fields
-//! of Antithesis's SDK output and fault log under the same names, so that readers of those work.
+//! Each event is one line of `events.jsonl`. Assertion and fault records use the field names of
+//! Antithesis's SDK output and fault log, so tools written for those formats can read them.
 
 use std::collections::BTreeMap;
 
@@ -11,27 +11,27 @@ use serde_json::Value;
 
 use super::{text, time};
 
-/// The longest summary of an event, in characters.
+/// Maximum length of an event summary, in characters.
 const MAX_SUMMARY_CHARS: usize = 240;
 
-/// One event.
+/// One event of a run: a line of `events.jsonl`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Event")]
 pub struct RunEvent {
-    /// Its place in the stream; events of the same moment are ordered by it.
+    /// Sequence number in the event stream. It orders events that have the same timestamp.
     pub seq: u64,
     /// Virtual time in nanoseconds.
     pub vtime_ns: u64,
-    /// The node it is about, unless it is about the whole world.
+    /// The node that the event concerns; absent for cluster-wide events.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// What happened.
+    /// The event's type and payload.
     #[serde(flatten)]
     pub kind: RunEventKind,
 }
 
 impl RunEvent {
-    /// An event of a node, or of the world if `node` is `None`.
+    /// Creates an event on `node`, or a cluster-wide event if `node` is `None`.
     pub fn new(seq: u64, vtime_ns: u64, node: Option<&str>, kind: RunEventKind) -> Self {
         Self {
             seq,
@@ -42,71 +42,71 @@ impl RunEvent {
     }
 }
 
-/// What happened.
+/// The type and payload of an event.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 #[schemars(rename = "EventKind")]
 pub enum RunEventKind {
-    /// A line on a console.
+    /// A node printed a console line.
     Console {
-        /// The line, without its end; invalid UTF-8 is replaced.
+        /// The text without its line terminator. Invalid UTF-8 is replaced.
         line: String,
     },
-    /// A node changed its state.
+    /// A node changed its lifecycle state.
     Node {
         /// The new state.
         state: NodeLifecycle,
-        /// More about it, as in an exit code.
+        /// Extra information, such as an exit code.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         detail: Option<String>,
     },
     /// An SDK assertion was declared or evaluated.
     Assertion {
-        /// The record.
+        /// The assertion record, in Antithesis's format.
         antithesis_assert: AssertionRecord,
     },
-    /// A guest said that its set-up is complete.
+    /// A guest reported that its setup is complete.
     Setup {
-        /// The record.
+        /// The setup record, in Antithesis's format.
         antithesis_setup: SetupRecord,
     },
-    /// A guest sent an event of its own.
+    /// A guest sent a custom event.
     Guest {
-        /// Its name.
+        /// The event name that the guest chose.
         name: String,
-        /// What the guest says about it.
+        /// Arbitrary JSON attached by the guest.
         details: Value,
     },
     /// A program published a value.
     Published {
-        /// What it calls the value.
+        /// The name of the value.
         key: String,
-        /// A whole number or a text.
+        /// An integer or a string.
         value: Value,
     },
-    /// A fault began, ended or was left out.
+    /// A fault started, ended, was skipped or had no effect.
     Fault(FaultRecord),
-    /// The run entered a phase, as in `ready`, `faults`, `quiet`.
+    /// The run entered a new phase.
     Phase {
-        /// The phase.
+        /// The phase: `ready`, `quiet` or `end`.
         phase: String,
     },
-    /// The state was hashed.
+    /// A state hash was taken.
     Checkpoint {
-        /// The link of the state-hash chain.
+        /// The new link of the state-hash chain.
         state_hash: String,
     },
-    /// A property got its verdict.
+    /// A property received its verdict.
     Verdict {
-        /// The property.
+        /// The property's name.
         property: String,
-        /// What was decided.
+        /// The property's verdict.
         verdict: super::model::Verdict,
     },
 }
 
 impl RunEvent {
-    /// What happened in one safe line of bounded length, as terminals and JUnit show it.
+    /// Describes the event in one escaped line of bounded length, for terminal and JUnit output.
     pub fn summary(&self) -> String {
         let long = match &self.kind {
             RunEventKind::Console { line } => return text::line(line, MAX_SUMMARY_CHARS),
@@ -122,20 +122,13 @@ impl RunEvent {
             }
             RunEventKind::Assertion {
                 antithesis_assert: record,
-            } => {
-                let held = match (record.hit, record.condition) {
-                    (false, _) => "declared",
-                    (true, true) => "held",
-                    (true, false) => "did not hold",
-                };
-                format!("{} {held}: {}", record.display_type, record.message)
-            }
-            RunEventKind::Setup { .. } => "set-up complete".to_owned(),
+            } => record.summary(),
+            RunEventKind::Setup { .. } => "setup complete".to_owned(),
             RunEventKind::Guest { name, details } => format!("{name} {details}"),
             RunEventKind::Published { key, value } => format!("{key} = {value}"),
             RunEventKind::Fault(record) => record.fault.summary(),
             RunEventKind::Phase { phase } => format!("phase {phase}"),
-            RunEventKind::Checkpoint { state_hash } => format!("checkpoint {state_hash}"),
+            RunEventKind::Checkpoint { state_hash } => format!("state hash {state_hash}"),
             RunEventKind::Verdict { property, verdict } => {
                 format!("{property}: {}", verdict.as_str())
             }
@@ -143,8 +136,8 @@ impl RunEvent {
         text::line(&long, MAX_SUMMARY_CHARS)
     }
 
-    /// Whether it tells something by itself. Values that are published and assertions that hold are so many
-    /// that nothing else would be left of a list.
+    /// Whether the event belongs in a short event list. Published values, state hashes and true
+    /// assertions do not: they are so frequent that they would crowd out everything else.
     pub const fn is_notable(&self) -> bool {
         match &self.kind {
             RunEventKind::Published { .. } | RunEventKind::Checkpoint { .. } => false,
@@ -155,7 +148,7 @@ impl RunEvent {
         }
     }
 
-    /// Whether it is about a fault or its consequence, and not the system's own doing.
+    /// Whether the event is a fault, or a node crash, pause or panic. Reports highlight these.
     pub const fn is_disturbance(&self) -> bool {
         match &self.kind {
             RunEventKind::Fault(_) => true,
@@ -170,31 +163,31 @@ impl RunEvent {
     }
 }
 
-/// The state of a node.
+/// The lifecycle state of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "NodeState")]
 pub enum NodeLifecycle {
-    /// It was powered on.
+    /// The node was powered on.
     Booting,
-    /// Its guest said that it is ready.
+    /// The node met its readiness condition.
     Ready,
-    /// It was killed or lost power.
+    /// The node was killed or lost power.
     Crashed,
-    /// It was started again after a crash.
+    /// The node was powered on again after a crash.
     Restarted,
-    /// It was paused.
+    /// The node was paused.
     Paused,
-    /// It runs again after a pause.
+    /// The node resumed after a pause.
     Resumed,
-    /// Its kernel or its main process panicked.
+    /// The node's kernel or main process panicked.
     Panicked,
-    /// It powered off by itself.
+    /// The node powered itself off.
     Exited,
 }
 
 impl NodeLifecycle {
-    /// The word for it, as in JSON.
+    /// The state's name in JSON.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Booting => "booting",
@@ -209,78 +202,101 @@ impl NodeLifecycle {
     }
 }
 
-/// An assertion's declaration (`hit` is false) or evaluation, in the shape of Antithesis's SDK.
+/// The declaration (`hit` is false) or an evaluation of an assertion, in the format of Antithesis's
+/// SDK.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AssertionRecord {
-    /// The key of the assertion; equal to the message in most SDKs.
+    /// The assertion's key. Most SDKs use the message.
     pub id: String,
     /// The name of the property.
     pub message: String,
     /// Whether the condition was true.
     pub condition: bool,
-    /// The name of the kind for people, as in `Sometimes`.
+    /// The assertion kind for display, such as `Sometimes`.
     pub display_type: String,
     /// False for the declaration, true for an evaluation.
     pub hit: bool,
-    /// Whether never evaluating it is a failure.
+    /// Whether the assertion fails if it is never evaluated.
     pub must_hit: bool,
-    /// What the condition has to be.
+    /// The requirement on the condition.
     pub assert_type: AssertType,
-    /// Where the assertion is in the guest's source.
+    /// The assertion's location in the guest's source.
     pub location: AssertLocation,
-    /// What the guest says about it.
+    /// Arbitrary JSON attached by the guest.
     pub details: Value,
 }
 
-/// What an assertion's condition has to be.
+impl AssertionRecord {
+    /// Describes the record in one line, such as "`always` assertion failed: no overdraft".
+    fn summary(&self) -> String {
+        let kind = match (self.assert_type, self.must_hit) {
+            (AssertType::Always, true) => "always",
+            (AssertType::Always, false) => "always-or-unreachable",
+            (AssertType::Sometimes, _) => "sometimes",
+            (AssertType::Reachability, true) => "reachable",
+            (AssertType::Reachability, false) => "unreachable",
+        };
+        let state = match (self.assert_type, self.condition) {
+            _ if !self.hit => "declared",
+            (AssertType::Reachability, _) => "reached",
+            (AssertType::Always, true) => "passed",
+            (AssertType::Always, false) => "failed",
+            (AssertType::Sometimes, true) => "satisfied",
+            (AssertType::Sometimes, false) => "evaluated to false",
+        };
+        format!("`{kind}` assertion {state}: {}", self.message)
+    }
+}
+
+/// The requirement that an assertion places on its condition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum AssertType {
-    /// True at each evaluation.
+    /// The condition must be true at every evaluation.
     Always,
-    /// True at one evaluation at least.
+    /// The condition must be true at least once.
     Sometimes,
-    /// Evaluated or not is all that counts.
+    /// The condition is ignored; only reaching the assertion matters.
     Reachability,
 }
 
-/// A place in a guest's source, in the shape of Antithesis's SDK.
+/// A location in a guest's source, in the format of Antithesis's SDK.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AssertLocation {
-    /// The module or class.
+    /// The enclosing module or class.
     pub class: String,
-    /// The function.
+    /// The enclosing function.
     pub function: String,
     /// The source file.
     pub file: String,
-    /// The line, from 1.
+    /// The line number, starting at 1.
     pub begin_line: u32,
-    /// The column, from 1; 0 if it is not known.
+    /// The column, starting at 1; 0 if unknown.
     pub begin_column: u32,
 }
 
-/// The record of a completed set-up, in the shape of Antithesis's SDK.
+/// The "setup complete" record, in the format of Antithesis's SDK.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct SetupRecord {
     /// Always `complete`.
     pub status: String,
-    /// What the guest says about it.
+    /// Arbitrary JSON attached by the guest.
     pub details: Value,
 }
 
-/// A fault's record, in the shape of Antithesis's fault log.
+/// A fault record, in the format of Antithesis's fault log.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct FaultRecord {
-    /// Who says so.
+    /// The component that logged the fault.
     pub source: FaultSource,
-    /// When it happened.
+    /// The virtual time of the record.
     pub moment: FaultTimestamp,
-    /// What happened.
+    /// The fault's kind, targets and parameters.
     pub fault: InjectedFault,
 }
 
 impl FaultRecord {
-    /// The record of a fault at a moment of virtual time.
+    /// Creates the record of `fault` at virtual time `vtime_ns`.
     pub fn new(vtime_ns: u64, fault: InjectedFault) -> Self {
         let source = FaultSource {
             name: "fault_injector".to_owned(),
@@ -295,14 +311,14 @@ impl FaultRecord {
     }
 }
 
-/// Who injects faults.
+/// The component that logged a fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FaultSource {
     /// Always `fault_injector`.
     pub name: String,
 }
 
-/// A moment in the unit of Antithesis's fault log.
+/// A timestamp in the unit of Antithesis's fault log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "FaultMoment")]
 pub struct FaultTimestamp {
@@ -311,63 +327,63 @@ pub struct FaultTimestamp {
     pub vtime_ticks: u64,
 }
 
-/// Turns nanoseconds into ticks of 2⁻³² seconds, rounding down.
+/// Converts nanoseconds to ticks of 2⁻³² seconds, rounding down.
 pub fn vtime_ticks(vtime_ns: u64) -> u64 {
     let ticks = (u128::from(vtime_ns) << 32) / 1_000_000_000;
     u64::try_from(ticks).unwrap_or(u64::MAX)
 }
 
-/// One injected fault.
+/// An injected fault, as it appears in the event log.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Fault")]
 pub struct InjectedFault {
-    /// What is done, as in `partition`, `clog`, `restore`, `kill`, `pause`, `throttle`, `skip`.
+    /// The kind of fault, such as `partition`, `kill` or `pause`.
     pub name: String,
-    /// What it is done to: `network`, `node`, `disk`, `clock`, `process`, `memory`, `interrupt`.
+    /// The fault's family: `network`, `node`, `disk`, `clock`, `process`, `memory` or `interrupt`.
     #[serde(rename = "type")]
     pub class: String,
-    /// The nodes it affects; `ALL` for all of them.
+    /// The names of the affected nodes; `ALL` stands for every node.
     pub affected_nodes: Vec<String>,
-    /// How long it lasts at most, in whole seconds, rounded up; absent if it has no end.
+    /// The maximum duration in seconds, rounded up; absent if the fault has no scheduled end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_duration: Option<u64>,
-    /// How long it lasts at most, in nanoseconds.
+    /// The maximum duration in nanoseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_duration_ns: Option<u64>,
-    /// What else there is to know.
+    /// The stage and the kind-specific parameters.
     pub details: FaultDetails,
 }
 
-/// What there is to know of a fault besides what all faults have.
+/// The stage and the kind-specific parameters of a fault.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct FaultDetails {
-    /// What of the fault this record is about.
+    /// The point in the fault's lifecycle that this record describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stage: Option<FaultStage>,
-    /// All else, by name.
+    /// All other parameters, by name.
     #[serde(flatten)]
     pub named: BTreeMap<String, Value>,
 }
 
-/// What of a fault a record is about.
+/// The point in a fault's lifecycle that a record describes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum FaultStage {
-    /// It begins, or happens in a moment.
+    /// The fault started, or an instantaneous fault occurred.
     #[serde(rename = "begin")]
     Begin,
-    /// It ends.
+    /// The fault ended.
     #[serde(rename = "end")]
     End,
-    /// The budget forbade it for good, or nobody could be hit.
+    /// The fault was skipped, because the fault budget ruled it out or no target was available.
     #[serde(rename = "left out")]
     LeftOut,
-    /// A node did not do it.
+    /// A node did not apply the fault.
     #[serde(rename = "without effect")]
     WithoutEffect,
 }
 
 impl InjectedFault {
-    /// A fault without an end.
+    /// Creates a fault with no scheduled end.
     pub fn new(name: &str, class: &str, affected_nodes: &[&str]) -> Self {
         Self {
             name: name.to_owned(),
@@ -377,7 +393,7 @@ impl InjectedFault {
         }
     }
 
-    /// Limits the fault to a duration.
+    /// Sets the fault's maximum duration.
     #[must_use]
     pub fn lasting(mut self, duration_ns: u64) -> Self {
         self.max_duration = Some(duration_ns.div_ceil(1_000_000_000));
@@ -385,22 +401,27 @@ impl InjectedFault {
         self
     }
 
-    /// The fault in one line: `partition of n1, n2 for 3 s`, and its end as `partition of n1, n2 ends
-    /// after 3 s`.
+    /// Describes the fault in one line, such as `partition fault on n1, n2 for 3 s` or `partition
+    /// fault on n1, n2 ended after 3 s`.
     pub fn summary(&self) -> String {
-        let mut line = self.name.clone();
+        // The HTML timeline finds a fault's event by this leading name.
+        let mut line = match self.name.as_str() {
+            // These steps of a schedule are not disturbances in themselves.
+            "exec" | "heal" | "restart" | "resume" => self.name.clone(),
+            name => format!("{name} fault"),
+        };
         if !self.affected_nodes.is_empty() {
-            line.push_str(" of ");
+            line.push_str(" on ");
             line.push_str(&self.affected_nodes.join(", "));
         }
         let (preposition, duration_ns) = match self.details.stage {
             Some(FaultStage::End) => {
-                line.push_str(" ends");
+                line.push_str(" ended");
                 let lasted = self.details.named.get("lasted_ns");
                 (" after ", lasted.and_then(Value::as_u64))
             }
             Some(FaultStage::LeftOut) => {
-                line.push_str(" is left out");
+                line.push_str(" was skipped");
                 ("", None)
             }
             Some(FaultStage::Begin | FaultStage::WithoutEffect) | None => {
@@ -411,7 +432,7 @@ impl InjectedFault {
             line.push_str(preposition);
             line.push_str(&time::human_duration(duration_ns));
         }
-        // What did nothing must not read like what did something.
+        // An ineffective fault must not read like an effective one.
         if let Some(why) = self.details.named.get("why").and_then(Value::as_str) {
             line.push_str(" had no effect: ");
             line.push_str(why);
@@ -419,19 +440,19 @@ impl InjectedFault {
         line
     }
 
-    /// Whether it begins here, or happens in this moment.
+    /// Whether this record marks the start of a fault, or an instantaneous fault.
     pub fn is_start(&self) -> bool {
         self.details.stage == Some(FaultStage::Begin)
     }
 
-    /// Says what of it this is about.
+    /// Sets the lifecycle stage that the record describes.
     #[must_use]
     pub const fn at_stage(mut self, stage: FaultStage) -> Self {
         self.details.stage = Some(stage);
         self
     }
 
-    /// Adds a detail.
+    /// Adds a named parameter.
     #[must_use]
     pub fn with(mut self, name: &str, value: impl Into<Value>) -> Self {
         self.details.named.insert(name.to_owned(), value.into());
@@ -454,12 +475,13 @@ mod tests {
     fn stage_is_serialized_in_details_and_unknown_stages_are_rejected() {
         let fault = InjectedFault::new("kill", "node", &["n1"]).with("source", "at 1");
         let json = serde_json::to_value(fault.clone().at_stage(FaultStage::LeftOut));
-        let json = json.expect("a fault can be written");
+        let json = json.expect("a fault serializes");
         let details = serde_json::json!({ "source": "at 1", "stage": "left out" });
         assert_eq!(json["details"], details);
-        let read: InjectedFault = serde_json::from_value(json.clone()).expect("and read");
+        let read: InjectedFault =
+            serde_json::from_value(json.clone()).expect("a fault deserializes");
         assert_eq!(read, fault.clone().at_stage(FaultStage::LeftOut));
-        let json = serde_json::to_value(&fault).expect("a fault can be written");
+        let json = serde_json::to_value(&fault).expect("a fault serializes");
         assert_eq!(json["details"].get("stage"), None);
         let mut unknown = json;
         unknown["details"]["stage"] = "later".into();
@@ -469,9 +491,9 @@ mod tests {
     #[test]
     fn summary_reports_a_fault_without_effect() {
         let fault = InjectedFault::new("process-kill", "process", &["n1"]);
-        assert_eq!(fault.summary(), "process-kill of n1");
-        let nothing = fault.with("why", "app does not run");
-        let expected = "process-kill of n1 had no effect: app does not run";
+        assert_eq!(fault.summary(), "process-kill fault on n1");
+        let nothing = fault.with("why", "app is not running");
+        let expected = "process-kill fault on n1 had no effect: app is not running";
         assert_eq!(nothing.summary(), expected);
     }
 }

@@ -1,4 +1,4 @@
-//! A finding: one violated property, with what is needed to see it again.
+//! Findings: violated properties, each with the data needed to reproduce it.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,58 +6,58 @@ use serde::{Deserialize, Serialize};
 use super::event::RunEvent;
 use super::model::{Evidence, TimelinePoint};
 
-/// A violated property at a moment, with the way to reproduce it.
+/// A property violation, with its evidence and the command that reproduces it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Finding {
-    /// Its number in this report, from 1; the file of it is `findings/NNN.json`.
+    /// The finding's number in this report, starting at 1.
     pub number: u32,
     /// The name of the violated property.
     pub property: String,
-    /// What kind of failure it is.
+    /// The class of failure.
     pub kind: FindingKind,
-    /// What happened, in one line that can be understood alone.
+    /// A self-contained one-line description of the failure.
     pub summary: String,
-    /// When and where.
+    /// The virtual time and node of the failure.
     pub moment: TimelinePoint,
-    /// The seed of the timeline, a 64-bit number in decimal.
+    /// The seed of the failing run, as a decimal 64-bit number.
     pub seed: String,
-    /// What was seen.
+    /// The observations that show the violation.
     pub evidence: Vec<Evidence>,
-    /// The events of all nodes before the failure, oldest first, faults among them.
+    /// The last events on all nodes before the failure, including faults, oldest first.
     pub nearest_events: Vec<RunEvent>,
-    /// The faults that are needed.
+    /// The faults injected before the failure, minimized if a minimization ran.
     pub faults: FaultSchedule,
-    /// The command that shows the failure again, on one line.
+    /// A one-line shell command that reproduces the failure.
     pub replay_command: String,
-    /// The recording that reaches it, relative to the report.
+    /// The path of a recording of the failure, relative to the report.
     pub recording: Option<String>,
-    /// The state hash at the moment.
+    /// The state hash at the failure.
     pub state_hash: Option<String>,
-    /// In how many timelines it was seen.
+    /// The number of timelines (runs or search branches) in which the failure occurred.
     pub seen_in_timelines: u64,
 }
 
-/// What kind of failure a finding is.
+/// The class of a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum FindingKind {
-    /// A statement about the state was false.
+    /// A safety property was violated.
     Invariant,
     /// A kernel or a process panicked.
     Panic,
-    /// Something that had to happen did not happen in time.
+    /// A required event did not occur before its deadline.
     Liveness,
-    /// Something that had to be reached was not reached.
+    /// A required assertion or console line was never reached or satisfied.
     Unreached,
-    /// A node made no progress.
+    /// A node hung or did not become ready.
     Hang,
-    /// Two runs with the same inputs differed.
+    /// Two runs with the same inputs diverged.
     Nondeterminism,
 }
 
 impl FindingKind {
-    /// The word for it, as in JSON and in JUnit's `type`.
+    /// The kind's name in JSON and in JUnit's `type` attribute.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Invariant => "invariant",
@@ -70,15 +70,15 @@ impl FindingKind {
     }
 }
 
-/// The faults of a timeline, as few as were found to be enough.
+/// The faults that led to a failure, after any minimization.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FaultSchedule {
-    /// Whether removing any single step was tried and made the failure disappear.
+    /// Whether removing each single step was tried, and each removal made the failure disappear.
     pub minimal: bool,
-    /// How many faults the timeline had when the failure was found.
+    /// The number of faults before minimization.
     pub original_count: u64,
-    /// The steps, in the order of their time.
+    /// The faults in time order.
     pub steps: Vec<FaultStep>,
 }
 
@@ -86,8 +86,8 @@ pub struct FaultSchedule {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FaultStep {
-    /// When it begins, in nanoseconds of virtual time.
+    /// The start, in nanoseconds of virtual time.
     pub at_ns: u64,
-    /// The fault, as the scenario language writes it in KDL.
+    /// The fault in the scenario language's KDL syntax.
     pub fault: String,
 }

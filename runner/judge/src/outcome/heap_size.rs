@@ -1,12 +1,12 @@
-//! How much memory what guests send takes, so that it can be bounded: a short text can become a hundred
-//! times as large once it is parsed.
+//! Memory estimates for parsed guest JSON, used to enforce size limits. A short text can grow a
+//! hundredfold when parsed.
 
 use serde_json::Value;
 
-/// What an element of a map costs besides its key and value, in bytes.
+/// Overhead of a map entry in addition to its key and value, in bytes.
 const MAP_ENTRY_BYTES: usize = 48;
 
-/// About how many bytes of memory a JSON value takes, itself included.
+/// Estimates the memory used by `value` in bytes, including the value itself.
 #[must_use]
 pub fn of_json(value: &Value) -> usize {
     let inside = match value {
@@ -30,7 +30,7 @@ mod tests {
     #[test]
     fn parsed_json_is_larger_than_its_text() {
         let text = format!("[{}0]", "0,".repeat(999));
-        let value: Value = serde_json::from_str(&text).expect("it is JSON");
+        let value: Value = serde_json::from_str(&text).expect("valid JSON");
         assert!(of_json(&value) >= 1000 * size_of::<Value>());
         assert!(of_json(&value) > 5 * text.len());
     }

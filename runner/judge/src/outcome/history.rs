@@ -1,40 +1,42 @@
-//! Parts of histories in reports.
+//! Excerpts of client histories, which reports show as linearizability counterexamples.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Operations of a history that no order explains, by themselves, each with the times that it had.
+/// A linearizability counterexample: a subset of a history's operations, with their original
+/// timestamps, that has no valid order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "HistoryPart")]
 pub struct HistoryExcerpt {
-    /// The operations, by when they began.
+    /// The operations, sorted by invocation time.
     pub operations: Vec<HistoryOperation>,
-    /// Whether no order explains them whatever there was before them; if not, none does because the object
-    /// was new, or because nothing else in the history can have written what they saw.
+    /// True if the operations have no valid order from any initial value. If false, the
+    /// counterexample relies on the object starting empty, or on no other operation having written
+    /// the observed value.
     pub whatever_before: bool,
-    /// Whether leaving out any one of them, or of a queue any one value, makes an order possible.
+    /// Whether removing any one operation (for a queue, any one value) makes the rest linearizable.
     pub minimal: bool,
 }
 
-/// An operation of a client.
+/// A client operation in a counterexample.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HistoryOperation {
-    /// The client's node.
+    /// The node that the client ran on.
     pub node: String,
-    /// The client's number on its node.
+    /// The client's id on that node.
     pub process: u64,
-    /// What is done, as in `read`.
+    /// The operation's name, such as `read`.
     pub f: String,
-    /// What it is done to, if the client said so.
+    /// The key operated on, if the client recorded one.
     pub key: Option<String>,
-    /// What the client gave, as JSON in at most 200 bytes.
+    /// The argument as JSON, truncated to 200 bytes.
     pub argument: String,
-    /// What the client got, as JSON in at most 200 bytes; nothing if it was not told that it was done.
+    /// The result as JSON, truncated to 200 bytes; null unless the operation succeeded.
     pub result: Option<String>,
-    /// When it began, in nanoseconds of world time.
+    /// The invocation time, in nanoseconds of virtual time.
     pub invoked_ns: u64,
-    /// When it ended; nothing if it is not known whether it was done.
+    /// The completion time; null if the outcome is unknown.
     pub returned_ns: Option<u64>,
 }

@@ -1,6 +1,8 @@
-//! The words of a verdict: what a run found, as data, and the texts, times and sizes that it is made of.
+//! The data model of results: verdicts, findings, events and statistics, plus helpers that format
+//! text and durations.
 //!
-//! Properties make these, and reports write them.
+//! This is all that the two halves of the crate share. Checkers produce these types, and report
+//! writers render them.
 
 pub mod event;
 pub mod finding;

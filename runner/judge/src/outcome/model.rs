@@ -1,7 +1,7 @@
-//! The one model of a report: what ran, what was judged, and what was found.
+//! The report model that every output format renders: run metadata, property results and findings.
 //!
-//! Times are integers of nanoseconds, hashes are lower-case hexadecimal text, and seeds are decimal
-//! text, because a 64-bit seed does not survive a JSON reader that has only doubles.
+//! Times are integer nanoseconds and hashes are lowercase hexadecimal. Seeds are decimal strings,
+//! because a JSON reader that only has doubles would round a 64-bit number.
 
 use std::collections::BTreeMap;
 
@@ -12,29 +12,29 @@ use super::finding::Finding;
 use super::history::HistoryExcerpt;
 pub use super::summary::{ExplorationSummary, NetworkSummary, NodeSummary, ReportAttachment};
 
-/// The version of the shape of `report.json`. It grows when a field changes its meaning or goes;
-/// a new optional field does not change it.
+/// The schema version of `report.json`. It increases when a field is removed or changes its
+/// meaning, but not when an optional field is added.
 pub const SCHEMA_VERSION: u32 = 1;
 
-/// Everything that one invocation of chaosrun reports: one or more scenarios.
+/// The results of one chaosrun invocation, with one report per run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Document")]
 pub struct ReportDocument {
-    /// The version of this document's shape.
+    /// The schema version of this document.
     pub schema_version: u32,
-    /// The version of chaosrun that wrote it.
+    /// The version of chaosrun that wrote the document.
     pub chaosrun_version: String,
-    /// The verdict over all scenarios.
+    /// The worst verdict of all runs.
     pub verdict: Verdict,
-    /// How many properties of all scenarios got which verdict.
+    /// Property counts by verdict, summed over all runs.
     pub totals: VerdictTotals,
-    /// The reports, in the order in which the scenarios were given.
+    /// One report per run, in the order in which the scenarios were given.
     pub reports: Vec<RunReport>,
 }
 
 impl ReportDocument {
-    /// Joins reports into one document and sums them up.
+    /// Combines reports into a document, and computes its totals and verdict.
     pub fn new(chaosrun_version: impl Into<String>, reports: Vec<RunReport>) -> Self {
         let mut totals = VerdictTotals::default();
         for report in &reports {
@@ -49,10 +49,10 @@ impl ReportDocument {
         }
     }
 
-    /// Says how the process has to end.
+    /// The exit status that this result calls for.
     ///
-    /// Nondeterminism comes before everything else, because it puts the other verdicts in doubt; a
-    /// failed property comes before an error, because it is certain.
+    /// Nondeterminism takes precedence, because it puts all other verdicts in doubt. A failed
+    /// property takes precedence over an error, because the failure is certain.
     pub fn exit_status(&self) -> ReportExitStatus {
         let any = |test: &dyn Fn(&RunReport) -> bool| self.reports.iter().any(test);
         if any(&RunReport::is_nondeterministic) {
@@ -70,9 +70,10 @@ impl ReportDocument {
         }
     }
 
-    /// A name for each report that no other report of this document has, in order.
+    /// A unique display name for each report, in order.
     ///
-    /// It is the scenario's name, with the variant and the seed where they tell two reports apart.
+    /// The name is the scenario's name and variant, with the seed appended if several reports share
+    /// them.
     pub fn unique_names(&self) -> Vec<String> {
         let plain: Vec<String> = self.reports.iter().map(RunReport::title).collect();
         let with_seed = plain.iter().zip(&self.reports).map(|(name, report)| {
@@ -87,7 +88,7 @@ impl ReportDocument {
     }
 }
 
-/// Makes names unique by numbering the second and later uses of each.
+/// Makes names unique by appending ` #2`, ` #3` and so on to repeats.
 pub(crate) fn deduplicate_names(names: impl Iterator<Item = String>) -> Vec<String> {
     let mut uses: BTreeMap<String, u32> = BTreeMap::new();
     let mut unique: Vec<String> = Vec::new();
@@ -106,16 +107,16 @@ pub(crate) fn deduplicate_names(names: impl Iterator<Item = String>) -> Vec<Stri
     unique
 }
 
-/// How a process ends; the command line turns it into an exit code.
+/// The overall result of an invocation, which the CLI maps to an exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReportExitStatus {
-    /// All properties hold: exit code 0.
+    /// All properties passed: exit code 0.
     Passed,
     /// A property failed: exit code 1.
     PropertyFailed,
-    /// Something could not be decided, or nothing was judged: exit code 5.
+    /// A property was inconclusive, or none was checked: exit code 5.
     Inconclusive,
-    /// Two runs with the same inputs differed: exit code 6.
+    /// Two runs with the same inputs diverged: exit code 6.
     Nondeterminism,
     /// This host cannot run the plan: exit code 69.
     HostCannot,
@@ -123,43 +124,44 @@ pub enum ReportExitStatus {
     Internal,
 }
 
-/// What running one scenario with one seed found.
+/// The result of running one scenario with one seed.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Report")]
 pub struct RunReport {
-    /// The worst of the properties' verdicts; inconclusive if there are none, or after an error.
+    /// The worst verdict of any property. It is inconclusive if there are no properties, or if all
+    /// passed but an error occurred.
     pub verdict: Verdict,
-    /// How many properties got which verdict.
+    /// Property counts by verdict.
     pub totals: VerdictTotals,
-    /// What ran.
+    /// The run's inputs and totals.
     pub run: RunInfo,
-    /// What was judged: the scenario's properties first, then the built-in ones.
+    /// The checked properties: the scenario's first, then the built-in ones.
     pub properties: Vec<PropertyResult>,
-    /// What was declared and not judged.
+    /// Properties that were declared but not checked.
     pub skipped: Vec<SkippedProperty>,
-    /// The failures, each with the way to reproduce it.
+    /// The failures, each with a command that reproduces it.
     pub findings: Vec<Finding>,
-    /// What kept chaosrun from doing its work.
+    /// Errors that prevented chaosrun from completing the run.
     pub errors: Vec<ToolError>,
-    /// What a reader has to know besides: what guests did of which nobody said that it is wrong, and
-    /// what is not kept because there was too much of it.
+    /// Remarks that do not affect the verdict, such as unusual guest behavior that no property
+    /// covers, or output dropped at a size limit.
     #[serde(default)]
     pub notes: Vec<String>,
-    /// What each node did.
+    /// Statistics per node.
     pub nodes: Vec<NodeSummary>,
-    /// What each network carried.
+    /// Statistics per network.
     pub networks: Vec<NetworkSummary>,
-    /// How many faults of each kind were injected.
+    /// The number of injected faults, by kind.
     pub faults_injected: BTreeMap<String, u64>,
-    /// How much was explored, if the scenario asked for exploration.
+    /// Search statistics, if the run was part of a search.
     pub exploration: Option<ExplorationSummary>,
-    /// The files that belong to this report.
+    /// Files that accompany this report, such as console logs.
     pub attachments: Vec<ReportAttachment>,
 }
 
 impl RunReport {
-    /// Starts an empty report; fill the lists and then call [`RunReport::finish`].
+    /// Creates an empty report. Fill in its lists, then call [`Self::finish`].
     pub fn new(run: RunInfo) -> Self {
         Self {
             verdict: Verdict::Inconclusive,
@@ -178,15 +180,15 @@ impl RunReport {
         }
     }
 
-    /// Computes the totals and the verdict, and lists as skipped each built-in property about which
-    /// the run said nothing.
+    /// Computes the totals and the verdict. Built-in properties that have no result are listed as
+    /// skipped.
     #[must_use]
     pub fn finish(mut self) -> Self {
         for kind in PropertyKind::BUILT_IN {
             let checked = self.properties.iter().any(|property| property.kind == kind);
             let name = kind.name();
             if !checked && !self.skipped.iter().any(|skipped| skipped.name == name) {
-                let reason = "this run did not check it".to_owned();
+                let reason = "not checked in this run".to_owned();
                 self.skipped.push(SkippedProperty {
                     name: name.to_owned(),
                     kind,
@@ -194,7 +196,8 @@ impl RunReport {
                 });
             }
         }
-        // A stable sort: the scenario's order stays, and the built-in properties come last.
+        // The sort is stable: it keeps the scenario's order and moves built-in properties to the
+        // end.
         self.properties
             .sort_by_key(|property| property.origin == PropertyOrigin::BuiltIn);
         self.totals = VerdictTotals::default();
@@ -221,7 +224,7 @@ impl RunReport {
         }
     }
 
-    /// The first finding about a property.
+    /// The first finding for `property`, if any.
     pub fn finding_of(&self, property: &PropertyResult) -> Option<&Finding> {
         self.findings
             .iter()
@@ -240,27 +243,27 @@ impl RunReport {
     }
 }
 
-/// What was decided about a property. "Could not decide" is never a pass.
+/// The result of checking a property. A check that cannot decide is inconclusive, never a pass.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// It held wherever it was looked at, and it was looked at.
+    /// The property was checked and held.
     Pass,
-    /// It could not be decided.
+    /// There was not enough evidence to decide.
     Inconclusive,
-    /// It was violated.
+    /// The property was violated.
     Fail,
 }
 
 impl Verdict {
-    /// The worst of several verdicts; inconclusive if there is none, because nothing was shown.
+    /// The worst of `verdicts`, or inconclusive if there are none.
     pub fn worst(verdicts: impl Iterator<Item = Self>) -> Self {
         verdicts.max().unwrap_or(Self::Inconclusive)
     }
 
-    /// The word for it, as in JSON.
+    /// The verdict's name in JSON.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Pass => "pass",
@@ -270,25 +273,25 @@ impl Verdict {
     }
 }
 
-/// How many properties got which verdict.
+/// Property counts by verdict.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Totals")]
 pub struct VerdictTotals {
-    /// Properties that hold.
+    /// Properties that held.
     pub passed: u64,
     /// Properties that were violated.
     pub failed: u64,
-    /// Properties that could not be decided.
+    /// Properties with too little evidence to decide.
     pub inconclusive: u64,
-    /// Properties that were not judged.
+    /// Properties that were not checked.
     pub skipped: u64,
-    /// Errors of the tool or its host.
+    /// Errors of chaosrun or its host.
     pub errors: u64,
 }
 
 impl VerdictTotals {
-    /// How many properties were judged.
+    /// The number of properties that received a verdict.
     pub const fn checked(&self) -> u64 {
         self.passed
             .saturating_add(self.failed)
@@ -312,93 +315,94 @@ impl VerdictTotals {
     }
 }
 
-/// What ran. Everything but [`RunInfo::wall`] is the same in each run of one plan and seed.
+/// The inputs and totals of a run. For a given plan and seed, only `wall` varies between
+/// executions.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RunInfo {
     /// The scenario's name.
     pub scenario: String,
-    /// The variant of the scenario's matrix.
+    /// The matrix variant, if the scenario has a matrix.
     pub variant: Option<String>,
-    /// What the scenario says about itself.
+    /// The scenario's `description`.
     pub description: Option<String>,
-    /// The scenario's file, as it was given, with `/` between its parts.
+    /// The scenario's path as given, with `/` as the separator.
     pub scenario_file: String,
-    /// The blake3 hash of the scenario's text.
+    /// The BLAKE3 hash of the scenario's text.
     pub scenario_hash: String,
-    /// The plan's hash, which is its name.
+    /// The hash that identifies the plan.
     pub plan_hash: String,
-    /// The seed, a 64-bit number in decimal.
+    /// The seed, as a decimal 64-bit number.
     pub seed: String,
     /// The engine that executed the nodes: `exact`, `kvm`, or `exact and kvm`.
     pub engine: String,
-    /// What the engine could not keep from the guests on this host, so that the run depends on more than
-    /// its inputs. Empty on the exact engine.
+    /// Sources of nondeterminism that the engine could not hide from the guests on this host.
+    /// Always empty for the exact engine.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub caveats: Vec<String>,
-    /// The blake3 hashes of the kernels, guests and disks, by name.
+    /// The BLAKE3 hashes of the kernels, guests and disks, by name.
     #[serde(default)]
     pub artifacts: BTreeMap<String, String>,
     /// Deprecated copy of `artifacts`, under the name that the first release used.
     #[serde(default, rename = "artefacts")]
     pub legacy_artifacts: BTreeMap<String, String>,
-    /// How many timelines were run.
+    /// The number of timelines (runs or search branches) executed.
     pub timelines: u64,
-    /// The virtual time of all timelines together, in nanoseconds.
+    /// The total virtual time of all timelines, in nanoseconds.
     pub virtual_time_ns: u64,
-    /// The instructions that all nodes retired in all timelines.
+    /// The total instructions retired by all nodes in all timelines.
     pub instructions: u64,
     /// The last link of the state-hash chain, if one was taken.
     pub state_hash: Option<String>,
-    /// When it ran and how long it took, on the host's clock.
+    /// The start and duration of the run in host time.
     pub wall: HostTiming,
-    /// The command that runs this again.
+    /// A shell command that repeats the run.
     pub command: String,
 }
 
-/// Host time; the only part of a report that differs between two runs of the same inputs.
+/// Host timing: the only part of a report that differs between runs with the same inputs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "WallClock")]
 pub struct HostTiming {
-    /// The start, in milliseconds since 1970-01-01 UTC; 0 if it is not known.
+    /// The start, in milliseconds since the Unix epoch; 0 if unknown.
     pub started_unix_ms: u64,
     /// The duration in nanoseconds.
     pub duration_ns: u64,
 }
 
-/// One judged property.
+/// The result of one checked property.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Property")]
 pub struct PropertyResult {
-    /// Its name, the same in every run.
+    /// The property's name, which identifies it across runs.
     pub name: String,
-    /// What it asks for.
+    /// The kind of check.
     pub kind: PropertyKind,
-    /// Who declared it.
+    /// The source of the declaration.
     pub origin: PropertyOrigin,
-    /// What was decided.
+    /// Pass, fail or inconclusive.
     pub verdict: Verdict,
-    /// Why it was decided so, in one line that can be understood alone.
+    /// A self-contained one-line explanation of the verdict.
     pub reason: String,
-    /// Where the scenario declares it.
+    /// The declaration's location in the scenario.
     pub declared_at: Option<FileLocation>,
-    /// Where the guest's source declares it.
+    /// The assertion's location in the guest's source.
     pub guest_location: Option<FileLocation>,
-    /// When it was decided: the first violation, or what made it hold.
+    /// The time and node of the first violation, or of the observation that satisfied the property.
     pub moment: Option<TimelinePoint>,
-    /// What was seen at that moment.
+    /// The observations that support the verdict.
     pub evidence: Vec<Evidence>,
-    /// How often it was looked at.
+    /// The number of true and false evaluations.
     pub counts: EvaluationCounts,
-    /// How much evidence was checked, as in `1,204 operations on 8 keys`. Empty if that is not known.
+    /// The amount of evidence checked, such as `1,204 operations on 8 keys`. Empty if unknown.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub checked: String,
 }
 
 impl PropertyResult {
-    /// Starts a property with nothing known but its verdict.
+    /// Creates a result with a verdict and no reason, location or evidence.
     pub fn new(name: impl Into<String>, kind: PropertyKind, verdict: Verdict) -> Self {
         let origin = if PropertyKind::BUILT_IN.contains(&kind) {
             PropertyOrigin::BuiltIn
@@ -421,45 +425,45 @@ impl PropertyResult {
     }
 }
 
-/// What a property asks for.
+/// The kind of check that a property performs.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum PropertyKind {
-    /// True at each evaluation.
+    /// A condition is true at every evaluation.
     Always,
-    /// True at each evaluation, of which there may be none.
+    /// A condition is true at every evaluation, and may never be evaluated.
     AlwaysOrUnreachable,
-    /// True at one evaluation at least.
+    /// A condition is true at least once.
     Sometimes,
-    /// Reached at least once.
+    /// An assertion is reached at least once.
     Reachable,
-    /// Never reached.
+    /// An assertion is never reached.
     Unreachable,
-    /// Never seen, as a console pattern.
+    /// A console pattern never appears, or an assertion is never reached.
     Never,
-    /// Seen or true within a time.
+    /// A console pattern appears, or an assertion is true, before a deadline.
     Eventually,
-    /// A process or node ended as it should.
+    /// Programs exit with an expected code.
     ExitCode,
-    /// The system makes progress again after the faults.
+    /// A published value increases before a deadline.
     Liveness,
-    /// All nodes end with the same value.
+    /// All nodes agree on a value before a deadline.
     Convergence,
-    /// At most one holder at a time.
+    /// At most one node holds a value at a time.
     Uniqueness,
-    /// A value never goes back.
+    /// A published value never decreases.
     Monotonicity,
-    /// The history is linearizable.
+    /// A history is linearizable.
     Linearizable,
-    /// The history of appends is consistent.
+    /// A history of list-append transactions meets a consistency level.
     AppendList,
-    /// Built in: no node's kernel or process panicked.
+    /// Built in: no kernel or program panicked.
     NoPanic,
-    /// Built in: no node stopped making progress.
+    /// Built in: no node hung.
     NoHang,
-    /// Built in: the same inputs gave the same state hashes.
+    /// Built in: a second run with the same inputs produced the same state hashes.
     ReplayIsIdentical,
 }
 
@@ -467,7 +471,7 @@ impl PropertyKind {
     /// The properties that every run has.
     pub const BUILT_IN: [Self; 3] = [Self::NoPanic, Self::NoHang, Self::ReplayIsIdentical];
 
-    /// The name of the kind, as in JSON; also the name of a built-in property.
+    /// The kind's name in JSON. Built-in properties also use it as their name.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Always => "always",
@@ -491,47 +495,47 @@ impl PropertyKind {
     }
 }
 
-/// Who declared a property.
+/// The source of a property's declaration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "Origin")]
 pub enum PropertyOrigin {
-    /// The scenario's `properties`.
+    /// The scenario's `properties` block.
     Scenario,
-    /// An assertion in the guest's source.
+    /// An SDK assertion in a guest's source.
     Sdk,
-    /// chaosrun itself.
+    /// A check that is built into chaosrun.
     BuiltIn,
 }
 
-/// A property that was declared and not judged.
+/// A property that was declared but not checked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SkippedProperty {
-    /// Its name.
+    /// The property's name.
     pub name: String,
-    /// What it asks for.
+    /// The kind of check.
     pub kind: PropertyKind,
-    /// Why it was not judged.
+    /// The reason for skipping the property.
     pub reason: String,
 }
 
-/// A place in a text file. Lines and columns start at 1; a column counts characters.
+/// A location in a text file. Lines and columns start at 1, and columns count characters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FileLocation {
-    /// The file, with `/` between its parts.
+    /// The path, with `/` as the separator.
     pub file: String,
-    /// The line.
+    /// The line number.
     pub line: u32,
-    /// The column, if it is known.
+    /// The column, if known.
     pub column: Option<u32>,
-    /// The function around it, if it is known.
+    /// The enclosing function, if known.
     pub function: Option<String>,
 }
 
 impl FileLocation {
-    /// A line of a file.
+    /// Creates a location with only a file and a line.
     pub fn new(file: impl Into<String>, line: u32) -> Self {
         Self {
             file: file.into(),
@@ -548,19 +552,19 @@ impl std::fmt::Display for FileLocation {
     }
 }
 
-/// A moment of a timeline.
+/// A point in virtual time, optionally on one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Moment")]
 pub struct TimelinePoint {
     /// Virtual time in nanoseconds.
     pub vtime_ns: u64,
-    /// The node it is about, unless it is about the whole world.
+    /// The node; null for a cluster-wide event.
     pub node: Option<String>,
 }
 
 impl TimelinePoint {
-    /// A moment of a node.
+    /// A time on `node`.
     pub fn on(node: impl Into<String>, vtime_ns: u64) -> Self {
         Self {
             vtime_ns,
@@ -568,7 +572,7 @@ impl TimelinePoint {
         }
     }
 
-    /// A moment of the world.
+    /// A time that is not tied to a node.
     pub const fn at(vtime_ns: u64) -> Self {
         Self {
             vtime_ns,
@@ -577,21 +581,21 @@ impl TimelinePoint {
     }
 }
 
-/// Something that was seen, with a word for what it is.
+/// A labeled piece of evidence for a verdict.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Evidence {
-    /// What it is, as in `expected`, `details`, `console`.
+    /// A short heading, such as `expected`, `details` or `console`.
     pub label: String,
-    /// What was seen; several lines are fine.
+    /// The evidence, which may span several lines.
     pub text: String,
-    /// The part of a history that the text shows, where it shows one that no order explains.
+    /// The structured form of `text`, if the evidence is a linearizability counterexample.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub part: Option<HistoryExcerpt>,
 }
 
 impl Evidence {
-    /// Evidence under a label.
+    /// Creates plain-text evidence.
     pub fn new(label: impl Into<String>, text: impl Into<String>) -> Self {
         Self {
             label: label.into(),
@@ -601,47 +605,48 @@ impl Evidence {
     }
 }
 
-/// How often a property was looked at. SDKs report only some evaluations of an assertion, so for
+/// Evaluation counts of a property. SDKs report only some evaluations of an assertion, so for
 /// assertions these are lower bounds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Counts")]
 pub struct EvaluationCounts {
-    /// Evaluations that held.
+    /// Evaluations that were true.
     pub passed: u64,
-    /// Evaluations that did not hold.
+    /// Evaluations that were false.
     pub failed: u64,
 }
 
 impl EvaluationCounts {
-    /// All evaluations.
+    /// The total number of evaluations.
     pub const fn evaluated(&self) -> u64 {
         self.passed.saturating_add(self.failed)
     }
 }
 
-/// Something that kept chaosrun from doing its work; never the fault of the system under test.
+/// An error that prevented chaosrun from completing a run. It never indicates a bug in the system
+/// under test.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ToolError {
-    /// Whose fault it is.
+    /// The origin of the error.
     pub cause: ErrorCause,
-    /// The stable code, as in `chaosrun::host::no_memory`.
+    /// The stable diagnostic code, such as `chaosrun::host::no_memory`.
     pub code: String,
-    /// What happened.
+    /// The error message.
     pub message: String,
-    /// What to do.
+    /// A suggested fix.
     pub help: Option<String>,
 }
 
-/// Whose fault an error is.
+/// The origin of an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ErrorCause {
-    /// The host lacks what the plan needs.
+    /// The host lacks a resource or feature that the plan needs.
     Host,
-    /// The run was stopped before its end, by Ctrl-C or by a limit.
+    /// Ctrl-C or a limit stopped the run early.
     Interrupted,
-    /// A defect or a limit of chaosrun.
+    /// A bug or limitation in chaosrun.
     Internal,
 }

@@ -1,4 +1,4 @@
-//! Sample reports for tests: one document that has every verdict and every kind of trouble.
+//! Sample reports for tests, covering every verdict, a host error and hostile text.
 
 use std::collections::BTreeMap;
 
@@ -17,13 +17,13 @@ use super::model::{
 
 const SECOND: u64 = 1_000_000_000;
 
-/// A document with a failed, a passed, an undecided and a broken scenario.
+/// A document with a passing, a failing and an inconclusive run, and one with a host error.
 pub fn every_verdict() -> ReportDocument {
     let reports = vec![passing(), failing(), inconclusive(), host_error()];
     ReportDocument::new("0.1.0", reports)
 }
 
-/// A document of one report.
+/// Wraps one report in a document.
 pub fn of(report: RunReport) -> ReportDocument {
     ReportDocument::new("0.1.0", vec![report])
 }
@@ -69,9 +69,9 @@ fn built_ins(report: &mut RunReport, verdict: Verdict) {
     for kind in PropertyKind::BUILT_IN {
         let mut property = PropertyResult::new(kind.name(), kind, verdict);
         property.reason = match kind {
-            PropertyKind::NoPanic => "no console shows a panic",
-            PropertyKind::NoHang => "every node kept making progress",
-            _ => "2 runs gave the same 31 state hashes",
+            PropertyKind::NoPanic => "no kernel or program panicked",
+            PropertyKind::NoHang => "no node hung",
+            _ => "2 runs produced the same 31 state hashes",
         }
         .to_owned();
         property.counts = EvaluationCounts {
@@ -82,7 +82,7 @@ fn built_ins(report: &mut RunReport, verdict: Verdict) {
     }
 }
 
-/// A scenario whose properties all hold.
+/// A run in which all properties pass.
 pub fn passing() -> RunReport {
     let mut report = RunReport::new(run("boot"));
     let mut shell =
@@ -100,7 +100,7 @@ pub fn passing() -> RunReport {
     report.finish()
 }
 
-/// A scenario with one violated property, its finding, and one undecided property.
+/// A run with one violated property, its finding, and one inconclusive property.
 pub fn failing() -> RunReport {
     let mut info = run("raft");
     info.timelines = 200;
@@ -126,7 +126,7 @@ pub fn failing() -> RunReport {
         PropertyKind::Linearizable,
         Verdict::Inconclusive,
     );
-    kv.reason = "the search was stopped after 60 s with 1,024 operations left".to_owned();
+    kv.reason = "the linearizability search reached its limit of 20000000 steps".to_owned();
     kv.declared_at = Some(FileLocation::new("scenarios/raft.kdl", 27));
     let mut elected =
         PropertyResult::new("leader elected", PropertyKind::Eventually, Verdict::Pass);
@@ -141,7 +141,7 @@ pub fn failing() -> RunReport {
     report.skipped.push(SkippedProperty {
         name: "log matching".to_owned(),
         kind: PropertyKind::Always,
-        reason: "the filter left it out".to_owned(),
+        reason: "excluded by the filter".to_owned(),
     });
     report.findings.push(split_brain());
     report.nodes = ["n1", "n2", "n3"].map(node).into();
@@ -223,7 +223,7 @@ fn split_brain() -> Finding {
     }
 }
 
-/// One event of every kind, as they might come before a split brain.
+/// The events leading up to a split brain, covering most event kinds.
 pub fn events() -> Vec<RunEvent> {
     let console = |line: &str| RunEventKind::Console {
         line: line.to_owned(),
@@ -315,7 +315,7 @@ fn assertion() -> AssertionRecord {
     }
 }
 
-/// A scenario that could not be decided, and whose built-in properties were not checked.
+/// An inconclusive run whose built-in properties were not checked.
 pub fn inconclusive() -> RunReport {
     let mut report = RunReport::new(run("queue"));
     let mut drained = PropertyResult::new(
@@ -323,13 +323,13 @@ pub fn inconclusive() -> RunReport {
         PropertyKind::Liveness,
         Verdict::Inconclusive,
     );
-    drained.reason = "the run ended before the quiet period did".to_owned();
+    drained.reason = "the run ended before the quiet period was over".to_owned();
     report.properties.push(drained);
     report.nodes.push(node("broker"));
     report.finish()
 }
 
-/// A scenario that this host can't run.
+/// A scenario that the host cannot run.
 pub fn host_error() -> RunReport {
     let mut info = run("kcov");
     info.timelines = 0;
@@ -338,14 +338,14 @@ pub fn host_error() -> RunReport {
     report.errors.push(ToolError {
         cause: ErrorCause::Host,
         code: "chaosrun::host::no_kvm".to_owned(),
-        message: "the plan asks for the engine `kvm`, and /dev/kvm can't be opened".to_owned(),
-        help: Some("write engine=\"exact\", or add your user to the group `kvm`".to_owned()),
+        message: "the plan requires the `kvm` engine, but /dev/kvm cannot be opened".to_owned(),
+        help: Some("use engine=\"exact\", or add your user to the `kvm` group".to_owned()),
     });
     report.finish()
 }
 
-/// A report in which every text is hostile: controls, escapes, markup, workflow commands, bidi
-/// overrides, characters that XML forbids, and lines and blocks of great length.
+/// A report with hostile text in every field: control characters, escape sequences, markup,
+/// workflow commands, bidi overrides, characters that XML forbids, and very long lines and blocks.
 pub fn hostile() -> RunReport {
     let nasty = "a]]>&<b>\"'\u{1b}[31mred\u{1b}]0;t\u{7}\u{0}\u{8}\u{202e}\u{fffe}\r\n\
         ::error::x\n```\n| @you `c` %0A";

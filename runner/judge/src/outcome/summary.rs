@@ -1,54 +1,54 @@
-//! Numbers about nodes, networks and the search, and the files beside a report.
+//! Report statistics for nodes, networks and searches, and the list of attached files.
 
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What one node did, over all timelines.
+/// Statistics of one node, summed over all timelines.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NodeSummary {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// How many virtual CPUs it has.
+    /// The number of vCPUs.
     pub vcpus: u32,
-    /// Its memory in bytes.
+    /// The RAM size in bytes.
     pub memory_bytes: u64,
-    /// The instructions it retired.
+    /// Instructions retired.
     pub instructions: u64,
-    /// How often it was started.
+    /// The number of boots.
     pub boots: u64,
-    /// How often it was killed or lost power.
+    /// The number of kills and power losses.
     pub crashes: u64,
-    /// Lines on its console.
+    /// Console lines printed.
     pub console_lines: u64,
-    /// Bytes read from its disks.
+    /// Bytes read from the node's disks.
     pub disk_read_bytes: u64,
-    /// Bytes written to its disks.
+    /// Bytes written to the node's disks.
     pub disk_written_bytes: u64,
-    /// How it ended, as in `running` or `exited with code 1`.
+    /// The node's state at the end of the run, such as `running` or `exited with code 1`.
     pub end_state: String,
 }
 
-/// What one network carried, over all timelines.
+/// Traffic counters of one network, summed over all timelines.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NetworkSummary {
-    /// Its name.
+    /// The network's name.
     pub name: String,
-    /// Frames that were sent.
+    /// Frames sent.
     pub frames_sent: u64,
-    /// Frames that arrived.
+    /// Frames delivered.
     pub frames_delivered: u64,
-    /// Frames lost to loss, full queues or partitions.
+    /// Frames dropped by packet loss, full queues or partitions.
     pub frames_dropped: u64,
-    /// Bytes that arrived.
+    /// Bytes delivered.
     pub bytes_delivered: u64,
 }
 
 impl NetworkSummary {
-    /// What was carried since `before`, which is of the same network.
+    /// The traffic since `before`, an earlier summary of the same network.
     #[must_use]
     pub fn since(&self, before: &Self) -> Self {
         Self {
@@ -62,7 +62,7 @@ impl NetworkSummary {
         }
     }
 
-    /// Adds what was carried elsewhere.
+    /// Adds the counters of `other`.
     pub fn add(&mut self, other: &Self) {
         self.frames_sent += other.frames_sent;
         self.frames_delivered += other.frames_delivered;
@@ -71,98 +71,98 @@ impl NetworkSummary {
     }
 }
 
-/// How much was explored.
+/// Statistics of a search.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Exploration")]
 pub struct ExplorationSummary {
-    /// The mode, as in `hybrid`.
+    /// The search mode, such as `hybrid`.
     pub mode: String,
     /// The seed of the search.
     pub seed: String,
-    /// Branches that were run.
+    /// The number of branches executed.
     pub branches: u64,
-    /// Moments that were worth going on from.
+    /// The number of snapshots added to the corpus as starting points for branches.
     pub checkpoints: u64,
-    /// States of the guests that were told apart.
+    /// The number of distinct guest states (cells) reached.
     pub cells: u64,
-    /// Ways of branches in programs that were executed, if that was looked at: each counts twice, taken and
-    /// not.
+    /// The number of coverage edges hit in guest programs, if coverage was on. A conditional branch
+    /// has two edges: taken and not taken.
     pub coverage: u64,
-    /// The virtual time of all branches together, in nanoseconds.
+    /// The total virtual time of all branches, in nanoseconds.
     pub virtual_time_ns: u64,
-    /// The instructions of all branches together.
+    /// The total instructions of all branches.
     pub instructions: u64,
-    /// How likely another branch is to show a new state, in thousandths.
+    /// The estimated probability that one more branch reaches a new state, in thousandths.
     pub news_per_mille: u64,
-    /// The published values that were to go as far as possible.
+    /// The published values that the search tried to maximize or minimize.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub goals: Vec<GoalSummary>,
-    /// What networks carried in all branches together.
+    /// Network traffic, summed over all branches.
     #[serde(default)]
     pub networks: Vec<NetworkSummary>,
-    /// What each kind of change was good for.
+    /// Results per mutation strategy.
     pub arms: BTreeMap<String, StrategySummary>,
-    /// What each round brought, in order.
+    /// Results per round, in order.
     pub rounds: Vec<RoundSummary>,
-    /// The first moments that were worth going on from, in the order in which they were reached. The first
-    /// one is when all nodes were ready.
+    /// The first snapshots of the search tree, in order of creation. The first is the root, taken
+    /// when all nodes were ready.
     #[serde(default)]
     pub moments: Vec<SnapshotSummary>,
-    /// Where properties were violated first.
+    /// The first violation of each failed property.
     #[serde(default)]
     pub violations: Vec<ViolationSummary>,
-    /// Why it ended, as a clause.
+    /// The reason why the search stopped, as a clause.
     pub ended: String,
 }
 
-/// A published value that a search drove up or down.
+/// A published value that a search tried to maximize or minimize.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct GoalSummary {
-    /// `highest` or `lowest`, and the value's name.
+    /// `highest` or `lowest`, followed by the value's name.
     pub goal: String,
-    /// The furthest that any node showed at the end of a branch. None if none did.
+    /// The best value on any node at the end of a branch; null if no node published it.
     pub value: Option<i64>,
 }
 
-/// What a kind of change was good for.
+/// The results of one mutation strategy.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "ArmSummary")]
 pub struct StrategySummary {
-    /// Branches that it made.
+    /// Branches that used the strategy.
     pub branches: u64,
-    /// Their instructions.
+    /// Instructions executed by those branches.
     pub instructions: u64,
-    /// States of the guests and outcomes of assertions that it showed first.
+    /// New guest states and assertion outcomes that those branches discovered.
     pub new: u64,
-    /// Branches of it that violated a property.
+    /// The number of those branches that violated a property.
     pub failed: u64,
 }
 
-/// What a round of a search brought.
+/// The results of one search round.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RoundSummary {
-    /// States of the guests that were told apart after it.
+    /// Distinct guest states reached by the end of the round.
     pub cells: u64,
-    /// Ways of branches in programs that were executed up to its end.
+    /// Coverage edges hit by the end of the round.
     pub coverage: u64,
-    /// States and outcomes of assertions that it showed first.
+    /// New guest states and assertion outcomes discovered in the round.
     pub new: u64,
-    /// Branches of it that violated a property.
+    /// Branches in the round that violated a property.
     pub failed: u64,
 }
 
-/// A moment that a search went on from.
+/// A snapshot in the search tree.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "MomentSummary")]
 pub struct SnapshotSummary {
-    /// The number of the moment from which it was reached, from zero; the first one's is its own.
+    /// The zero-based index of the parent snapshot. The root is its own parent.
     pub from: u64,
-    /// When it was, in nanoseconds of virtual time since power-on.
+    /// The snapshot's virtual time, in nanoseconds since power-on.
     pub at_ns: u64,
 }
 
@@ -170,23 +170,23 @@ pub struct SnapshotSummary {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ViolationSummary {
-    /// The property.
+    /// The property's name.
     pub property: String,
-    /// The number of the moment from which the branch went on.
+    /// The index of the snapshot that the failing branch started from.
     pub from: u64,
-    /// When it was violated, in nanoseconds of virtual time since power-on.
+    /// The virtual time of the violation, in nanoseconds since power-on.
     pub at_ns: u64,
 }
 
-/// A file that belongs to a report.
+/// A file that accompanies a report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Attachment")]
 pub struct ReportAttachment {
-    /// What it is, as in `console of n1`.
+    /// A description, such as `console of n1`.
     pub name: String,
-    /// Where it is: relative to the report, or absolute.
+    /// The path, absolute or relative to the report.
     pub path: String,
-    /// Its media type.
+    /// The media type.
     pub content_type: String,
 }

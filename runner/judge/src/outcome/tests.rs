@@ -1,4 +1,4 @@
-//! How verdicts add up.
+//! Tests of how verdicts combine into totals and exit statuses.
 
 use crate::outcome::model::{
     ErrorCause, PropertyKind, PropertyResult, ReportDocument, ReportExitStatus, ToolError, Verdict,

@@ -1,8 +1,8 @@
-//! Text that came from a guest or a file name, made safe to show.
+//! Sanitizers for untrusted text, such as guest output and file names.
 //!
-//! A guest decides what is on its console and what its assertions say, so that every such string
-//! can hold escape sequences, invalid UTF-8, characters that XML forbids, or a gigabyte on one line.
-//! The functions here bound the length and make each unusual character visible instead of active.
+//! A guest controls its console and its assertion messages, so any such string can contain escape
+//! sequences, invalid UTF-8, characters that XML forbids, or a gigabyte on one line. These
+//! functions bound the length and replace control characters with visible escapes.
 
 mod inert;
 #[cfg(test)]
@@ -10,27 +10,27 @@ pub(crate) mod strategy;
 
 pub use inert::{inert, inert_colored};
 
-/// The longest single line that a report shows, in characters.
+/// Maximum length of a line in a report, in characters.
 pub const MAX_LINE_CHARS: usize = 400;
-/// The longest block of text that a report holds, in bytes.
+/// Maximum size of a text block in a report, in bytes.
 pub const MAX_BLOCK_BYTES: usize = 64 * 1024;
-/// The most lines of one block that a report shows.
+/// Maximum number of lines of a text block in a report.
 pub const MAX_BLOCK_LINES: usize = 400;
 
-/// Turns bytes into text; invalid UTF-8 becomes U+FFFD, and what exceeds `max_bytes` is cut.
+/// Decodes up to `max_bytes` bytes, replacing invalid UTF-8 with U+FFFD and noting any truncation.
 pub fn lossy(bytes: &[u8], max_bytes: usize) -> String {
     let shown = &bytes[..bytes.len().min(max_bytes)];
     let mut text = String::from_utf8_lossy(shown).into_owned();
     if shown.len() < bytes.len() {
-        text.push_str(&format!("… ({} bytes more)", bytes.len() - shown.len()));
+        text.push_str(&format!("… ({} more bytes)", bytes.len() - shown.len()));
     }
     text
 }
 
-/// Makes one safe line of at most `max_chars` characters.
+/// Sanitizes `text` into one line, truncated after `max_chars` characters.
 ///
-/// Terminal escape sequences are removed, line ends become `⏎`, tabs become spaces, and every other
-/// control or direction-changing character is written as `\u{…}`.
+/// Terminal escape sequences are removed, line breaks become `⏎`, tabs become spaces, and every
+/// other control or bidi character is written as `\u{…}`.
 pub fn line(text: &str, max_chars: usize) -> String {
     if text.len() <= max_chars && text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
         return text.to_owned();
@@ -51,18 +51,19 @@ pub fn line(text: &str, max_chars: usize) -> String {
     safe
 }
 
-/// Makes one safe line of the default length.
+/// Calls [`line()`] with [`MAX_LINE_CHARS`].
 pub fn short_line(text: &str) -> String {
     line(text, MAX_LINE_CHARS)
 }
 
-/// Makes a safe block: as [`line`], but line ends stay, and both lines and bytes are bounded.
+/// Sanitizes multi-line text. Like [`line()`], but keeps line breaks and bounds both lines and
+/// bytes.
 pub fn block(text: &str) -> String {
     let mut safe = String::new();
     let mut lines = text.lines();
     for (count, source) in lines.by_ref().enumerate() {
         if count >= MAX_BLOCK_LINES || safe.len() >= MAX_BLOCK_BYTES {
-            safe.push_str("… (the rest is cut)\n");
+            safe.push_str("… (truncated)\n");
             break;
         }
         safe.push_str(&line(source, MAX_LINE_CHARS));
@@ -72,16 +73,18 @@ pub fn block(text: &str) -> String {
     safe
 }
 
-/// Cuts a string to at most `max_bytes` bytes at a character boundary and says how much is missing.
+/// Truncates `text` to `max_bytes` at a character boundary, and appends the number of omitted
+/// bytes.
 pub fn clip(text: &str, max_bytes: usize) -> String {
     if text.len() <= max_bytes {
         return text.to_owned();
     }
     let end = text.floor_char_boundary(max_bytes);
-    format!("{}… ({} bytes more)", &text[..end], text.len() - end)
+    format!("{}… ({} more bytes)", &text[..end], text.len() - end)
 }
 
-/// Cuts a string to at most `max_bytes` bytes at a character boundary, and shows that it was cut.
+/// Truncates `text` in place to `max_bytes` at a character boundary, and appends an ellipsis if it
+/// was longer.
 pub fn cut(text: &mut String, max_bytes: usize) {
     if text.len() > max_bytes {
         text.truncate(text.floor_char_boundary(max_bytes));
@@ -89,7 +92,7 @@ pub fn cut(text: &mut String, max_bytes: usize) {
     }
 }
 
-/// Appends a visible form of `character` and returns how many characters that took.
+/// Appends a visible form of `character` and returns its length in characters.
 fn push_visible(safe: &mut String, character: char) -> usize {
     match character {
         '\n' => safe.push('⏎'),
@@ -105,9 +108,9 @@ fn push_visible(safe: &mut String, character: char) -> usize {
     1
 }
 
-/// Says whether a character acts on a terminal or a reader instead of being seen: controls,
-/// line and paragraph separators, direction overrides, zero-width marks, and the two noncharacters
-/// that XML 1.0 §2.2 forbids.
+/// Whether `character` is invisible or changes how text is displayed: controls, line and paragraph
+/// separators, bidi overrides, zero-width marks, and the two noncharacters that XML 1.0 §2.2
+/// forbids.
 pub fn is_hidden(character: char) -> bool {
     character.is_control()
         || matches!(character,
@@ -115,8 +118,8 @@ pub fn is_hidden(character: char) -> bool {
             | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
 }
 
-/// Removes terminal escape sequences (ECMA-48 §5.4 CSI, and OSC, DCS, SOS, PM, APC strings), and
-/// stops reading after `max_chars` characters of the result.
+/// Removes terminal escape sequences (ECMA-48 §5.4 CSI, and OSC, DCS, SOS, PM and APC strings).
+/// Stops once the result exceeds `max_chars` characters.
 fn without_escapes(text: &str, max_chars: usize) -> String {
     let mut plain = String::new();
     let mut kept = 0;
@@ -144,8 +147,8 @@ fn without_escapes(text: &str, max_chars: usize) -> String {
 
 type PeekableChars<'a> = std::iter::Peekable<std::str::Chars<'a>>;
 
-/// Skips the parameters and the final byte of a control sequence; stops before anything else, so
-/// that an unfinished sequence hides nothing of what follows.
+/// Skips the parameters and final byte of a control sequence. Stops at any other character, so that
+/// an unterminated sequence cannot hide the text after it.
 fn skip_control_sequence(characters: &mut PeekableChars<'_>) {
     while let Some(&next) = characters.peek() {
         if !('\u{20}'..='\u{7e}').contains(&next) {
@@ -158,8 +161,8 @@ fn skip_control_sequence(characters: &mut PeekableChars<'_>) {
     }
 }
 
-/// Skips a control string up to its terminator (BEL or ST), at most 256 characters, so that an
-/// unfinished one cannot swallow a whole console.
+/// Skips a control string up to its terminator (BEL or ST). The limit of 256 characters keeps an
+/// unterminated string from swallowing the rest of the console.
 fn skip_control_string(characters: &mut PeekableChars<'_>) {
     for _ in 0..256 {
         match characters.next() {
@@ -182,10 +185,10 @@ pub fn shell_line<S: AsRef<str>>(arguments: &[S]) -> String {
     quoted.join(" ")
 }
 
-/// Quotes one word for a POSIX shell; a plain word stays as it is.
+/// Quotes one word for a POSIX shell, unless it needs no quoting.
 ///
-/// Hidden characters and the markers of CI systems are written in the `$'…'` form, so that no report has
-/// to escape anything in a command, which would change its arguments.
+/// Hidden characters and CI command markers use the `$'…'` form. Reports then never have to escape
+/// a command, which would change its arguments.
 fn shell_word(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@%+".contains(c);
     if !word.is_empty() && word.chars().all(plain) {
@@ -197,7 +200,7 @@ fn shell_word(word: &str) -> String {
     }
     let mut quoted = String::from("$'");
     for character in word.chars() {
-        // Never `\'`: in a shell without `$'…'`, such as dash, that would end the quotation.
+        // Avoid `\'`: in a shell without `$'…'`, such as dash, it would close the quote.
         if matches!(character, '\'' | '\\' | '[') || is_hidden(character) {
             for byte in character.encode_utf8(&mut [0; 4]).bytes() {
                 quoted.push_str(&format!("\\{byte:03o}"));
@@ -242,12 +245,12 @@ mod tests {
     #[test]
     fn invalid_utf8_is_replaced_and_the_cut_is_counted() {
         assert_eq!(lossy(b"a\xffb", 64), "a\u{fffd}b");
-        assert_eq!(lossy(&[b'a'; 100], 4), "aaaa… (96 bytes more)");
+        assert_eq!(lossy(&[b'a'; 100], 4), "aaaa… (96 more bytes)");
     }
 
     #[test]
     fn a_clip_keeps_whole_characters() {
-        assert_eq!(clip("äöü", 3), "ä… (4 bytes more)");
+        assert_eq!(clip("äöü", 3), "ä… (4 more bytes)");
         assert_eq!(clip("äöü", 6), "äöü");
     }
 

@@ -1,9 +1,9 @@
-//! Durations and dates as text, computed with integers only.
+//! Formatting of durations, timestamps and counts, using only integer arithmetic.
 
 /// Nanoseconds in one second.
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// Writes a duration the way a person says it: `850 ns`, `12 ms`, `4.211 s`, `1 h 40 min`.
+/// Formats a duration in human units: `850 ns`, `12 ms`, `4.211 s`, `1 h 40 min`.
 pub fn human_duration(duration_ns: u64) -> String {
     match duration_ns {
         0 => "0 s".to_owned(),
@@ -26,7 +26,7 @@ fn human_seconds(duration_ns: u64) -> String {
     }
 }
 
-/// Writes `value / unit` with at most three decimals and without trailing zeros.
+/// Formats `value / unit` with at most three decimals and no trailing zeros.
 fn with_fraction(value: u64, unit: u64, name: &str) -> String {
     let thousandths = u128::from(value) * 1_000 / u128::from(unit);
     let (whole, fraction) = (thousandths / 1_000, thousandths % 1_000);
@@ -37,9 +37,9 @@ fn with_fraction(value: u64, unit: u64, name: &str) -> String {
     format!("{whole}.{} {name}", digits.trim_end_matches('0'))
 }
 
-/// Writes a moment in seconds with exactly six decimals, so that moments align in a column.
+/// Formats a timestamp in seconds with exactly six decimals, so that timestamps align in a column.
 ///
-/// The digits below a microsecond are cut, not rounded: a moment never appears later than it was.
+/// The value is truncated, not rounded, so an event never appears later than it occurred.
 pub fn seconds_micros(vtime_ns: u64) -> String {
     format!(
         "{}.{:06}",
@@ -48,12 +48,12 @@ pub fn seconds_micros(vtime_ns: u64) -> String {
     )
 }
 
-/// Writes a moment in seconds with all nine decimals.
+/// Formats a timestamp in seconds with nine decimals.
 pub fn seconds_nanos(vtime_ns: u64) -> String {
     format!("{}.{:09}", vtime_ns / SECOND_NS, vtime_ns % SECOND_NS)
 }
 
-/// Writes a moment in seconds with three decimals, as in `4.211`.
+/// Formats a timestamp in seconds with three decimals, such as `4.211`.
 pub fn seconds_millis(vtime_ns: u64) -> String {
     format!(
         "{}.{:03}",
@@ -62,7 +62,7 @@ pub fn seconds_millis(vtime_ns: u64) -> String {
     )
 }
 
-/// Writes a number with commas between its thousands: `1234567` becomes `1,234,567`.
+/// Formats a number with thousands separators: `1234567` becomes `1,234,567`.
 pub fn thousands(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
@@ -75,7 +75,7 @@ pub fn thousands(number: u64) -> String {
     text
 }
 
-/// Writes a count with its noun, in the plural where English wants it: `1 node`, `3 nodes`.
+/// Formats a count with its singular or plural noun: `1 node`, `3 nodes`.
 pub fn counted(number: u64, singular: &str, plural: &str) -> String {
     format!(
         "{} {}",
@@ -84,10 +84,9 @@ pub fn counted(number: u64, singular: &str, plural: &str) -> String {
     )
 }
 
-/// Writes milliseconds since 1970 as a UTC date of RFC 3339, `2026-03-01T12:00:00.250Z`.
+/// Formats Unix time in milliseconds as an RFC 3339 UTC date, such as `2026-03-01T12:00:00.250Z`.
 ///
-/// The calendar is the proleptic Gregorian one. The years of a 64-bit count that have more than
-/// four digits are written with all their digits.
+/// Uses the proleptic Gregorian calendar. Years after 9999 get more than four digits.
 pub fn rfc3339_utc(unix_ms: u64) -> String {
     let (days, ms_of_day) = (unix_ms / 86_400_000, unix_ms % 86_400_000);
     let (year, month, day) = civil_date(days);
@@ -101,10 +100,10 @@ pub fn rfc3339_utc(unix_ms: u64) -> String {
     )
 }
 
-/// Turns days since 1970-01-01 into year, month and day.
+/// Converts days since 1970-01-01 to year, month and day.
 ///
-/// Years are counted from March inside 400-year eras, so that the leap day is the last of a year
-/// and every era has the same number of days.
+/// The calculation starts years in March and groups them into 400-year eras, so that the leap day
+/// ends a year and all eras have the same length.
 fn civil_date(days_since_1970: u64) -> (u64, u64, u64) {
     let days = days_since_1970 + 719_468;
     let (era, day_of_era) = (days / 146_097, days % 146_097);

@@ -1,8 +1,8 @@
-//! `always`: an SDK assertion holds whenever it is reached, or every line of a console shows a
-//! pattern.
+//! The `always` checker: an SDK assertion is true at every evaluation, or every console line
+//! matches a pattern.
 //!
-//! An assertion that is never reached was never shown to hold. It has to be reached in one of all
-//! runs, as an `always` of the SDK has to, unless the guest's source says that it need not be.
+//! An assertion that is never reached has not been shown to hold. Like the SDK's `always`, it must
+//! be reached in at least one run, unless the guest declares that it may be unreachable.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::outcome::{FindingKind, PropertyKind};
 
 const KIND: PropertyKind = PropertyKind::Always;
 
-/// The checker.
+/// Checks an `always` property.
 #[derive(Debug, Clone)]
 pub struct AlwaysChecker {
     name: String,
@@ -23,13 +23,13 @@ pub struct AlwaysChecker {
     held: u64,
     violated: u64,
     first_violation: Option<EvidenceSample>,
-    /// By node, the long line that may have more pieces: its number, and a piece of it unless one has shown
-    /// the pattern.
+    /// Per node, a long line that may have more chunks: its line number, and a sample chunk as
+    /// evidence if none has matched yet.
     long_lines: BTreeMap<String, (u64, Option<EvidenceSample>)>,
 }
 
 impl AlwaysChecker {
-    /// Judges a subject.
+    /// Creates a checker for an assertion or a console pattern.
     #[must_use]
     pub fn new(name: &str, subject: CheckSubject) -> Self {
         Self {
@@ -51,7 +51,7 @@ impl AlwaysChecker {
         }
     }
 
-    /// Counts a complete line, given as the evidence against it if it lacks the pattern.
+    /// Counts a complete line. `lacking` holds the evidence if the line did not match.
     fn count_line(&mut self, lacking: Option<EvidenceSample>) {
         self.held += u64::from(lacking.is_none());
         if let Some(sample) = lacking {
@@ -59,14 +59,22 @@ impl AlwaysChecker {
         }
     }
 
-    /// Nothing was evaluated.
+    /// The result when the subject was never evaluated.
     fn result_without_evaluations(&self, end: &RunEnd) -> CheckResult {
         let CheckSubject::Assertion(assertion) = &self.subject else {
-            return CheckResult::inconclusive(&self.name, KIND, "the consoles showed no line");
+            return CheckResult::inconclusive(
+                &self.name,
+                KIND,
+                "the selected consoles printed nothing",
+            );
         };
         match (assertion.kind(), end.cut_short()) {
             (Some(AssertionKind::AlwaysOrUnreachable | AssertionKind::Unreachable), _) => {
-                CheckResult::pass(&self.name, KIND, "it was never reached, which is allowed")
+                CheckResult::pass(
+                    &self.name,
+                    KIND,
+                    "the assertion was never reached, which is allowed",
+                )
             }
             (_, Some(why)) => {
                 let reason = format!("{}; {why}", assertion.absence_reason());
@@ -83,7 +91,7 @@ impl AlwaysChecker {
     }
 }
 
-/// Marks what another run may settle.
+/// Marks a result as "not reached in this run", which another run can still turn into a pass.
 pub(super) fn mark_unreached(mut result: CheckResult) -> CheckResult {
     result.unreached = true;
     result
@@ -106,7 +114,7 @@ impl Checker for AlwaysChecker {
             return;
         }
         if !line.ended {
-            // A long line also comes as a whole, just before its last piece.
+            // A long line is also delivered whole, just before its last chunk.
             if line.continued && line.rests && matcher.matches(line) {
                 self.long_lines
                     .insert(line.node.to_owned(), (line.number, None));
@@ -114,7 +122,7 @@ impl Checker for AlwaysChecker {
             return;
         }
         let mut shown = matcher.matches(line);
-        // A long line comes in pieces, and one that shows the pattern is enough.
+        // A long line arrives in chunks, and one matching chunk is enough.
         match self.long_lines.remove(line.node) {
             Some((number, lacking)) if number == line.number => shown |= lacking.is_none(),
             Some((_, lacking)) => self.count_line(lacking),
@@ -143,13 +151,13 @@ impl Checker for AlwaysChecker {
                 let reason = match &self.subject {
                     CheckSubject::Assertion(_) => {
                         format!(
-                            "false {}, first on {}",
+                            "the assertion was false {}, first on {}",
                             at_least(self.violated),
                             sample.seen.node_name()
                         )
                     }
                     CheckSubject::Console { matcher, .. } => format!(
-                        "{} did not show {matcher}, first on {}",
+                        "{} did not match {matcher}, first on {}",
                         counted(self.violated, "line", "lines"),
                         sample.seen.node_name()
                     ),
@@ -158,7 +166,7 @@ impl Checker for AlwaysChecker {
                 sample.attach_to(failed)
             }
             None if self.held == 0 => self.result_without_evaluations(end),
-            None => CheckResult::pass(&self.name, KIND, "it always held"),
+            None => CheckResult::pass(&self.name, KIND, "every evaluation was true"),
         }
         .with_counts(self.held, self.violated)
         .checked(self.subject.describe_amount(self.held + self.violated));

@@ -1,16 +1,16 @@
-//! `assertions`: every SDK assertion of the guests is a property of its own.
+//! The `assertions` checker, which reports each SDK assertion in the guests as a separate property.
 //!
 //! | kind | passes | fails |
 //! |---|---|---|
-//! | always | true at each evaluation | false once, or never reached |
-//! | always-or-unreachable | true at each evaluation, if any | false once |
+//! | always | true at every evaluation | false once, or never reached |
+//! | always-or-unreachable | true at every evaluation, if any | false once |
 //! | sometimes | true once | never true, or never reached |
 //! | reachable | reached | never reached |
 //! | unreachable | never reached | reached |
 //!
-//! What was never reached was not reached in all runs together; [`super::tally::ReachabilityTally`] settles that.
-//! In a run that was cut short it is inconclusive. Sites with the same message and kind are one
-//! property, wherever they are and however many processes have them.
+//! "Never" means in none of the runs, which [`super::tally::ReachabilityTally`] resolves. In a run
+//! that stopped early, an unreached assertion is inconclusive. All sites with the same message and
+//! kind form one property, across source locations and processes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,21 +24,22 @@ use super::subject::{EvidenceSample, at_least, reported};
 use crate::outcome::time::human_duration;
 use crate::outcome::{FindingKind, PropertyKind, PropertyOrigin, Verdict};
 
-/// How many different assertions are judged. Guests could make up any number of them.
+/// Maximum number of distinct assertions that are checked. A guest could otherwise declare any
+/// number.
 pub const MAX_ASSERTIONS: usize = 10_000;
 
-/// The checker of all assertions.
+/// Checks all selected SDK assertions.
 #[derive(Debug, Clone)]
 pub struct AssertionsChecker {
     name: String,
     only: BTreeSet<String>,
     except: BTreeSet<String>,
-    /// Names that the scenario's own properties have.
+    /// The names of the scenario's own properties, which assertions must not reuse.
     reserved_names: BTreeSet<String>,
     known: BTreeMap<(String, AssertionKind), AssertionState>,
     too_many: bool,
     failed: bool,
-    /// Whether only those are told of that are violated.
+    /// Report only violated assertions.
     violations_only: bool,
 }
 
@@ -52,8 +53,8 @@ struct AssertionState {
 }
 
 impl AssertionsChecker {
-    /// Judges the assertions with the messages `only`, or all if there are none, and not `except`.
-    /// `taken` are the names of other properties.
+    /// Creates a checker for the assertions whose message is in `only` (all if it is empty) and not
+    /// in `except`. The last argument holds the names of the other properties.
     #[must_use]
     pub fn new(
         name: &str,
@@ -73,8 +74,9 @@ impl AssertionsChecker {
         }
     }
 
-    /// Tells of violated assertions only, for scenarios that don't ask for any. `decided` are the messages
-    /// that properties of the scenario are about.
+    /// Creates a checker that reports only violations, for scenarios without an `assertions`
+    /// property. It ignores the messages in `decided`, which the scenario's properties already
+    /// cover.
     #[must_use]
     pub fn for_violations_only(decided: &[String], reserved_names: BTreeSet<String>) -> Self {
         Self {
@@ -107,7 +109,7 @@ impl AssertionsChecker {
     }
 
     fn evaluate(&mut self, observation: &Observation<'_>, hit: &AssertionHit) {
-        // Reaching the unreachable violates it, whatever the condition says.
+        // Reaching an `unreachable` assertion violates it, whatever the condition.
         let condition = match hit.site.kind {
             AssertionKind::Unreachable => false,
             AssertionKind::Reachable => true,
@@ -128,7 +130,7 @@ impl AssertionsChecker {
         }
     }
 
-    /// A name that no other property has.
+    /// Chooses a property name that is not yet in use, based on the assertion's message.
     fn property_name(
         &self,
         message: &str,
@@ -146,13 +148,14 @@ impl AssertionsChecker {
         name
     }
 
-    /// What cannot be said of assertions that nobody has.
+    /// Adds inconclusive results for expected assertions that no guest declared, and for exceeding
+    /// the limit.
     fn report_missing(&self, end: &RunEnd, out: &mut Vec<CheckResult>) {
         let why = end
             .cut_short()
             .map_or(String::new(), |why| format!("; {why}"));
         if self.known.is_empty() && self.only.is_empty() {
-            let reason = format!("no guest has told of any assertion{why}");
+            let reason = format!("no guest declared any SDK assertion{why}");
             out.push(CheckResult::inconclusive(
                 &self.name,
                 PropertyKind::Always,
@@ -160,8 +163,10 @@ impl AssertionsChecker {
             ));
         }
         if self.too_many {
-            let reason =
-                format!("more than {MAX_ASSERTIONS} assertions; the others are not judged");
+            let reason = format!(
+                "the guests declared more than {MAX_ASSERTIONS} assertions; the rest were \
+                 not checked"
+            );
             out.push(CheckResult::inconclusive(
                 &self.name,
                 PropertyKind::Always,
@@ -171,7 +176,7 @@ impl AssertionsChecker {
         for message in &self.only {
             if !self.known.keys().any(|(known, _)| known == message) {
                 let name = format!("{}: {message}", self.name);
-                let reason = format!("no guest has an assertion with this message{why}");
+                let reason = format!("no guest declares an assertion with this message{why}");
                 out.push(CheckResult::inconclusive(
                     &name,
                     PropertyKind::Always,
@@ -202,14 +207,14 @@ impl Checker for AssertionsChecker {
         let mut out = Vec::new();
         for ((message, kind), state) in &self.known {
             let name = self.property_name(message, *kind, &mut used);
-            let mut judgement = state
+            let mut result = state
                 .result(&name, end)
                 .with_counts(state.held, state.failed)
                 .checked(reported(state.held + state.failed));
-            judgement.origin = PropertyOrigin::Sdk;
-            judgement.message = Some(message.clone());
-            judgement.guest_location = state.site.location.as_ref().map(file_location);
-            out.push(judgement);
+            result.origin = PropertyOrigin::Sdk;
+            result.message = Some(message.clone());
+            result.guest_location = state.site.location.as_ref().map(file_location);
+            out.push(result);
         }
         match self.violations_only {
             true => out.retain(|result| result.verdict == Verdict::Fail && !result.unreached),
@@ -225,19 +230,22 @@ impl AssertionState {
         match (self.site.kind, &self.first_held, &self.first_failed) {
             (AssertionKind::Sometimes | AssertionKind::Reachable, Some(sample), _) => {
                 let time = human_duration(sample.seen.time_ns);
-                let reason = format!("first on {} at {time}", sample.seen.node_name());
+                let reason = format!("first satisfied on {} at {time}", sample.seen.node_name());
                 sample.attach_to(CheckResult::pass(name, kind, reason))
             }
-            (AssertionKind::Sometimes, None, Some(_)) => {
-                never_held(name, kind, end, "it was reached, but never true")
-            }
+            (AssertionKind::Sometimes, None, Some(_)) => never_held(
+                name,
+                kind,
+                end,
+                "the assertion was reached, but was never true",
+            ),
             (_, _, Some(sample)) => {
                 let what = match self.site.kind {
                     AssertionKind::Unreachable => "reached",
                     _ => "false",
                 };
                 let reason = format!(
-                    "{what} {}, first on {}",
+                    "the assertion was {what} {}, first on {}",
                     at_least(self.failed),
                     sample.seen.node_name()
                 );
@@ -249,13 +257,15 @@ impl AssertionState {
                 ))
             }
             (AssertionKind::Unreachable, _, None) => {
-                CheckResult::pass(name, kind, "it was never reached")
+                CheckResult::pass(name, kind, "the assertion was never reached")
             }
-            (_, Some(_), None) => CheckResult::pass(name, kind, "it always held"),
-            (AssertionKind::AlwaysOrUnreachable, None, None) => {
-                CheckResult::pass(name, kind, "it was never reached, which is allowed")
-            }
-            (_, None, None) => never_held(name, kind, end, "it was never reached"),
+            (_, Some(_), None) => CheckResult::pass(name, kind, "every evaluation was true"),
+            (AssertionKind::AlwaysOrUnreachable, None, None) => CheckResult::pass(
+                name,
+                kind,
+                "the assertion was never reached, which is allowed",
+            ),
+            (_, None, None) => never_held(name, kind, end, "the assertion was never reached"),
         }
     }
 }
@@ -267,7 +277,7 @@ fn never_held(name: &str, kind: PropertyKind, end: &RunEnd, what: &str) -> Check
     })
 }
 
-/// The kind of property that an assertion is.
+/// The property kind under which an assertion is reported.
 #[must_use]
 pub const fn property_kind(kind: AssertionKind) -> PropertyKind {
     match kind {

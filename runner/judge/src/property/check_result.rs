@@ -1,4 +1,6 @@
-//! What was decided about one property in one run, and how it becomes part of a report.
+//! The result of checking one property in one run, and its conversion to report entries.
+
+use serde::{Deserialize, Serialize};
 
 use crate::outcome::text::cut;
 use crate::outcome::{
@@ -8,48 +10,49 @@ use crate::outcome::{
 
 use super::observation::{Observation, SourceLocation};
 
-/// The longest text of one piece of evidence, in bytes.
+/// Maximum size of one piece of evidence, in bytes.
 const MAX_EVIDENCE_BYTES: usize = 16 * 1024;
-/// The longest reason, in bytes; a reason quotes what guests wrote.
+/// Maximum size of a reason, in bytes. Reasons can quote guest output.
 const MAX_REASON_BYTES: usize = 1024;
 
-/// What was decided about one property.
-#[derive(Debug, Clone, PartialEq)]
+/// The result of checking one property in one run.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct CheckResult {
     /// The property's name.
     pub name: String,
-    /// The message, if it is an assertion of a guest. Its name has more in runs in which another property has
-    /// that name, too.
+    /// The assertion's message, if the property is an SDK assertion. Unlike `name`, it never gets a
+    /// suffix to avoid a collision, so it is the same in every run.
     pub message: Option<String>,
-    /// What it asks for.
+    /// The kind of check.
     pub kind: PropertyKind,
-    /// Who declared it.
+    /// The source of the declaration.
     pub origin: PropertyOrigin,
-    /// What was decided.
+    /// Pass, fail or inconclusive.
     pub verdict: Verdict,
-    /// Why, in one line.
+    /// A one-line explanation of the verdict, for display only.
     pub reason: String,
-    /// When and where it was decided.
+    /// The time and node of the deciding observation.
     pub moment: Option<TimelinePoint>,
-    /// Where the guest's source declares it.
+    /// The assertion's location in the guest's source.
     pub guest_location: Option<FileLocation>,
-    /// What was seen.
+    /// The observations that support the verdict.
     pub evidence: Vec<Evidence>,
-    /// The observations that decided it, by their numbers, in the order of time.
+    /// The sequence numbers of the deciding observations, in time order.
     pub seqs: Vec<u64>,
-    /// How often it was looked at.
+    /// The number of true and false evaluations.
     pub counts: EvaluationCounts,
-    /// How much evidence was checked, as in `1,204 operations on 8 keys`.
+    /// The amount of evidence checked, such as `1,204 operations on 8 keys`.
     pub checked: String,
-    /// What kind of failure it is, if it failed.
+    /// The class of failure, if the property failed.
     pub failure: Option<FindingKind>,
-    /// Whether it asks for something that has to happen in one of all runs, and did not in this one.
-    /// [`super::tally::ReachabilityTally`] settles what that means.
+    /// Whether the property must be satisfied in at least one run and was not in this one.
+    /// [`super::tally::ReachabilityTally`] resolves the final verdict.
     pub unreached: bool,
 }
 
 impl CheckResult {
-    /// What tells its property from all others, and is the same in every run.
+    /// A key that identifies the property across runs. Saved searches store it, so its format must
+    /// not change.
     #[must_use]
     pub fn identity(&self) -> String {
         match &self.message {
@@ -58,20 +61,21 @@ impl CheckResult {
         }
     }
 
-    /// Whether it was certainly violated in this run. What was not reached may be in another one.
+    /// Whether this run alone proves a violation. An unreached property does not, because another
+    /// run may reach it.
     #[must_use]
     pub fn is_violated(&self) -> bool {
         self.verdict == Verdict::Fail && !self.unreached
     }
 
-    /// The judgement of `property` among those of a run, if it was certainly violated.
+    /// Finds the result for `property` in `all`, if it is a definite violation.
     #[must_use]
     pub fn violated<'j>(all: &'j [Self], property: &str) -> Option<&'j Self> {
         all.iter()
             .find(|result| result.name == property && result.is_violated())
     }
 
-    /// A judgement with nothing but the verdict and its reason.
+    /// Creates a result with only a verdict and a reason.
     #[must_use]
     pub fn new(
         name: &str,
@@ -104,13 +108,13 @@ impl CheckResult {
         }
     }
 
-    /// It held.
+    /// Creates a passing result.
     #[must_use]
     pub fn pass(name: &str, kind: PropertyKind, reason: impl Into<String>) -> Self {
         Self::new(name, kind, Verdict::Pass, reason)
     }
 
-    /// It was violated.
+    /// Creates a failing result.
     #[must_use]
     pub fn fail(
         name: &str,
@@ -123,28 +127,29 @@ impl CheckResult {
         result
     }
 
-    /// It could not be decided.
+    /// Creates an inconclusive result.
     #[must_use]
     pub fn inconclusive(name: &str, kind: PropertyKind, reason: impl Into<String>) -> Self {
         Self::new(name, kind, Verdict::Inconclusive, reason)
     }
 
-    /// Says when and where, and that the observation of this moment belongs to the evidence.
+    /// Sets the result's time and node from an observation, and records it as a deciding
+    /// observation.
     #[must_use]
-    pub fn observed_at(mut self, seen: &ObservationRef) -> Self {
-        self.moment = Some(seen.point());
-        self.seqs.push(seen.seq);
+    pub fn observed_at(mut self, observation: &ObservationRef) -> Self {
+        self.moment = Some(observation.point());
+        self.seqs.push(observation.seq);
         self
     }
 
-    /// Says when.
+    /// Sets the result's time, without a node.
     #[must_use]
     pub fn at(mut self, time_ns: u64) -> Self {
         self.moment = Some(TimelinePoint::at(time_ns));
         self
     }
 
-    /// Adds evidence, cut to a bounded length. Empty text is left out.
+    /// Adds evidence, truncated to 16 KiB. Empty text is ignored.
     #[must_use]
     pub fn evidence(mut self, label: &str, text: impl Into<String>) -> Self {
         let mut text = text.into();
@@ -155,21 +160,21 @@ impl CheckResult {
         self
     }
 
-    /// Says how often it was looked at.
+    /// Sets the evaluation counts.
     #[must_use]
     pub const fn with_counts(mut self, passed: u64, failed: u64) -> Self {
         self.counts = EvaluationCounts { passed, failed };
         self
     }
 
-    /// Says how much evidence was checked.
+    /// Sets the description of how much evidence was checked.
     #[must_use]
     pub fn checked(mut self, amount: impl Into<String>) -> Self {
         self.checked = amount.into();
         self
     }
 
-    /// The report's entry for it.
+    /// Converts the result to a report entry.
     #[must_use]
     pub fn to_property(&self, declared_at: Option<FileLocation>) -> PropertyResult {
         let mut property = PropertyResult::new(self.name.clone(), self.kind, self.verdict);
@@ -184,9 +189,9 @@ impl CheckResult {
         property
     }
 
-    /// The report's finding, if it failed.
+    /// Converts a failed result to a finding; returns `None` for other verdicts.
     ///
-    /// `number` counts from 1; `nearest_events` are those before the failure, oldest first.
+    /// `number` starts at 1. `nearest_events` are the events before the failure, oldest first.
     #[must_use]
     pub fn to_finding(
         &self,
@@ -217,19 +222,19 @@ impl CheckResult {
     }
 }
 
-/// Where and when something was seen.
+/// The sequence number, time and node of an observation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservationRef {
-    /// The observation's number.
+    /// The observation's sequence number.
     pub seq: u64,
-    /// World time in nanoseconds.
+    /// Virtual time in nanoseconds.
     pub time_ns: u64,
-    /// The node, if it is about one.
+    /// The node, unless the observation is cluster-wide.
     pub node: Option<String>,
 }
 
 impl ObservationRef {
-    /// Where and when an observation was made.
+    /// Refers to `observation`.
     #[must_use]
     pub fn of(observation: &Observation<'_>) -> Self {
         Self {
@@ -239,7 +244,7 @@ impl ObservationRef {
         }
     }
 
-    /// The moment of it.
+    /// The time and node in report form.
     #[must_use]
     pub fn point(&self) -> TimelinePoint {
         TimelinePoint {
@@ -248,14 +253,14 @@ impl ObservationRef {
         }
     }
 
-    /// The node's name, or `the world`.
+    /// The node's name, or `the cluster`.
     #[must_use]
     pub fn node_name(&self) -> &str {
-        self.node.as_deref().unwrap_or("the world")
+        self.node.as_deref().unwrap_or("the cluster")
     }
 }
 
-/// A place in a guest's source as reports have it.
+/// Converts a guest source location to its report form.
 #[must_use]
 pub fn file_location(location: &SourceLocation) -> FileLocation {
     FileLocation {

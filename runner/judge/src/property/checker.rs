@@ -1,19 +1,19 @@
-//! What every checker is: something that looks at observations and decides at the end.
+//! The [`Checker`] trait, and the console lines and end-of-run information that checkers receive.
 
 use super::check_result::CheckResult;
 use super::observation::Observation;
 
-/// How a run ended, as far as judging goes.
+/// When and how a run ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunEnd {
-    /// World time in nanoseconds.
+    /// Virtual time in nanoseconds.
     pub time_ns: u64,
-    /// How.
+    /// Whether the run completed, and why not.
     pub how: RunEndKind,
 }
 
 impl RunEnd {
-    /// A run that went on for as long as the scenario says.
+    /// A run that lasted for the scenario's full duration.
     #[must_use]
     pub const fn completed(time_ns: u64) -> Self {
         Self {
@@ -22,7 +22,7 @@ impl RunEnd {
         }
     }
 
-    /// A run that was stopped before its end.
+    /// A run that stopped early for the reason `why`.
     #[must_use]
     pub fn cut(time_ns: u64, why: &str) -> Self {
         Self {
@@ -33,20 +33,21 @@ impl RunEnd {
         }
     }
 
-    /// Why the run says nothing about what did not happen in it; nothing if it was complete.
+    /// Explains why the run is incomplete, or returns `None` if it completed. An incomplete run
+    /// proves nothing about events that did not occur in it.
     #[must_use]
     pub fn cut_short(&self) -> Option<String> {
         match &self.how {
             RunEndKind::Completed => None,
-            RunEndKind::Cut { why } => Some(format!("the run was stopped before its end: {why}")),
+            RunEndKind::Cut { why } => Some(format!("the run stopped early: {why}")),
             RunEndKind::NotReady { nodes } => Some(format!(
-                "the run did not begin, because {} did not become ready",
+                "the scenario never started, because {} did not become ready",
                 nodes.join(", ")
             )),
             RunEndKind::NeverReady { nodes } => {
                 let names: Vec<&str> = nodes.iter().map(|failure| failure.node.as_str()).collect();
                 Some(format!(
-                    "the run did not begin, because {} could not become ready",
+                    "the scenario never started, because {} could not become ready",
                     names.join(", ")
                 ))
             }
@@ -57,81 +58,88 @@ impl RunEnd {
 /// How a run ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RunEndKind {
-    /// It went on for as long as the scenario says.
+    /// The run lasted for the scenario's full duration.
     Completed,
-    /// It was stopped before that.
+    /// The run stopped early.
     Cut {
-        /// Why, as in `another property failed` or `it was interrupted`.
+        /// The reason, such as `another property failed`.
         why: String,
     },
     /// Some nodes did not become ready in time.
     NotReady {
-        /// Those.
+        /// The names of those nodes.
         nodes: Vec<String>,
     },
-    /// Some nodes could not become ready any more.
+    /// Some nodes failed during startup and can no longer become ready.
     NeverReady {
-        /// Those.
+        /// The failure of each such node.
         nodes: Vec<StartupFailure>,
     },
 }
 
-/// A node that could not become ready any more.
+/// A node that can no longer become ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StartupFailure {
-    /// The node.
+    /// The node's name.
     pub node: String,
-    /// Since when, in nanoseconds of world time.
+    /// The virtual time of the failure, in nanoseconds.
     pub at_ns: u64,
-    /// Why, as a clause that names the node.
+    /// The cause, as a clause that names the node.
     pub why: String,
 }
 
-/// A piece of a console's line.
+/// A console line, which may be unfinished or one chunk of a very long line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConsoleLine<'a> {
-    /// The number of the observation with its last byte.
+    /// The sequence number of the observation that delivered the last byte.
     pub seq: u64,
-    /// World time of its last byte, or of the moment since which it rests, in nanoseconds.
+    /// The virtual time of the last byte, or of the idle flush, in nanoseconds.
     pub time_ns: u64,
-    /// The node.
+    /// The node that printed the line.
     pub node: &'a str,
-    /// Which of the console's lines it is, from 0.
+    /// The line number on that console, starting at 0.
     pub number: u64,
-    /// The text so far, without its end. Bytes that are no UTF-8 are replaced.
+    /// The text so far, without the terminator. Invalid UTF-8 is replaced.
     pub text: &'a str,
-    /// Whether the line's beginning was in an earlier piece, because the line is very long.
+    /// Whether this chunk continues an earlier chunk of a very long line.
     pub continued: bool,
-    /// Whether nothing more can be added to this piece. What is not ended comes again, longer.
+    /// Whether the chunk is complete. An incomplete chunk is delivered again as it grows.
     pub ended: bool,
-    /// Whether it has ended, or nothing has followed for a while, as with a prompt.
+    /// Whether the chunk is complete or has been idle for a while, like a prompt.
     pub rests: bool,
 }
 
-/// A checker of one property, or of one family of assertions.
+/// An online checker for one property, or for one family of assertions.
 ///
-/// It is told everything in the order of time, and keeps what it needs. Memory is bounded for
-/// whatever a guest sends, except that histories are kept up to a stated number of operations.
+/// A checker receives all observations in virtual-time order and stores what it needs. Its memory
+/// must stay bounded whatever a guest sends; history checkers keep operations up to a documented
+/// limit.
+///
+/// # Cloning
+/// Checkers are part of a run's state. **Every checker is cloned at each snapshot**, again when a
+/// snapshot is restored, and once more to compute each branch's verdict. A search does this many
+/// times per second, so keep the state small or put large immutable parts behind an `Arc`. Clones
+/// must not share mutable state, and results must depend only on the observations.
 pub trait Checker: CloneChecker + Send + Sync {
-    /// Something happened. Time has been told by [`Checker::advance`] before.
+    /// Handles an observation. [`Checker::advance`] has already been called with its time.
     fn observe(&mut self, observation: &Observation<'_>);
 
-    /// A console got on.
+    /// Handles a new or extended console line.
     fn line(&mut self, _line: &ConsoleLine<'_>) {}
 
-    /// It is now this time; what should have happened before has not.
+    /// Advances virtual time, so that the checker can detect missed deadlines.
     fn advance(&mut self, _now_ns: u64) {}
 
-    /// Whether it is certain that the property is violated.
+    /// Whether the property is already known to be violated.
     fn has_failed(&self) -> bool;
 
-    /// Decides. The run is over.
+    /// Returns the results at the end of the run.
     fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult>;
 }
 
-/// Checkers can be copied, since runs are forked.
+/// Object-safe cloning for checkers, implemented for every `Checker + Clone`.
 pub trait CloneChecker {
-    /// A copy with the same state.
+    /// Clones the checker with its current state.
     fn boxed_clone(&self) -> Box<dyn Checker>;
 }
 

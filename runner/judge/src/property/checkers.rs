@@ -1,4 +1,5 @@
-//! The judge of one run: all checkers of a plan, fed with observations.
+//! The checker set of a run: builds a checker for each property of a plan and dispatches
+//! observations to them.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +29,7 @@ use crate::outcome::PropertyKind;
 use chaosrun_language::plan::model::Plan;
 use chaosrun_language::plan::property::{PropertyCheck, PropertySpec, PropertySubject};
 
-/// All checkers of a plan. It can be copied in the middle of a run, when the run is forked.
+/// All checkers of a plan. Cloning the set forks its state, which snapshots rely on.
 #[derive(Clone)]
 pub struct Checkers {
     checkers: Vec<Box<dyn Checker>>,
@@ -38,7 +39,7 @@ pub struct Checkers {
 }
 
 impl Checkers {
-    /// The judge of a run of this plan.
+    /// Builds the checkers for the properties of `plan`, plus the implicit ones.
     #[must_use]
     pub fn new(plan: &Plan) -> Self {
         let checker = |property| build_checker(plan, property);
@@ -55,8 +56,8 @@ impl Checkers {
         }
     }
 
-    /// Tells all checkers what happened. True if it is certain that a property is violated; with
-    /// `stop-on-failure` that ends the run.
+    /// Passes an observation to all checkers. Returns true if a property is known to be violated,
+    /// which ends the run under `stop-on-failure`.
     pub fn observe(&mut self, observation: &Observation<'_>) -> bool {
         self.advance_to(observation.time_ns);
         for checker in &mut self.checkers {
@@ -84,20 +85,20 @@ impl Checkers {
         self.update_failed()
     }
 
-    /// Tells all checkers that time has come so far and nothing else happened. The run calls it
-    /// from time to time, so that what does not happen is noticed. True as with [`Checkers::observe`].
+    /// Advances virtual time without an observation. The run calls this periodically, so that
+    /// checkers notice missed deadlines. Returns true if a property is known to be violated.
     pub fn advance(&mut self, now_ns: u64) -> bool {
         self.advance_to(now_ns);
         self.update_failed()
     }
 
-    /// Whether it is certain that a property is violated.
+    /// Whether any property is known to be violated.
     #[must_use]
     pub const fn has_failed(&self) -> bool {
         self.failed
     }
 
-    /// Time has come so far; lines that rest since a moment before are told at that moment.
+    /// Advances to `now_ns`, flushing each idle console line at the time when it became idle.
     fn advance_to(&mut self, now_ns: u64) {
         while let Some(idle_ns) = self
             .lines
@@ -127,15 +128,18 @@ impl Checkers {
         self.failed
     }
 
-    /// Keeps [`Checkers::finish`] from taking unfinished lines for whole ones, where the run only pauses: half a
-    /// line may match what the whole one will not, or the other way round.
+    /// Discards unfinished console lines, so that [`Self::finish`] does not treat them as complete.
+    /// Use this when the run is only paused: half a line can match a pattern that the whole line
+    /// does not, and vice versa.
     pub fn forget_unfinished_lines(&mut self) {
         self.lines = LineSplitter::joining();
     }
 
-    /// Decides: the judgements in the order of the plan's properties, with each SDK assertion's at
-    /// the place of `assertions`. There is one for each property at least. Where a plan has no `assertions`,
-    /// those that are violated come last: what a program calls impossible must not pass unseen.
+    /// Ends the run and returns the results in the order of the plan's properties, at least one per
+    /// property.
+    ///
+    /// An `assertions` property expands to one result per SDK assertion. If the plan has none,
+    /// violated assertions are appended anyway, so that they never go unreported.
     #[must_use]
     pub fn finish(mut self, end: &RunEnd) -> Vec<CheckResult> {
         self.advance_to(end.time_ns);
@@ -148,8 +152,7 @@ impl Checkers {
     }
 }
 
-/// The nodes of a set of the plan. A set that the plan does not have is empty, and its property
-/// inconclusive.
+/// The members of a node set. An unknown set is empty, which makes its property inconclusive.
 fn nodes(plan: &Plan, set: &str) -> BTreeSet<String> {
     match plan.node_sets.get(set) {
         Some(nodes) => nodes.iter().cloned().collect(),
@@ -158,7 +161,7 @@ fn nodes(plan: &Plan, set: &str) -> BTreeSet<String> {
     }
 }
 
-/// The programs on nodes, as (node, process).
+/// The programs on a node set as (node, process), optionally restricted to one process name.
 fn programs(plan: &Plan, set: &str, process: Option<&str>) -> Vec<(String, String)> {
     let on = nodes(plan, set);
     let mut out = Vec::new();
@@ -182,19 +185,21 @@ fn compile_subject(plan: &Plan, subject: &PropertySubject) -> Result<CheckSubjec
                 matcher,
                 nodes: nodes(plan, on),
             }),
-            Err(error) => Err(format!("the pattern cannot be used: {error}")),
+            Err(error) => Err(format!("invalid console pattern: {error}")),
         },
     }
 }
 
-/// Whether `assertions except=` names a property.
+/// Whether `assertions except=` lists `name`.
 fn is_excepted(plan: &Plan, name: &str) -> bool {
-    plan.properties.iter().any(|property| {
-        matches!(&property.check, PropertyCheck::Assertions { except, .. } if except.iter().any(|one| one == name))
-    })
+    let lists_name = |property: &PropertySpec| match &property.check {
+        PropertyCheck::Assertions { except, .. } => except.iter().any(|one| one == name),
+        _ => false,
+    };
+    plan.properties.iter().any(lists_name)
 }
 
-/// Who looks at assertions if the plan does not say which count.
+/// The checker that reports violated SDK assertions if the plan has no `assertions` property.
 fn implicit_assertions(plan: &Plan) -> Option<Box<dyn Checker>> {
     let checks = || plan.properties.iter().map(|property| &property.check);
     if checks().any(|check| matches!(check, PropertyCheck::Assertions { .. })) {
@@ -238,80 +243,60 @@ fn implicit_assertions(plan: &Plan) -> Option<Box<dyn Checker>> {
     )))
 }
 
+/// Builds the checker of one property. The match has no wildcard, so that a new kind of check does
+/// not compile until it has a checker.
+#[deny(clippy::wildcard_enum_match_arm)]
 fn build_checker(plan: &Plan, property: &PropertySpec) -> Box<dyn Checker> {
     let name = property.name.as_str();
     let on_nodes = |set| nodes(plan, set);
-    let of_subject = |subject, new: &dyn Fn(CheckSubject) -> Box<dyn Checker>| match compile_subject(
-        plan, subject,
-    ) {
-        Ok(watched) => new(watched),
-        Err(reason) => Box::new(InconclusiveChecker::new(
-            name,
-            kind_of(&property.check),
-            reason,
-        )),
-    };
     match &property.check {
         PropertyCheck::Always { subject } => {
-            of_subject(subject, &|it| Box::new(AlwaysChecker::new(name, it)))
+            with_subject(plan, property, subject, |it| AlwaysChecker::new(name, it))
         }
         PropertyCheck::Never { subject } => {
-            of_subject(subject, &|it| Box::new(NeverChecker::new(name, it)))
+            with_subject(plan, property, subject, |it| NeverChecker::new(name, it))
         }
         PropertyCheck::Sometimes { subject } => {
-            of_subject(subject, &|it| Box::new(SometimesChecker::new(name, it)))
+            with_subject(plan, property, subject, |s| SometimesChecker::new(name, s))
         }
         PropertyCheck::Eventually {
             subject,
             within_ns,
             after,
-        } => of_subject(subject, &|it| {
-            Box::new(EventuallyChecker::new(name, it, *within_ns, *after))
-        }),
+        } => {
+            let build = |it| EventuallyChecker::new(name, it, *within_ns, *after);
+            with_subject(plan, property, subject, build)
+        }
         PropertyCheck::Progress {
             value,
             on,
             within_ns,
             after,
-        } => Box::new(ProgressChecker::new(
-            name,
-            value,
-            on_nodes(on),
-            *within_ns,
-            *after,
-        )),
+        } => {
+            let on = on_nodes(on);
+            Box::new(ProgressChecker::new(name, value, on, *within_ns, *after))
+        }
         PropertyCheck::Converge {
             value,
             on,
             within_ns,
             after,
-        } => Box::new(ConvergeChecker::new(
-            name,
-            value,
-            on_nodes(on),
-            *within_ns,
-            *after,
-        )),
-        PropertyCheck::Unique { value, on, per } => Box::new(UniqueChecker::new(
-            name,
-            value,
-            on_nodes(on),
-            per.as_deref(),
-        )),
+        } => {
+            let on = on_nodes(on);
+            Box::new(ConvergeChecker::new(name, value, on, *within_ns, *after))
+        }
+        PropertyCheck::Unique { value, on, per } => {
+            let per = per.as_deref();
+            Box::new(UniqueChecker::new(name, value, on_nodes(on), per))
+        }
         PropertyCheck::Monotonic {
             value,
             on,
             strict,
             across_restarts,
         } => {
-            let on = on_nodes(on);
-            Box::new(MonotonicChecker::new(
-                name,
-                value,
-                on,
-                *strict,
-                *across_restarts,
-            ))
+            let (on, across) = (on_nodes(on), *across_restarts);
+            Box::new(MonotonicChecker::new(name, value, on, *strict, across))
         }
         PropertyCheck::Assertions { only, except } => {
             let names = plan.properties.iter().map(|other| other.name.clone());
@@ -341,7 +326,24 @@ fn build_checker(plan: &Plan, property: &PropertySpec) -> Box<dyn Checker> {
     }
 }
 
-/// What kind of property a check is in reports.
+/// Builds a checker for an assertion or a console pattern. If the pattern does not compile, the
+/// property is inconclusive.
+fn with_subject<C: Checker + 'static>(
+    plan: &Plan,
+    property: &PropertySpec,
+    subject: &PropertySubject,
+    build: impl FnOnce(CheckSubject) -> C,
+) -> Box<dyn Checker> {
+    match compile_subject(plan, subject) {
+        Ok(subject) => Box::new(build(subject)),
+        Err(reason) => {
+            let kind = kind_of(&property.check);
+            Box::new(InconclusiveChecker::new(&property.name, kind, reason))
+        }
+    }
+}
+
+/// The property kind under which a check is reported.
 #[must_use]
 pub const fn kind_of(check: &PropertyCheck) -> PropertyKind {
     match check {
@@ -362,7 +364,7 @@ pub const fn kind_of(check: &PropertyCheck) -> PropertyKind {
     }
 }
 
-/// A property that cannot be judged, with the reason.
+/// A stand-in for a checker that could not be built. It reports the reason as inconclusive.
 #[derive(Debug, Clone)]
 struct InconclusiveChecker {
     name: String,
@@ -378,7 +380,7 @@ impl InconclusiveChecker {
 }
 
 impl Checker for InconclusiveChecker {
-    fn observe(&mut self, _seen: &Observation<'_>) {}
+    fn observe(&mut self, _observation: &Observation<'_>) {}
 
     fn has_failed(&self) -> bool {
         false

@@ -1,7 +1,7 @@
-//! `converge`: a published value becomes the same on all nodes in time.
+//! The `converge` checker: all selected nodes agree on a published value before a deadline.
 //!
-//! One moment at which every selected node's last value is the same is enough. A node that went
-//! down has no value until it publishes again.
+//! It is enough that the nodes' latest values are equal at one instant. A node that goes down has
+//! no value until it publishes again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use chaosrun_language::plan::property::DeadlineStart;
 
 const KIND: PropertyKind = PropertyKind::Convergence;
 
-/// The checker.
+/// Checks a `converge` property.
 #[derive(Debug, Clone)]
 pub struct ConvergeChecker {
     name: String,
@@ -29,12 +29,12 @@ pub struct ConvergeChecker {
     agreed: Option<(ObservationRef, PublishedValue)>,
     published: u64,
     missed: bool,
-    /// The values when the window closed.
+    /// The values at the deadline.
     at_deadline: BTreeMap<String, PublishedValue>,
 }
 
 impl ConvergeChecker {
-    /// Judges a value of some nodes in a window.
+    /// Creates a checker that requires `nodes` to agree on `value` within `within_ns` of `after`.
     #[must_use]
     pub fn new(
         name: &str,
@@ -124,10 +124,14 @@ impl Checker for ConvergeChecker {
             (Some(_), _) if unsettled.is_some() => inconclusive(unsettled.unwrap_or_default()),
             (Some((observation, value)), _) => {
                 let when = self.window.describe_elapsed(observation.time_ns);
-                CheckResult::pass(&self.name, KIND, format!("{value} everywhere, {when}"))
-                    .observed_at(observation)
+                CheckResult::pass(
+                    &self.name,
+                    KIND,
+                    format!("all nodes agreed on {value}, {when}"),
+                )
+                .observed_at(observation)
             }
-            (None, Some(why)) => inconclusive(format!("the nodes do not agree; {why}")),
+            (None, Some(why)) => inconclusive(format!("the nodes had not converged yet; {why}")),
             (None, None) if self.published == 0 => {
                 inconclusive(format!("no selected node published `{}`", self.value))
             }
@@ -137,7 +141,7 @@ impl Checker for ConvergeChecker {
                 } else {
                     &self.values
                 };
-                let reason = format!("the nodes did not agree {}", self.window.describe());
+                let reason = format!("the nodes did not converge {}", self.window.describe());
                 CheckResult::fail(&self.name, KIND, FindingKind::Liveness, reason)
                     .evidence("values", Self::table(values, &self.nodes))
                     .at(self.window.deadline_ns())

@@ -1,7 +1,8 @@
-//! Turns what guests send into observations.
+//! Decoding of guests' SDK messages into observations.
 //!
-//! Guests are not trusted: bytes that are no message, or JSON that is none, become an observation
-//! that says so. The protocol bounds every text; JSON here is bounded in depth by its parser.
+//! Guests are untrusted, so a malformed message or invalid JSON becomes a `BadMessage` observation
+//! instead of an error. The protocol bounds the length of every string, and the JSON parser bounds
+//! nesting depth.
 
 use chaosrun_protocol::message::{MAX_JSON, is_placeholder};
 use chaosrun_protocol::{
@@ -16,8 +17,8 @@ use super::observation::{
     ObservationKind, ProcessExitStatus, PublishedValue, SourceLocation,
 };
 
-/// What the payload of one call of a guest says: who said it, and one or, of a catalogue, several
-/// observations.
+/// Decodes the payload of one SDK call into the sender's pid and its observations. A catalog yields
+/// one observation per assertion.
 #[must_use]
 pub fn decode(payload: &[u8]) -> (Option<u32>, Vec<ObservationKind>) {
     match Envelope::decode(payload) {
@@ -26,7 +27,7 @@ pub fn decode(payload: &[u8]) -> (Option<u32>, Vec<ObservationKind>) {
     }
 }
 
-/// The observation of something that is no message.
+/// Creates the observation for a malformed message.
 #[must_use]
 pub fn bad_message(why: &str) -> ObservationKind {
     ObservationKind::BadMessage {
@@ -74,20 +75,20 @@ fn convert_message(message: Message) -> Vec<ObservationKind> {
     vec![one]
 }
 
-/// JSON of a guest, or why it is none; an empty text is as good as `null`.
+/// Parses a guest's JSON. An empty string is `null`.
 fn parse_details(text: &str) -> Result<Value, String> {
     if text.trim().is_empty() {
         return Ok(Value::Null);
     }
-    serde_json::from_str(text).map_err(|error| format!("its details are no JSON: {error}"))
+    serde_json::from_str(text).map_err(|error| format!("the details are not valid JSON: {error}"))
 }
 
-/// JSON of a guest that will be compared, so that its numbers have to be exact.
+/// Parses a guest's JSON with exact numbers, for values that checkers compare.
 fn parse_exact(text: &str) -> Result<ExactJson, String> {
     if text.trim().is_empty() {
         return Ok(ExactJson::Null);
     }
-    ExactJson::parse(text).map_err(|error| format!("its value is no JSON: {error}"))
+    ExactJson::parse(text).map_err(|error| format!("the value is not valid JSON: {error}"))
 }
 
 fn convert_site(site: Site) -> AssertionSite {
@@ -109,7 +110,8 @@ fn convert_site(site: Site) -> AssertionSite {
     }
 }
 
-/// An assertion whose details are no JSON still counts; its details are the text itself.
+/// Converts an assertion. If its details are invalid JSON, it still counts, with the raw text as
+/// details.
 fn convert_assertion(assertion: Assertion) -> ObservationKind {
     let details = parse_details(&assertion.details).unwrap_or(Value::String(assertion.details));
     ObservationKind::Assert(AssertionHit {
@@ -119,8 +121,8 @@ fn convert_assertion(assertion: Assertion) -> ObservationKind {
     })
 }
 
-/// A step of an operation, followed by a bad message if its value is lost. Without its result, an
-/// operation counts as one whose outcome is unknown.
+/// Converts a history step, adding a `BadMessage` if its value was lost. An operation whose result
+/// was lost has an unknown outcome.
 fn convert_operation(operation: Operation) -> Vec<ObservationKind> {
     let mut step = match operation.op {
         OpKind::Invoke => HistoryStepKind::Invoke,
@@ -131,11 +133,11 @@ fn convert_operation(operation: Operation) -> Vec<ObservationKind> {
     let (value, problem) = match parse_exact(&operation.value) {
         Ok(value) if is_placeholder(&operation.value) => (
             value,
-            Some(format!("its value is longer than {} KiB", MAX_JSON >> 10)),
+            Some(format!("the value is longer than {} KiB", MAX_JSON >> 10)),
         ),
         // The Rust SDK sends this in place of a value that serde cannot write as JSON.
         Ok(ExactJson::String(text)) if text.starts_with("not JSON: ") => {
-            (ExactJson::Null, Some(format!("its value is {text}")))
+            (ExactJson::Null, Some(format!("the value is {text}")))
         }
         Ok(value) => (value, None),
         Err(why) => (ExactJson::Null, Some(why)),
@@ -143,7 +145,7 @@ fn convert_operation(operation: Operation) -> Vec<ObservationKind> {
     let problem = problem.filter(|_| matches!(step, HistoryStepKind::Invoke | HistoryStepKind::Ok));
     let problem = problem.map(|why| {
         bad_message(&format!(
-            "`{}` in `{}`: {why}",
+            "operation `{}` in history `{}`: {why}",
             operation.f, operation.history
         ))
     });
@@ -265,7 +267,7 @@ mod tests {
         );
         assert_eq!(
             kinds[1],
-            bad_message("`read` in `set`: its value is longer than 32 KiB")
+            bad_message("operation `read` in history `set`: the value is longer than 32 KiB")
         );
     }
 

@@ -1,8 +1,9 @@
-//! `eventually`: something comes to hold in time. This is how liveness is judged.
+//! The `eventually` liveness checker: an assertion is true, or a console pattern appears, before a
+//! deadline.
 //!
-//! Only what is seen inside of the window counts: that there was a leader before the faults says
-//! nothing about after them. So an assertion has to be evaluated again in the window, and hold; of
-//! consoles, every selected one has to show the pattern.
+//! Only observations inside the deadline window count, because a leader elected before the faults
+//! says nothing about recovery. An assertion must therefore be evaluated and true within the
+//! window. A pattern must appear on every selected console.
 
 use std::collections::BTreeMap;
 
@@ -17,25 +18,25 @@ use chaosrun_language::plan::property::DeadlineStart;
 
 const KIND: PropertyKind = PropertyKind::Eventually;
 
-/// The checker.
+/// Checks an `eventually` property.
 #[derive(Debug, Clone)]
 pub struct EventuallyChecker {
     name: String,
     subject: CheckSubject,
     window: DeadlineWindow,
-    /// The first sight in the window, by node; of an assertion there is one, whatever the node.
+    /// The first match inside the window, per node. An assertion has a single entry for all nodes.
     matches: BTreeMap<String, EvidenceSample>,
-    /// The last time that it was seen before the window, so that a failure can say so.
+    /// The last match before the window opened, which the failure message mentions.
     early_match: Option<EvidenceSample>,
     held: u64,
     failed: u64,
-    /// Lines without the pattern.
+    /// Console lines that did not match.
     other_lines: u64,
     missed: bool,
 }
 
 impl EventuallyChecker {
-    /// Judges a subject in a window.
+    /// Creates a checker that requires a match within `within_ns` of `after`.
     #[must_use]
     pub fn new(name: &str, subject: CheckSubject, within_ns: u64, after: DeadlineStart) -> Self {
         Self {
@@ -51,7 +52,8 @@ impl EventuallyChecker {
         }
     }
 
-    /// The nodes that have not shown it, or nothing if all that is asked for has been seen.
+    /// Returns `None` if the property is satisfied. Otherwise lists the nodes whose console has not
+    /// matched; the list is empty for an assertion.
     fn missing(&self) -> Option<String> {
         match &self.subject {
             CheckSubject::Assertion(_) => self.matches.is_empty().then(String::new),
@@ -78,11 +80,14 @@ impl EventuallyChecker {
         let within = self.window.describe();
         let mut reason = match &self.subject {
             CheckSubject::Assertion(assertion) if assertion.kind().is_none() => {
-                format!("did not hold {within}: {}", assertion.absence_reason())
+                format!(
+                    "the assertion was not true {within}: {}",
+                    assertion.absence_reason()
+                )
             }
-            CheckSubject::Assertion(_) => format!("did not hold {within}"),
+            CheckSubject::Assertion(_) => format!("the assertion was not true {within}"),
             CheckSubject::Console { matcher, .. } => {
-                format!("the console of {missing} did not show {matcher} {within}")
+                format!("the console of {missing} did not print {matcher} {within}")
             }
         };
         let failed = |reason: String| {
@@ -93,20 +98,20 @@ impl EventuallyChecker {
             return failed(reason);
         };
         reason.push_str(&self.early_match_hint(before));
-        let mut failed = failed(reason).evidence("seen before", &*before.text);
+        let mut failed = failed(reason).evidence("earlier match", &*before.text);
         failed.seqs.push(before.seen.seq);
         failed
     }
 
-    /// That it was seen, though too early to count, and what to write if once is enough.
+    /// Explains that a match came too early to count, and suggests alternatives.
     fn early_match_hint(&self, before: &EvidenceSample) -> String {
         let what = match &self.subject {
-            CheckSubject::Assertion(_) => "it held",
-            CheckSubject::Console { .. } => "it was shown",
+            CheckSubject::Assertion(_) => "it was true",
+            CheckSubject::Console { .. } => "it was printed",
         };
         format!(
-            "; {what} on {} at {}, before {}, and that does not count: what need happen only once is \
-             for `sometimes`, or for `after=\"start\"`",
+            "; {what} on {} at {}, before {}, which is too early to count; if once is \
+             enough, use `sometimes` or `after=\"start\"`",
             before.seen.node_name(),
             human_duration(before.seen.time_ns),
             self.window.describe_start(),
@@ -119,7 +124,7 @@ impl EventuallyChecker {
             .values()
             .max_by_key(|sample| sample.seen.time_ns);
         let Some(sample) = last else {
-            return CheckResult::inconclusive(&self.name, KIND, "nothing is looked at");
+            return CheckResult::inconclusive(&self.name, KIND, "the property selects no node");
         };
         let reason = self.window.describe_elapsed(sample.seen.time_ns);
         sample.attach_to(CheckResult::pass(&self.name, KIND, reason))
@@ -174,13 +179,13 @@ impl Checker for EventuallyChecker {
             },
             (Some(_), Some(why)) => match &self.early_match {
                 Some(before) => {
-                    let reason = format!(
-                        "not seen since then; {why}{}",
-                        self.early_match_hint(before)
-                    );
+                    let reason =
+                        format!("not satisfied yet; {why}{}", self.early_match_hint(before));
                     before.attach_to(CheckResult::inconclusive(&self.name, KIND, reason))
                 }
-                None => CheckResult::inconclusive(&self.name, KIND, format!("not seen; {why}")),
+                None => {
+                    CheckResult::inconclusive(&self.name, KIND, format!("not satisfied yet; {why}"))
+                }
             },
             (Some(missing), None) => self.missed_deadline(&missing),
         }

@@ -1,7 +1,7 @@
-//! `exit`: programs end with one of the codes that are allowed.
+//! The `exit` checker: programs exit with one of the allowed codes.
 //!
-//! A program that a fault ended, or whose node went down, did not end by itself: that is neither
-//! right nor wrong. With `required` the last thing that each program did must be to end.
+//! A program that was stopped by a fault, or whose node went down, neither passes nor fails. With
+//! `required`, every selected program must have exited by the end of the run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use crate::outcome::{FindingKind, PropertyKind};
 
 const KIND: PropertyKind = PropertyKind::ExitCode;
 
-/// What became of a program.
+/// The last known state of a program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ProgramState {
     NotSeen,
@@ -25,13 +25,13 @@ enum ProgramState {
     NodeDown,
 }
 
-/// The checker.
+/// Checks an `exit` property.
 #[derive(Debug, Clone)]
 pub struct ExitChecker {
     name: String,
     codes: BTreeSet<u32>,
     required: bool,
-    /// By node and process.
+    /// Program states by (node, process).
     programs: BTreeMap<(String, String), ProgramState>,
     allowed_exits: u64,
     bad_exits: u64,
@@ -39,7 +39,7 @@ pub struct ExitChecker {
 }
 
 impl ExitChecker {
-    /// Judges programs, which are named by node and process.
+    /// Creates a checker for `programs`, given as (node, process).
     #[must_use]
     pub fn new(
         name: &str,
@@ -119,25 +119,29 @@ impl ExitChecker {
         let unseen = self.programs_in(ProgramState::NotSeen);
         let inconclusive = |reason: String| CheckResult::inconclusive(&self.name, KIND, reason);
         if self.programs.is_empty() {
-            return inconclusive("no program is selected".to_owned());
+            return inconclusive("the property selects no program".to_owned());
         }
         if !unseen.is_empty() {
             let why = end
                 .cut_short()
                 .map_or(String::new(), |why| format!("; {why}"));
-            return inconclusive(format!("not seen to start: {unseen}{why}"));
+            return inconclusive(format!("{unseen} never started{why}"));
         }
         if !self.required {
-            return CheckResult::pass(&self.name, KIND, "no program ended with another code");
+            return CheckResult::pass(
+                &self.name,
+                KIND,
+                "no program exited with an unexpected code",
+            );
         }
         if !running.is_empty() {
             return match end.cut_short() {
-                Some(why) => inconclusive(format!("has not ended: {running}; {why}")),
+                Some(why) => inconclusive(format!("{running} had not exited yet; {why}")),
                 None => CheckResult::fail(
                     &self.name,
                     KIND,
                     FindingKind::Liveness,
-                    format!("has not ended when the run did: {running}"),
+                    format!("{running} had not exited when the run ended"),
                 )
                 .at(end.time_ns),
             };
@@ -149,9 +153,15 @@ impl ExitChecker {
         .join(", ");
         let disturbed = disturbed.trim_matches([',', ' ']);
         if !disturbed.is_empty() {
-            return inconclusive(format!("ended by a fault and not by itself: {disturbed}"));
+            return inconclusive(format!(
+                "a fault stopped {disturbed}, so there is no exit code to check"
+            ));
         }
-        CheckResult::pass(&self.name, KIND, "every program ended as required")
+        CheckResult::pass(
+            &self.name,
+            KIND,
+            "every program exited with an expected code",
+        )
     }
 }
 
@@ -200,7 +210,7 @@ impl Checker for ExitChecker {
     }
 }
 
-/// Whether a node's programs are gone after a change.
+/// Whether `change` terminates all programs on the node.
 pub const fn loses_memory(change: &NodeChange) -> bool {
     matches!(
         change,

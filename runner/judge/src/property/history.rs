@@ -1,4 +1,4 @@
-//! Histories: puts the steps that clients record together to operations.
+//! History recording: pairs clients' invocations with their completions to form operations.
 
 use std::collections::BTreeMap;
 
@@ -9,58 +9,59 @@ use crate::outcome::HistoryOperation;
 use crate::outcome::text::cut;
 use crate::outcome::time::{counted, seconds_micros, thousands};
 
-/// How many operations of one history are kept.
+/// Maximum number of operations kept per history.
 pub const MAX_OPERATIONS: usize = 1_000_000;
-/// The memory that their arguments and results take, in bytes.
+/// Maximum memory for one history's arguments and results, in bytes.
 pub const MAX_BYTES: usize = 256 << 20;
-/// How long an argument or a result is in evidence, in bytes.
+/// Maximum length of an argument or result in evidence, in bytes.
 const MAX_SHOWN_BYTES: usize = 200;
 
-/// When a step was seen.
+/// The time of an invocation or completion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StepTime {
-    /// World time in nanoseconds.
+    /// Virtual time in nanoseconds.
     pub time_ns: u64,
-    /// The observation's number.
+    /// The observation's sequence number.
     pub seq: u64,
 }
 
-/// How an operation ended.
+/// The outcome of a client operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OperationOutcome {
-    /// It was done.
+    /// The operation took effect.
     Ok,
-    /// It was certainly not done.
+    /// The operation definitely did not take effect.
     Fail,
-    /// It may have been done, or may be done later: its client was told so, died, or the run ended.
+    /// The operation may have taken effect, or may do so later: the client recorded `info` or died,
+    /// or the run ended.
     Unknown,
 }
 
-/// An operation of a client.
+/// A client operation: an invocation and, if known, its completion.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClientOperation {
-    /// The client's node.
+    /// The node that the client ran on.
     pub node: String,
-    /// The client's number on its node.
+    /// The client's id on that node.
     pub process: u64,
-    /// What is done.
+    /// The operation's name, such as `read`.
     pub f: String,
-    /// What it is done to.
+    /// The key operated on, if any.
     pub key: Option<String>,
-    /// What the client gave.
+    /// The value of the invocation.
     pub argument: ExactJson,
-    /// What the client got; null unless it was done.
+    /// The value of the completion; null unless the operation succeeded.
     pub result: ExactJson,
-    /// When it began.
+    /// The time of the invocation.
     pub invoked: StepTime,
-    /// When it ended, if it was done or was certainly not done.
+    /// The time of the completion, if the outcome is known.
     pub returned: Option<StepTime>,
-    /// How it ended.
+    /// Whether the operation took effect.
     pub outcome: OperationOutcome,
 }
 
 impl ClientOperation {
-    /// The operation as reports have it.
+    /// Converts the operation to its report form.
     #[must_use]
     pub fn to_report(&self) -> HistoryOperation {
         HistoryOperation {
@@ -75,7 +76,7 @@ impl ClientOperation {
         }
     }
 
-    /// The operation in one line, as evidence shows it.
+    /// Formats the operation as one line of evidence.
     #[must_use]
     pub fn line(&self) -> String {
         let end = match self.returned {
@@ -85,7 +86,7 @@ impl ClientOperation {
         let result = match self.outcome {
             OperationOutcome::Ok => format!(" -> {}", abbreviate(&self.result)),
             OperationOutcome::Fail => " failed".to_owned(),
-            OperationOutcome::Unknown => " (outcome not known)".to_owned(),
+            OperationOutcome::Unknown => " (outcome unknown)".to_owned(),
         };
         format!(
             "{} .. {end}  {}/{}  {} {}{result}",
@@ -98,7 +99,7 @@ impl ClientOperation {
     }
 }
 
-/// A value as JSON of bounded length.
+/// Formats a value as JSON, truncated to 200 bytes.
 #[must_use]
 pub fn abbreviate(value: &ExactJson) -> String {
     let mut text = value.to_string();
@@ -112,15 +113,15 @@ pub struct HistoryRecorder {
     history: String,
     operations: Vec<ClientOperation>,
     open: BTreeMap<(String, u64), usize>,
-    /// Ends of operations that never began.
+    /// The number of completions without an invocation.
     unmatched_completions: u64,
-    /// The memory that arguments and results take.
+    /// Memory used by arguments and results.
     bytes: usize,
     too_many: bool,
 }
 
 impl HistoryRecorder {
-    /// Collects the history of this name.
+    /// Creates a recorder for the history with this name.
     #[must_use]
     pub fn new(history: &str) -> Self {
         Self {
@@ -133,14 +134,14 @@ impl HistoryRecorder {
         }
     }
 
-    /// Follows the run. Hands out the place of an operation that has just ended.
+    /// Handles an observation. Returns the index of the operation that it completed, if any.
     pub fn observe(&mut self, observation: &Observation<'_>) -> Option<usize> {
         match (&observation.kind, observation.node) {
             (ObservationKind::History(step), Some(node)) if step.history == self.history => {
                 self.step(observation, node, step)
             }
             (ObservationKind::Node(change), Some(node)) if loses_memory(change) => {
-                // Whether its open operations were done will never be known.
+                // The node's pending operations keep their unknown outcome.
                 self.open.retain(|(of, _), _| of != node);
                 None
             }
@@ -163,11 +164,11 @@ impl HistoryRecorder {
             self.bytes += step.value.heap_size() + step.key.as_ref().map_or(0, String::len);
             if self.operations.len() >= MAX_OPERATIONS || self.bytes > MAX_BYTES {
                 self.too_many = true;
-                // What is still open could return the effect of an operation that is not kept.
+                // A pending operation could observe the effect of one that was dropped.
                 self.open.clear();
                 return None;
             }
-            // A client that begins anew without having ended was started again.
+            // A new invocation from a client with a pending one means that the client restarted.
             self.open.insert(client, self.operations.len());
             self.operations.push(ClientOperation {
                 node: node.to_owned(),
@@ -183,7 +184,7 @@ impl HistoryRecorder {
             return None;
         }
         let Some(index) = self.open.remove(&client) else {
-            // When operations are no longer kept, their ends have no beginnings.
+            // Past the size limit, completions of dropped operations are expected.
             self.unmatched_completions += u64::from(!self.too_many);
             return None;
         };
@@ -204,32 +205,36 @@ impl HistoryRecorder {
         Some(index)
     }
 
-    /// The operations, in the order of their beginnings.
+    /// The operations in invocation order.
     #[must_use]
     pub fn operations(&self) -> &[ClientOperation] {
         &self.operations
     }
 
-    /// Why a pass cannot be concluded of what is there; nothing if all is there.
+    /// Explains why the recorded history cannot support a pass: it is empty, truncated or
+    /// malformed, or no operation succeeded.
     #[must_use]
     pub fn inconclusive_reason(&self) -> Option<String> {
         if self.operations.is_empty() {
             Some(format!(
-                "nobody recorded an operation of `{}`",
+                "no client recorded an operation in history `{}`",
                 self.history
             ))
         } else if self.too_many {
             Some(format!(
-                "only the first {} operations are kept",
+                "the history is too large; only its first {} operations were checked",
                 self.operations.len()
             ))
         } else if self.unmatched_completions > 0 {
             Some(format!(
-                "{} ends of operations have no beginning",
+                "the history has completions without a matching `invoke`: {}",
                 self.unmatched_completions
             ))
         } else if self.count(OperationOutcome::Ok) == 0 {
-            Some(format!("no operation of `{}` completed", self.history))
+            Some(format!(
+                "no operation in history `{}` completed successfully",
+                self.history
+            ))
         } else {
             None
         }
@@ -261,7 +266,7 @@ impl HistoryRecorder {
         text
     }
 
-    /// The operations that completed.
+    /// The operations that succeeded.
     pub(super) fn completed(&self) -> impl Iterator<Item = &ClientOperation> {
         self.operations
             .iter()

@@ -1,24 +1,24 @@
-//! Makes lines of the bytes that consoles get, wherever they are cut.
+//! Splits console output into lines, independently of how the bytes were chunked.
 //!
-//! What there is of a line is seen as soon as it is there: a prompt that no line end follows is a line,
-//! too. A line ends with a line feed, with a carriage return that something else than a line feed
-//! follows (a terminal writes over such a line), or with its machine. A line at whose end nothing has
-//! come for [`IDLE_FLUSH_NS`] rests: it is as whole as it may ever be, and may still go on.
+//! Unfinished lines are emitted as they grow, so a prompt without a newline can match. A line ends
+//! at a line feed, at a carriage return followed by other text (which a terminal would overwrite),
+//! or when its node goes down. An unfinished line that gets no bytes for [`IDLE_FLUSH_NS`] is
+//! flushed as idle: patterns treat it as complete, although it may still grow.
 
 use std::collections::BTreeMap;
 
 use super::checker::ConsoleLine;
 
-/// The longest piece of a line, in bytes. A longer line comes in pieces that overlap.
+/// Maximum size of a chunk, in bytes. Longer lines are emitted as overlapping chunks.
 pub const MAX_LINE_BYTES: usize = 16 * 1024;
-/// How much of a piece is repeated in the next one, so that a pattern across the cut is seen.
+/// Bytes shared by consecutive chunks, so that a pattern can match across the boundary.
 pub const OVERLAP_BYTES: usize = 1024;
-/// The longest line whose pieces [`LineSplitter::joining`] puts together, in bytes.
+/// Maximum size of a line that [`LineSplitter::joining`] reassembles, in bytes.
 pub const MAX_JOINED_BYTES: usize = 1 << 20;
-/// Nanoseconds of virtual time after which an unfinished line rests.
+/// Virtual nanoseconds without output after which an unfinished line is flushed as idle.
 pub const IDLE_FLUSH_NS: u64 = 100_000_000;
 
-/// The unfinished lines of all consoles.
+/// A line splitter that holds the unfinished line of each console.
 #[derive(Debug, Clone, Default)]
 pub struct LineSplitter {
     nodes: BTreeMap<String, PartialLine>,
@@ -28,20 +28,20 @@ pub struct LineSplitter {
 #[derive(Debug, Clone, Default)]
 struct PartialLine {
     bytes: Vec<u8>,
-    /// What came before `bytes` in a long line, if pieces are joined.
+    /// The earlier chunks of a long line, if joining is on.
     earlier: Option<Vec<u8>>,
-    /// The number of the line, from 0.
+    /// The line number, starting at 0.
     number: u64,
     seq: u64,
     time_ns: u64,
     continued: bool,
-    /// Whether a carriage return came last.
+    /// Whether the last byte was a carriage return.
     after_carriage_return: bool,
-    /// Whether it was handed out as one that rests, since its last byte.
+    /// Whether the line has been flushed as idle since its last byte.
     flushed: bool,
 }
 
-/// How a line is handed out.
+/// The state in which a line is emitted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LineState {
     Growing,
@@ -50,8 +50,8 @@ enum LineState {
 }
 
 impl LineSplitter {
-    /// Lines that also hand out a long line as a whole, as one that rests, just before its last piece. A
-    /// pattern then matches across any number of pieces.
+    /// Creates a splitter that also emits each long line whole, marked as idle, just before its
+    /// last chunk. A pattern can then match across any number of chunks.
     #[must_use]
     pub fn joining() -> Self {
         Self {
@@ -60,8 +60,8 @@ impl LineSplitter {
         }
     }
 
-    /// Adds bytes of a node's console, and hands out the lines that they end, and then what there
-    /// is of the next line.
+    /// Adds console output of `node`. Emits each line that it completes, and then the unfinished
+    /// rest.
     pub fn push(
         &mut self,
         node: &str,
@@ -96,7 +96,7 @@ impl LineSplitter {
         partial.flushed = false;
         partial.add(node, bytes, &mut sink);
         if !partial.bytes.is_empty() {
-            // Nothing can be added before the carriage return.
+            // After a carriage return, the line's text cannot grow.
             let state = if partial.after_carriage_return {
                 LineState::Idle
             } else {
@@ -107,7 +107,7 @@ impl LineSplitter {
         }
     }
 
-    /// When the next unfinished line rests, in nanoseconds of virtual time.
+    /// The virtual time at which the next unfinished line becomes idle, in nanoseconds.
     #[must_use]
     pub fn next_idle_ns(&self) -> Option<u64> {
         self.nodes
@@ -116,7 +116,7 @@ impl LineSplitter {
             .min()
     }
 
-    /// Hands out the unfinished lines that rest since `moment` or earlier.
+    /// Emits the unfinished lines that are idle by the given time.
     pub fn flush_idle(&mut self, due_ns: u64, mut sink: impl FnMut(&ConsoleLine<'_>)) {
         for (node, partial) in &mut self.nodes {
             if partial.next_idle_ns().is_some_and(|at| at <= due_ns) {
@@ -125,14 +125,14 @@ impl LineSplitter {
         }
     }
 
-    /// Ends a node's unfinished line, as when the node loses its power.
+    /// Ends the unfinished line of `node`, for example when it loses power.
     pub fn end(&mut self, node: &str, mut sink: impl FnMut(&ConsoleLine<'_>)) {
         if let Some(partial) = self.nodes.get_mut(node) {
             partial.end_unfinished(node, &mut sink);
         }
     }
 
-    /// Ends all unfinished lines, in the order of the nodes' names.
+    /// Ends all unfinished lines, in order of node name.
     pub fn end_all(&mut self, mut sink: impl FnMut(&ConsoleLine<'_>)) {
         for (node, partial) in &mut self.nodes {
             partial.end_unfinished(node, &mut sink);
@@ -141,7 +141,7 @@ impl LineSplitter {
 }
 
 impl PartialLine {
-    /// Adds bytes, and hands out what they end.
+    /// Appends bytes and emits the lines and chunks that they complete.
     fn add(&mut self, node: &str, mut bytes: &[u8], sink: &mut impl FnMut(&ConsoleLine<'_>)) {
         while let Some(&byte) = bytes.first() {
             match byte {
@@ -154,7 +154,7 @@ impl PartialLine {
                     bytes = &bytes[1..];
                 }
                 _ => {
-                    // Of an empty line a carriage return makes none.
+                    // A carriage return does not end an empty line.
                     if self.after_carriage_return && !self.bytes.is_empty() {
                         self.end_line(node, sink);
                     }
@@ -299,11 +299,11 @@ mod tests {
         };
         lines.push("n1", (0, 5), b"a\nlogin: ", |line| record(&mut seen, line));
         assert_eq!(lines.next_idle_ns(), Some(5 + IDLE_FLUSH_NS));
-        lines.flush_idle(4 + IDLE_FLUSH_NS, |_| panic!("it is too early"));
+        lines.flush_idle(4 + IDLE_FLUSH_NS, |_| panic!("the line is not idle yet"));
         lines.flush_idle(9 + IDLE_FLUSH_NS, |line| record(&mut seen, line));
-        lines.flush_idle(u64::MAX, |_| panic!("it is told once"));
+        lines.flush_idle(u64::MAX, |_| panic!("the line was already flushed"));
         assert_eq!(lines.next_idle_ns(), None);
-        // It may go on all the same; and a rest that nobody asked for is not left out.
+        // An idle line can still grow, and `push` emits an idle flush that is overdue.
         lines.push("n1", (0, 2 * IDLE_FLUSH_NS), b"me", |line| {
             record(&mut seen, line)
         });

@@ -1,11 +1,13 @@
-//! Properties: what a run is judged by.
+//! The property checkers, which turn a run's observations into verdicts.
 //!
-//! An [`observation::Observation`] is one thing that happened. The run makes them of the world's
-//! events, feeds them to the [`Checkers`] in the order of virtual time, and gets a [`CheckResult`] for
-//! each property at the end: pass, fail, or inconclusive. What could not be decided is never a
-//! pass; nor is what was never looked at.
+//! A run converts the world's events to [`Observation`]s and feeds them to [`Checkers`] in
+//! virtual-time order. At the end it gets a [`CheckResult`] for each property: pass, fail or
+//! inconclusive. A property that could not be decided, or had nothing to check, never passes.
 //!
-//! There is one file for each kind of property; its first lines say what exactly passes and fails.
+//! Each kind of property has its own module, whose header defines when it passes and fails. To add
+//! one, implement [`checker::Checker`] and extend the exhaustive matches in [`checkers`].
+//!
+//! This half of the crate does not use `report`.
 
 pub mod always;
 pub mod append_list;

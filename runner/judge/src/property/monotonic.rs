@@ -1,6 +1,6 @@
-//! `monotonic`: a published value never goes down on a node.
+//! The `monotonic` checker: a published value never decreases on any node.
 //!
-//! Texts have no order, so that they make it inconclusive.
+//! Only numbers are ordered, so a string value makes the result inconclusive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use crate::outcome::{FindingKind, PropertyKind};
 
 const KIND: PropertyKind = PropertyKind::Monotonicity;
 
-/// The checker.
+/// Checks a `monotonic` property.
 #[derive(Debug, Clone)]
 pub struct MonotonicChecker {
     name: String,
@@ -24,7 +24,7 @@ pub struct MonotonicChecker {
     publishers: BTreeSet<String>,
     strict: bool,
     across_restarts: bool,
-    /// The last value of each node, and which process published it.
+    /// Each node's latest value, and the pid that published it.
     last: BTreeMap<String, (ObservationRef, i128, Option<u32>)>,
     held: u64,
     texts: u64,
@@ -33,8 +33,9 @@ pub struct MonotonicChecker {
 }
 
 impl MonotonicChecker {
-    /// Judges a value of some nodes. `strict`: staying the same is a violation, too.
-    /// `across_restarts`: going down by a restart of the node or of the program is, too.
+    /// Creates a checker for `value` on `nodes`. With `strict`, an unchanged value is also a
+    /// violation. With `across_restarts`, values are also compared across restarts of the node or
+    /// program.
     #[must_use]
     pub fn new(
         name: &str,
@@ -110,15 +111,11 @@ impl Checker for MonotonicChecker {
         let inconclusive = |reason: String| CheckResult::inconclusive(&self.name, KIND, reason);
         let result = match &self.first {
             Some((previous, before, observation, value)) => {
-                let how = if value == before {
-                    "stayed at"
-                } else {
-                    "fell to"
+                let change = match value == before {
+                    true => format!("stayed at {value}"),
+                    false => format!("decreased from {before} to {value}"),
                 };
-                let reason = format!(
-                    "{how} {value} after {before} on {}",
-                    observation.node_name()
-                );
+                let reason = format!("`{}` {change} on {}", self.value, observation.node_name());
                 let line = |observation: &ObservationRef, value: i128| {
                     let time = human_duration(observation.time_ns);
                     format!(
@@ -134,7 +131,7 @@ impl Checker for MonotonicChecker {
                     .evidence("publications", lines)
             }
             None if self.texts > 0 => inconclusive(format!(
-                "{} of `{}` is a text, which has no order",
+                "{} of `{}` had a string value, but `monotonic` compares only numbers",
                 counted(self.texts, "publication", "publications"),
                 self.value
             )),
@@ -144,7 +141,7 @@ impl Checker for MonotonicChecker {
                     .map_or(String::new(), |why| format!("; {why}"));
                 inconclusive(format!("no selected node published `{}`{why}", self.value))
             }
-            None => CheckResult::pass(&self.name, KIND, "it never went down"),
+            None => CheckResult::pass(&self.name, KIND, "the value never decreased"),
         };
         let checked = publications(self.held + self.violations, self.publishers.len());
         vec![

@@ -1,6 +1,6 @@
-//! `never`: an SDK assertion is never reached, or no console shows a pattern.
+//! The `never` checker: an SDK assertion is never reached, or no console line matches a pattern.
 //!
-//! Not having been reached is only a pass if a guest has the assertion: a misspelt message would
+//! An unreached assertion passes only if a guest declares it, because a misspelled message would
 //! never be reached either.
 
 use super::check_result::CheckResult;
@@ -11,7 +11,7 @@ use crate::outcome::{FindingKind, PropertyKind};
 
 const KIND: PropertyKind = PropertyKind::Never;
 
-/// The checker.
+/// Checks a `never` property.
 #[derive(Debug, Clone)]
 pub struct NeverChecker {
     name: String,
@@ -22,7 +22,7 @@ pub struct NeverChecker {
 }
 
 impl NeverChecker {
-    /// Judges a subject.
+    /// Creates a checker for an assertion or a console pattern.
     #[must_use]
     pub fn new(name: &str, subject: CheckSubject) -> Self {
         Self {
@@ -38,10 +38,13 @@ impl NeverChecker {
         let node = sample.seen.node_name();
         let reason = match &self.subject {
             CheckSubject::Assertion(_) => {
-                format!("reached {}, first on {node}", at_least(self.violated))
+                format!(
+                    "the assertion was reached {}, first on {node}",
+                    at_least(self.violated)
+                )
             }
             CheckSubject::Console { matcher, .. } => {
-                format!("the console of {node} shows {matcher}")
+                format!("the console of {node} printed {matcher}")
             }
         };
         let failed = CheckResult::fail(&self.name, KIND, FindingKind::Invariant, reason);
@@ -83,7 +86,7 @@ impl Checker for NeverChecker {
         let mut result = match (&self.first, &self.subject) {
             (Some(sample), _) => self.violation(sample),
             (None, CheckSubject::Assertion(assertion)) if assertion.kind().is_some() => {
-                CheckResult::pass(&self.name, KIND, "it was never reached")
+                CheckResult::pass(&self.name, KIND, "the assertion was never reached")
             }
             (None, CheckSubject::Assertion(assertion)) => {
                 let reason = match end.cut_short() {
@@ -93,11 +96,13 @@ impl Checker for NeverChecker {
                 CheckResult::inconclusive(&self.name, KIND, reason)
             }
             (None, CheckSubject::Console { .. }) if self.clean_lines == 0 => {
-                CheckResult::inconclusive(&self.name, KIND, "the consoles showed no line")
+                CheckResult::inconclusive(&self.name, KIND, "the selected consoles printed nothing")
             }
-            (None, CheckSubject::Console { matcher, .. }) => {
-                CheckResult::pass(&self.name, KIND, format!("no line shows {matcher}"))
-            }
+            (None, CheckSubject::Console { matcher, .. }) => CheckResult::pass(
+                &self.name,
+                KIND,
+                format!("no console line matched {matcher}"),
+            ),
         }
         .with_counts(self.clean_lines, self.violated)
         .checked(

@@ -1,8 +1,9 @@
-//! `no-hang`: no node spins with interrupts off, or halts for ever, and every node becomes ready.
+//! The `no-hang` checker: every node becomes ready, and none spins with interrupts disabled or
+//! halts forever.
 //!
-//! The machine says when it is stuck. What counts is how long it is, while no fault holds the node:
-//! the clock starts anew when a fault of the node itself, or of its interrupts, begins or ends. A
-//! node that crashed or panicked does not hang: that is for [`super::no_panic`].
+//! The machine reports when a node is stuck, and this checker measures for how long. Time under a
+//! node or interrupt fault does not count: the timer restarts whenever such a fault begins or ends.
+//! Crashes and panics are left to [`super::no_panic`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,13 +16,13 @@ use crate::outcome::{FindingKind, PropertyKind, TimelinePoint};
 
 const KIND: PropertyKind = PropertyKind::NoHang;
 
-/// The checker.
+/// Checks the `no-hang` property.
 #[derive(Debug, Clone)]
 pub struct NoHangChecker {
     name: String,
     nodes: BTreeSet<String>,
     within_ns: u64,
-    /// How long a node may take to become ready, in nanoseconds, for the message.
+    /// The readiness timeout in nanoseconds. Used only in the failure message.
     ready_within_ns: u64,
     stuck: BTreeMap<String, (ObservationRef, StuckKind)>,
     paused: BTreeSet<String>,
@@ -33,7 +34,7 @@ pub struct NoHangChecker {
 }
 
 impl NoHangChecker {
-    /// Judges nodes.
+    /// Creates a checker that fails if one of `nodes` is stuck for `within_ns`.
     #[must_use]
     pub fn new(name: &str, nodes: BTreeSet<String>, within_ns: u64, ready_within_ns: u64) -> Self {
         Self {
@@ -56,7 +57,7 @@ impl NoHangChecker {
         self.paused.contains(node) || self.suspending_faults.values().any(holds)
     }
 
-    /// A fault of these nodes begins or ends: how long they were stuck before does not count.
+    /// Restarts the stuck timers of `nodes` (all if empty), because a fault on them began or ended.
     fn restart_clocks(&mut self, nodes: &[String], now_ns: u64) {
         for (node, (observation, _)) in &mut self.stuck {
             if nodes.is_empty() || nodes.contains(node) {
@@ -93,7 +94,7 @@ impl NoHangChecker {
         }
     }
 
-    /// When and why the nodes were not ready, if they were not.
+    /// The time and reason of the failure, if a selected node did not become ready.
     fn not_ready(&self, end: &RunEnd) -> Option<(TimelinePoint, String)> {
         let ours = |node: &&String| self.nodes.contains(*node);
         match &end.how {
@@ -119,7 +120,7 @@ impl NoHangChecker {
     }
 }
 
-/// Why nodes could not become ready any more, in a sentence.
+/// Explains in one sentence why nodes can no longer become ready.
 pub fn describe_startup_failures(failure: &[&StartupFailure]) -> String {
     let names: Vec<&str> = failure
         .iter()
@@ -127,7 +128,7 @@ pub fn describe_startup_failures(failure: &[&StartupFailure]) -> String {
         .collect();
     let reasons: Vec<&str> = failure.iter().map(|failure| failure.why.as_str()).collect();
     format!(
-        "{} could not become ready any more: {}",
+        "{} can no longer become ready: {}",
         names.join(", "),
         reasons.join("; ")
     )
@@ -181,7 +182,7 @@ impl Checker for NoHangChecker {
 
     fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
         self.advance(end.time_ns);
-        // How long a node has halted that nothing can wake makes no difference once nothing more comes.
+        // A node that nothing can wake has hung, even if the run ended before the time limit.
         let dead = |(_, (_, how)): &(&String, &(ObservationRef, StuckKind))| {
             *how == StuckKind::HaltedForEver
         };
@@ -200,20 +201,21 @@ impl Checker for NoHangChecker {
         let result = if let Some((observation, how)) = &self.hung {
             let for_long = human_duration(self.within_ns);
             let reason = match how {
-                StuckKind::HaltedForEver => {
-                    format!("{} has halted for ever", observation.node_name())
-                }
+                StuckKind::HaltedForEver => format!(
+                    "{} halted, and no interrupt can wake it",
+                    observation.node_name()
+                ),
                 StuckKind::InterruptsOff { vcpu, rip } => format!(
-                    "processor {vcpu} of {} loops at {rip:#x} with interrupts off, for {for_long} \
-                     and more",
+                    "vCPU {vcpu} of {} spun at {rip:#x} with interrupts disabled for at \
+                     least {for_long}",
                     observation.node_name()
                 ),
             };
             fail(reason).observed_at(observation)
         } else if let Some((observation, what)) = &self.unimplemented {
-            let place = observation.node_name();
+            let node = observation.node_name();
             inconclusive(format!(
-                "{place} did what chaosrun does not implement: {what}"
+                "{node} used a feature that chaosrun does not implement: {what}"
             ))
             .observed_at(observation)
         } else if let Some((moment, reason)) = self.not_ready(end) {
@@ -223,14 +225,14 @@ impl Checker for NoHangChecker {
         } else if let Some((observation, _)) = self.stuck.values().next() {
             let time = human_duration(end.time_ns.saturating_sub(observation.time_ns));
             inconclusive(format!(
-                "{} is stuck since {time}, and the run ended",
+                "{} had been stuck for {time} when the run ended",
                 observation.node_name()
             ))
             .observed_at(observation)
         } else if !unseen.is_empty() || self.nodes.is_empty() {
-            inconclusive(format!("nothing was seen of {}", unseen.join(", ")))
+            inconclusive(format!("no activity was observed on {}", unseen.join(", ")))
         } else {
-            CheckResult::pass(&self.name, KIND, "no node was stuck")
+            CheckResult::pass(&self.name, KIND, "no node hung")
         };
         let hung = u64::from(self.hung.is_some());
         let all = self.nodes.len() as u64;

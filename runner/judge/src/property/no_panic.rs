@@ -1,16 +1,16 @@
-//! `no-panic`: no kernel panics, and no program panics or dies by a signal that no fault sent.
+//! The `no-panic` checker: no kernel panics, and no program panics or dies from a signal that no
+//! fault sent.
 //!
-//! What counts:
-//! - what the machine itself sees: a triple fault, a kernel that says that it panicked;
-//! - messages of the kernel on the console that tell of a defect in it: `Kernel panic - not
-//!   syncing`, `BUG:`, `kernel BUG at`, `Oops:`, `general protection fault`, `Unable to handle
-//!   kernel`, `invalid opcode:`, and its `segfault at` and `traps:` about programs;
+//! These count as failures:
+//! - a triple fault or a kernel panic that the machine detects;
+//! - kernel bug reports on the console: `Kernel panic - not syncing`, `BUG:`, `kernel BUG at`,
+//!   `Oops:`, `general protection fault`, `Unable to handle kernel` and `invalid opcode:`;
+//! - the kernel's `segfault at` and `traps:` messages about programs;
 //! - a Rust program's `thread '...' panicked at`;
-//! - init's report that a workload died by a signal.
+//! - init's report that a supervised program died from a signal.
 //!
-//! What does not count: a node that a fault killed, a program that a fault killed, a program that
-//! the kernel kills (SIGKILL) while a fault takes memory away, warnings of the kernel, and its
-//! complaints about lockups and stalls, which a paused node makes without being at fault.
+//! These do not: a node or program killed by a fault, a SIGKILL during a memory fault (the OOM
+//! killer), kernel warnings, and lockup or stall reports, which pausing a healthy node can trigger.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
@@ -26,34 +26,34 @@ use super::subject::console_lines;
 use crate::outcome::{FindingKind, PropertyKind};
 
 const KIND: PropertyKind = PropertyKind::NoPanic;
-/// How many lines after a panic are kept as evidence.
+/// The number of console lines after a panic that are kept as evidence.
 const MAX_CONTEXT_LINES: usize = 24;
 const SIGKILL: i32 = 9;
 
-/// What a Linux kernel says when it stops for good, whatever its version.
+/// The panic message that all Linux versions print.
 pub const KERNEL_PANIC: &str = "Kernel panic - not syncing";
 
-/// The kernel's messages stand at the beginning of a line or behind its time stamp, which may follow
-/// the unfinished line of a program.
+/// Matches kernel crash messages at the start of a line or after a kernel timestamp, which may
+/// follow a program's unfinished line.
 static KERNEL: LazyLock<Option<Regex>> = LazyLock::new(|| {
-    let place = r"(?:^(?:<\d+>)?|\[ *\d+\.\d{6}\](?:\[ *[TC]\d+\])? )";
+    let prefix = r"(?:^(?:<\d+>)?|\[ *\d+\.\d{6}\](?:\[ *[TC]\d+\])? )";
     let others = concat!(
         r"BUG: |kernel BUG at |Oops: |general protection fault",
         r"|Unable to handle kernel |invalid opcode: |divide error: |Internal error: Oops",
         r"|traps: \S+\[\d+\] |\S+\[\d+\]: segfault at ",
     );
-    Regex::new(&format!("{place}(?:{KERNEL_PANIC}|{others})")).ok()
+    Regex::new(&format!("{prefix}(?:{KERNEL_PANIC}|{others})")).ok()
 });
 
-/// A thread's name may be anything, even a quote.
+/// Matches a Rust panic message. The thread name can contain anything, including quotes.
 static RUST: LazyLock<Option<Regex>> =
     LazyLock::new(|| Regex::new(r"thread '.*'(?: \(\d+\))? panicked at ").ok());
 
-/// Whether a line of a console tells of a panic, and of which.
+/// Describes the panic or crash that a console line reports, if any.
 #[must_use]
 pub fn panic_in(line: &str) -> Option<&'static str> {
     let shows = |regex: &LazyLock<Option<Regex>>| regex.as_ref().is_some_and(|r| r.is_match(line));
-    // Looking for short words first is much cheaper, and nearly every line has none of them.
+    // A substring test is much cheaper than the regex, and rejects almost every line.
     if line.contains("panicked at") && shows(&RUST) {
         return Some("a program panicked");
     }
@@ -68,7 +68,7 @@ pub fn panic_in(line: &str) -> Option<&'static str> {
     })
 }
 
-/// The checker.
+/// Checks the `no-panic` property.
 #[derive(Debug, Clone)]
 pub struct NoPanicChecker {
     name: String,
@@ -77,13 +77,13 @@ pub struct NoPanicChecker {
     observed_nodes: BTreeSet<String>,
     panics: u64,
     first: Option<(ObservationRef, String, Vec<String>)>,
-    /// The nodes whose memory active faults take, by fault.
+    /// The nodes affected by each active memory fault, by fault id.
     memory_faults: BTreeMap<u64, Vec<String>>,
     unimplemented: Option<(ObservationRef, String)>,
 }
 
 impl NoPanicChecker {
-    /// Judges nodes.
+    /// Creates a checker for `nodes`.
     #[must_use]
     pub fn new(name: &str, nodes: BTreeSet<String>) -> Self {
         Self {
@@ -117,7 +117,7 @@ impl NoPanicChecker {
         if signal == SIGKILL && starved {
             return;
         }
-        let reason = || format!("{process} on {node} died by signal {signal}");
+        let reason = || format!("{process} on {node} was killed by signal {signal}");
         self.panic(|| ObservationRef::of(observation), reason);
     }
 
@@ -129,7 +129,7 @@ impl NoPanicChecker {
             ),
             NodeChange::TripleFault => self.panic(
                 || ObservationRef::of(observation),
-                || format!("the processor of {node} stopped by a triple fault"),
+                || format!("{node} stopped with a triple fault"),
             ),
             NodeChange::Unimplemented { what } if self.unimplemented.is_none() => {
                 self.unimplemented = Some((ObservationRef::of(observation), what.clone()));
@@ -211,16 +211,16 @@ impl Checker for NoPanicChecker {
                 .evidence("console", context.join("\n"))
         } else if let Some((observation, what)) = &self.unimplemented {
             let reason = format!(
-                "{} did what chaosrun does not implement: {what}",
+                "{} used a feature that chaosrun does not implement: {what}",
                 observation.node_name()
             );
             CheckResult::inconclusive(&self.name, KIND, reason).observed_at(observation)
         } else if !unseen.is_empty() || self.nodes.is_empty() {
             let why = end.cut_short().unwrap_or_default();
-            let reason = format!("nothing was seen of {}; {why}", unseen.join(", "));
+            let reason = format!("no activity was observed on {}; {why}", unseen.join(", "));
             CheckResult::inconclusive(&self.name, KIND, reason.trim_end_matches("; "))
         } else {
-            CheckResult::pass(&self.name, KIND, "nothing panicked")
+            CheckResult::pass(&self.name, KIND, "no kernel or program panicked")
         };
         let result = result.checked(console_lines(self.checked_lines, self.observed_nodes.len()));
         vec![result.with_counts(self.checked_lines.saturating_sub(self.panics), self.panics)]

@@ -1,30 +1,30 @@
-//! What a run shows to its judges: one thing that happened, at a moment, on a node.
+//! Observations: the events of a run as checkers see them.
 //!
-//! The run makes observations from the world's events, in the order of virtual time; the judges see
-//! nothing else. So a verdict is a function of the observations alone, and a recording of them can
-//! be judged again.
+//! The run derives observations from the world's events, in virtual-time order, and checkers see
+//! nothing else. Verdicts are therefore a pure function of the observations, and recorded
+//! observations can be checked again.
 
 use serde_json::Value;
 
 use super::json::ExactJson;
 
-/// One thing that happened.
+/// One event of a run, with its time and source.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Observation<'a> {
-    /// Its place in the stream of events, under which evidence names it.
+    /// The sequence number in the event stream, by which evidence refers to it.
     pub seq: u64,
-    /// World time in nanoseconds. It never goes down from one observation to the next.
+    /// Virtual time in nanoseconds. It never decreases between observations.
     pub time_ns: u64,
-    /// The node it is about, unless it is about the whole world.
+    /// The node, unless the observation is cluster-wide.
     pub node: Option<&'a str>,
-    /// The process of the guest that said it, by its number there, if a process did.
+    /// The guest pid of the sender, if a guest process sent it.
     pub pid: Option<u32>,
-    /// What happened.
+    /// The type and payload.
     pub kind: ObservationKind,
 }
 
 impl<'a> Observation<'a> {
-    /// Something about a node that no process of it said.
+    /// Creates an observation on a node, with no sending process.
     #[must_use]
     pub const fn of_node(seq: u64, time_ns: u64, node: &'a str, kind: ObservationKind) -> Self {
         Self {
@@ -36,7 +36,7 @@ impl<'a> Observation<'a> {
         }
     }
 
-    /// Something about the whole world.
+    /// Creates a cluster-wide observation.
     #[must_use]
     pub const fn of_world(seq: u64, time_ns: u64, kind: ObservationKind) -> Self {
         Self {
@@ -49,76 +49,76 @@ impl<'a> Observation<'a> {
     }
 }
 
-/// What happened.
+/// The type and payload of an observation.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ObservationKind {
-    /// A console got bytes; lines may be cut anywhere.
+    /// Raw console output. A chunk can start or end in the middle of a line.
     Console(Vec<u8>),
-    /// A guest says that its program has an assertion, whether it is ever reached or not.
+    /// A guest declared an assertion, which it may never reach.
     Catalog(AssertionSite),
-    /// A guest reached an assertion.
+    /// A guest evaluated an assertion.
     Assert(AssertionHit),
-    /// A guest said that its set-up is complete, with what it says about it.
+    /// A guest reported that its setup is complete.
     Setup {
-        /// JSON of the guest's choice.
+        /// Arbitrary JSON attached by the guest.
         details: Value,
     },
-    /// A guest sent an event of its own.
+    /// A guest sent a custom event.
     Event {
-        /// Its name.
+        /// The event name that the guest chose.
         name: String,
-        /// JSON of the guest's choice.
+        /// Arbitrary JSON attached by the guest.
         details: Value,
     },
     /// A guest published a value.
     Publish {
         /// The value's name.
         key: String,
-        /// The value.
+        /// The new value.
         value: PublishedValue,
     },
-    /// A client recorded a step of an operation.
+    /// A client recorded the invocation or completion of an operation.
     History(HistoryStep),
-    /// A guest passed one of its own fault points.
+    /// A guest reached a fault point in its own code.
     FaultPoint {
-        /// Its name.
+        /// The fault point's name.
         name: String,
-        /// Whether it misbehaved there.
+        /// Whether the fault point fired.
         taken: bool,
     },
-    /// A node's init reported.
+    /// A status report from a node's init.
     Init(InitObservation),
     /// A node changed its state.
     Node(NodeChange),
     /// The run entered a phase.
     Phase(RunPhase),
-    /// A fault began. One that has no duration, as a kill has none, begins and ends at once.
+    /// A fault began. An instantaneous fault, such as a kill, ends at the same time.
     FaultBegan {
-        /// A number that no other fault of the run has.
+        /// An id that is unique within the run.
         id: u64,
-        /// What it is done to, as in `network`, `node`, `disk`, `clock`, `process`, `memory`.
+        /// The fault's family, such as `network`, `node`, `disk`, `clock`, `process` or `memory`.
         class: String,
-        /// The nodes that it affects; empty if it affects all.
+        /// The affected nodes; empty means all.
         nodes: Vec<String>,
     },
     /// A fault ended.
     FaultEnded {
-        /// The number with which it began.
+        /// The id from `FaultBegan`.
         id: u64,
     },
-    /// A guest sent something that is no message.
+    /// A guest sent a malformed SDK message.
     BadMessage {
-        /// What is wrong with it.
+        /// The decoding error.
         why: String,
     },
 }
 
-/// What an assertion asks for.
+/// The requirement that an SDK assertion expresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AssertionKind {
-    /// True whenever it is reached, and reached.
+    /// Reached at least once, and true every time.
     Always,
-    /// True whenever it is reached.
+    /// True every time it is reached, which may be never.
     AlwaysOrUnreachable,
     /// True at least once.
     Sometimes,
@@ -128,47 +128,47 @@ pub enum AssertionKind {
     Unreachable,
 }
 
-/// An assertion of a guest's program.
+/// An assertion in a guest program.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AssertionSite {
     /// The name of the property; sites with the same message and kind are one property.
     pub message: String,
-    /// What it asks for.
+    /// The assertion's requirement.
     pub kind: AssertionKind,
-    /// Where it is in the guest's source.
+    /// The location in the guest's source, if known.
     pub location: Option<SourceLocation>,
 }
 
-/// A place in a guest's source.
+/// A location in a guest's source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SourceLocation {
-    /// The file.
+    /// The source file's path.
     pub file: String,
-    /// The line, from 1.
+    /// The line number, starting at 1.
     pub line: u32,
-    /// The column, from 1; 0 if it is not known.
+    /// The column, starting at 1; 0 if unknown.
     pub column: u32,
-    /// The function; empty if it is not known.
+    /// The enclosing function or module; empty if unknown.
     pub function: String,
 }
 
 /// An evaluation of an assertion.
 #[derive(Debug, Clone, PartialEq)]
 pub struct AssertionHit {
-    /// Which assertion.
+    /// The assertion that was evaluated.
     pub site: AssertionSite,
-    /// Whether the condition was true. Of a reachable site it is true, of an unreachable one false.
+    /// The condition's value. Always true for `Reachable` and false for `Unreachable`.
     pub condition: bool,
-    /// JSON of the guest's choice.
+    /// Arbitrary JSON attached by the guest.
     pub details: Value,
 }
 
-/// A published value.
+/// A value that a guest published through the SDK.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PublishedValue {
-    /// A whole number; wide enough for both the signed and the unsigned ones of the SDK.
+    /// An integer, wide enough for the SDK's `i64` and `u64`.
     Number(i128),
-    /// A text.
+    /// A string.
     Text(String),
 }
 
@@ -181,87 +181,87 @@ impl std::fmt::Display for PublishedValue {
     }
 }
 
-/// A step of an operation that a client does.
+/// The invocation or completion of a client operation.
 #[derive(Debug, Clone, PartialEq)]
 pub struct HistoryStep {
     /// The history's name.
     pub history: String,
-    /// The client: at most one operation of it is open at a time on its node.
+    /// The client's id on its node. A client has at most one pending operation.
     pub process: u64,
-    /// Which step.
+    /// Whether this is an invocation, or which kind of completion.
     pub step: HistoryStepKind,
-    /// What is done, as in `read`, `write`, `cas`, `txn`.
+    /// The operation's name, such as `read`, `write`, `cas` or `txn`.
     pub f: String,
-    /// What it is done to; absent if there is only one object.
+    /// The key operated on; `None` if there is only one object.
     pub key: Option<String>,
-    /// What is written, or what was read.
+    /// The argument of an invocation, or the result of a completion.
     pub value: ExactJson,
 }
 
-/// The steps of an operation.
+/// The type of a history record, as in Jepsen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HistoryStepKind {
-    /// It is sent.
+    /// The client started the operation.
     Invoke,
-    /// It was done.
+    /// The operation took effect.
     Ok,
-    /// It was certainly not done.
+    /// The operation definitely did not take effect.
     Fail,
-    /// Whether it was or will ever be done is not known.
+    /// The outcome is unknown: the operation may have taken effect, or may do so later.
     Info,
 }
 
-/// What init reports.
+/// A status report from a node's init process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum InitObservation {
-    /// It reached a stage of its boot.
+    /// Init reached the named boot stage.
     Stage(String),
-    /// It started a program.
+    /// Init started a supervised program.
     Started {
-        /// The name of the process, which is the guest's.
+        /// The program's guest name in the scenario.
         process: String,
-        /// Its number.
+        /// The guest pid.
         pid: u32,
     },
-    /// A program that it supervises ended.
+    /// A supervised program exited.
     Ended {
-        /// The name of the process.
+        /// The program's guest name in the scenario.
         process: String,
-        /// Its number.
+        /// The guest pid.
         pid: u32,
-        /// How.
+        /// The exit code or signal.
         status: ProcessExitStatus,
-        /// Whether a fault of the plan ended it.
+        /// Whether an injected fault stopped the program.
         by_fault: bool,
     },
     /// A program could not be started.
     NotStarted {
-        /// The name of the process.
+        /// The program's guest name in the scenario.
         process: String,
-        /// Why.
+        /// The error.
         reason: String,
     },
-    /// Something is wrong, and it goes on without it.
+    /// Init hit a non-fatal error and continues.
     Trouble(String),
-    /// No program that it supervises runs, and none will be started again.
+    /// All supervised programs have exited, and none will be restarted.
     AllEnded,
-    /// As before, and no other process is left either.
+    /// Like `AllEnded`, and no other process is left either.
     NothingLeft,
-    /// A command was carried out, or was not.
+    /// A command from the host finished.
     Command {
-        /// The command's number.
+        /// The command's id.
         id: u64,
-        /// Why it was not.
+        /// The error, if the command failed.
         failure: Option<String>,
     },
 }
 
-/// How a program ended.
+/// The exit status of a guest program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProcessExitStatus {
-    /// With an exit code.
+    /// The program exited with this code.
     Code(i32),
-    /// By a signal.
+    /// The program was killed by this signal.
     Signal(i32),
 }
 
@@ -274,56 +274,56 @@ impl std::fmt::Display for ProcessExitStatus {
     }
 }
 
-/// How a node changed.
+/// A change in a node's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NodeChange {
-    /// It was powered on for the first time.
+    /// The node was powered on for the first time.
     Booting,
-    /// It counts as ready.
+    /// The node met its readiness condition.
     Ready,
-    /// A fault killed it or took its power.
+    /// A fault killed the node or cut its power.
     Crashed,
-    /// It was powered on again.
+    /// The node was powered on again.
     Restarted,
-    /// A fault paused it.
+    /// A fault paused the node.
     Paused,
-    /// It runs again after a pause.
+    /// The node resumed after a pause.
     Resumed,
-    /// Its kernel stopped after a panic, as far as the machine can tell without its console.
+    /// The machine detected a kernel panic, independently of console output.
     Panicked {
-        /// What is known.
+        /// A description of the panic.
         detail: String,
     },
-    /// It powered off by itself.
+    /// The node powered itself off.
     Exited,
-    /// It reset itself, as a program that reboots does, and is about to start again.
+    /// The node reset itself, as in a reboot, and is about to start again.
     Reset,
-    /// Nothing that is planned can make it go on, or it goes round without letting interrupts in.
+    /// The node is halted with nothing scheduled to wake it, or spins with interrupts disabled.
     Stuck {
-        /// How it is stuck.
+        /// The kind of hang.
         how: StuckKind,
     },
-    /// It goes on after having been stuck.
+    /// The node is making progress again.
     Unstuck,
-    /// A fault in the handling of a fault in the handling of a fault.
+    /// A vCPU raised an exception while delivering a double fault.
     TripleFault,
-    /// It did something that chaosrun does not implement.
+    /// The guest used a feature that chaosrun does not implement.
     Unimplemented {
-        /// What.
+        /// A description of the feature.
         what: String,
     },
 }
 
-/// How a node is stuck.
+/// The way in which a node is stuck.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StuckKind {
-    /// All its processors are halted and no interrupt can wake them.
+    /// All vCPUs are halted, and no interrupt can wake them.
     HaltedForEver,
-    /// A processor executes with interrupts off and never lets one in.
+    /// A vCPU keeps running with interrupts disabled.
     InterruptsOff {
-        /// The index of the processor.
+        /// The vCPU's index.
         vcpu: u32,
-        /// What it was executing when that was noticed.
+        /// The instruction pointer when the hang was detected.
         rip: u64,
     },
 }
@@ -331,9 +331,9 @@ pub enum StuckKind {
 /// The phases of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RunPhase {
-    /// All nodes are ready; the clock of the scenario is at zero.
+    /// All nodes are ready, and scenario time starts at zero.
     Ready,
-    /// The quiet period begins; everything heals.
+    /// The quiet period begins, and all faults are healed.
     Quiet,
     /// The run is over.
     End,

@@ -1,4 +1,4 @@
-//! Patterns of consoles.
+//! Matching of console lines against literal text or regular expressions.
 
 use regex::Regex;
 use regex_syntax::Parser;
@@ -7,19 +7,20 @@ use regex_syntax::hir::Look;
 use super::checker::ConsoleLine;
 use chaosrun_language::plan::model::ConsolePattern;
 
-/// How much memory a compiled regular expression may take, in bytes.
+/// Maximum size of a compiled regular expression, in bytes.
 const REGEX_LIMIT_BYTES: usize = 4 << 20;
 
-/// A pattern, ready to be looked for.
+/// A compiled console pattern.
 #[derive(Debug, Clone)]
 pub enum ConsoleMatcher {
-    /// A piece of text.
+    /// A literal substring.
     Text(String),
     /// A regular expression.
     Regex {
-        /// The expression.
+        /// The compiled expression.
         regex: Regex,
-        /// Whether it says something about what follows: where the line or a word ends.
+        /// Whether the expression has an end anchor or a word boundary, so that a match depends on
+        /// the text that follows.
         looks_ahead: bool,
     },
 }
@@ -28,7 +29,7 @@ impl ConsoleMatcher {
     /// Compiles a pattern.
     ///
     /// # Errors
-    /// If the regular expression is none, or is too large.
+    /// Fails if the regular expression is invalid or too large.
     pub fn new(pattern: &ConsolePattern) -> Result<Self, regex::Error> {
         Ok(match pattern {
             ConsolePattern::Text(text) => Self::Text(text.clone()),
@@ -41,7 +42,7 @@ impl ConsoleMatcher {
         })
     }
 
-    /// What the first group matches in a text, of those that match; else what the whole pattern does.
+    /// Returns the first capture group that matched in `text`, or the whole match if none did.
     #[must_use]
     pub fn find<'a>(&'a self, text: &'a str) -> Option<&'a str> {
         match self {
@@ -54,11 +55,11 @@ impl ConsoleMatcher {
         }
     }
 
-    /// Whether a piece of a line shows the pattern.
+    /// Whether a possibly unfinished line matches.
     ///
-    /// It is seen as soon as it is there, as in a prompt that no newline follows. Only a regular
-    /// expression that says where the line or a word ends waits until the line has ended or rests:
-    /// before that, what follows could make what was seen untrue.
+    /// Most patterns match as soon as the text appears, as in a prompt without a newline. An
+    /// expression with an end anchor or a word boundary waits until the line is complete or idle,
+    /// because more text could invalidate the match.
     #[must_use]
     pub fn matches(&self, line: &ConsoleLine<'_>) -> bool {
         match self {
@@ -70,8 +71,8 @@ impl ConsoleMatcher {
     }
 }
 
-/// Whether an expression can match a text and not what the text begins: it has an assertion about an
-/// end, or about the border of a word. One that can't be read is not asked, for it is refused.
+/// Whether `expression` has an end anchor or a word boundary. The result for an invalid expression
+/// does not matter, since compiling it fails.
 fn looks_ahead(expression: &str) -> bool {
     Parser::new().parse(expression).is_ok_and(|hir| {
         let looks = hir.properties().look_set();

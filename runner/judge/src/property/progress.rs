@@ -1,8 +1,8 @@
-//! `progress`: a published value grows again in time.
+//! The `progress` checker: a published value increases before a deadline.
 //!
-//! What has to grow is the highest value of all selected nodes: a node that catches up with the
-//! others is no progress of the system. To ask it of one node, select that node alone. A first value
-//! is not growth: if none was published before the window, a later one has to exceed it.
+//! The maximum over all selected nodes must increase, since one node catching up is not progress
+//! for the system. To check a single node, select only that node. A first value is not an increase:
+//! if none was published before the window, a later value must exceed it.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use chaosrun_language::plan::property::DeadlineStart;
 
 const KIND: PropertyKind = PropertyKind::Liveness;
 
-/// The checker.
+/// Checks a `progress` property.
 #[derive(Debug, Clone)]
 pub struct ProgressChecker {
     name: String,
@@ -26,9 +26,9 @@ pub struct ProgressChecker {
     publishers: BTreeSet<String>,
     window: DeadlineWindow,
     highest: Option<(i128, ObservationRef)>,
-    /// The highest when the window opened, or else the first one in it.
+    /// The value to exceed: the maximum when the window opened, or else the first value inside it.
     base: Option<i128>,
-    /// Whether `base` was published in the window.
+    /// Whether `base` was published inside the window.
     base_is_late: bool,
     increase: Option<ValueIncrease>,
     texts: u64,
@@ -43,7 +43,8 @@ struct ValueIncrease {
 }
 
 impl ProgressChecker {
-    /// Judges a value of some nodes in a window.
+    /// Creates a checker that requires `value` on `nodes` to increase within `within_ns` of
+    /// `after`.
     #[must_use]
     pub fn new(
         name: &str,
@@ -101,16 +102,16 @@ impl ProgressChecker {
             (Some((_, observation)), Some(base))
                 if self.window.opened_ns() < Some(observation.time_ns) =>
             {
-                format!("did not grow beyond {base} {deadline}, only later")
+                format!("the value did not exceed {base} {deadline}, only later")
             }
-            (_, Some(base)) => format!("did not grow beyond {base} {deadline}"),
-            (_, None) => format!("was not published {deadline}"),
+            (_, Some(base)) => format!("the value did not exceed {base} {deadline}"),
+            (_, None) => format!("the value was not published {deadline}"),
         };
         let failed = CheckResult::fail(&self.name, KIND, FindingKind::Liveness, reason);
         let failed = match &self.highest {
             Some((value, observation)) => failed.observed_at(observation).evidence(
                 "highest value",
-                format!("{} = {value}, by {}", self.value, observation.node_name()),
+                format!("{} = {value} on {}", self.value, observation.node_name()),
             ),
             None => failed,
         };
@@ -154,19 +155,19 @@ impl Checker for ProgressChecker {
                 let base = self
                     .base
                     .map_or(String::new(), |base| format!("from {base} "));
-                let reason = format!("grew {base}to {}, {when}", grown.value);
+                let reason = format!("the value increased {base}to {}, {when}", grown.value);
                 CheckResult::pass(&self.name, KIND, reason).observed_at(&grown.seen)
             }
-            (None, Some(why)) => inconclusive(format!("did not grow; {why}")),
+            (None, Some(why)) => inconclusive(format!("the value had not increased yet; {why}")),
             (None, None) if self.published == 0 => {
                 inconclusive(format!("no selected node published `{}`", self.value))
             }
             (None, None) if self.texts == self.published => inconclusive(format!(
-                "`{}` is always a text, which does not grow",
+                "`{}` was only published as a string, but `progress` compares only numbers",
                 self.value
             )),
             (None, None) if self.base_is_late => inconclusive(format!(
-                "`{}` was first published {}, and did not grow in the rest of that time",
+                "`{}` was first published {}, and did not increase before the deadline",
                 self.value,
                 self.window.describe()
             )),

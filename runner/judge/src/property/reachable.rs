@@ -1,5 +1,7 @@
-//! `reachable`: an SDK assertion is reached at least once in all runs together, whatever its
-//! condition. What holds for one run and for several is as with [`super::sometimes`].
+//! The `reachable` checker: an SDK assertion is reached in at least one run, whatever its
+//! condition.
+//!
+//! Results from several runs combine as for [`super::sometimes`].
 
 use super::always::mark_unreached;
 use super::check_result::CheckResult;
@@ -11,7 +13,7 @@ use crate::outcome::{FindingKind, PropertyKind};
 
 const KIND: PropertyKind = PropertyKind::Reachable;
 
-/// The checker.
+/// Checks a `reachable` property.
 #[derive(Debug, Clone)]
 pub struct ReachableChecker {
     name: String,
@@ -21,7 +23,7 @@ pub struct ReachableChecker {
 }
 
 impl ReachableChecker {
-    /// Judges the assertions with a message.
+    /// Creates a checker for the assertions with this message.
     #[must_use]
     pub fn new(name: &str, message: &str) -> Self {
         Self {
@@ -51,7 +53,7 @@ impl Checker for ReachableChecker {
         let mut result = match (&self.first, end.cut_short()) {
             (Some(sample), _) => {
                 let time = human_duration(sample.seen.time_ns);
-                let reason = format!("first on {} at {time}", sample.seen.node_name());
+                let reason = format!("first reached on {} at {time}", sample.seen.node_name());
                 sample.attach_to(CheckResult::pass(&self.name, KIND, reason))
             }
             (None, Some(why)) => {

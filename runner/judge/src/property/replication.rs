@@ -1,17 +1,18 @@
-//! Built in for Maelstrom's sets and counters: every acknowledged update reaches every node.
+//! A built-in checker for Maelstrom's set and counter workloads: every acknowledged update reaches
+//! every node.
 //!
-//! The clients keep sending updates until the run ends, so the last ones are always still in flight.
-//! They report what they read in two events:
+//! The clients send updates until the run ends, so the last ones are always still in flight. They
+//! report their reads with two events:
 //!
 //! | event | details |
 //! |---|---|
 //! | `chaosrun.replicas` | `nodes`: the names of all nodes |
-//! | `chaosrun.replica-read` | `node` had the first `present` of `acknowledged` updates; `seen` says more |
+//! | `chaosrun.replica-read` | `node` had the first `present` of `acknowledged` updates; `seen` is evidence |
 //!
-//! The property passes if each node has caught up since the last fault, and is not further behind at the
-//! end than its earlier delays explain. It fails if a node still lacks an update after [`RECOVERY_NS`]
-//! without faults. Anything in between is inconclusive, because a slow node looks like one that has lost
-//! the update.
+//! The property passes if every node has caught up since the last fault, and its final lag is
+//! consistent with earlier delays. It fails if a node still lacks an update after [`RECOVERY_NS`]
+//! without faults. Anything in between is inconclusive, because a slow node cannot be distinguished
+//! from one that lost the update.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,16 +52,17 @@ struct ReplicaRead {
 #[derive(Debug, Clone, Default)]
 struct ReplicaState {
     last: Option<(ObservationRef, ReplicaRead)>,
-    /// The most updates that it has ever had.
+    /// The highest number of updates that the node has ever had.
     confirmed: u64,
-    /// How many updates it needs to catch up; set by the first read after a fault.
+    /// The number of updates that the node must have to count as caught up; set by the first read
+    /// after a fault.
     target: Option<u64>,
-    /// When it last caught up, or a fault last began or ended.
+    /// The last time that the node caught up, or that a fault began or ended.
     since_ns: u64,
     caught_up: bool,
 }
 
-/// The checker. It has no result unless a client names its nodes.
+/// Checks replication. It produces no result unless a client sends `chaosrun.replicas`.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ReplicationChecker {
     replicas: BTreeMap<String, ReplicaState>,
@@ -95,7 +97,7 @@ impl ReplicationChecker {
         }
     }
 
-    /// Why a node keeps the property from passing, if it does.
+    /// Returns a failed or inconclusive result if `node` prevents a pass.
     fn check_replica(
         &self,
         node: &str,
@@ -130,8 +132,9 @@ impl ReplicationChecker {
             CheckResult::fail(NAME, KIND, FindingKind::Liveness, reason)
         } else {
             inconclusive(format!(
-                "{node} lacks acknowledged updates at the end, and had {behind} to catch up; a `quiet` \
-                 period of {} tells a slow node from a lost update",
+                "{node} lacks acknowledged updates at the end of the run, but had only \
+                 {behind} to catch up; add a `quiet` period of {} to distinguish a slow node \
+                 from a lost update",
                 human_duration(RECOVERY_NS)
             ))
         };

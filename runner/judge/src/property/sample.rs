@@ -1,4 +1,4 @@
-//! Histories of objects that work, for tests and benchmarks.
+//! Generators of correct histories, for tests and benchmarks.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,8 @@ use super::history::{ClientOperation, OperationOutcome, StepTime};
 use super::json::ExactJson;
 use chaosrun_language::plan::property::HistoryModel;
 
-/// An operation of the only object, in nanoseconds. One without an end has an unknown outcome.
+/// Creates an operation without a key, with times in nanoseconds. Without `end`, its outcome is
+/// unknown.
 #[must_use]
 pub fn operation(
     f: &str,
@@ -36,8 +37,8 @@ pub fn operation(
     }
 }
 
-/// What an object is after an operation; nothing if the operation does not fit. An operation of
-/// unknown outcome may have any result.
+/// The sequential model: the state after `op`, or `None` if its result is impossible in `state`. An
+/// operation with an unknown outcome may have any result.
 #[must_use]
 pub fn apply(
     model: HistoryModel,
@@ -76,7 +77,7 @@ pub fn apply(
         (_, _) => {
             let pair = op.argument.as_array().unwrap();
             let fits = pair[0] == value;
-            // Any answer but false means that it was done.
+            // Any result other than false means that the `cas` succeeded.
             let done = !sure || op.result != ExactJson::Bool(false);
             match (fits, done) {
                 (true, true) => Some(vec![pair[1].clone()]),
@@ -87,7 +88,7 @@ pub fn apply(
     }
 }
 
-/// A small generator of numbers; its quality does not matter.
+/// A small xorshift generator; its statistical quality does not matter.
 pub(crate) struct Xorshift(pub(crate) u64);
 
 impl Xorshift {
@@ -99,13 +100,13 @@ impl Xorshift {
     }
 }
 
-/// A history of an object that works, with `open` clients; one operation in twenty has an unknown
-/// outcome.
+/// Generates a linearizable history of `count` operations by `open` concurrent clients. One in
+/// twenty has an unknown outcome.
 #[must_use]
 pub fn simulated(model: HistoryModel, count: usize, open: u64, seed: u64) -> Vec<ClientOperation> {
     let mut rng = Xorshift(seed | 1);
     let mut free_at = vec![0_u64; open as usize];
-    // (moment of the effect, operation), to be executed in the order of their effects.
+    // (linearization time, operation), to be executed in that order.
     let mut planned: Vec<(u64, ClientOperation)> = Vec::new();
     for serial in 0..count {
         let client = (0..free_at.len()).min_by_key(|at| free_at[*at]).unwrap();
@@ -147,7 +148,7 @@ pub fn simulated(model: HistoryModel, count: usize, open: u64, seed: u64) -> Vec
     ops
 }
 
-/// Executes an operation and writes its result into it.
+/// Executes `op` on `state`, stores its result in it, and returns the new state.
 fn execute(model: HistoryModel, state: &[ExactJson], op: &mut ClientOperation) -> Vec<ExactJson> {
     let value = state.first().cloned().unwrap_or_default();
     let result = match (model, op.f.as_str()) {
@@ -169,8 +170,8 @@ fn execute(model: HistoryModel, state: &[ExactJson], op: &mut ClientOperation) -
     after
 }
 
-/// A history of transactions that are executed one after the other while `open` clients wait for
-/// them; each reads or appends up to four of `keys` lists, which are renewed when they get long.
+/// Generates a strictly serializable history of `count` transactions by about `open` concurrent
+/// clients. Each has up to four steps on `keys` lists, and long lists are replaced by new keys.
 #[must_use]
 pub fn simulated_txns(count: usize, open: u64, keys: u64, seed: u64) -> Vec<ClientOperation> {
     let mut rng = Xorshift(seed | 1);

@@ -1,8 +1,8 @@
-//! `sometimes`: an SDK assertion holds at least once in all runs together, or one of the consoles
-//! shows a pattern.
+//! The `sometimes` checker: in at least one run, an SDK assertion is true or a console line matches
+//! a pattern.
 //!
-//! In a single run that went on to its end, not having happened is a failure, because that run is
-//! all runs. Of several runs, [`super::tally::ReachabilityTally`] settles it.
+//! A complete run without a match fails on its own. With several runs,
+//! [`super::tally::ReachabilityTally`] resolves the final verdict.
 
 use super::always::mark_unreached;
 use super::check_result::CheckResult;
@@ -14,7 +14,7 @@ use crate::outcome::{FindingKind, PropertyKind};
 
 const KIND: PropertyKind = PropertyKind::Sometimes;
 
-/// The checker.
+/// Checks a `sometimes` property.
 #[derive(Debug, Clone)]
 pub struct SometimesChecker {
     name: String,
@@ -25,7 +25,7 @@ pub struct SometimesChecker {
 }
 
 impl SometimesChecker {
-    /// Judges a subject.
+    /// Creates a checker for an assertion or a console pattern.
     #[must_use]
     pub fn new(name: &str, subject: CheckSubject) -> Self {
         Self {
@@ -40,11 +40,11 @@ impl SometimesChecker {
     fn result_without_match(&self, end: &RunEnd) -> CheckResult {
         let reason = match &self.subject {
             CheckSubject::Assertion(_) if self.failed > 0 => {
-                "it was reached, but never true".to_owned()
+                "the assertion was reached, but was never true".to_owned()
             }
             CheckSubject::Assertion(assertion) => assertion.absence_reason().to_owned(),
             CheckSubject::Console { matcher, .. } => {
-                format!("no line shows {matcher}")
+                format!("no console line matched {matcher}")
             }
         };
         mark_unreached(match end.cut_short() {
@@ -94,7 +94,7 @@ impl Checker for SometimesChecker {
         let mut result = match &self.first {
             Some(sample) => {
                 let reason = format!(
-                    "first on {} at {}",
+                    "first satisfied on {} at {}",
                     sample.seen.node_name(),
                     human_duration(sample.seen.time_ns)
                 );

@@ -1,4 +1,5 @@
-//! What `always`, `never`, `sometimes` and `eventually` are about: an SDK assertion or consoles.
+//! The subject of an `always`, `never`, `sometimes` or `eventually` property: an SDK assertion or a
+//! console pattern.
 
 use std::collections::BTreeSet;
 
@@ -13,22 +14,22 @@ use super::pattern::ConsoleMatcher;
 use crate::outcome::FileLocation;
 use crate::outcome::time::counted;
 
-/// An SDK assertion or consoles.
+/// An SDK assertion or a console pattern that a checker observes.
 #[derive(Debug, Clone)]
 pub enum CheckSubject {
-    /// The SDK assertions with a message.
+    /// The SDK assertions with one message.
     Assertion(AssertionTracker),
-    /// The consoles of some nodes.
+    /// A pattern on the consoles of some nodes.
     Console {
-        /// What is looked for.
+        /// The compiled pattern.
         matcher: ConsoleMatcher,
-        /// The nodes.
+        /// The nodes whose consoles are checked.
         nodes: BTreeSet<String>,
     },
 }
 
 impl CheckSubject {
-    /// Whether a line shows what is looked for; `None` if this is not about the line's console.
+    /// Whether `line` matches, or `None` if the subject does not cover that console.
     #[must_use]
     pub fn matches(&self, line: &ConsoleLine<'_>) -> Option<bool> {
         match self {
@@ -54,7 +55,7 @@ pub(super) fn reported(count: u64) -> String {
     counted(count, "reported evaluation", "reported evaluations")
 }
 
-/// Describes how often something happened that was reported `count` times; see [`reported`].
+/// Formats `count` as a lower bound, such as `at least 3 times`; see [`reported`].
 pub(super) fn at_least(count: u64) -> String {
     match count {
         1 => "at least once".to_owned(),
@@ -62,13 +63,13 @@ pub(super) fn at_least(count: u64) -> String {
     }
 }
 
-/// `312 lines of 3 consoles`.
+/// Formats an amount of console evidence, such as `312 lines of 3 consoles`.
 pub(super) fn console_lines(lines: u64, consoles: usize) -> String {
     let consoles = counted(consoles as u64, "console", "consoles");
     format!("{} of {consoles}", counted(lines, "line", "lines"))
 }
 
-/// `40 published values from 3 nodes`.
+/// Formats an amount of published values, such as `40 published values from 3 nodes`.
 pub(super) fn publications(values: u64, publishers: usize) -> String {
     let values = counted(values, "published value", "published values");
     format!(
@@ -77,7 +78,7 @@ pub(super) fn publications(values: u64, publishers: usize) -> String {
     )
 }
 
-/// What is known of the SDK assertions with one message.
+/// Tracks the SDK assertions that have one message.
 #[derive(Debug, Clone)]
 pub struct AssertionTracker {
     message: String,
@@ -85,7 +86,7 @@ pub struct AssertionTracker {
 }
 
 impl AssertionTracker {
-    /// Nothing is known yet.
+    /// Creates a tracker for `message`.
     #[must_use]
     pub fn new(message: &str) -> Self {
         Self {
@@ -94,9 +95,9 @@ impl AssertionTracker {
         }
     }
 
-    /// Follows what the guests say; hands out an evaluation of this assertion.
-    pub fn observe<'o>(&mut self, seen: &'o Observation<'_>) -> Option<&'o AssertionHit> {
-        let (site, hit) = match &seen.kind {
+    /// Handles an observation, and returns it if it is an evaluation of this assertion.
+    pub fn observe<'o>(&mut self, observation: &'o Observation<'_>) -> Option<&'o AssertionHit> {
+        let (site, hit) = match &observation.kind {
             ObservationKind::Catalog(site) => (site, None),
             ObservationKind::Assert(hit) => (&hit.site, Some(hit)),
             _ => return None,
@@ -110,43 +111,44 @@ impl AssertionTracker {
         hit
     }
 
-    /// What the guest's source asks for, if a guest has the assertion.
+    /// The assertion's kind, once a guest has declared it.
     #[must_use]
     pub fn kind(&self) -> Option<AssertionKind> {
         self.site.as_ref().map(|site| site.kind)
     }
 
-    /// Where the guest's source declares it.
+    /// The assertion's location in the guest's source, if known.
     #[must_use]
     pub fn location(&self) -> Option<FileLocation> {
         let location = self.site.as_ref()?.location.as_ref()?;
         Some(file_location(location))
     }
 
-    /// Why it was never seen: it was never reached, or no guest has it.
+    /// Explains why there was no evaluation: the assertion was never reached, or no guest declares
+    /// it.
     #[must_use]
     pub fn absence_reason(&self) -> &'static str {
         if self.site.is_some() {
-            "it was never reached"
+            "the assertion was never reached"
         } else {
-            "no guest has an assertion with this message"
+            "no guest declares an assertion with this message"
         }
     }
 }
 
-/// Where an evaluation was seen, with what the guest said about it.
+/// An assertion evaluation or console line that is kept as evidence.
 #[derive(Debug, Clone, PartialEq)]
 pub struct EvidenceSample {
-    /// When and where.
+    /// The observation that it came from.
     pub seen: ObservationRef,
-    /// A word for the text.
+    /// The evidence label.
     pub label: &'static str,
-    /// What was said, or the line of the console.
+    /// The assertion's details, or the console line.
     pub text: String,
 }
 
 impl EvidenceSample {
-    /// An evaluation.
+    /// Captures an assertion evaluation.
     #[must_use]
     pub fn of_hit(observation: &Observation<'_>, hit: &AssertionHit) -> Self {
         Self {
@@ -156,7 +158,7 @@ impl EvidenceSample {
         }
     }
 
-    /// A line.
+    /// Captures a console line.
     #[must_use]
     pub fn of_line(line: &super::checker::ConsoleLine<'_>) -> Self {
         let seen = ObservationRef {
@@ -171,7 +173,7 @@ impl EvidenceSample {
         }
     }
 
-    /// Puts it into a judgement.
+    /// Adds the sample to a result as its deciding observation and evidence.
     #[must_use]
     pub fn attach_to(&self, result: CheckResult) -> CheckResult {
         result
@@ -180,7 +182,7 @@ impl EvidenceSample {
     }
 }
 
-/// What a guest says about something, as readable JSON; empty if it says nothing.
+/// Pretty-prints a guest's JSON details. Null and `{}` give an empty string.
 #[must_use]
 pub fn details(value: &Value) -> String {
     match value {

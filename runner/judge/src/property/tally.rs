@@ -1,9 +1,9 @@
-//! What has to happen in one of all runs: settled over several runs.
+//! Resolves "at least once" properties across several runs.
 //!
-//! `sometimes`, `reachable`, and the assertions that have to be reached are about all runs together.
-//! A run in which such a thing did not happen says so ([`CheckResult::unreached`]); when all runs are
-//! over, it passes if it happened in another one, it fails if all runs were complete and it happened
-//! in none, and else it is inconclusive.
+//! `sometimes`, `reachable` and assertions that must be reached need only be satisfied in one run.
+//! A run that does not satisfy one sets [`CheckResult::unreached`]. After all runs, the property
+//! passes if any run satisfied it, fails if none did and all were complete, and is inconclusive
+//! otherwise.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use super::check_result::CheckResult;
 use crate::outcome::time::counted;
 use crate::outcome::{FindingKind, Verdict};
 
-/// What happened in how many runs.
+/// Counts, per property, the runs and branches that satisfied it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReachabilityTally {
     runs: u64,
@@ -29,7 +29,7 @@ struct ReachCounts {
 }
 
 impl ReachabilityTally {
-    /// Adds the judgements of one run.
+    /// Adds the results of one run.
     pub fn add(&mut self, results: &[CheckResult]) {
         self.runs += 1;
         for result in results {
@@ -43,8 +43,8 @@ impl ReachabilityTally {
         }
     }
 
-    /// Adds the judgements of a part of a run, as a branch of a search is: what happened in it has happened,
-    /// and what did not says nothing.
+    /// Adds the results of a search branch. A branch is only part of a run, so it can satisfy a
+    /// property but not count against it.
     pub fn add_branch(&mut self, results: &[CheckResult]) {
         self.parts += 1;
         for result in results {
@@ -55,7 +55,7 @@ impl ReachabilityTally {
         }
     }
 
-    /// Adds what another tally counted, in any order.
+    /// Adds the counts of another tally. The order of merges does not matter.
     pub fn merge(&mut self, other: &Self) {
         self.runs += other.runs;
         self.parts += other.parts;
@@ -67,7 +67,7 @@ impl ReachabilityTally {
         }
     }
 
-    /// Gives one run's judgements the verdicts that hold over all runs.
+    /// Replaces the verdicts of one run's unreached properties with their verdicts over all runs.
     pub fn resolve(&self, results: &mut [CheckResult]) {
         if self.runs + self.parts < 2 {
             return;
@@ -83,18 +83,21 @@ impl ReachabilityTally {
             if count.reached > 0 {
                 result.verdict = Verdict::Pass;
                 result.failure = None;
-                result.reason = format!("in {} of {runs}, though not in this one", count.reached);
+                result.reason = format!(
+                    "satisfied in {} of {runs}, though not in this run",
+                    count.reached
+                );
             } else if count.unreached_cut > 0 {
                 result.verdict = Verdict::Inconclusive;
                 result.failure = None;
                 result.reason = format!(
-                    "{}; in none of {runs}, of which {} were inconclusive",
+                    "{}; not satisfied in any of {runs}, of which {} were inconclusive",
                     result.reason, count.unreached_cut
                 );
             } else {
                 result.verdict = Verdict::Fail;
                 result.failure = Some(FindingKind::Unreached);
-                result.reason = format!("{}; in none of {runs}", result.reason);
+                result.reason = format!("{}; not satisfied in any of {runs}", result.reason);
             }
         }
     }
@@ -145,13 +148,13 @@ mod tests {
         let violated =
             CheckResult::fail("p", PropertyKind::Always, FindingKind::Invariant, "false");
         let runs = [violated, unreached(Verdict::Fail)];
-        // It was reached in the first run, and violated there.
+        // The first run reached the assertion, even though it was false there.
         assert_eq!(resolved(&runs), [Verdict::Fail, Verdict::Pass]);
     }
 
     #[test]
     fn assertions_with_one_message_are_resolved_by_kind() {
-        let beside = |name, kind| {
+        let verdict_with = |name, kind| {
             let mut runs = [
                 unreached(Verdict::Fail),
                 CheckResult::pass(name, kind, "seen"),
@@ -160,9 +163,9 @@ mod tests {
                 .for_each(|run| run.message = Some("p".to_owned()));
             resolved(&runs)[0]
         };
-        assert_eq!(beside("p", PropertyKind::Always), Verdict::Fail);
+        assert_eq!(verdict_with("p", PropertyKind::Always), Verdict::Fail);
         assert_eq!(
-            beside("p (sometimes)", PropertyKind::Sometimes),
+            verdict_with("p (sometimes)", PropertyKind::Sometimes),
             Verdict::Pass
         );
     }

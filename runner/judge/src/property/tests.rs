@@ -1,6 +1,7 @@
-//! Each kind of property, from the scenario's text to the verdict: one input that passes, one that
-//! fails, and one that decides nothing.
+//! End-to-end checker tests, from scenario text to verdict. Each kind of property has a passing, a
+//! failing and an inconclusive input.
 
+mod documented_histories;
 mod ends;
 mod histories;
 mod replication;
@@ -22,10 +23,10 @@ use chaosrun_language::scenario::load_text;
 use chaosrun_language::scenario::source::ScenarioSyntax;
 
 const MS: u64 = 1_000_000;
-/// When the runs of these tests end, in milliseconds.
+/// The end time of the test runs, in milliseconds.
 const END: u64 = 20_000;
 
-/// A plan of three nodes `n1` to `n3` with a program, and these properties.
+/// Compiles a plan with these properties and three nodes, `n1` to `n3`, that run one program.
 fn plan(properties: &str) -> Plan {
     let text = format!(
         "scenario \"t\" schema=1 {{\n guest \"app\" binary=\"app\"\n \
@@ -43,7 +44,8 @@ fn plan(properties: &str) -> Plan {
     plans.remove(0).plan
 }
 
-/// A run: what happens, by milliseconds and node. It is ready at 0 and quiet from 10 s on.
+/// Feeds hand-written observations to the checkers, with times in milliseconds. The nodes are ready
+/// at 0, and `quiet` starts the quiet period at 10 s.
 struct CheckerHarness {
     checkers: Checkers,
     seq: u64,
@@ -244,7 +246,7 @@ fn a_violated_assertion_fails_a_run_that_asked_for_none() {
     };
     run.catalog("a", Always).catalog("b", Unreachable);
     run.hit(1, "a", Always, true).hit(1, "c", Always, false);
-    // What was not reached, and what the scenario decides otherwise, are of no account.
+    // Unreached assertions, and those that a scenario property covers, are not reported.
     let before = names(&mut run);
     assert!(!before.contains(&"a".to_owned()) && !before.contains(&"c".to_owned()));
     assert!(!run.checkers.has_failed());
@@ -281,7 +283,7 @@ fn every_documented_property_gets_a_result() {
                     .map(|p| expected_results(&p.check))
                     .sum::<usize>()
             );
-            // What was never looked at passes nowhere.
+            // No property passes without evidence.
             assert!(all.iter().all(|result| result.verdict != Pass), "{all:#?}");
             checked += all.len();
         }
@@ -289,7 +291,7 @@ fn every_documented_property_gets_a_result() {
     assert!(checked > 20, "{checked}");
 }
 
-/// How many judgements there are of a property of which nothing was seen.
+/// The number of results that `check` produces without any observations.
 fn expected_results(check: &chaosrun_language::plan::property::PropertyCheck) -> usize {
     match check {
         chaosrun_language::plan::property::PropertyCheck::Assertions { only, .. } => {

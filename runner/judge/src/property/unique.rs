@@ -1,10 +1,9 @@
-//! `unique`: at most one node publishes a value for each value of another, as in one leader per
-//! term.
+//! The `unique` checker: at most one node holds a published value, as in "one leader per term".
 //!
-//! With `per`, a publication belongs to the last value of `per` that the same node published before
-//! it, and belongs to it for ever: two leaders of one term are one too many, however far apart.
-//! Without `per` it is held until the node publishes 0 or an empty text, or goes down; two nodes
-//! must not hold it at the same time. With `per`, 0 and the empty text are no publications either.
+//! With `per`, each publication belongs permanently to the node's latest value of `per`, so two
+//! leaders in one term are a violation however far apart they are. Without `per`, a node holds the
+//! value until it publishes 0 or an empty string or goes down, and no two nodes may hold it at
+//! once. In both modes, 0 and the empty string do not claim the value.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,10 +16,10 @@ use crate::outcome::time::{counted, human_duration};
 use crate::outcome::{FindingKind, PropertyKind};
 
 const KIND: PropertyKind = PropertyKind::Uniqueness;
-/// How many cases are told apart; a guest could make up any number.
+/// Maximum number of distinct values of `per`. A guest could otherwise publish any number.
 const MAX_GROUPS: usize = 200_000;
 
-/// The checker.
+/// Checks a `unique` property.
 #[derive(Debug, Clone)]
 pub struct UniqueChecker {
     name: String,
@@ -31,7 +30,7 @@ pub struct UniqueChecker {
     publishers: BTreeSet<String>,
     /// The last value of `per` on each node.
     group_of: BTreeMap<String, PublishedValue>,
-    /// Who published it first, by the value of `per`.
+    /// The first holder for each value of `per`.
     holders: BTreeMap<Option<PublishedValue>, (ObservationRef, PublishedValue)>,
     held: u64,
     without_group: u64,
@@ -48,7 +47,7 @@ struct UniquenessViolation {
 }
 
 impl UniqueChecker {
-    /// Judges a value of some nodes.
+    /// Creates a checker for `value` on `nodes`, optionally grouped by `per`.
     #[must_use]
     pub fn new(name: &str, value: &str, nodes: BTreeSet<String>, per: Option<&str>) -> Self {
         Self {
@@ -108,7 +107,7 @@ impl UniqueChecker {
         }
     }
 
-    /// Without `per`, a node holds it no longer.
+    /// Releases the node's hold on the value. Has no effect with `per`.
     fn release(&mut self, node: &str) {
         let holds =
             |holder: &(ObservationRef, PublishedValue)| holder.0.node.as_deref() == Some(node);
@@ -182,11 +181,11 @@ impl Checker for UniqueChecker {
         let per = self.per.as_deref().unwrap_or_default();
         let result = match &self.first {
             Some(violation) => self.violation(violation),
-            None if self.too_many => {
-                inconclusive(format!("more than {MAX_GROUPS} values of `{per}`"))
-            }
+            None if self.too_many => inconclusive(format!(
+                "`{per}` had more than {MAX_GROUPS} distinct values; the rest were not checked"
+            )),
             None if self.without_group > 0 => inconclusive(format!(
-                "{} of `{}` came before any of `{per}` on the same node",
+                "{} of `{}` came before the node had published `{per}`",
                 counted(self.without_group, "publication", "publications"),
                 self.value
             )),
@@ -196,7 +195,7 @@ impl Checker for UniqueChecker {
                     .map_or(String::new(), |why| format!("; {why}"));
                 inconclusive(format!("no selected node published `{}`{why}", self.value))
             }
-            None => CheckResult::pass(&self.name, KIND, "never two at once"),
+            None => CheckResult::pass(&self.name, KIND, "no two nodes held the value at once"),
         };
         let checked = publications(self.held + self.violations, self.publishers.len());
         vec![

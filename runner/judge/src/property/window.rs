@@ -1,4 +1,4 @@
-//! The time in which something has to come to hold.
+//! The deadline window of the liveness checkers `eventually`, `progress` and `converge`.
 
 use std::collections::BTreeSet;
 
@@ -7,11 +7,11 @@ use super::observation::{Observation, ObservationKind, RunPhase};
 use crate::outcome::time::human_duration;
 use chaosrun_language::plan::property::DeadlineStart;
 
-/// A window of virtual time that opens at a moment of the run.
+/// An interval of virtual time that opens at a phase change or after a fault.
 ///
-/// With [`DeadlineStart::LastFault`] it opens again at the end of each fault, and what was seen before does
-/// not count any more. Only when the quiet period has begun, or the run has ended, it is known that
-/// no fault follows.
+/// With [`Since::LastFault`], each fault closes the window, which reopens when no fault is active;
+/// earlier observations then no longer count. The window is final only once the quiet period has
+/// begun or the run has ended.
 #[derive(Debug, Clone)]
 pub struct DeadlineWindow {
     after: DeadlineStart,
@@ -23,7 +23,7 @@ pub struct DeadlineWindow {
 }
 
 impl DeadlineWindow {
-    /// A window that has not opened.
+    /// Creates a window of `within_ns` that has not opened yet.
     #[must_use]
     pub const fn new(after: DeadlineStart, within_ns: u64) -> Self {
         Self {
@@ -36,7 +36,8 @@ impl DeadlineWindow {
         }
     }
 
-    /// Follows the run. True if the window opened or closed: what was seen before does not count.
+    /// Handles an observation. Returns true if the window opened or closed, which invalidates
+    /// earlier matches.
     pub fn observe(&mut self, observation: &Observation<'_>) -> bool {
         match (&observation.kind, self.after) {
             (ObservationKind::Phase(RunPhase::Ready), _) => {
@@ -71,58 +72,59 @@ impl DeadlineWindow {
         true
     }
 
-    /// Whether a moment counts.
+    /// Whether `time_ns` is inside the window.
     #[must_use]
     pub fn contains(&self, time_ns: u64) -> bool {
         self.opened_ns
             .is_some_and(|from| from <= time_ns && time_ns - from <= self.within_ns)
     }
 
-    /// Whether the window is open or was, so that something seen now is not too early.
+    /// Whether the window has opened, even if its deadline has passed.
     #[must_use]
     pub const fn has_opened(&self) -> bool {
         self.opened_ns.is_some()
     }
 
-    /// When it opened, in nanoseconds of world time.
+    /// The opening time, in nanoseconds of virtual time.
     #[must_use]
     pub const fn opened_ns(&self) -> Option<u64> {
         self.opened_ns
     }
 
-    /// How long it is open, in nanoseconds.
+    /// The window's length in nanoseconds.
     #[must_use]
     pub const fn within_ns(&self) -> u64 {
         self.within_ns
     }
 
-    /// When it closes, in nanoseconds of world time; 0 if it has not opened.
+    /// The deadline, in nanoseconds of virtual time; 0 if the window has not opened.
     #[must_use]
     pub fn deadline_ns(&self) -> u64 {
         self.opened_ns
             .map_or(0, |from| from.saturating_add(self.within_ns))
     }
 
-    /// Whether it is over, and will not open again.
+    /// Whether the deadline has passed and the window cannot reopen.
     #[must_use]
     pub fn is_over(&self, now_ns: u64) -> bool {
         self.is_final() && self.has_passed(now_ns)
     }
 
-    /// Whether it will not open again as far as the plan goes.
+    /// Whether no further fault can reopen the window.
     #[must_use]
     pub fn is_final(&self) -> bool {
         self.after != DeadlineStart::LastFault || self.quiet
     }
 
-    /// Whether it is over, unless it opens again.
+    /// Whether the current deadline has passed. The window may still reopen.
     #[must_use]
     pub fn has_passed(&self, now_ns: u64) -> bool {
         self.opened_ns
             .is_some_and(|from| now_ns.saturating_sub(from) > self.within_ns)
     }
 
-    /// Why nothing can be said about what did not happen; nothing if the whole window was seen.
+    /// Explains why a missing match proves nothing, or returns `None` if the run covered the whole
+    /// window.
     #[must_use]
     pub fn inconclusive_reason(&self, end: &RunEnd) -> Option<String> {
         if let Some(why) = end.cut_short()
@@ -131,13 +133,13 @@ impl DeadlineWindow {
             return Some(why);
         }
         let Some(from) = self.opened_ns else {
-            return Some(format!("{} never came", self.describe_start()));
+            return Some(format!("the run ended before {}", self.describe_start()));
         };
-        // A run that ends exactly with the window has seen all of it.
+        // A run that ends exactly at the deadline has covered the window.
         let seen_ns = end.time_ns.saturating_sub(from);
         (seen_ns < self.within_ns).then(|| {
             format!(
-                "the run ended {} after {}, and it may take {}",
+                "the run ended {} after {}, before the deadline of {}",
                 human_duration(seen_ns),
                 self.describe_start(),
                 human_duration(self.within_ns)
@@ -145,17 +147,17 @@ impl DeadlineWindow {
         })
     }
 
-    /// Words for the moment at which it opens.
+    /// The event that opens the window, as a clause such as `the quiet period began`.
     #[must_use]
     pub const fn describe_start(&self) -> &'static str {
         match self.after {
             DeadlineStart::Start => "all nodes were ready",
             DeadlineStart::Quiet => "the quiet period began",
-            DeadlineStart::LastFault => "the last fault had ended",
+            DeadlineStart::LastFault => "the last fault ended",
         }
     }
 
-    /// The words `within 5 s after the quiet period began`.
+    /// Describes the deadline, such as `within 5 s after the quiet period began`.
     #[must_use]
     pub fn describe(&self) -> String {
         format!(
@@ -165,7 +167,7 @@ impl DeadlineWindow {
         )
     }
 
-    /// The words `1.2 s after the quiet period began`.
+    /// Describes a time relative to the opening, such as `1.2 s after the quiet period began`.
     #[must_use]
     pub fn describe_elapsed(&self, time_ns: u64) -> String {
         let from = self.opened_ns.unwrap_or(time_ns);

@@ -1,7 +1,7 @@
-//! `ctrf.json`: the Common Test Report Format, which many reporters of CI systems read.
+//! The writer of `ctrf.json`, in the Common Test Report Format that many CI reporters read.
 //!
-//! The statuses are CTRF's five: a property that could not be decided is `other`, one that was not
-//! judged is `skipped`, and an error of the tool is `failed` with the raw status `error`.
+//! An inconclusive property has the status `other`, an unchecked one is `skipped`, and a chaosrun
+//! error is `failed` with the raw status `error`.
 
 use std::io::{self, Write};
 
@@ -12,7 +12,7 @@ use super::json as report_json;
 use crate::outcome::model::{PropertyResult, ReportAttachment, ReportDocument, RunReport, Verdict};
 use crate::outcome::text;
 
-/// The version of CTRF that is written.
+/// The CTRF specification version.
 const SPEC_VERSION: &str = "0.0.0";
 
 #[derive(Serialize)]
@@ -36,10 +36,10 @@ struct CtrfTest {
     extra: Value,
 }
 
-/// Writes a document in CTRF.
+/// Writes a document as CTRF.
 ///
 /// # Errors
-/// What the writer says.
+/// Returns any I/O error from `out`.
 pub fn write(document: &ReportDocument, mut out: impl Write) -> io::Result<()> {
     let mut tests: Vec<CtrfTest> = Vec::new();
     for (report, name) in document.reports.iter().zip(document.unique_names()) {

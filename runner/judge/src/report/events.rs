@@ -1,11 +1,11 @@
-//! `events.jsonl`: one event a line, in the order of virtual time.
+//! The writer and reader of `events.jsonl`, which has one event per line in virtual-time order.
 
 use std::io::{self, BufRead, Write};
 
 use super::json;
 use crate::outcome::event::RunEvent;
 
-/// Writes events one by one, so that a long run needs no memory for them.
+/// Streams events to a writer, so that a long run does not have to buffer them.
 #[derive(Debug)]
 pub struct EventWriter<W> {
     out: W,
@@ -13,15 +13,15 @@ pub struct EventWriter<W> {
 }
 
 impl<W: Write> EventWriter<W> {
-    /// Starts a stream.
+    /// Creates a writer that appends to `out`.
     pub const fn new(out: W) -> Self {
         Self { out, written: 0 }
     }
 
-    /// Appends one event; a string longer than 64 KiB is cut with a note.
+    /// Appends one event. Strings over 64 KiB are truncated with a note.
     ///
     /// # Errors
-    /// What the writer says.
+    /// Returns any I/O error from the underlying writer.
     pub fn write(&mut self, event: &RunEvent) -> io::Result<()> {
         serde_json::to_writer(&mut self.out, &json::bounded(event)?)?;
         self.out.write_all(b"\n")?;
@@ -29,10 +29,10 @@ impl<W: Write> EventWriter<W> {
         Ok(())
     }
 
-    /// Flushes the stream and tells how many events it has.
+    /// Flushes the stream and returns the number of events written.
     ///
     /// # Errors
-    /// What the writer says.
+    /// Returns any I/O error from the underlying writer.
     pub fn finish(mut self) -> io::Result<u64> {
         self.out.flush()?;
         Ok(self.written)
@@ -42,11 +42,11 @@ impl<W: Write> EventWriter<W> {
 /// The longest line that [`read`] accepts, in bytes.
 const MAX_LINE_BYTES: u64 = 16 * 1024 * 1024;
 
-/// Reads a stream back, line by line.
+/// Iterates over the events in a stream.
 ///
 /// # Errors
-/// Each line that is not an event, or longer than 16 MiB, is an error of its own; after a failure of
-/// the reader there are no more.
+/// Yields an error for each line that is not an event, and continues. An I/O error or a line over
+/// 16 MiB yields an error and ends the iteration.
 pub fn read(mut input: impl BufRead) -> impl Iterator<Item = io::Result<RunEvent>> {
     let mut line = Vec::new();
     let mut broken = false;

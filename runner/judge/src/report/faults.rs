@@ -1,4 +1,4 @@
-//! Records of faults, put together into spans of time.
+//! Combines the start and end records of faults into time spans for timelines.
 
 use std::collections::BTreeMap;
 
@@ -8,48 +8,48 @@ use serde_json::Value;
 use crate::outcome::event::{FaultStage, InjectedFault};
 use crate::outcome::{text, time};
 
-/// The longest description of a fault, in characters.
+/// Maximum length of a fault's description, in characters.
 const MAX_CHARS: usize = 400;
 
-/// A fault from its beginning to its end.
+/// The time span of one fault.
 #[derive(Debug, Serialize)]
 pub struct FaultSpan {
-    /// What is done.
+    /// The kind of fault, such as `partition`.
     pub name: String,
-    /// What it is done to.
+    /// The fault's family, such as `network`.
     pub class: String,
-    /// The nodes that it hits, by number.
+    /// The indices of the affected nodes.
     pub nodes: Vec<usize>,
-    /// When it began, in nanoseconds of virtual time.
+    /// The start, in nanoseconds of virtual time.
     pub from: u64,
-    /// When it ended or would have ended; none if it happened in a moment.
+    /// The actual or scheduled end; `None` if the fault has no duration.
     pub to: Option<u64>,
-    /// What else there is to know, for people.
+    /// The fault's parameters, formatted for display.
     pub about: String,
-    /// Why it did nothing on a node, where it did not.
+    /// The reason why the fault had no effect on a node, if that happened.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nothing: Option<String>,
 }
 
-/// How many faults of a kind came to nothing.
+/// Counts of the faults of one kind that had no effect.
 #[derive(Debug, Default, Clone, Copy, Serialize)]
 pub struct IneffectiveCounts {
-    /// The budget forbade them, or nobody could be hit.
+    /// Skipped because of the fault budget, or for lack of a target.
     left_out: u64,
-    /// A node did not do them.
+    /// Not applied by a node.
     without_effect: u64,
 }
 
-/// The faults of a run.
+/// The fault spans of a run, and counts of ineffective faults.
 #[derive(Debug, Default, Serialize)]
 pub struct FaultSpans {
-    /// Those that began, in the order of their beginnings.
+    /// The faults that started, in order.
     pub spans: Vec<FaultSpan>,
     idle: BTreeMap<String, IneffectiveCounts>,
 }
 
 impl FaultSpans {
-    /// Takes a record, whose nodes have these numbers.
+    /// Adds a fault record at time `at`. `nodes` are the indices of the affected nodes.
     pub fn record(&mut self, at: u64, fault: &InjectedFault, nodes: Vec<usize>) {
         match fault.details.stage {
             Some(FaultStage::End) => self.end(at, fault, nodes),
@@ -59,7 +59,7 @@ impl FaultSpans {
                 let why = fault.details.named.get("why").and_then(Value::as_str);
                 let mut spans = self.spans.iter_mut().rev();
                 if let Some(span) = spans.find(|span| span.name == fault.name) {
-                    span.nothing = Some(text::line(why.unwrap_or("no reason was given"), 200));
+                    span.nothing = Some(text::line(why.unwrap_or("no reason was recorded"), 200));
                 }
             }
             Some(FaultStage::Begin) | None => {
@@ -73,7 +73,8 @@ impl FaultSpans {
         self.idle.entry(fault.name.clone()).or_default()
     }
 
-    /// An end says how long the fault lasted, which tells it from others of its kind.
+    /// Closes a span. The record's duration gives the start time, which distinguishes overlapping
+    /// faults of one kind.
     fn end(&mut self, at: u64, fault: &InjectedFault, nodes: Vec<usize>) {
         let lasted = fault.details.named.get("lasted_ns").and_then(Value::as_u64);
         let from = at.saturating_sub(lasted.unwrap_or(0));
@@ -105,7 +106,7 @@ fn span(fault: &InjectedFault, nodes: Vec<usize>, from: u64, to: Option<u64>) ->
     }
 }
 
-/// A detail for people: texts without quotes, and nanoseconds in larger units.
+/// Formats a fault parameter: strings lose their quotes, and nanoseconds become human units.
 fn format_detail(value: &Value) -> String {
     let Value::String(text) = value else {
         return value.to_string();
@@ -157,10 +158,13 @@ mod tests {
     fn ineffective_faults_are_counted_and_explained() {
         let mut faults = FaultSpans::default();
         faults.record(SECOND, &loss(FaultStage::Begin), vec![0]);
-        let nothing = loss(FaultStage::WithoutEffect).with("why", "it does not run");
+        let nothing = loss(FaultStage::WithoutEffect).with("why", "app is not running");
         faults.record(SECOND, &nothing, vec![0]);
         faults.record(2 * SECOND, &loss(FaultStage::LeftOut), vec![]);
-        assert_eq!(faults.spans[0].nothing.as_deref(), Some("it does not run"));
+        assert_eq!(
+            faults.spans[0].nothing.as_deref(),
+            Some("app is not running")
+        );
         let idle = faults.idle["loss"];
         assert_eq!((idle.left_out, idle.without_effect), (1, 1));
     }

@@ -1,4 +1,4 @@
-//! GitHub Actions: the step summary in Markdown, and annotations of the scenario's lines.
+//! GitHub Actions output: the Markdown step summary, and annotations on the scenario's lines.
 
 use chaosrun_language::scenario::annotation::repository_path;
 
@@ -6,16 +6,16 @@ use crate::outcome::finding::Finding;
 use crate::outcome::model::{PropertyResult, ReportDocument, RunReport, Verdict};
 use crate::outcome::{text, time};
 
-/// The most bytes of a step summary that GitHub accepts.
+/// GitHub's size limit for a step summary, in bytes.
 pub const MAX_SUMMARY_BYTES: usize = 1024 * 1024;
-/// The most annotations of one kind that GitHub shows of a step.
+/// GitHub's limit on annotations of one severity per step.
 pub const MAX_ANNOTATIONS: usize = 10;
-/// The most findings that a summary describes in full.
+/// Maximum number of findings described per run.
 const MAX_FINDINGS: usize = 50;
-/// The most properties of one scenario that a summary lists.
+/// Maximum number of rows in a property table.
 const MAX_ROWS: usize = 500;
 
-/// Writes the step summary, for the file that `GITHUB_STEP_SUMMARY` names.
+/// Renders the step summary for the file named by `GITHUB_STEP_SUMMARY`.
 pub fn summary(document: &ReportDocument) -> String {
     let mut out = String::new();
     let budget = MAX_SUMMARY_BYTES - 200;
@@ -30,12 +30,13 @@ pub fn summary(document: &ReportDocument) -> String {
         }
     }
     if !complete {
-        out.push_str("\n_The rest does not fit into a step summary; see `report.json`._\n");
+        out.push_str("\n_The step summary is truncated; see `report.json`._\n");
     }
     out
 }
 
-/// The parts of a report's summary; each can be left out without breaking another.
+/// The sections of one run's summary. Each is self-contained Markdown, so the summary can be
+/// truncated between them.
 fn report_sections(report: &RunReport, name: &str) -> Vec<String> {
     let mut sections = vec![heading(report, name), properties_table(report)];
     for error in &report.errors {
@@ -59,7 +60,7 @@ fn report_sections(report: &RunReport, name: &str) -> Vec<String> {
     if report.findings.len() > MAX_FINDINGS {
         let more = report.findings.len() - MAX_FINDINGS;
         sections.push(format!(
-            "_{} more are in `report.json`._\n\n",
+            "_{} omitted; see `report.json`._\n\n",
             time::counted(more as u64, "finding", "findings")
         ));
     }
@@ -92,7 +93,8 @@ fn heading(report: &RunReport, name: &str) -> String {
     )
 }
 
-/// The table of properties: what needs attention first, what passed folded away.
+/// The property table: failed and inconclusive properties first, passed ones in a collapsed
+/// section.
 fn properties_table(report: &RunReport) -> String {
     const HEAD: &str = "| | Property | Result | Declared at |\n|---|---|---|---|\n";
     let (passed, attention): (Vec<&PropertyResult>, Vec<&PropertyResult>) = report
@@ -107,7 +109,7 @@ fn properties_table(report: &RunReport) -> String {
         out.push_str(&format!("{HEAD}{}\n", rows(&attention)));
     }
     if !passed.is_empty() {
-        let title = time::counted(passed.len() as u64, "property holds", "properties hold");
+        let title = time::counted(passed.len() as u64, "property passed", "properties passed");
         out.push_str(&format!(
             "<details><summary>{title}</summary>\n\n{HEAD}{}\n</details>\n\n",
             rows(&passed)
@@ -195,7 +197,8 @@ pub(super) fn fenced(language: &str, content: &str) -> String {
     format!("{fence}{language}\n{content}\n{fence}\n\n")
 }
 
-/// Writes a code span; a backtick in it becomes an apostrophe, a pipe would end a table's cell.
+/// Formats a code span. Backticks become apostrophes, and pipes are escaped so that they do not end
+/// a table cell.
 pub(super) fn code(content: &str) -> String {
     format!(
         "`{}`",
@@ -222,7 +225,7 @@ pub(super) fn escape(content: &str) -> String {
             _ => safe.push(character),
         }
     }
-    // GitHub makes links of bare addresses (GFM §6.9).
+    // GitHub autolinks bare URLs (GFM §6.9).
     safe.replace("://", "\\://").replace("www.", "www\\.")
 }
 
@@ -236,8 +239,8 @@ fn paragraph(content: &str) -> String {
     safe
 }
 
-/// Writes the annotations as workflow commands, one a line: failures and errors as `::error`, what
-/// could not be decided as `::warning`, of each at most [`MAX_ANNOTATIONS`].
+/// Renders annotations as workflow commands, one per line. Failures and errors become `::error`,
+/// and inconclusive properties `::warning`, with at most [`MAX_ANNOTATIONS`] of each.
 pub fn annotations(document: &ReportDocument) -> String {
     let mut errors: Vec<String> = Vec::new();
     let mut warnings: Vec<String> = Vec::new();
@@ -295,7 +298,7 @@ fn failure_body(property: &PropertyResult, report: &RunReport) -> String {
     }
 }
 
-/// Keeps as many commands as GitHub shows; the last of them then says how many more there are.
+/// Truncates `commands` to GitHub's limit, using the last one to say how many were omitted.
 fn bounded(mut commands: Vec<String>, kind: &str) -> Vec<String> {
     if commands.len() > MAX_ANNOTATIONS {
         let more = commands.len() - (MAX_ANNOTATIONS - 1);
@@ -304,7 +307,7 @@ fn bounded(mut commands: Vec<String>, kind: &str) -> Vec<String> {
             kind,
             None,
             "chaosrun",
-            &format!("{more} more are in the step summary and in report.json"),
+            &format!("{more} more annotations were omitted; see the step summary and report.json"),
         ));
     }
     commands
@@ -328,7 +331,8 @@ fn command(
         "title={}",
         escape_property(&text::short_line(title))
     ));
-    // The runner copies the message into the log, line by line.
+    // The Actions runner copies the message into the log, where each line could start another
+    // command.
     let message = escape_data(&text::inert(&text::block(body)));
     format!("::{kind} {}::{message}", text::inert(&properties.join(",")))
 }
@@ -341,7 +345,7 @@ fn escape_data(content: &str) -> String {
         .replace('\n', "%0A")
 }
 
-/// Escapes a property of a workflow command, where `:` and `,` separate.
+/// Escapes a property of a workflow command, in which `:` and `,` are separators.
 fn escape_property(content: &str) -> String {
     escape_data(content).replace(':', "%3A").replace(',', "%2C")
 }

@@ -1,4 +1,4 @@
-//! `report.json`: the whole model as one JSON document.
+//! The writer of `report.json`, which serializes the whole report model.
 
 use std::io::{self, Write};
 
@@ -8,22 +8,22 @@ use serde_json::Value;
 use crate::outcome::model::ReportDocument;
 use crate::outcome::text;
 
-/// The longest string of a report, in bytes; a longer one is cut with a note.
+/// Maximum size of a string in a report, in bytes. Longer ones are truncated with a note.
 const MAX_STRING_BYTES: usize = text::MAX_BLOCK_BYTES;
 
-/// Writes a document as indented JSON with a line end.
+/// Writes a document as indented JSON with a trailing newline.
 ///
 /// # Errors
-/// What the writer says.
+/// Returns any I/O error from `out`.
 pub fn write(document: &ReportDocument, mut out: impl Write) -> io::Result<()> {
     serde_json::to_writer_pretty(&mut out, &bounded(document)?)?;
     out.write_all(b"\n")
 }
 
-/// Turns a value into JSON whose strings are all of bounded length.
+/// Serializes `value` to JSON, truncating long strings.
 ///
 /// # Errors
-/// The value has a part that JSON can't express.
+/// Fails if `value` cannot be represented as JSON.
 pub(super) fn bounded(value: &impl Serialize) -> io::Result<Value> {
     let mut json = serde_json::to_value(value)?;
     clip_strings(&mut json);

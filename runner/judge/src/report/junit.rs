@@ -1,9 +1,9 @@
-//! `junit.xml`, as CI systems really read it.
+//! The writer of `junit.xml`.
 //!
-//! A suite is a scenario, a case is a property. A *failure* is a violated property, an *error* is
-//! something that kept chaosrun from judging, *skipped* is a property that was not judged or not
-//! decided. Each message and each element's text stands alone, because some readers show only the
-//! one and some only the other. Nothing is ever "flaky": when a second run differs, that is a failed
+//! Each run is a test suite and each property a test case. A violated property is a *failure*, a
+//! chaosrun error is an *error*, and an unchecked or inconclusive property is *skipped*. The
+//! `message` attribute and the element text are each self-contained, because CI systems show only
+//! one or the other. Nothing is reported as flaky: a diverging second run is a failure of
 //! `replay-is-identical`.
 
 use std::time::Duration;
@@ -18,49 +18,50 @@ use crate::outcome::model::{
 };
 use crate::outcome::{text, time};
 
-/// The most bytes of text in one element; GitLab refuses reports above 30 MB.
+/// Maximum size of one element's text, in bytes. GitLab rejects reports over 30 MB.
 const MAX_ELEMENT_BYTES: usize = text::MAX_BLOCK_BYTES;
-/// The most nearest events in a failure's text.
+/// Maximum number of preceding events in a failure's text.
 const MAX_EVENTS: usize = 20;
 
-/// Which attributes a report has.
+/// The JUnit dialect to write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum JunitFlavor {
-    /// With the attributes that GitLab, GitHub actions and others read: `file` and `line` of a case.
+    /// Includes the `file` and `line` attributes of test cases, which GitLab, GitHub actions and
+    /// others read.
     #[default]
     Lenient,
-    /// Only what Jenkins' `junit-10.xsd` allows.
+    /// Includes only what Jenkins' `junit-10.xsd` allows.
     Strict,
 }
 
-/// What a property that could not be decided becomes.
+/// How to report an inconclusive property.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum JunitInconclusive {
-    /// A skipped case, the convention. The process's exit code still is not 0.
+    /// As a skipped test, which is the convention. The exit code is still nonzero.
     #[default]
     Skipped,
-    /// An error, for pipelines that look at the XML only.
+    /// As an error, for pipelines that only read the XML.
     Error,
 }
 
-/// How a report is written.
+/// Options of the JUnit writer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct JunitOptions {
-    /// Which attributes there are.
+    /// The dialect to write.
     pub flavour: JunitFlavor,
-    /// What an inconclusive property becomes.
+    /// How to report inconclusive properties.
     pub undecided: JunitInconclusive,
 }
 
 /// The report could not be written as XML.
 #[derive(Debug, Error)]
-#[error("the JUnit report could not be written")]
+#[error("cannot serialize the JUnit report")]
 pub struct JunitError(#[from] quick_junit::SerializeError);
 
-/// Writes a document as JUnit XML.
+/// Renders a document as JUnit XML.
 ///
 /// # Errors
-/// The XML writer refuses; no text of a report makes it do so.
+/// Fails if the XML serializer does, which no report content can cause.
 pub fn to_string(document: &ReportDocument, options: JunitOptions) -> Result<String, JunitError> {
     let mut xml = quick_junit::Report::new("chaosrun");
     let mut wall_ns: u64 = 0;
@@ -123,7 +124,7 @@ fn suite(report: &RunReport, name: &str, options: JunitOptions) -> TestSuite {
             .map(|property| case(property, report, options)),
     );
     cases.extend(report.skipped.iter().map(skipped_case));
-    // GitLab drops the second of two cases with one name, and that may be the failed one.
+    // GitLab drops the second of two cases with the same name, which could be the failed one.
     let names = deduplicate_names(cases.iter().map(|case| case.name.as_str().to_owned()));
     for (mut case, name) in cases.into_iter().zip(names) {
         case.name = name.into();
@@ -133,7 +134,8 @@ fn suite(report: &RunReport, name: &str, options: JunitOptions) -> TestSuite {
     suite
 }
 
-/// What is to be known of a run; at the suite, because the strict schema has no other place for it.
+/// The run's metadata. It goes on the suite because the strict schema allows no properties on
+/// cases.
 fn suite_properties(report: &RunReport) -> Vec<(String, String)> {
     let run = &report.run;
     let mut list = vec![
@@ -178,8 +180,8 @@ fn case(property: &PropertyResult, report: &RunReport, options: JunitOptions) ->
         (Verdict::Inconclusive, undecided) => inconclusive(property, report, undecided),
     };
     let mut case = TestCase::new(attribute(&property.name), status);
-    // All properties are judged by the same run, so that none has a host time of its own; some
-    // readers insist on the attribute.
+    // One run checks all properties, so none has its own duration, but some readers require the
+    // attribute.
     case.set_time(Duration::ZERO);
     if options.flavour == JunitFlavor::Lenient
         && let Some(location) = &property.declared_at
@@ -224,7 +226,8 @@ fn inconclusive(
     status
 }
 
-/// The text of an element: the one-line summary first, then where, what, and how to see it again.
+/// The text of a failure element: the summary, locations, replay command, evidence, faults and
+/// events.
 fn failure_text(
     property: &PropertyResult,
     finding: Option<&Finding>,
@@ -243,7 +246,7 @@ fn failure_text(
     }
     if let Some(location) = &property.guest_location {
         lines.push(format!(
-            "in the guest: {}",
+            "guest source: {}",
             attribute(&location.to_string())
         ));
     }
@@ -311,12 +314,12 @@ fn event_lines(finding: &Finding) -> Vec<String> {
             event.summary()
         )
     });
-    std::iter::once("\nnearest events:".to_owned())
+    std::iter::once("\nevents before the failure:".to_owned())
         .chain(events)
         .collect()
 }
 
-/// What a case prints: facts in the de-facto convention `[[PROPERTY|…]]`, and the attachments.
+/// A case's `system-out`: metadata in the de facto `[[PROPERTY|…]]` convention, and attachments.
 fn case_output(property: &PropertyResult, finding: Option<&Finding>, report: &RunReport) -> String {
     let mut lines = vec![
         format!("[[PROPERTY|kind={}]]", property.kind.name()),
@@ -333,7 +336,8 @@ fn case_output(property: &PropertyResult, finding: Option<&Finding>, report: &Ru
     if property.verdict == Verdict::Fail {
         let recording = finding.and_then(|finding| finding.recording.as_ref());
         let attached = report.attachments.iter().map(|file| &file.path);
-        // A path that would have to be escaped would name another file, or end its marker early.
+        // Skip paths that need escaping: they would name a different file, or close the marker
+        // early.
         let fits = |path: &&String| text::line(path, 1_000) == **path && !path.contains("]]");
         let paths = recording.into_iter().chain(attached).filter(fits);
         let paths = paths.filter(|path| without_markers(path) == **path);
@@ -372,7 +376,8 @@ fn skipped_case(skipped: &SkippedProperty) -> TestCase {
     TestCase::new(attribute(&skipped.name), status)
 }
 
-/// Makes the text of an attribute: one safe line, never empty, because readers drop unnamed cases.
+/// Sanitizes an attribute value into one line. It is never empty, because readers drop unnamed
+/// cases.
 fn attribute(text: &str) -> String {
     let safe = without_markers(&text::line(text, 1_000));
     if safe.is_empty() {
@@ -382,7 +387,7 @@ fn attribute(text: &str) -> String {
     }
 }
 
-/// Makes the text of an element from lines that are safe already.
+/// Turns already sanitized lines into an element's text, escaping markers and bounding the size.
 fn element(lines: &str) -> String {
     text::clip(&without_markers(lines), MAX_ELEMENT_BYTES)
 }

@@ -1,8 +1,11 @@
-//! What a run found, written for people and for CI systems.
+//! The report writers, one module per output format.
 //!
-//! There is one model, [`crate::outcome`], and one writer per file format. A writer is a pure function of the
-//! model: the same [`ReportDocument`](crate::outcome::Document) gives the same bytes, so that each writer is
-//! tested by snapshots and two reports of one run can be compared by `diff`.
+//! Every writer renders the model in [`crate::outcome`] deterministically: the same
+//! [`ReportDocument`](crate::outcome::ReportDocument) gives the same bytes. Writers can therefore
+//! be snapshot-tested, and two reports can be compared with `diff`. [`write::write_all`] writes
+//! several formats at once.
+//!
+//! This half of the crate does not use `property`.
 
 pub mod ctrf;
 pub mod events;

@@ -1,5 +1,5 @@
-//! The report as plain text: what a terminal shows, and what a search did, change by change and round by
-//! round.
+//! The writer of `report.txt`: the terminal report without colors, plus search statistics per
+//! strategy and per round.
 
 use std::fmt::Write;
 
@@ -8,12 +8,12 @@ use crate::outcome::model::ReportDocument;
 use crate::outcome::summary::{ExplorationSummary, GoalSummary, RoundSummary, StrategySummary};
 use crate::outcome::{text, time};
 
-/// The columns to which lines are cut.
+/// The line width in columns.
 const WIDTH: usize = 160;
-/// The most rounds that are listed. Of more, every second one is left out, or more.
+/// Maximum rows in the table of rounds. With more rounds, each row covers several.
 const MAX_ROUNDS: usize = 200;
 
-/// Renders a document.
+/// Renders a document as plain text.
 pub fn render(document: &ReportDocument) -> String {
     let style = TerminalStyle {
         color: false,
@@ -43,7 +43,7 @@ fn search(out: &mut String, name: &str, exploration: &ExplorationSummary) {
         networks,
         arms,
         rounds,
-        // A tree is for eyes: report.html has it.
+        // Only report.html draws the search tree.
         moments: _,
         violations: _,
         ended,
@@ -52,26 +52,26 @@ fn search(out: &mut String, name: &str, exploration: &ExplorationSummary) {
         ("mode", mode.clone()),
         ("search seed", seed.clone()),
         ("branches", time::thousands(*branches)),
-        ("moments kept", time::thousands(*checkpoints)),
+        ("saved snapshots", time::thousands(*checkpoints)),
         ("states", time::thousands(*cells)),
-        ("ways in programs", time::thousands(*coverage)),
+        ("edges covered", time::thousands(*coverage)),
         ("virtual time", time::human_duration(*virtual_time_ns)),
         ("instructions", time::thousands(*instructions)),
-        ("new states", format!("{news_per_mille} in 1,000 branches")),
-        ("ended because", ended.clone()),
+        ("new states", format!("{news_per_mille} per 1,000 branches")),
+        ("stop reason", ended.clone()),
     ];
-    let _ = writeln!(out, "\nThe search of {name}\n");
+    let _ = writeln!(out, "\nSearch statistics for {name}\n");
     for (what, value) in facts {
         let _ = writeln!(out, "  {what:<17} {}", text::short_line(&value));
     }
     for GoalSummary { goal, value } in goals {
-        let value = value.map_or("no node published it".to_owned(), |value| value.to_string());
+        let value = value.map_or("never published".to_owned(), |value| value.to_string());
         let _ = writeln!(out, "  {:<17} {value}", text::line(goal, 40));
     }
     for network in networks {
         let _ = writeln!(
             out,
-            "  {:<17} {} frames, {} of them lost",
+            "  {:<17} {} frames, {} dropped",
             text::line(&network.name, 17),
             time::thousands(network.frames_sent),
             time::thousands(network.frames_dropped)
@@ -80,7 +80,7 @@ fn search(out: &mut String, name: &str, exploration: &ExplorationSummary) {
     let _ = writeln!(
         out,
         "\n  {:<12} {:>10} {:>18} {:>8} {:>8}",
-        "changed", "branches", "instructions", "new", "failed"
+        "strategy", "branches", "instructions", "new", "failed"
     );
     for (arm, summary) in arms {
         let StrategySummary {
@@ -102,7 +102,7 @@ fn rounds_table(out: &mut String, rounds: &[RoundSummary]) {
     let _ = writeln!(
         out,
         "\n  {:>7} {:>8} {:>17} {:>8} {:>8}",
-        "round", "states", "ways in programs", "new", "failed"
+        "round", "states", "edges covered", "new", "failed"
     );
     let each = rounds.len().div_ceil(MAX_ROUNDS).max(1);
     let (mut new, mut failed) = (0, 0);

@@ -1,9 +1,10 @@
-//! What every report says about the faults before a failure.
+//! The wording that all report formats use for a failure's fault schedule.
 
 use crate::outcome::finding::FaultSchedule;
 use crate::outcome::time::counted;
 
-/// A title for the schedule, and a note that claims no more than the minimizer's runs have shown.
+/// A title for the schedule, and a note on how far it was minimized. The note claims only what the
+/// minimizer's runs have shown.
 pub(super) fn describe(faults: &FaultSchedule) -> (&'static str, String) {
     let count = faults.steps.len() as u64;
     let share = format!(
@@ -14,7 +15,7 @@ pub(super) fn describe(faults: &FaultSchedule) -> (&'static str, String) {
     match (count, faults.minimal) {
         (0, _) if was_reduced => (
             "fault schedule",
-            "it also fails without any fault".to_owned(),
+            "the property also fails without any fault".to_owned(),
         ),
         (0, _) => (
             "fault schedule",
@@ -30,12 +31,12 @@ pub(super) fn describe(faults: &FaultSchedule) -> (&'static str, String) {
         ),
         (_, false) => (
             "fault schedule",
-            "not reduced; fewer may be enough".to_owned(),
+            "not minimized; fewer faults may be enough".to_owned(),
         ),
     }
 }
 
-/// The same as one phrase that starts with a capital letter.
+/// Combines the title and note of [`describe`] into one capitalized heading.
 pub(super) fn heading(faults: &FaultSchedule) -> String {
     let (title, note) = describe(faults);
     format!("{}{} ({note})", title[..1].to_uppercase(), &title[1..])

@@ -1,5 +1,5 @@
-//! The report on a terminal: the result first, then each failure with what is needed to understand
-//! it and to see it again, and the result once more at the end, where the eyes are.
+//! The terminal report: a summary of each run, then each failure with its evidence and replay
+//! command, and the overall result on the last lines.
 
 mod failure;
 mod style;
@@ -13,14 +13,14 @@ use crate::outcome::{text, time};
 pub use style::TerminalStyle;
 use style::TextRole;
 
-/// The most properties of one verdict that are listed.
+/// Maximum number of properties listed per verdict.
 const MAX_LISTED: usize = 40;
-/// The most failures that are described in full.
+/// Maximum number of failures described in full.
 const MAX_FAILURES: usize = 20;
-/// The columns before a line's text.
+/// The indentation of lines under a run's heading.
 const INDENT: &str = "        ";
 
-/// Renders a document. The last line says where the files are if `report_path` is given.
+/// Renders a document. If `report_path` is given, the last line points to it.
 pub fn render(
     document: &ReportDocument,
     style: TerminalStyle,
@@ -29,7 +29,7 @@ pub fn render(
     render_listing(document, style, report_path, MAX_LISTED)
 }
 
-/// Like [`render`], with a line for up to `max_held` properties that hold in each report.
+/// Like [`render`], with a custom limit on the passed properties listed per run.
 pub(super) fn render_listing(
     document: &ReportDocument,
     style: TerminalStyle,
@@ -54,8 +54,8 @@ pub(super) fn render_listing(
     if shown > MAX_FAILURES {
         let more = time::counted(
             (shown - MAX_FAILURES) as u64,
-            "more finding is",
-            "more findings are",
+            "more finding",
+            "more findings",
         );
         out.push_str(&format!(
             "{}\n\n",
@@ -67,20 +67,20 @@ pub(super) fn render_listing(
     text::inert_colored(&out)
 }
 
-/// Events, one a line: when, on which node, and what.
+/// Renders events one per line, with their time and node.
 pub fn events(events: &[&RunEvent], style: TerminalStyle) -> String {
     let column = failure::node_column(events);
     let line = |event: &&RunEvent| text::inert_colored(&failure::event_line(event, column, style));
     events.iter().map(line).collect()
 }
 
-/// The word and the colour of a verdict; an error of the tool is told apart from a doubt.
+/// The colored label of a verdict. An inconclusive run with errors is labeled `ERROR`.
 fn badge(verdict: Verdict, errors: u64, style: TerminalStyle) -> String {
     match verdict {
         Verdict::Inconclusive if errors > 0 => style.paint(TextRole::Bad, " ERROR"),
         Verdict::Pass => style.paint(TextRole::Good, "  PASS"),
         Verdict::Fail => style.paint(TextRole::Bad, "  FAIL"),
-        Verdict::Inconclusive => style.paint(TextRole::Inconclusive, "UNSURE"),
+        Verdict::Inconclusive => style.paint(TextRole::Inconclusive, "INCONCLUSIVE"),
     }
 }
 
@@ -137,7 +137,7 @@ fn summary(
     ));
 }
 
-/// The width of the column of names, so that the reasons begin in one column.
+/// The width of the name column, which aligns the reasons.
 fn name_width(report: &RunReport) -> usize {
     let named = report
         .properties
@@ -196,7 +196,7 @@ fn reason(property: &PropertyResult, report: &RunReport) -> String {
     }
 }
 
-/// The number of properties that hold, and a line for each that says how much it checked.
+/// Appends the count of passed properties, and a line for each with the amount of evidence checked.
 fn passed(out: &mut String, report: &RunReport, style: TerminalStyle, max_listed: usize) {
     let passing = (report.properties.iter()).filter(|property| property.verdict == Verdict::Pass);
     let (measured, others): (Vec<&PropertyResult>, Vec<&PropertyResult>) =
@@ -206,7 +206,7 @@ fn passed(out: &mut String, report: &RunReport, style: TerminalStyle, max_listed
         return;
     }
     let name = |property: &&PropertyResult| text::line(&property.name, 60);
-    let count = time::counted(count as u64, "property holds", "properties hold");
+    let count = time::counted(count as u64, "property passed", "properties passed");
     out.push_str(&format!(
         "{INDENT}{}",
         style.paint(TextRole::Good, &format!("✓ {count}"))
@@ -236,7 +236,7 @@ fn passed(out: &mut String, report: &RunReport, style: TerminalStyle, max_listed
     }
 }
 
-/// One line for each reason why properties were not judged.
+/// Appends the skipped properties, one line per reason.
 fn skipped(out: &mut String, report: &RunReport, style: TerminalStyle) {
     let mut by_reason: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for skipped in &report.skipped {
@@ -255,7 +255,8 @@ fn skipped(out: &mut String, report: &RunReport, style: TerminalStyle) {
     }
 }
 
-/// How much was done: `200 timelines · 3 nodes · 12 faults · 1 h 40 min of virtual time in 41.2 s`.
+/// A run's statistics, such as `200 timelines · 3 nodes · 12 faults · 1 h 40 min of virtual time in
+/// 41.2 s`.
 fn run_statistics(report: &RunReport) -> String {
     let run = &report.run;
     let faults = report
@@ -279,7 +280,7 @@ fn run_statistics(report: &RunReport) -> String {
     parts.join(" · ")
 }
 
-/// Virtual time per host time, as ` (146×)`, to one decimal below ten.
+/// The ratio of virtual to host time, such as ` (146×)`, with one decimal below 10.
 fn speed(virtual_ns: u64, wall_ns: u64) -> String {
     if wall_ns == 0 || virtual_ns == 0 {
         return String::new();
@@ -295,7 +296,7 @@ fn speed(virtual_ns: u64, wall_ns: u64) -> String {
     }
 }
 
-/// The last lines: a rule, and the result of everything.
+/// Appends a horizontal rule and the overall result.
 fn footer(
     out: &mut String,
     document: &ReportDocument,
@@ -323,7 +324,7 @@ fn footer(
     part(totals.passed, "passed", TextRole::Good);
     part(totals.skipped, "skipped", TextRole::Dim);
     if totals.checked() == 0 {
-        parts.push("nothing was judged".to_owned());
+        parts.push("no property was checked".to_owned());
     }
     let titles: BTreeSet<String> = document.reports.iter().map(RunReport::title).collect();
     let mut scenarios = time::counted(titles.len() as u64, "scenario", "scenarios");

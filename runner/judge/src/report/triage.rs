@@ -1,5 +1,5 @@
-//! One failure as the text of an issue: what failed, what was seen, what happened before, and the commands to
-//! see it again. It needs nothing besides.
+//! The output of `chaosrun triage`: a self-contained bug report for one failure, with its evidence,
+//! preceding events and reproduction commands.
 
 use std::fmt::Write;
 
@@ -12,24 +12,25 @@ use crate::outcome::finding::Finding;
 use crate::outcome::model::{PropertyResult, RunInfo, RunReport};
 use crate::outcome::{text, time};
 
-/// A failure with the run in which it was seen.
+/// A bug report for one finding.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct TriageReport<'a> {
-    /// What ran.
+    /// The run in which the failure occurred.
     pub run: &'a RunInfo,
     /// The violated property.
     pub property: &'a PropertyResult,
-    /// The failure.
+    /// The finding to describe.
     pub finding: &'a Finding,
-    /// The functions that the program was in when it told of the failure, a line each; none if it was none
-    /// that did, or they are not known.
+    /// The guest's stack trace when it reported the failure, one frame per line. `None` if no
+    /// program reported it or the stack is unknown.
     pub stack: Option<&'a str>,
-    /// Commands that do something with it, each with what it does.
+    /// Suggested commands, as (command, description).
     pub commands: &'a [(String, String)],
 }
 
 impl<'a> TriageReport<'a> {
-    /// That of a report's finding; none if the report does not have its property.
+    /// Creates the bug report for `finding`. Returns `None` if `report` does not contain its
+    /// property.
     #[must_use]
     pub fn new(
         report: &'a RunReport,
@@ -48,7 +49,7 @@ impl<'a> TriageReport<'a> {
         })
     }
 
-    /// As Markdown.
+    /// Renders the bug report as Markdown.
     #[must_use]
     pub fn markdown(&self) -> String {
         let Self {
@@ -65,7 +66,11 @@ impl<'a> TriageReport<'a> {
             self.paragraph()
         );
         if let Some(location) = &property.guest_location {
-            let _ = writeln!(out, "It is checked in {}.\n", code(&location.to_string()));
+            let _ = writeln!(
+                out,
+                "The assertion is at {}.\n",
+                code(&location.to_string())
+            );
         }
         for evidence in &finding.evidence {
             let label = escape(&text::line(&evidence.label, 80));
@@ -74,16 +79,16 @@ impl<'a> TriageReport<'a> {
         }
         if let Some(stack) = stack {
             let stack = fenced("text", &text::block(stack));
-            let _ = write!(out, "## Where the program was\n\n{stack}");
+            let _ = write!(out, "## Stack trace\n\n{stack}");
         }
         if !finding.nearest_events.is_empty() {
             let events: Vec<&RunEvent> = finding.nearest_events.iter().collect();
             let events = terminal::events(&events, TerminalStyle::PLAIN);
             let events = fenced("text", events.trim_end());
-            let _ = write!(out, "## What happened before\n\n{events}");
+            let _ = write!(out, "## Events before the failure\n\n{events}");
         }
         out.push_str(&self.faults());
-        out.push_str("## To see it again\n\n");
+        out.push_str("## How to reproduce\n\n");
         for (command, description) in *commands {
             let _ = write!(out, "{}:\n\n{}", escape(description), fenced("sh", command));
         }
@@ -91,7 +96,7 @@ impl<'a> TriageReport<'a> {
         out
     }
 
-    /// What failed, when, where, and how often.
+    /// The opening paragraph: what failed, when, on which node and how often.
     fn paragraph(&self) -> String {
         let Finding {
             moment,
@@ -103,7 +108,10 @@ impl<'a> TriageReport<'a> {
         let node = moment.node.as_deref().map(|node| format!(" on {node}"));
         let often = match seen_in_timelines {
             0 | 1 => String::new(),
-            many => format!(" It was seen in {} timelines.", time::thousands(*many)),
+            many => format!(
+                " The failure occurred in {} timelines.",
+                time::thousands(*many)
+            ),
         };
         let summary = escape(&text::short_line(summary));
         format!(
@@ -117,7 +125,7 @@ impl<'a> TriageReport<'a> {
     fn faults(&self) -> String {
         let faults = &self.finding.faults;
         if faults.steps.is_empty() {
-            return "No fault was injected before it.\n\n".to_owned();
+            return "No fault was injected before the failure.\n\n".to_owned();
         }
         let title = super::schedule::heading(faults);
         let steps = faults.steps.iter().map(|step| {
@@ -143,7 +151,7 @@ impl<'a> TriageReport<'a> {
         row("plan", &run.plan_hash);
         row("engine", &run.engine);
         if let Some(hash) = &self.finding.state_hash {
-            row("state hash behind it", hash);
+            row("state hash at the failure", hash);
         }
         for (name, hash) in &run.artifacts {
             row(name, hash);

@@ -1,4 +1,4 @@
-//! Writes the files of a report.
+//! Writes a report to files, atomically and in several formats.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
@@ -9,33 +9,33 @@ use thiserror::Error;
 use super::{ctrf, github, html, json, junit, plain};
 use crate::outcome::model::ReportDocument;
 
-/// A report could not be written.
+/// A report file could not be written.
 #[derive(Debug, Error)]
-#[error("can't write `{}`", path.display())]
+#[error("cannot write `{}`", path.display())]
 pub struct ReportWriteError {
-    /// The file.
+    /// The file's path.
     pub path: PathBuf,
-    /// Why.
+    /// The underlying I/O error.
     #[source]
     pub source: io::Error,
 }
 
-/// Where the formats go; a format without a path is not written.
+/// The output path of each report format. Formats without a path are not written.
 #[derive(Debug, Clone, Default)]
 pub struct ReportTargets {
     /// `report.json`.
     pub json: Option<PathBuf>,
     /// `junit.xml`.
     pub junit: Option<PathBuf>,
-    /// How the JUnit file is written.
+    /// Options for `junit.xml`.
     pub junit_options: junit::JunitOptions,
     /// `ctrf.json`.
     pub ctrf: Option<PathBuf>,
-    /// `report.html`. The files that belong to the reports are found from its folder.
+    /// `report.html`. Attachments are resolved relative to its directory.
     pub html: Option<PathBuf>,
     /// `report.txt`.
     pub text: Option<PathBuf>,
-    /// The file that `GITHUB_STEP_SUMMARY` names; it is appended to.
+    /// The file named by `GITHUB_STEP_SUMMARY`, which is appended to.
     pub github_summary: Option<PathBuf>,
 }
 
@@ -52,11 +52,11 @@ impl ReportTargets {
     }
 }
 
-/// Writes a document in each format that has a target. Each file appears whole or not at all,
-/// because a CI job that is killed must not leave half a report that looks like a good one.
+/// Writes a document in each format that has a target. Files are replaced atomically, so that a
+/// killed CI job cannot leave a partial report that looks valid.
 ///
 /// # Errors
-/// The first file that can't be written.
+/// Stops at the first file that cannot be written.
 pub fn write_all(
     document: &ReportDocument,
     targets: &ReportTargets,
@@ -88,7 +88,7 @@ pub fn write_all(
                 source,
             })?;
     }
-    // Last, so that the files for machines are there whatever comes of the one for people.
+    // Write the HTML page last, so that its failure cannot cost the machine-readable reports.
     if let Some(path) = &targets.html {
         let dir = path.parent().unwrap_or(Path::new(""));
         write_atomically(path, |out| html::write(document, dir, out))?;
@@ -96,13 +96,13 @@ pub fn write_all(
     Ok(())
 }
 
-/// Writes a file beside its place and moves it there.
+/// Writes to a temporary file in the same directory, then renames it to `path`.
 fn write_atomically(
     path: &Path,
     write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>,
 ) -> Result<(), ReportWriteError> {
     let attempt = || {
-        // A pipe or a device, as in `--json /dev/stdout`, is written to and never replaced.
+        // Write directly to a pipe or device, as in `--json /dev/stdout`, instead of replacing it.
         if fs::metadata(path).is_ok_and(|known| !known.is_file()) {
             let mut out = BufWriter::new(File::options().write(true).open(path)?);
             return write(&mut out).and_then(|()| out.flush());
@@ -110,7 +110,7 @@ fn write_atomically(
         if let Some(parent) = path.parent() {
             fs::create_dir_all(parent)?;
         }
-        // The process's number keeps two runs apart that write to one place.
+        // The pid keeps concurrent runs with the same target from sharing a temporary file.
         let mut name = path.file_name().unwrap_or_default().to_owned();
         name.push(format!(".{}.tmp", std::process::id()));
         let temporary = path.with_file_name(name);
@@ -118,7 +118,7 @@ fn write_atomically(
         let written = write(&mut out).and_then(|()| out.flush());
         let moved = written.and_then(|()| fs::rename(&temporary, path));
         if moved.is_err() {
-            // Nothing more can be done about a file that can't be removed.
+            // Cleanup is best effort; the original error is the one to report.
             let _ = fs::remove_file(&temporary);
         }
         moved

@@ -1,4 +1,4 @@
-//! The last filter before text reaches a terminal or the log of a CI job.
+//! The final output filter, which neutralizes terminal escape sequences and CI log commands.
 
 use std::fmt::Write;
 
@@ -17,15 +17,15 @@ pub fn inert(text: &str) -> String {
     filter(text, false)
 }
 
-/// Like [`inert`], but keeps the sequences that select colours. Only for text whose untrusted parts were
-/// escaped before it was coloured.
+/// Like [`inert`], but keeps color (SGR) sequences. Use it only if the untrusted parts of `text`
+/// were escaped before colors were added.
 pub fn inert_colored(text: &str) -> String {
     filter(text, true)
 }
 
 fn filter(text: &str, keep_colors: bool) -> String {
     let mut safe = String::with_capacity(text.len());
-    // The current line without its colours.
+    // The current line without color sequences.
     let mut line = String::new();
     let mut rest = text;
     while let Some(character) = rest.chars().next() {
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn only_colours_survive_in_coloured_text() {
+    fn only_colors_survive_in_colored_text() {
         let shown = inert_colored("\u{1b}[1;31m::x\u{1b}[0m\u{1b}[2J");
         assert_eq!(shown, "\u{1b}[1;31m:\\u003ax\u{1b}[0m\\u001b[2J");
     }

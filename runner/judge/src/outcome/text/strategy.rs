@@ -1,9 +1,10 @@
-//! Untrusted text for the property tests of every output.
+//! Proptest strategies that generate hostile text for testing the output formats.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-/// What means something in one of the outputs. Random characters alone would hardly ever spell these.
+/// Fragments with a special meaning in some output format. Random characters would almost never
+/// produce them.
 const MARKUP: &[&str] = &[
     "\n",
     "\r",
@@ -64,7 +65,7 @@ pub(crate) fn text() -> impl Strategy<Value = String> {
     prop::collection::vec(piece, 0..12).prop_map(|pieces| pieces.concat())
 }
 
-/// The same `cases` in every run.
+/// A configuration that runs the same `cases` every time.
 pub(crate) fn seeded(cases: u32) -> ProptestConfig {
     ProptestConfig {
         cases,

@@ -1,8 +1,8 @@
-//! Looks for what a level of consistency forbids.
+//! Anomaly detection for list-append transactions.
 //!
-//! Names are those of Adya's "Weak Consistency" (MIT, 1999), and the way to see them from appends and
-//! reads is that of Kingsbury and Alvaro's "Elle" (VLDB 2020): since a read shows the whole list, the
-//! longest one tells in which order the values were appended, and each value tells who appended it.
+//! Anomaly names follow Adya's "Weak Consistency" (MIT, 1999), and the method follows Kingsbury and
+//! Alvaro's "Elle" (VLDB 2020). Each read returns a whole list, so the longest read gives the order
+//! of the appends, and each unique value identifies the transaction that appended it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,46 +12,47 @@ use super::txn::{JsonInterner, ListTransaction, MicroOp};
 use crate::property::history::OperationOutcome;
 use chaosrun_language::plan::property::ConsistencyLevel as Level;
 
-/// The most edges from readers of a list's end to appenders that nobody read. A history that needs more
-/// is undecided unless an anomaly is found.
+/// Maximum number of rw edges from readers of a list's latest version to appends that were never
+/// read. A history that needs more is undecided, unless an anomaly is found anyway.
 const MAX_TAIL_EDGES: usize = 1_000_000;
 
-/// Something that is forbidden.
+/// A violation of the consistency level.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Anomaly {
-    /// Its name, as in `G1a`.
+    /// The anomaly's name, such as `G1a`.
     pub name: &'static str,
-    /// What happened, in words.
+    /// A one-line explanation.
     pub why: String,
-    /// The transactions, as places in the slice that was judged.
+    /// The transactions involved, as indices into the checked slice.
     pub txns: Vec<usize>,
-    /// The steps of the proof, one line each.
+    /// One line for each edge of the dependency cycle; empty if the anomaly is not a cycle.
     pub proof: Vec<String>,
 }
 
-/// What is known of a list.
+/// The order of appends to one list, inferred from reads.
 #[derive(Debug, Clone, Default)]
 struct VersionOrder {
-    /// The longest read, which is the order of appending.
+    /// The longest read of the list, which gives the order of its appends.
     order: Vec<u32>,
-    /// Who read it.
+    /// The transaction that made that read.
     reader: usize,
 }
 
-/// Who appended a value.
+/// The transaction that appended a value.
 #[derive(Debug, Clone, Copy)]
 struct AppendSource {
     txn: usize,
-    /// How many values the transaction appended to the list before it.
+    /// The number of values that the transaction had already appended to this list.
     index: usize,
-    /// Whether the transaction appended nothing to the list after it.
+    /// Whether this was the transaction's last append to the list.
     last: bool,
 }
 
-/// Judges transactions.
+/// Returns an anomaly that `level` forbids, if `txns` contain one.
 ///
 /// # Errors
-/// If they cannot be judged, with the reason.
+/// Returns the reason if the history is undecidable: a value was appended twice, or the graph is
+/// too large.
 pub fn find_anomaly(
     txns: &[ListTransaction],
     names: &JsonInterner,
@@ -76,7 +77,8 @@ pub fn find_anomaly(
     let (graph, complete) = analysis.graph(&lists, level);
     match analysis.most_severe_anomaly(graph, level) {
         None if !complete => Err(
-            "too many committed appends were never read to compare them with all reads".to_owned(),
+            "too many committed appends were never read, so the dependency graph is incomplete"
+                .to_owned(),
         ),
         found => Ok(found),
     }
@@ -88,7 +90,7 @@ fn writers(
 ) -> Result<BTreeMap<(u32, u32), AppendSource>, String> {
     let mut writers: BTreeMap<(u32, u32), AppendSource> = BTreeMap::new();
     for (at, txn) in txns.iter().enumerate() {
-        // By list: how many values it appended so far, and the last of them.
+        // Per list: the number of values that this transaction has appended, and the latest one.
         let mut so_far: BTreeMap<u32, (usize, u32)> = BTreeMap::new();
         for (key, value) in txn.appends() {
             let index = match so_far.get(&key) {
@@ -108,7 +110,8 @@ fn writers(
             };
             if writers.insert((key, value), writer).is_some() {
                 return Err(format!(
-                    "{} was appended to {} twice, so that reads do not tell who did it",
+                    "value {} was appended to key {} twice; each value must be unique within \
+                     its list",
                     names.text(value),
                     names.text(key)
                 ));
@@ -130,12 +133,12 @@ impl AnomalyAnalysis<'_> {
         self.txns.iter().enumerate().filter(done)
     }
 
-    /// Reads that do not fit to the transaction's own steps before.
+    /// Finds a read that contradicts its own transaction's reads or appends.
     fn internal_inconsistency(&self, level: Level) -> Option<Anomaly> {
         for (at, txn) in self.committed() {
-            // What is known to be in a list, and whether that is all of it.
+            // Per list: the known suffix, and whether that suffix is the entire list.
             let mut known: BTreeMap<u32, (Vec<u32>, bool)> = BTreeMap::new();
-            // The transaction's own values that it has read.
+            // Values that the transaction has read and that it appends itself.
             let mut read_back = BTreeSet::new();
             for micro in &txn.micros {
                 match micro {
@@ -163,7 +166,7 @@ impl AnomalyAnalysis<'_> {
                                 .is_some_and(|writer| writer.txn == at)
                         };
                         read_back.extend(list.iter().map(|value| (*key, *value)).filter(is_own));
-                        // Under read committed, others' appends may come in between.
+                        // Read committed allows other transactions to append between two reads.
                         if level != Level::ReadCommitted {
                             known.insert(*key, (list.clone(), true));
                         }
@@ -178,7 +181,9 @@ impl AnomalyAnalysis<'_> {
         let (key, value) = (self.names.text(key), self.names.text(value));
         Anomaly {
             name: "future read",
-            why: format!("a transaction read {value} from {key} before it appended it"),
+            why: format!(
+                "a transaction read value {value} from key {key} before appending that value itself"
+            ),
             txns: vec![at],
             proof: Vec::new(),
         }
@@ -188,7 +193,8 @@ impl AnomalyAnalysis<'_> {
         Anomaly {
             name: "internal",
             why: format!(
-                "a transaction read {} from {}, which does not fit to its own steps before",
+                "a transaction read {} from key {}, which contradicts its own earlier reads \
+                 or appends",
                 self.names.list(list),
                 self.names.text(key)
             ),
@@ -197,13 +203,13 @@ impl AnomalyAnalysis<'_> {
         }
     }
 
-    /// Reads of what was never appended, of what was taken back (G1a), of what was not the last word
-    /// of its transaction (G1b), and of what one transaction appended in another order.
+    /// Finds garbage and duplicate values, aborted reads (G1a), intermediate reads (G1b), and reads
+    /// that reorder one transaction's appends.
     fn dirty_read(&self) -> Option<Anomaly> {
         for (at, txn) in self.committed() {
             for (key, list) in txn.reads() {
                 let mut seen = BTreeSet::new();
-                // How many values of each transaction were in the list so far.
+                // The number of values from each transaction seen so far in this list.
                 let mut of_txn: BTreeMap<usize, usize> = BTreeMap::new();
                 for (position, value) in list.iter().enumerate() {
                     let text = self.names.text(*value);
@@ -220,31 +226,35 @@ impl AnomalyAnalysis<'_> {
                         })
                     };
                     let Some(writer) = self.writers.get(&(key, *value)) else {
-                        let why = format!("{text} was read from {of}, and nobody appended it");
+                        let why = format!(
+                            "value {text} was read from key {of}, but no transaction appended it"
+                        );
                         return anomaly("garbage read", why, None);
                     };
                     if !seen.insert(*value) {
-                        let why = format!("{text} is twice in a read of {of}");
+                        let why = format!("value {text} appears twice in a read of key {of}");
                         return anomaly("duplicate", why, Some(writer.txn));
                     }
                     let before = of_txn.entry(writer.txn).or_default();
                     if *before != writer.index {
                         let why = format!(
-                            "{text} was read from {of} without what the same transaction appended before it"
+                            "value {text} was read from key {of} without the earlier appends \
+                             of the same transaction"
                         );
                         return anomaly("disordered appends", why, Some(writer.txn));
                     }
                     *before += 1;
                     if self.txns[writer.txn].outcome == OperationOutcome::Fail {
                         let why = format!(
-                            "{text} was read from {of}, and the transaction that appended it failed"
+                            "value {text} was read from key {of}, but the transaction that \
+                             appended it failed"
                         );
                         return anomaly("G1a", why, Some(writer.txn));
                     }
                     if position + 1 == list.len() && !writer.last && writer.txn != at {
                         let why = format!(
-                            "{text} was read as the last of {of}, and the \
-                             transaction that appended it appended more"
+                            "a read of key {of} ended with {text}, an intermediate state of \
+                             a transaction that appended more"
                         );
                         return anomaly("G1b", why, Some(writer.txn));
                     }
@@ -254,7 +264,7 @@ impl AnomalyAnalysis<'_> {
         None
     }
 
-    /// The orders of the lists; an anomaly if reads contradict each other.
+    /// Infers each list's version order. Returns an anomaly if two reads contradict each other.
     fn version_orders(&self) -> Result<BTreeMap<u32, VersionOrder>, Anomaly> {
         let mut lists: BTreeMap<u32, VersionOrder> = BTreeMap::new();
         for (at, txn) in self.committed() {
@@ -273,7 +283,8 @@ impl AnomalyAnalysis<'_> {
                     return Err(Anomaly {
                         name: "incompatible order",
                         why: format!(
-                            "{} and {} were both read from {}, and neither is the beginning of the other",
+                            "reads of key {2} returned {0} and {1}, and neither is a prefix \
+                             of the other",
                             self.names.list(list),
                             self.names.list(&known.order),
                             self.names.text(key)
@@ -287,7 +298,7 @@ impl AnomalyAnalysis<'_> {
         Ok(lists)
     }
 
-    /// The graph of what must have come before what, and whether it has all edges that the level needs.
+    /// Builds the dependency graph. The flag is false if edges that `level` needs were omitted.
     fn graph(&self, lists: &BTreeMap<u32, VersionOrder>, level: Level) -> (DependencyGraph, bool) {
         let mut graph = DependencyGraph::new(self.txns.len());
         for (key, list) in lists {
@@ -317,7 +328,7 @@ impl AnomalyAnalysis<'_> {
             }
         }
         if level == Level::ReadCommitted {
-            // It allows all anti-dependencies.
+            // Read committed allows all anti-dependencies.
             at_the_end.clear();
         }
         let complete = self.add_unread_append_edges(&mut graph, lists, &at_the_end);
@@ -333,8 +344,8 @@ impl AnomalyAnalysis<'_> {
             .map_or(0, |writer| writer.txn as u32)
     }
 
-    /// What was certainly appended and never read comes after all that was read. Returns false if edges
-    /// were left out.
+    /// Orders committed appends that were never read after all appends that were read. Returns
+    /// false if the edge limit was exceeded.
     fn add_unread_append_edges(
         &self,
         graph: &mut DependencyGraph,
@@ -345,7 +356,7 @@ impl AnomalyAnalysis<'_> {
             .iter()
             .flat_map(|(key, list)| list.order.iter().map(|value| (*key, *value)))
             .collect();
-        // Who appended something that was read was done, whatever its client knows.
+        // A transaction whose append was read has committed, even if its client saw no response.
         let mut committed: BTreeSet<usize> = self.committed().map(|(at, _)| at).collect();
         committed.extend(read.iter().filter_map(|at| Some(self.writers.get(at)?.txn)));
         let mut needed = 0;
@@ -369,8 +380,9 @@ impl AnomalyAnalysis<'_> {
         needed <= MAX_TAIL_EDGES
     }
 
-    /// Adds a node for each end of a transaction, so that the edges of real time are few: from a
-    /// transaction to its end, from end to end, and from the last end before it to a transaction.
+    /// Adds real-time order with a linear number of edges. Each completion gets an auxiliary node,
+    /// with edges from a transaction to its completion, between consecutive completions, and from
+    /// the last completion before a transaction's start to that transaction.
     fn add_real_time_edges(&self, graph: &mut DependencyGraph) {
         let mut ends: Vec<(u64, usize)> = self
             .committed()
@@ -398,7 +410,7 @@ impl AnomalyAnalysis<'_> {
         }
     }
 
-    /// The worst anomaly that the level forbids, of those that involve several transactions.
+    /// Finds the most severe multi-transaction anomaly that `level` forbids.
     fn most_severe_anomaly(&self, graph: DependencyGraph, level: Level) -> Option<Anomaly> {
         use DependencyKind::{ReadWrite, RealTime, WriteRead, WriteWrite};
         let cycle =
@@ -444,7 +456,8 @@ impl AnomalyAnalysis<'_> {
         Some(Anomaly {
             name,
             why: format!(
-                "{name}: a cycle that needs concurrent transactions to both append to {list}"
+                "{name}: a dependency cycle in which concurrent transactions both appended \
+                 to key {list}"
             ),
             ..self.describe(&cycle)
         })
@@ -471,7 +484,7 @@ impl AnomalyAnalysis<'_> {
             (_, _, false) => "G-nonadjacent",
             (_, _, true) => "G-nonadjacent-realtime",
         };
-        // The nodes of real time are left out: a path through them is one edge.
+        // Omit the auxiliary real-time nodes: a path through them counts as one edge.
         let is_txn = |node: u32| (node as usize) < self.txns.len();
         let start = cycle
             .iter()
@@ -492,7 +505,7 @@ impl AnomalyAnalysis<'_> {
             proof.push(self.describe_edge(edge, from, to));
         }
         let why = format!(
-            "{name}: {} transactions each come before the next one, and the last before the first",
+            "{name}: {} transactions form a dependency cycle",
             txns.len()
         );
         Anomaly {
@@ -507,16 +520,22 @@ impl AnomalyAnalysis<'_> {
         let (key, value) = (self.names.text(edge.key), self.names.text(edge.value));
         match edge.kind {
             DependencyKind::WriteWrite => {
-                format!("T{from} before T{to}: T{to} appended {value} to {key} behind T{from} (ww)")
+                format!(
+                    "T{from} before T{to}: T{to} appended {value} to {key} after T{from}'s append (ww)"
+                )
             }
             DependencyKind::WriteRead => {
-                format!("T{from} before T{to}: T{to} read {value} in {key} from T{from} (wr)")
+                format!(
+                    "T{from} before T{to}: T{to} read T{from}'s append of {value} to {key} (wr)"
+                )
             }
             DependencyKind::ReadWrite => {
-                format!("T{from} before T{to}: T{from} read {key} without {value} of T{to} (rw)")
+                format!(
+                    "T{from} before T{to}: T{from} read {key} and missed T{to}'s append of {value} (rw)"
+                )
             }
             DependencyKind::RealTime => {
-                format!("T{from} before T{to}: T{from} had ended when T{to} began (rt)")
+                format!("T{from} before T{to}: T{from} completed before T{to} started (rt)")
             }
         }
     }

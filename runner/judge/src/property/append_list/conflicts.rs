@@ -1,7 +1,8 @@
-//! What snapshot isolation's rule against concurrent writers adds to the dependency graph.
+//! Write-conflict checks for snapshot isolation, which forbids concurrent appends to the same list.
 //!
-//! Reads do not show the order of two appends that nobody read, so the graph has no ww edge between them.
-//! Under snapshot isolation, one of the two transactions still committed before the other began.
+//! Reads do not show the order of two appends that were never read, so the graph has no ww edge
+//! between them. Under snapshot isolation, one of the two transactions must still have committed
+//! before the other began.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +35,8 @@ pub(super) fn lost_update(txns: &[ListTransaction], names: &JsonInterner) -> Opt
                         return Some(Anomaly {
                             name: "lost update",
                             why: format!(
-                                "lost update: two transactions read {} from {}, and both appended to it",
+                                "lost update: two transactions read {} from key {}, and both \
+                                 appended to it",
                                 names.list(list),
                                 names.text(*key)
                             ),

@@ -1,45 +1,46 @@
-//! Directed graphs with labelled edges, and their cycles.
+//! The transaction dependency graph and its cycle search.
 
-/// What an edge between two transactions says.
+/// The kind of dependency from one transaction to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DependencyKind {
-    /// The second appended behind what the first appended.
+    /// ww: the target appended after the source's append.
     WriteWrite,
-    /// The second read what the first appended.
+    /// wr: the target read the source's append.
     WriteRead,
-    /// The second appended behind what the first read.
+    /// rw (anti-dependency): the source's read missed the target's append.
     ReadWrite,
-    /// The first had ended when the second began.
+    /// The source completed before the target started.
     RealTime,
 }
 
-/// An edge.
+/// An outgoing edge of the dependency graph.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DependencyEdge {
-    /// Where it goes.
+    /// The target node.
     pub to: u32,
-    /// What it says.
+    /// The kind of dependency.
     pub kind: DependencyKind,
-    /// About which list.
+    /// The interned key of the list that causes the dependency.
     pub key: u32,
-    /// About which value of it, for people.
+    /// The interned value that causes the dependency. Used only in explanations.
     pub value: u32,
 }
 
-/// A graph; nodes are numbers from 0.
+/// A directed graph of transaction dependencies, with nodes numbered from 0.
 #[derive(Debug, Clone, Default)]
 pub struct DependencyGraph {
     edges: Vec<Vec<DependencyEdge>>,
 }
 
-/// A cycle: nodes with the edges that leave them.
+/// A cycle, as a list of nodes with their outgoing edges.
 pub type DependencyCycle = Vec<(u32, DependencyEdge)>;
 
-/// From how many nodes of a strongly connected component a shortest cycle is looked for.
+/// Maximum number of start nodes per strongly connected component when searching for a shortest
+/// cycle.
 const MAX_STARTS: usize = 64;
 
 impl DependencyGraph {
-    /// A graph without edges.
+    /// Creates a graph with `nodes` nodes and no edges.
     #[must_use]
     pub fn new(nodes: usize) -> Self {
         Self {
@@ -47,20 +48,20 @@ impl DependencyGraph {
         }
     }
 
-    /// Adds a node.
+    /// Adds a node and returns its number.
     pub fn add_node(&mut self) -> u32 {
         self.edges.push(Vec::new());
         self.edges.len() as u32 - 1
     }
 
-    /// Adds an edge, unless it leads from a node to itself.
+    /// Adds an edge. Self-loops are ignored.
     pub fn add(&mut self, from: u32, edge: DependencyEdge) {
         if from != edge.to {
             self.edges[from as usize].push(edge);
         }
     }
 
-    /// Changes the kind of the [`DependencyKind::ReadWrite`] edges that `chosen` accepts, given their two nodes.
+    /// Relabels as `kind` every rw edge for which `chosen(from, to)` is true.
     pub(super) fn relabel_anti_dependencies(
         &mut self,
         kind: DependencyKind,
@@ -75,8 +76,8 @@ impl DependencyGraph {
         }
     }
 
-    /// A shortest cycle of the edges of some kinds; nearly, in large graphs. With `lone_rw`, no two
-    /// edges that follow each other in the cycle may be [`DependencyKind::ReadWrite`].
+    /// Finds a short cycle that uses only edges of `kinds`. The cycle may not be the shortest in a
+    /// large graph. With `lone_rw`, cycles with two consecutive rw edges are excluded.
     #[must_use]
     pub fn cycle(&self, kinds: &[DependencyKind], lone_rw: bool) -> Option<DependencyCycle> {
         let traversal = GraphTraversal {
@@ -93,8 +94,8 @@ impl DependencyGraph {
     }
 }
 
-/// A way to go through a graph. Its places are twice the node's number, plus one if the last edge
-/// was [`DependencyKind::ReadWrite`] and two of these may not follow each other.
+/// A view of the graph restricted to some edge kinds. A traversal state is `2 * node`, plus 1 if
+/// `lone_rw` is set and the previous edge was an rw edge.
 struct GraphTraversal<'a> {
     graph: &'a DependencyGraph,
     kinds: &'a [DependencyKind],
@@ -166,7 +167,7 @@ impl GraphTraversal<'_> {
         out
     }
 
-    /// A shortest cycle through one of the first places of a component.
+    /// The shortest cycle through any of the first [`MAX_STARTS`] states of a component.
     fn shortest(&self, component: &[u32]) -> Option<DependencyCycle> {
         let mut best: Option<DependencyCycle> = None;
         for start in component.iter().take(MAX_STARTS) {

@@ -1,20 +1,22 @@
-//! `append-list`: transactions that append to lists and read them are consistent.
+//! The `append-list` checker: transactions that append to lists and read them meet a consistency
+//! level, as in Jepsen's Elle.
 //!
-//! # What clients record
-//! Operations `txn` whose value is a list of steps: `["append", key, value]` and `["r", key, null]`.
-//! The value of the end has the lists that were read in place of the nulls. A value is appended to
-//! a list once at most.
+//! # History format
+//! Each operation is a `txn` whose value is a list of steps: `["append", key, value]` or
+//! `["r", key, null]`. The completion repeats the steps, with each null replaced by the list that
+//! was read. A value may be appended to a list only once. `docs/HISTORIES.md` has examples.
 //!
-//! # What a level forbids
-//! At every level: reads of what nobody appended, of a value twice, of two orders of one list, and of
-//! what contradicts the transaction's own steps, including its later ones; and further
+//! # Forbidden anomalies
+//! Every level forbids reads of values that were never appended, duplicate values, incompatible
+//! orders of one list, and reads that contradict the transaction's own earlier or later steps. In
+//! addition:
 //!
 //! | level | forbids |
 //! |---|---|
 //! | read-committed | G0, G1a, G1b, G1c |
-//! | snapshot-isolation | and G-single, G-nonadjacent, lost updates and other concurrent appends to a list |
-//! | serializable | and all other cycles (G2-item) |
-//! | strict-serializable | and cycles that real time closes (`-realtime`) |
+//! | snapshot-isolation | also G-single, G-nonadjacent, lost updates and other write conflicts |
+//! | serializable | also all other cycles (G2-item) |
+//! | strict-serializable | also cycles that include real-time order (`-realtime`) |
 //!
 //! A history in which no committed transaction read a list is inconclusive.
 
@@ -38,10 +40,11 @@ use chaosrun_language::plan::property::ConsistencyLevel;
 use txn::{JsonInterner, MicroOp};
 
 const KIND: PropertyKind = PropertyKind::AppendList;
-/// How many transactions there are when they are judged for the first time.
+/// Completed transactions before the first check. The history is rechecked whenever that count
+/// doubles.
 const FIRST_CHECK: usize = 64;
 
-/// The checker.
+/// Checks an `append-list` property.
 #[derive(Debug, Clone)]
 pub struct AppendListChecker {
     name: String,
@@ -53,7 +56,7 @@ pub struct AppendListChecker {
 }
 
 impl AppendListChecker {
-    /// Judges a history at a level.
+    /// Creates a checker for the named history at a consistency level.
     #[must_use]
     pub fn new(name: &str, history: &str, level: ConsistencyLevel) -> Self {
         Self {
@@ -112,7 +115,7 @@ impl AppendListChecker {
                 .map_or(String::new(), |cut| format!("; {cut}"));
             return CheckResult::inconclusive(&self.name, KIND, format!("{why}{cut}"));
         }
-        let reason = format!("no anomaly that {} forbids", level_name(self.level));
+        let reason = format!("found no anomaly that {} forbids", level_name(self.level));
         CheckResult::pass(&self.name, KIND, reason)
     }
 }
@@ -156,10 +159,10 @@ impl Checker for AppendListChecker {
     }
 }
 
-/// Judges a history. The anomaly's transactions are places in it.
+/// Checks a complete history. An anomaly refers to transactions by their index in `operations`.
 ///
 /// # Errors
-/// If it cannot be judged, with the reason.
+/// Returns the reason if the history is malformed or too large to decide.
 pub fn check_history(
     operations: &[ClientOperation],
     level: ConsistencyLevel,
@@ -169,7 +172,7 @@ pub fn check_history(
     for (index, operation) in operations.iter().enumerate() {
         txns.push(txn::parse(index, operation, &mut names)?);
     }
-    // Places of transactions are those of the operations, since each operation is one.
+    // Each operation is one transaction, so their indices are the same.
     anomalies::find_anomaly(&txns, &names, level)
 }
 

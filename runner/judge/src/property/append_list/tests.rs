@@ -1,4 +1,4 @@
-//! Known anomalies, and small histories against a checker that tries all orders.
+//! Tests of known anomalies, and comparisons with a brute-force checker on small histories.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ const LEVELS: [Level; 4] = [
     Level::StrictSerializable,
 ];
 
-/// A transaction with what it did, from a time to another.
+/// A transaction that runs `steps` from `begin` to `end`. Without `end`, its outcome is unknown.
 fn txn(steps: Value, begin: u64, end: Option<u64>) -> ClientOperation {
     let stamp = |time_ns| StepTime {
         time_ns,
@@ -47,7 +47,7 @@ fn concurrent(all: &[Value]) -> Vec<ClientOperation> {
         .collect()
 }
 
-/// The names of what each level finds.
+/// The anomaly found at each of [`LEVELS`], or an empty string.
 fn anomalies_by_level(history: &[ClientOperation]) -> [&'static str; 4] {
     LEVELS.map(|level| match check_history(history, level) {
         Ok(Some(anomaly)) => anomaly.name,
@@ -255,15 +255,15 @@ fn the_proof_names_each_step_of_the_cycle() {
     assert_eq!(
         anomaly.proof,
         [
-            "T1 before T2: T1 read x without 1 of T2 (rw)",
-            "T2 before T1: T2 read y without 1 of T1 (rw)",
+            "T1 before T2: T1 read x and missed T2's append of 1 (rw)",
+            "T2 before T1: T2 read y and missed T1's append of 1 (rw)",
         ]
     );
 }
 
 type ListContents = BTreeMap<String, Vec<ExactJson>>;
 
-/// Executes a transaction on lists; nothing if what it read is not there.
+/// Applies a transaction to `lists`. Returns `None` if one of its reads does not match.
 fn execute(lists: &ListContents, operation: &ClientOperation) -> Option<ListContents> {
     let mut lists = lists.clone();
     for step in operation.argument.as_array().unwrap() {
@@ -299,11 +299,11 @@ fn is_serializable(all: &[ClientOperation], done: u32, lists: &ListContents, str
     })
 }
 
-/// Steps, which append to or read a key; how long before its effect a transaction begins, how long after
-/// it it ends, and whether its end is known.
+/// A generated transaction: its steps as (is append, key), the time from its start to its commit,
+/// the time from its commit to its end, and a number that is 0 for an unknown outcome.
 type TxnShape = (Vec<(bool, u8)>, u64, u64, u8);
 
-/// A history that some serial order explains, with the order of effects being that of the vector.
+/// A strictly serializable history whose transactions commit in the order of `shapes`.
 fn serial(shapes: &[TxnShape]) -> Vec<ClientOperation> {
     let mut lists: BTreeMap<String, Vec<Value>> = BTreeMap::new();
     let mut next = 0;
@@ -334,7 +334,7 @@ fn shapes() -> impl Strategy<Value = Vec<TxnShape>> {
     prop::collection::vec((steps, 0..40_u64, 0..40_u64, 0..8_u8), 1..7)
 }
 
-/// Spoils one read of a history.
+/// Corrupts one read of a history.
 fn corrupt_read(history: &mut [ClientOperation], which: usize, how: u8) {
     let mut reads = Vec::new();
     for (at, operation) in history.iter().enumerate() {

@@ -1,46 +1,46 @@
-//! Transactions of appends and reads, as clients record them.
+//! Parsing of list-append transactions from recorded client operations.
 
 use std::collections::BTreeMap;
 
 use crate::property::history::{ClientOperation, OperationOutcome};
 use crate::property::json::ExactJson;
 
-/// A step of a transaction. Keys and values are numbers that [`JsonInterner`] gives them.
+/// A step of a transaction. Keys and values are ids from a [`JsonInterner`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MicroOp {
     /// Appends a value to a list.
     Append {
-        /// The list.
+        /// The list's key.
         key: u32,
-        /// The value.
+        /// The appended value.
         value: u32,
     },
     /// Reads a list.
     Read {
-        /// The list.
+        /// The list's key.
         key: u32,
-        /// What was in it, if that is known.
+        /// The contents that were read, if known.
         list: Option<Vec<u32>>,
     },
 }
 
-/// A transaction.
+/// A parsed list-append transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListTransaction {
-    /// Which operation of the history it is.
+    /// The index of the operation in the history.
     pub op: usize,
-    /// How it ended.
+    /// Whether the transaction committed, aborted or has an unknown outcome.
     pub outcome: OperationOutcome,
-    /// Its steps, in order.
+    /// The steps in order.
     pub micros: Vec<MicroOp>,
-    /// When it began, in nanoseconds of world time.
+    /// The invocation time, in nanoseconds of virtual time.
     pub begin_ns: u64,
-    /// When it ended, if it was done.
+    /// The completion time, if the outcome is known.
     pub end_ns: Option<u64>,
 }
 
 impl ListTransaction {
-    /// What it appended to a list, in order.
+    /// The appends as (key, value), in order.
     pub fn appends(&self) -> impl Iterator<Item = (u32, u32)> + '_ {
         self.micros.iter().filter_map(|micro| match micro {
             MicroOp::Append { key, value } => Some((*key, *value)),
@@ -48,7 +48,7 @@ impl ListTransaction {
         })
     }
 
-    /// What it read, in order, as far as that is known.
+    /// The reads with a known result as (key, list), in order.
     pub fn reads(&self) -> impl Iterator<Item = (u32, &[u32])> {
         self.micros.iter().filter_map(|micro| match micro {
             MicroOp::Read {
@@ -60,7 +60,7 @@ impl ListTransaction {
     }
 }
 
-/// Numbers for keys and values, which may be any JSON.
+/// Maps keys and values, which may be any JSON, to small integer ids.
 #[derive(Debug, Clone, Default)]
 pub struct JsonInterner {
     numbers: BTreeMap<ExactJson, u32>,
@@ -81,13 +81,13 @@ impl JsonInterner {
         next
     }
 
-    /// The name of a number.
+    /// The display text of an id.
     #[must_use]
     pub fn text(&self, number: u32) -> &str {
         self.texts.get(number as usize).map_or("?", String::as_str)
     }
 
-    /// A list's text, of which only the end is shown if it is long.
+    /// Formats a list, showing only its last 12 values.
     #[must_use]
     pub fn list(&self, list: &[u32]) -> String {
         let from = list.len().saturating_sub(12);
@@ -97,10 +97,10 @@ impl JsonInterner {
     }
 }
 
-/// The transaction that an operation is.
+/// Parses `operation`, which has index `op` in its history, as a transaction.
 ///
 /// # Errors
-/// If it is none, with the reason.
+/// Returns the reason if the operation's value is not a valid list of steps.
 pub fn parse(
     op: usize,
     operation: &ClientOperation,
@@ -112,19 +112,21 @@ pub fn parse(
         _ => &operation.argument,
     };
     let ExactJson::Array(steps) = steps else {
-        return Err(malformed("a transaction has to be a list of steps"));
+        return Err(malformed("a transaction's value must be a list of steps"));
     };
     let mut micros = Vec::with_capacity(steps.len());
     for step in steps {
         let step = step.as_array();
         let Some([ExactJson::String(f), key, value]) = step else {
             return Err(malformed(
-                "a step has to be [\"append\" or \"r\", key, value]",
+                "each step of a transaction must be [\"append\" or \"r\", key, value]",
             ));
         };
         let key = names.intern(key);
         micros.push(match (f.as_str(), value) {
-            ("append", ExactJson::Null) => return Err(malformed("null cannot be appended")),
+            ("append", ExactJson::Null) => {
+                return Err(malformed("a transaction cannot append null"));
+            }
             ("append", value) => MicroOp::Append {
                 key,
                 value: names.intern(value),
@@ -137,17 +139,17 @@ pub fn parse(
                 if operation.outcome == OperationOutcome::Ok && operation.result.is_null() =>
             {
                 return Err(malformed(
-                    "a transaction that reads has to end with what it read",
+                    "the `ok` record of a transaction must contain the lists that it read",
                 ));
             }
-            // A list that was never appended to may be null.
+            // A read of a list that has no appends may return null.
             ("r" | "read", ExactJson::Null) => MicroOp::Read {
                 key,
                 list: (operation.outcome == OperationOutcome::Ok).then(Vec::new),
             },
             _ => {
                 return Err(malformed(
-                    "a step is neither an append nor a read of a list",
+                    "a step must be an append, or a read that returns a list",
                 ));
             }
         });

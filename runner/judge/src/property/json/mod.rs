@@ -1,8 +1,8 @@
-//! JSON of guests whose values are compared: like `serde_json`'s, but with exact numbers.
+//! A JSON value type with exact numbers, for comparing the values in histories.
 //!
-//! `serde_json` is the parser; that it hands out the text of a part (`RawValue`) is what keeps each
-//! number as the guest wrote it. Its feature of arbitrary precision is not used, because it changes
-//! how every other crate of the workspace reads numbers.
+//! Parsing uses `serde_json` with `RawValue`, which preserves each number's original text. The
+//! `arbitrary_precision` feature is avoided because it would change how every other crate in the
+//! workspace parses numbers.
 
 pub mod number;
 
@@ -13,34 +13,36 @@ use serde_json::value::RawValue;
 
 pub use number::ExactNumber;
 
-/// How deep lists and maps may lie in each other.
+/// Maximum nesting depth of arrays and objects.
 const MAX_DEPTH: usize = 100;
-/// What an element of a map costs besides its key and value, in bytes.
+/// Overhead of a map entry in addition to its key and value, in bytes.
 const MAP_ENTRY_BYTES: usize = 48;
 
-/// A JSON value. Numbers are equal if their values are: `1` and `1.0`, `100` and `1e2`, `0` and `-0`.
+/// A JSON value whose numbers compare by exact value: `1` equals `1.0`, `100` equals `1e2`, and `0`
+/// equals `-0`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ExactJson {
-    /// Nothing.
+    /// JSON `null`.
     #[default]
     Null,
-    /// True or false.
+    /// A boolean.
     Bool(bool),
-    /// A number.
+    /// A number of arbitrary size and precision.
     Number(ExactNumber),
-    /// A text.
+    /// A string.
     String(String),
-    /// A list.
+    /// An array.
     Array(Vec<Self>),
-    /// A map; of two equal keys the last counts.
+    /// An object. If a key repeats, the last entry wins.
     Object(BTreeMap<String, Self>),
 }
 
 impl ExactJson {
-    /// Reads a text.
+    /// Parses JSON text.
     ///
     /// # Errors
-    /// It is no JSON, is nested deeper than [`MAX_DEPTH`], or has an exponent beyond 64 bits.
+    /// Fails if the text is invalid JSON, nests more than 100 levels deep, or has an exponent that
+    /// overflows 64 bits.
     pub fn parse(text: &str) -> Result<Self, String> {
         let raw: &RawValue = serde_json::from_str(text).map_err(|error| error.to_string())?;
         Self::from_raw(raw, MAX_DEPTH)
@@ -50,7 +52,7 @@ impl ExactJson {
         let text = raw.get();
         let inside = || {
             let depth = depth.checked_sub(1);
-            depth.ok_or_else(|| format!("it is nested deeper than {MAX_DEPTH}"))
+            depth.ok_or_else(|| format!("nested more than {MAX_DEPTH} levels deep"))
         };
         let to_message = |error: serde_json::Error| error.to_string();
         Ok(match text.as_bytes().first() {
@@ -79,13 +81,13 @@ impl ExactJson {
         })
     }
 
-    /// Whether it is nothing.
+    /// Whether the value is `null`.
     #[must_use]
     pub const fn is_null(&self) -> bool {
         matches!(self, Self::Null)
     }
 
-    /// True or false, if it is one of them.
+    /// The value, if it is a boolean.
     #[must_use]
     pub const fn as_bool(&self) -> Option<bool> {
         match self {
@@ -94,7 +96,7 @@ impl ExactJson {
         }
     }
 
-    /// Its elements, if it is a list.
+    /// The elements, if the value is an array.
     #[must_use]
     pub fn as_array(&self) -> Option<&[Self]> {
         match self {
@@ -103,7 +105,7 @@ impl ExactJson {
         }
     }
 
-    /// About how many bytes of memory it takes, itself included.
+    /// Estimates the memory used in bytes, including the value itself.
     #[must_use]
     pub fn heap_size(&self) -> usize {
         let inside = match self {
@@ -147,7 +149,8 @@ impl std::fmt::Display for ExactJson {
     }
 }
 
-/// A value that a program made, as tests and benchmarks do; it is not what a guest wrote.
+/// Conversion for tests and benchmarks. Guest input must use `parse`, because a `Value` has already
+/// rounded its numbers.
 impl From<Value> for ExactJson {
     fn from(value: Value) -> Self {
         match value {
@@ -175,7 +178,7 @@ mod tests {
     fn every_number_of_a_text_is_exact() {
         let text =
             r#" {"a": [1.0, 100000000000000000000001, {"b": -0}], "a b": "1.0", "n": null} "#;
-        let read = ExactJson::parse(text).expect("it is JSON");
+        let read = ExactJson::parse(text).expect("valid JSON");
         let shown = r#"{"a":[1,100000000000000000000001,{"b":0}],"a b":"1.0","n":null}"#;
         assert_eq!(read.to_string(), shown);
         assert_eq!(ExactJson::parse(shown), Ok(read));
@@ -207,11 +210,11 @@ mod tests {
 
     #[test]
     fn parsed_json_is_larger_than_its_text() {
-        let read = ExactJson::parse(&format!("[{}0]", "0,".repeat(999))).expect("it is JSON");
+        let read = ExactJson::parse(&format!("[{}0]", "0,".repeat(999))).expect("valid JSON");
         assert!(read.heap_size() >= 1000 * size_of::<ExactJson>());
-        let long = ExactJson::parse(&"7".repeat(1000)).expect("it is JSON");
+        let long = ExactJson::parse(&"7".repeat(1000)).expect("valid JSON");
         assert!(long.heap_size() >= 1000);
-        let key = ExactJson::parse(&format!("{{\"{}\":0}}", "k".repeat(1000))).expect("it is JSON");
+        let key = ExactJson::parse(&format!("{{\"{}\":0}}", "k".repeat(1000))).expect("valid JSON");
         assert!(key.heap_size() >= 1000 + MAP_ENTRY_BYTES);
     }
 

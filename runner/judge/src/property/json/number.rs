@@ -1,29 +1,29 @@
-//! Numbers as JSON writes them, compared by value and exactly.
+//! JSON numbers that compare by exact value.
 //!
-//! RFC 8259, section 6, bounds neither the size nor the precision of a number. A double has 53 bits, so
-//! that a reader with doubles takes 10^23 + 1 for 10^23 + 2; and a reader of texts takes `1` and `1.0`
-//! for two numbers. Here a number is its decimal digits and a power of ten, in one form only.
+//! RFC 8259 §6 limits neither the size nor the precision of a number. Comparing doubles would
+//! confuse 10^23 + 1 with 10^23 + 2, and comparing text would distinguish `1` from `1.0`. A number
+//! is therefore stored in a canonical form: decimal digits and a power of ten.
 
-/// A number: its digits, without zeros at either end, times a power of ten.
+/// A decimal number: digits without leading or trailing zeros, times a power of ten.
 ///
-/// Two are equal exactly if their values are. The derived order is total and says nothing of size.
+/// Equality is equality of values. The derived order is total, but is not the numeric order.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ExactNumber {
     negative: bool,
-    /// Decimal digits; none for zero.
+    /// The significant digits; empty for zero.
     digits: String,
     /// The power of ten; 0 for zero.
     exponent: i64,
 }
 
-/// How many digits a number is written out to before it gets an exponent.
+/// Maximum number of digits to print before switching to exponent notation.
 const MAX_PLAIN_DIGITS: i64 = 40;
 
 impl ExactNumber {
-    /// The number that a JSON text is. The text is taken to be a number of JSON's grammar.
+    /// Parses `text`, which must already be a valid JSON number.
     ///
     /// # Errors
-    /// The exponent does not fit 64 bits; no two such numbers could be told apart by what is kept.
+    /// Fails if the exponent overflows 64 bits, since such numbers could not be compared exactly.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (negative, text) = match text.strip_prefix('-') {
             Some(rest) => (true, rest),
@@ -58,7 +58,7 @@ impl ExactNumber {
         }
     }
 
-    /// The memory that its digits take, in bytes.
+    /// The memory used by the digits, in bytes.
     #[must_use]
     pub const fn heap_size(&self) -> usize {
         self.digits.len()
@@ -74,7 +74,7 @@ impl std::fmt::Display for ExactNumber {
             f.write_str("-")?;
         }
         let count = self.digits.len() as i64;
-        // Where the point is, counted from the first digit.
+        // The position of the decimal point, counted from the first digit.
         let point = self.exponent.saturating_add(count);
         if self.exponent >= 0 && point <= MAX_PLAIN_DIGITS.max(count) {
             let zeros = "0".repeat(self.exponent as usize);
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     fn number(text: &str) -> ExactNumber {
-        ExactNumber::parse(text).expect("it is a number")
+        ExactNumber::parse(text).expect("a valid number")
     }
 
     #[test]

@@ -1,15 +1,14 @@
-//! The smallest part of a history that cannot be put in order.
+//! Shrinks a non-linearizable register history to a small counterexample.
 //!
-//! A part is some of the operations, each with the times that it had. That it has no order must mean
-//! that the whole history has none, so that not just anything can be left out. What is left out is
-//! either an operation that leaves the value as it is, or one whose value none of the part's operations
-//! can have seen: because none asks for it, or because an operation of the part had certainly
-//! overwritten it. Of an operation that only has to be there because of what it writes, it does not
-//! count what it needs.
+//! A counterexample is a subset of the operations with their original times. It must imply that the
+//! whole history is not linearizable, which restricts what can be removed: reads, and writes that
+//! no remaining operation can have observed, either because none requires their value or because a
+//! remaining write had certainly overwritten it. An operation that is kept only for the value it
+//! writes loses its guard.
 //!
-//! A part is found by looking around the operation where the search ended, twice as far each time, until
-//! the part has no order; then whatever can be left out is. Each part is judged by the search itself, so
-//! that what is shown was shown to have no order.
+//! The shrinker starts with a window around the operation at which the search failed, and doubles
+//! it until the window is not linearizable. It then removes as many operations as possible. The
+//! search checks every candidate, so the reported counterexample is proven.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,53 +18,54 @@ use super::register::{
     RegisterResult, search,
 };
 
-/// How many steps finding it may take.
+/// The total step budget for shrinking.
 const STEPS: u64 = 10_000_000;
-/// How far one look at a part may go.
+/// Search limits for one candidate.
 const LIMITS: LinearizationLimits = LinearizationLimits {
     steps: 400_000,
     configs: 2_000,
     thrifty: false,
     ahead: true,
 };
-/// How many operations a part may have that is still of use to someone who looks at it.
+/// Maximum size of a counterexample. A larger one would not help a reader.
 const MAX_OPERATIONS: usize = 64;
-/// How far the first look goes, in edges.
+/// The radius of the first window, in events.
 const INITIAL_RADIUS: usize = 16;
 
-/// A part of a history that has no order.
+/// A subhistory that is not linearizable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Counterexample {
-    /// Its operations, in the order of their beginnings.
+    /// The operation indices, in invocation order.
     pub ops: Vec<usize>,
-    /// The one whose return nothing explains.
+    /// The operation at whose completion no configuration remains.
     pub unexplained: usize,
-    /// What the value can have been before that, as far as those operations go; nothing stands for
-    /// what none of them needs.
+    /// The values that were possible before that completion. `None` stands for values that no
+    /// operation in the counterexample requires.
     pub values: BTreeSet<Option<u32>>,
-    /// Whether it has no order whatever the value was before; else the value was [`ABSENT`] before.
+    /// Whether the counterexample holds for any initial value, not only for [`ABSENT`].
     pub any_start: bool,
-    /// Whether leaving out any one of them was tried and made an order possible.
+    /// Whether removing each single operation was tried, and each removal made the rest
+    /// linearizable.
     pub minimal: bool,
-    /// What each counts for, and up to which edge.
+    /// The role of each operation. Events after `cut` are ignored.
     roles: SubHistory,
     cut: usize,
 }
 
-/// What an operation of a part counts for.
+/// How much of an operation a candidate includes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum OperationRole {
-    /// All that it needs and does.
+    /// The guard and the write.
     Full,
-    /// What it writes.
+    /// Only the write.
     Writes,
 }
 
-/// The operations of a part.
+/// A candidate counterexample: operation indices with their roles.
 type SubHistory = BTreeMap<usize, OperationRole>;
 
-/// Finds a part that has no order, given the operation at whose return the search ended. Nothing if
-/// none was found in the steps that there are.
+/// Finds a counterexample around `near`, the operation at which the search failed. Returns `None`
+/// if the step budget runs out or the result is too large.
 #[must_use]
 pub fn find(ops: &[RegisterOp], edges: &[HistoryEvent], near: usize) -> Option<Counterexample> {
     let mut shrinker = HistoryShrinker::new(ops, edges);
@@ -89,8 +89,8 @@ pub fn find(ops: &[RegisterOp], edges: &[HistoryEvent], near: usize) -> Option<C
     })
 }
 
-/// A part without one of its operations, and with what the others can have seen instead; nothing if they can
-/// have seen what that operation wrote.
+/// Removes `op` from a counterexample and adds any writes that the rest could then have observed.
+/// Returns `None` if that does not make it smaller.
 #[cfg(test)]
 pub fn without(
     ops: &[RegisterOp],
@@ -108,7 +108,8 @@ pub fn without(
         .then(|| shrinker.history(&fewer, None))
 }
 
-/// The part of all that certain operations have seen, as far as it is known up to an edge.
+/// The subhistory of the operations `of` plus all writes that they could have observed, up to event
+/// `cut`.
 #[cfg(test)]
 pub fn part_of(
     ops: &[RegisterOp],
@@ -124,12 +125,12 @@ pub fn part_of(
     shrinker.history(&chosen, None)
 }
 
-/// Operations that write, by when they begin.
+/// Write operations, sorted by invocation.
 #[derive(Debug, Default)]
 struct WriterIndex {
-    /// Those that return, with the last return up to there.
+    /// Completed writes, each with the latest completion among it and its predecessors.
     completed: Vec<(usize, usize)>,
-    /// Those that do not.
+    /// Writes that never complete.
     pending: Vec<usize>,
 }
 
@@ -143,8 +144,8 @@ impl WriterIndex {
         }
     }
 
-    /// Hands out those that begin before a moment and do not return before another one. Says how many
-    /// it looked at.
+    /// Calls `each` for the writes that are invoked before `end` and do not complete before `gone`.
+    /// Returns the number of writes examined.
     fn between(
         &self,
         gone: usize,
@@ -153,11 +154,11 @@ impl WriterIndex {
         mut each: impl FnMut(usize),
     ) -> usize {
         let begun = |op: usize| of.begin[op] < end;
-        let perhaps = self.pending.partition_point(|op| begun(*op));
-        self.pending[..perhaps].iter().for_each(|op| each(*op));
+        let pending = self.pending.partition_point(|op| begun(*op));
+        self.pending[..pending].iter().for_each(|op| each(*op));
         let sure = self.completed.partition_point(|(op, _)| begun(*op));
         let alive = self.completed[..sure].iter().rev();
-        let mut examined = perhaps;
+        let mut examined = pending;
         for (op, _) in alive.take_while(|(_, last)| *last >= gone) {
             examined += 1;
             if of.end[*op] >= gone {
@@ -168,10 +169,10 @@ impl WriterIndex {
     }
 }
 
-/// The operations of a part that write and return, by when they return.
+/// The completed writes of a candidate, sorted by completion.
 struct OverwriteIndex {
-    /// End, beginning and value of each; then the latest beginning up to there with its value, and the
-    /// latest one of those with another value.
+    /// (completion, invocation, value) of each write. For each prefix, `latest` holds the latest
+    /// invocation, its value, and the latest invocation with a different value.
     by_end: Vec<(usize, usize, u32)>,
     latest: Vec<(usize, u32, usize)>,
 }
@@ -198,10 +199,11 @@ impl OverwriteIndex {
         Self { by_end, latest }
     }
 
-    /// When the last of those began that ended before a moment and wrote what an operation that begins
-    /// then did not see: what ended before was overwritten. Says how many it looked at, too.
-    fn last(&self, guard: RegisterGuard, moment: usize) -> (usize, usize) {
-        let ended = self.by_end.partition_point(|(end, ..)| *end < moment);
+    /// The latest invocation among the writes that complete before the given time and whose value
+    /// fails `guard`. Anything that completed before it was overwritten. Also returns the number of
+    /// writes examined.
+    fn last(&self, guard: RegisterGuard, time: usize) -> (usize, usize) {
+        let ended = self.by_end.partition_point(|(end, ..)| *end < time);
         match guard {
             RegisterGuard::Any => (0, 0),
             RegisterGuard::Is(seen) => {
@@ -228,11 +230,11 @@ struct HistoryShrinker<'a> {
     ops: &'a [RegisterOp],
     begin: Vec<usize>,
     end: Vec<usize>,
-    /// By value: the operations that write it.
+    /// The writers of each value.
     writers: BTreeMap<u32, WriterIndex>,
     all_writers: WriterIndex,
     edges: usize,
-    /// What happened after this edge is not looked at.
+    /// Events after this index are ignored.
     cut: usize,
     steps: u64,
 }
@@ -269,20 +271,19 @@ impl<'a> HistoryShrinker<'a> {
         }
     }
 
-    /// The operations around one, as few as have no order.
+    /// Finds a first non-linearizable candidate around `near`.
     fn initial_candidate(&mut self, near: usize) -> Option<SubHistory> {
         if let Some(chosen) = self.stale_read_candidate(near) {
             return Some(chosen);
         }
-        // Mostly it does not take what needs another value than a certain one, which many operations can
-        // have seen.
+        // Try without `IsNot` guards first. They are rarely needed, and they pull in many writes.
         let plain = |action: RegisterAction| !matches!(action.guard, RegisterGuard::IsNot(_));
         self.grow_candidate(near, STEPS / 3, plain)
             .or_else(|| self.grow_candidate(near, STEPS * 2 / 3, |_| true))
     }
 
-    /// An operation and the last one that had certainly overwritten what it saw before it began, if that
-    /// is all.
+    /// Tries the common case of a stale read: `near` and the last write that had overwritten its
+    /// value before it started.
     fn stale_read_candidate(&mut self, near: usize) -> Option<SubHistory> {
         let RegisterGuard::Is(seen) = self.ops[near].action.guard else {
             return None;
@@ -301,8 +302,8 @@ impl<'a> HistoryShrinker<'a> {
         (chosen.len() <= MAX_OPERATIONS && self.has_no_order(&chosen, None)).then_some(chosen)
     }
 
-    /// The operations around one, twice as far each time; those count for all that they need for which
-    /// that is said.
+    /// Doubles a window around `near` until it is not linearizable. Only operations accepted by
+    /// `is_full` keep their guard.
     fn grow_candidate(
         &mut self,
         near: usize,
@@ -313,7 +314,8 @@ impl<'a> HistoryShrinker<'a> {
         loop {
             let from = self.end[near].saturating_sub(radius);
             self.cut = self.end[near].saturating_add(radius).min(self.edges);
-            // What has no end by then counts only if its value can have been seen.
+            // An operation that has not completed by then is included only if its write could have
+            // been observed.
             let ended = (0..self.ops.len()).filter(|op| (from..=self.cut).contains(&self.end[*op]));
             let chosen = ended.filter_map(|op| {
                 let action = self.ops[op].action;
@@ -326,7 +328,7 @@ impl<'a> HistoryShrinker<'a> {
             if self.has_no_order(&chosen, None) {
                 return Some(chosen);
             }
-            // It may count what those need whose values were seen.
+            // Retry with the guards of the added writes.
             let chosen = self.transitive_closure(chosen, is_full);
             if self.has_no_order(&chosen, None) {
                 return Some(chosen);
@@ -338,8 +340,7 @@ impl<'a> HistoryShrinker<'a> {
         }
     }
 
-    /// A part with the operations whose values its operations can have seen, whose values those can have
-    /// seen, and so on.
+    /// Repeatedly adds observable writes, with their guards, until the candidate stops growing.
     fn transitive_closure(
         &mut self,
         mut chosen: SubHistory,
@@ -359,7 +360,8 @@ impl<'a> HistoryShrinker<'a> {
         }
     }
 
-    /// Leaves out what can be left out. True if nothing more can be.
+    /// Removes ever smaller chunks of operations. Returns true if the result is minimal, and false
+    /// if the step budget ran out.
     fn reduce(&mut self, chosen: &mut SubHistory) -> bool {
         let mut size = chosen.len().div_ceil(2);
         loop {
@@ -391,7 +393,7 @@ impl<'a> HistoryShrinker<'a> {
         }
     }
 
-    /// How many operations a part has, and how many that count for all that they do.
+    /// The size of a candidate: its operations, then those that keep a guard.
     fn size(&self, part: &SubHistory) -> (usize, usize) {
         let full = |(op, role): (&usize, &OperationRole)| {
             *role == OperationRole::Full && self.ops[*op].action.guard != RegisterGuard::Any
@@ -403,7 +405,7 @@ impl<'a> HistoryShrinker<'a> {
         self.size(part) < self.size(than)
     }
 
-    /// Adds the operations whose values those of the part can have seen.
+    /// Adds every write that an operation of the candidate could have observed.
     fn closure(&mut self, mut chosen: SubHistory) -> SubHistory {
         let overwriters = OverwriteIndex::new(self, &chosen);
         let asking: Vec<usize> = chosen
@@ -435,7 +437,7 @@ impl<'a> HistoryShrinker<'a> {
         chosen
     }
 
-    /// Whether a part has no order; with a value if that was there before all of it.
+    /// Whether the candidate is proven non-linearizable, optionally from the initial value `start`.
     fn has_no_order(&mut self, chosen: &SubHistory, start: Option<u32>) -> bool {
         let (ops, edges) = self.history(chosen, start);
         let (found, steps) = search(&ops, &edges, LIMITS);
@@ -443,7 +445,8 @@ impl<'a> HistoryShrinker<'a> {
         matches!(found, RegisterResult::Violation { .. })
     }
 
-    /// The first operation of a part that nothing explains, and what the value can have been before.
+    /// The first operation at which the candidate fails, and the values that were possible before
+    /// it.
     fn first_violation(&self, chosen: &SubHistory) -> Option<(usize, BTreeSet<Option<u32>>)> {
         let (ops, edges) = self.history(chosen, None);
         let limits = LinearizationLimits {
@@ -455,7 +458,7 @@ impl<'a> HistoryShrinker<'a> {
                 let op = chosen.keys().nth(op).copied()?;
                 Some((op, values))
             }
-            // What is left is the operation that returned last.
+            // Fall back to the operation that completed last.
             _ => {
                 let ended = chosen.keys().filter(|op| self.end[**op] <= self.cut);
                 let last = ended.max_by_key(|op| self.end[**op])?;
@@ -464,8 +467,8 @@ impl<'a> HistoryShrinker<'a> {
         }
     }
 
-    /// The history of a part alone. Its operations have the order of the part, behind that which writes
-    /// what was there before.
+    /// Builds the candidate as a standalone history. If `start` is given, a write of that value
+    /// comes first.
     fn history(
         &self,
         chosen: &SubHistory,
@@ -486,7 +489,7 @@ impl<'a> HistoryShrinker<'a> {
         for (op, role) in chosen {
             let mut part = self.ops[*op];
             part.optional = self.end[*op] > self.cut;
-            // An operation of unknown outcome that needs another value than a certain one needs none.
+            // Optional operations cannot have an `IsNot` guard, so drop it.
             if *role == OperationRole::Writes
                 || (part.optional && matches!(part.action.guard, RegisterGuard::IsNot(_)))
             {
@@ -510,7 +513,7 @@ impl<'a> HistoryShrinker<'a> {
         (ops, edges)
     }
 
-    /// Whether a part has no order whatever the value was before.
+    /// Whether the candidate is non-linearizable for every initial value.
     fn has_no_order_from_any_value(&mut self, chosen: &SubHistory) -> bool {
         let mut starts = BTreeSet::from([ABSENT]);
         for op in chosen.keys() {
@@ -520,7 +523,7 @@ impl<'a> HistoryShrinker<'a> {
                 starts.insert(value);
             }
         }
-        // And one that no operation names.
+        // Also try one value that no operation mentions.
         let other =
             (1..).find(|value| !starts.contains(value) && !self.writers.contains_key(value));
         starts.extend(other);

@@ -1,4 +1,4 @@
-//! What a violation says and shows.
+//! Explanations and evidence for linearizability violations.
 
 use std::collections::BTreeSet;
 
@@ -9,22 +9,22 @@ use crate::outcome::time::counted;
 use crate::property::history::{ClientOperation, abbreviate};
 use chaosrun_language::plan::property::HistoryModel;
 
-/// How many operations or values are shown of each sort, other than of the smallest part.
+/// Maximum number of operations or values in each list of evidence, except the counterexample.
 const MAX_SHOWN: usize = 12;
-/// The label of the operations that wrote what the one saw that cannot be explained.
-const WRITERS: &str = "what wrote the value that it saw";
+/// The evidence label for the operations that wrote the value which the failing operation observed.
+const WRITERS: &str = "writes of the observed value";
 
-/// A history with what it is to the search.
+/// A recorded history together with its form in the register search.
 pub struct SearchHistory<'a> {
-    /// All operations.
+    /// All recorded operations.
     pub operations: &'a [ClientOperation],
-    /// By operation of the search, its place.
+    /// For each search operation, its index in `operations`.
     pub kept: &'a [usize],
-    /// The operations of the search.
+    /// The operations as the search sees them.
     pub ops: &'a [RegisterOp],
 }
 
-/// A value as it is told.
+/// Formats an interned value for display.
 pub fn value_text(model: HistoryModel, values: &ValueInterner, value: u32) -> &str {
     match (model, value) {
         (HistoryModel::Set, register::ABSENT) => "absent",
@@ -33,7 +33,8 @@ pub fn value_text(model: HistoryModel, values: &ValueInterner, value: u32) -> &s
     }
 }
 
-/// A violation of which no small part is known, with the operations before it.
+/// Describes a violation for which no small counterexample was found, using the operations that
+/// preceded it.
 pub fn without_counterexample(
     object: &str,
     history: &SearchHistory<'_>,
@@ -48,8 +49,8 @@ pub fn without_counterexample(
     before.drain(..before.len().saturating_sub(MAX_SHOWN));
     LinearizabilityViolation {
         object: object.to_owned(),
-        why: "no order explains all results. The operation is shown at whose end that was \
-              certain; no small part of the history was found that has no order"
+        why: "the history is not linearizable. The evidence shows the operation at which the \
+         search failed; no small counterexample was found"
             .to_owned(),
         operation: index,
         shown: vec![("operation", vec![index]), ("before", before)],
@@ -57,7 +58,7 @@ pub fn without_counterexample(
     }
 }
 
-/// A violation with the smallest part of the history that shows it.
+/// Describes a violation using its counterexample.
 pub fn with_counterexample(
     object: &str,
     history: &SearchHistory<'_>,
@@ -88,8 +89,8 @@ pub fn with_counterexample(
     }
 }
 
-/// The last operations that wrote what an unexplained one saw, as far as they are not in the part: that they
-/// can't be what it saw follows from the part.
+/// The latest writes of the value that the failing operation observed, outside the counterexample.
+/// The counterexample shows why none of them can be the source.
 fn writers(history: &SearchHistory<'_>, part: &counterexample::Counterexample) -> Vec<usize> {
     let RegisterGuard::Is(seen) = history.ops[part.unexplained].action.guard else {
         return Vec::new();
@@ -117,27 +118,28 @@ fn reason(
     let known = part.values.iter().flatten().take(MAX_SHOWN);
     let mut texts: Vec<String> = known.map(|value| named(*value)).collect();
     if part.values.contains(&None) {
-        texts.push("one that nobody read".to_owned());
+        texts.push("some other value".to_owned());
     }
     let before = if texts.is_empty() {
         String::new()
     } else {
         let values = texts.join(" or ");
-        format!("; before it, the value can only have been {values}")
+        format!("; the object must have held {values}")
     };
     let start = if part.any_start {
-        "whatever the value was before them"
+        "from any initial value"
     } else {
-        "given that there was no value before them"
+        "from an empty initial state"
     };
     let minimal = if part.minimal {
-        "none of them can be left out"
+        "none can be removed"
     } else {
-        "fewer may be enough"
+        "a smaller counterexample may exist"
     };
-    let count = counted(part.ops.len() as u64, "operation has", "operations have");
+    let count = counted(part.ops.len() as u64, "operation", "operations");
     format!(
-        "`{} {}` -> {} by {}/{} cannot be explained{before}. {count} no order, {start}; {minimal}",
+        "`{} {}` -> {} by client {}/{} is not linearizable{before}. Counterexample: {count} \
+         with no valid order {start}; {minimal}",
         operation.f,
         abbreviate(&operation.argument),
         abbreviate(&operation.result),

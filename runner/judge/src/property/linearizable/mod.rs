@@ -1,31 +1,32 @@
-//! `linearizable`: some order of the operations, which agrees with real time, explains every result.
+//! The `linearizable` checker: some order of the operations that respects real time explains every
+//! result.
 //!
-//! # What clients record
-//! `value` of the beginning is the argument, of the end the result.
+//! # History format
+//! The invocation's `value` is the argument, and the completion's `value` is the result.
+//! `docs/HISTORIES.md` has examples.
 //!
 //! | model | operations |
 //! |---|---|
 //! | register | `read` -> value or null; `write` value |
-//! | cas-register | as register, and `cas` [old, new] -> true, or false if the value was another one |
-//! | kv | `get` -> value or null; `put` value; `delete` -> true if it was there; `cas` as above |
-//! | set | `add` x -> true if it was not there; `remove` x -> true if it was; `contains` x -> bool; `read` ->
-//! the list of all elements |
+//! | cas-register | as register, plus `cas` [old, new] -> true, or false if the value was not `old` |
+//! | kv | `get` -> value or null; `put` value; `delete` -> whether it existed; `cas` as above |
+//! | set | `add` x -> whether x was new; `remove` x, `contains` x -> whether x existed; `read` -> list |
 //! | queue | `enqueue` x; `dequeue` -> x, or null if the queue was empty |
 //!
-//! `read` and `get`, `write`, `put` and `set`, `enqueue` and `push`, `dequeue` and `pop` are the same. A
-//! result that is not there, or is neither true nor false, tells nothing but that it was done. What
-//! was never written is null.
+//! Synonyms are `read` and `get`; `write`, `put` and `set`; `enqueue` and `push`; `dequeue` and
+//! `pop`. Where a boolean result is expected, any other result only says that the operation took
+//! effect. The initial value is null.
 //!
-//! # How it is judged
-//! Linearizability is local: a history is linearizable exactly if the part of it that is about each
-//! object is. So each key is judged alone, and of a set each element, as far as the whole set is not
-//! read. An object's part is judged when the run is over, and before that whenever it has grown to
-//! twice its length, so that a violation ends the run early. Operations that end and begin at the same
-//! nanosecond count as concurrent.
+//! # Method
+//! Linearizability is local: a history is linearizable if and only if each object's subhistory is.
+//! Each key is therefore checked separately, as is each element of a set unless the whole set is
+//! read. An object is checked at the end of the run, and whenever its history has doubled, so that
+//! a violation ends the run early. An operation that starts in the nanosecond in which another ends
+//! is concurrent with it.
 //!
-//! The searches are bounded by counts of their steps, not by time; if a bound is reached, the verdict is
-//! inconclusive, never a pass. So is a history in which no completed operation observed the object, since
-//! any order explains it. A violation comes with the smallest part of the history that shows it.
+//! The searches are bounded by step counts, not by host time. Reaching a bound is inconclusive,
+//! never a pass. So is a history in which no completed operation observed the object, since any
+//! order explains it. A violation is reported with a minimized counterexample.
 
 pub mod counterexample;
 mod explain;
@@ -52,30 +53,30 @@ use values::{OperationEffect, ValueInterner};
 
 const KIND: PropertyKind = PropertyKind::Linearizable;
 const MAX_STEPS: u64 = 20_000_000;
-/// How far the search for an order of the operations on one object may go. A step takes up to
-/// half a microsecond; the configurations of a moment take less than 4 MiB.
+/// Search limits per object. A step takes up to half a microsecond, and the frontier uses less than
+/// 4 MiB.
 pub const LIMITS: LinearizationLimits = LinearizationLimits {
     steps: MAX_STEPS,
     configs: 20_000,
     thrifty: false,
     ahead: true,
 };
-/// The label of the smallest part of a history that cannot be put in order.
-pub const COUNTEREXAMPLE_LABEL: &str = "smallest part that no order explains";
-/// How many operations an object has when it is judged for the first time.
+/// The evidence label of the counterexample.
+pub const COUNTEREXAMPLE_LABEL: &str = "counterexample";
+/// Completed operations on an object before its first check.
 const FIRST_CHECK: usize = 64;
 
-/// The checker.
+/// Checks a `linearizable` property.
 #[derive(Debug, Clone)]
 pub struct LinearizableChecker {
     name: String,
     model: HistoryModel,
     recorder: HistoryRecorder,
-    /// By object: its operations, and how many there are when it is judged next.
+    /// The subhistory of each object.
     objects: BTreeMap<String, ObjectHistory>,
-    /// By key: the reads of a whole set.
+    /// The whole-set reads of each key.
     reads: BTreeMap<String, Vec<usize>>,
-    /// Operations up to this place have been sorted into objects.
+    /// The number of operations that have been assigned to an object.
     assigned: usize,
     violation: Option<LinearizabilityViolation>,
 }
@@ -87,43 +88,43 @@ struct ObjectHistory {
     next_check: usize,
 }
 
-/// Why an object's part of a history is not linearizable.
+/// The explanation of why one object's history is not linearizable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LinearizabilityViolation {
-    /// The object; empty if there is only one.
+    /// The object's key; empty if the history has only one object.
     pub object: String,
-    /// What is wrong, in words.
+    /// A one-line explanation.
     pub why: String,
-    /// The operation that shows it.
+    /// The index of the operation at which the violation shows.
     pub operation: usize,
-    /// Evidence: labels with operations.
+    /// The evidence, as labeled lists of operation indices.
     pub shown: Vec<(&'static str, Vec<usize>)>,
-    /// What is known of the operations under [`COUNTEREXAMPLE_LABEL`].
+    /// Properties of the operations labeled [`COUNTEREXAMPLE_LABEL`], if there are any.
     pub part: Option<CounterexampleInfo>,
 }
 
-/// What is known of a part of a history that no order explains.
+/// Properties of a linearizability counterexample.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CounterexampleInfo {
-    /// Whether that is so whatever there was before.
+    /// Whether the counterexample holds for any initial value.
     pub whatever_before: bool,
-    /// Whether nothing more can be left out.
+    /// Whether no operation can be removed from it.
     pub minimal: bool,
 }
 
-/// What judging an object gives.
+/// The result of checking one object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ObjectVerdict {
-    /// There is an order.
+    /// The history is linearizable.
     Holds,
-    /// There is none.
+    /// The history is not linearizable.
     Broken(Box<LinearizabilityViolation>),
-    /// It could not be decided.
+    /// The history is malformed, or the search reached a limit.
     Undecided(String),
 }
 
 impl LinearizableChecker {
-    /// Judges a history by a model.
+    /// Creates a checker for the named history and a sequential model.
     #[must_use]
     pub fn new(name: &str, history: &str, model: HistoryModel) -> Self {
         Self {
@@ -145,7 +146,7 @@ impl LinearizableChecker {
         }
     }
 
-    /// Sorts new operations into their objects.
+    /// Assigns newly invoked operations to their objects.
     fn assign_to_objects(&mut self) {
         while self.assigned < self.recorder.operations().len() {
             let operation = &self.recorder.operations()[self.assigned];
@@ -182,9 +183,9 @@ impl LinearizableChecker {
     fn failed(&self, violation: &LinearizabilityViolation) -> CheckResult {
         let operations = self.recorder.operations();
         let operation = &operations[violation.operation];
-        let of = match violation.object.as_str() {
+        let of = match violation.object.trim() {
             "" => String::new(),
-            object => format!("{object}: "),
+            object => format!("object `{object}`: "),
         };
         let reason = format!("{of}{}", violation.why);
         let mut failed = CheckResult::fail(&self.name, KIND, FindingKind::Invariant, reason);
@@ -255,7 +256,8 @@ impl LinearizableChecker {
             .completed()
             .any(|operation| observes(self.model, operation))
         {
-            let why = "no completed operation read anything, so any order explains the history";
+            let why =
+                "no completed operation read anything, so the history is trivially linearizable";
             undecided.get_or_insert_with(|| why.to_owned());
         }
         if let Some(why) = undecided {
@@ -264,7 +266,7 @@ impl LinearizableChecker {
                 .map_or(String::new(), |cut| format!("; {cut}"));
             return CheckResult::inconclusive(&self.name, KIND, format!("{why}{cut}"));
         }
-        CheckResult::pass(&self.name, KIND, "an order explains every result")
+        CheckResult::pass(&self.name, KIND, "the history is linearizable")
     }
 }
 
@@ -308,13 +310,14 @@ fn observes(model: HistoryModel, operation: &ClientOperation) -> bool {
         | HistoryModel::CasRegister
         | HistoryModel::Kv
         | HistoryModel::Set => {
-            let meaning = values::interpret(model, operation, values);
-            matches!(meaning, Ok(OperationEffect::Sure(action)) if action.guard != register::RegisterGuard::Any)
+            let effect = values::interpret(model, operation, values);
+            let any = register::RegisterGuard::Any;
+            matches!(effect, Ok(OperationEffect::Sure(action)) if action.guard != any)
         }
     }
 }
 
-/// Judges the operations on one object; `places` are those of its operations.
+/// Checks the subhistory of one object, given as indices into `operations`.
 #[must_use]
 pub fn check_object(
     model: HistoryModel,
@@ -330,8 +333,8 @@ pub fn check_object(
     verdict.unwrap_or_else(ObjectVerdict::Undecided)
 }
 
-/// The edges of operations in the order of time. At the same time, beginnings come first, so that
-/// operations that touch are concurrent.
+/// Sorts invocations and completions by time, as (operation, is completion). On a tie invocations
+/// come first, so that operations that touch are concurrent.
 fn events_in_order(
     operations: &[ClientOperation],
     indices: &[usize],
@@ -352,7 +355,7 @@ fn events_in_order(
         .collect()
 }
 
-/// The places of the operations that tell something, what they are to the search, and their edges.
+/// The indices of the informative operations, their search form, and their events.
 type SearchInput = (Vec<usize>, Vec<RegisterOp>, Vec<HistoryEvent>);
 
 fn search_input(
@@ -386,10 +389,11 @@ fn search_input(
     Ok((kept, ops, edges))
 }
 
-/// A history of an object that has a value, as the search sees it.
+/// Converts the history of one register-like object to the input of the register search.
 ///
 /// # Errors
-/// If it cannot be judged, or is of a queue.
+/// Fails if an operation is malformed or the model does not support it, which includes all queue
+/// operations.
 pub fn register_history(
     model: HistoryModel,
     operations: &[ClientOperation],
@@ -411,7 +415,7 @@ fn check_register(
         register::RegisterResult::Order => ObjectVerdict::Holds,
         register::RegisterResult::GaveUp { op, why } => {
             let line = operations[kept[op]].line();
-            ObjectVerdict::Undecided(format!("{why}, at {line}"))
+            ObjectVerdict::Undecided(format!("{why}, at operation {line}"))
         }
         register::RegisterResult::Violation { op, .. } => {
             let part = counterexample::find(&ops, &edges, op);

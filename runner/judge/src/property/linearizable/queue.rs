@@ -1,17 +1,17 @@
-//! First-in-first-out queues.
+//! Linearizability checking for FIFO queues.
 //!
-//! If no value is enqueued twice, nothing has to be searched. A history is linearizable exactly if
-//! none of these is in it (Henzinger, Sezgin, Vafeiadis, "Aspect-oriented linearizability proofs",
-//! CONCUR 2013):
-//! - a value is dequeued that was not enqueued before;
+//! If no value is enqueued twice, no search is needed. The history is linearizable if and only if
+//! it contains none of these violations (Henzinger, Sezgin and Vafeiadis, "Aspect-oriented
+//! linearizability proofs", CONCUR 2013):
+//! - a value is dequeued without having been enqueued;
 //! - a value is dequeued twice;
-//! - a value overtakes another one: `a` was enqueued before `b`, and `b` dequeued before `a`;
-//! - a dequeue finds the queue empty, though at each moment of it some value is in the queue.
+//! - values are reordered: `a` was enqueued before `b`, but `b` was dequeued before `a`;
+//! - a dequeue finds the queue empty, although the queue held some value throughout the operation.
 //!
-//! An enqueue of unknown outcome was done if its value was dequeued, and else is left out. A
-//! dequeue of unknown outcome may have taken any value that nobody else got.
+//! An enqueue with an unknown outcome counts if its value was dequeued, and is ignored otherwise. A
+//! dequeue with an unknown outcome may have removed any value that no other dequeue returned.
 //!
-//! A history in which values repeat is searched, as far as that goes.
+//! Histories with repeated values fall back to a bounded search.
 
 mod duplicates;
 
@@ -21,43 +21,42 @@ use super::values::{ValueInterner, malformed};
 use crate::property::history::{ClientOperation, OperationOutcome};
 use crate::property::json::ExactJson;
 
-/// An operation on a queue. Times are places in the order of edges; one that never returned has the
-/// last place of all.
+/// A queue operation. Its times are positions in the sorted list of invocations and completions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueOp {
-    /// What it does.
+    /// The operation's effect.
     pub what: QueueAction,
-    /// The place of its beginning.
+    /// The position of the invocation.
     pub begin: u64,
-    /// The place of its end, or `u64::MAX`.
+    /// The position of the completion, or `u64::MAX` if it never completed.
     pub end: u64,
-    /// Which operation of the history it is.
+    /// The index of the operation in the history.
     pub op: usize,
 }
 
-/// What an operation on a queue does.
+/// The effect of a queue operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum QueueAction {
-    /// Adds a value.
+    /// Enqueues a value.
     Enqueue {
-        /// Its number.
+        /// The interned value.
         value: u32,
-        /// Whether it was certainly done.
+        /// Whether the enqueue is known to have taken effect.
         sure: bool,
     },
-    /// Takes a value, or finds none.
+    /// A completed dequeue.
     Dequeue {
-        /// The value; nothing if the queue was empty.
+        /// The interned value, or `None` if the queue was empty.
         got: Option<u32>,
     },
-    /// Takes a value perhaps.
+    /// A dequeue with an unknown outcome.
     Unknown,
 }
 
-/// What an operation of a history does to a queue; nothing if it tells nothing.
+/// Interprets a recorded operation as a queue action. Returns `None` for a failed operation.
 ///
 /// # Errors
-/// If queues have no such operation.
+/// Fails if the operation is neither an enqueue nor a dequeue, or enqueues null.
 pub fn interpret(
     operation: &ClientOperation,
     values: &mut ValueInterner,
@@ -69,7 +68,7 @@ pub fn interpret(
     };
     match operation.f.as_str() {
         "enqueue" | "push" if operation.argument.is_null() => {
-            Err(malformed(operation, "null cannot be enqueued"))
+            Err(malformed(operation, "a queue cannot hold null"))
         }
         "enqueue" | "push" => Ok(Some(QueueAction::Enqueue {
             value: values.intern(&operation.argument),
@@ -82,34 +81,37 @@ pub fn interpret(
                 value => Some(values.intern(value)),
             },
         })),
-        _ => Err(malformed(operation, "the model has no such operation")),
+        _ => Err(malformed(
+            operation,
+            "the `queue` model supports only `enqueue` and `dequeue`",
+        )),
     }
 }
 
-/// What was found.
+/// The result of checking a queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QueueResult {
-    /// There is an order.
+    /// The history is linearizable.
     Order,
-    /// There is none.
+    /// The history is not linearizable.
     Violation {
-        /// Why, in words.
+        /// A one-line explanation.
         why: String,
-        /// The operations that show it: some values' all, and dequeues that found nothing.
+        /// The counterexample: all operations on certain values, plus any empty dequeues.
         ops: Vec<usize>,
-        /// Whether none of those can be left out.
+        /// Whether no value can be removed from the counterexample.
         minimal: bool,
     },
-    /// It could not be found out.
+    /// The check could not decide, for this reason.
     GaveUp(&'static str),
 }
 
-/// A value of a queue with distinct values.
+/// The enqueue and dequeue of one value, in a history without repeated values.
 #[derive(Debug, Clone, Copy)]
 struct QueueItem {
     value: u32,
     enqueue: QueueOp,
-    /// Who took it, and from when on it may have been gone.
+    /// The dequeue that removed the value, or may have.
     dequeue: Option<QueueOp>,
 }
 
@@ -122,7 +124,7 @@ impl QueueItem {
     }
 }
 
-/// Judges a queue.
+/// Checks the history of one queue.
 #[must_use]
 pub fn check(ops: &[QueueOp], values: &ValueInterner) -> QueueResult {
     let mut enqueued = BTreeSet::new();
@@ -160,7 +162,8 @@ fn distinct_values(ops: &[QueueOp], values: &ValueInterner) -> QueueResult {
     };
     let left = items.iter().any(|item| item.dequeue.is_none());
     let spare = unknown.len() > items.iter().filter(|item| is_unknown(item)).count();
-    // The assignment above serves overtaking best; for emptiness another one might do.
+    // The assignment above is the best one for avoiding reordering, but a different one might
+    // explain the empty dequeues.
     if !unknown.is_empty() && !empties.is_empty() && (left || spare || items.iter().any(is_unknown))
     {
         for item in &mut items {
@@ -172,13 +175,15 @@ fn distinct_values(ops: &[QueueOp], values: &ValueInterner) -> QueueResult {
         let still =
             find_reordering(&items, values).or_else(|| find_false_empty(&items, &empties, values));
         if still.is_none() {
-            return QueueResult::GaveUp("too many dequeues have an unknown outcome");
+            return QueueResult::GaveUp(
+                "too many dequeues have an unknown outcome to decide linearizability",
+            );
         }
     }
     found
 }
 
-/// A violation that these operations show, and no fewer values.
+/// A violation with a minimal counterexample.
 const fn violation(why: String, ops: Vec<usize>) -> QueueResult {
     QueueResult::Violation {
         why,
@@ -192,7 +197,7 @@ fn is_unknown(item: &QueueItem) -> bool {
         .is_some_and(|op| op.what == QueueAction::Unknown)
 }
 
-/// Puts each value's enqueue and dequeue together.
+/// Pairs each value's enqueue with its dequeue.
 fn pair_operations(ops: &[QueueOp], values: &ValueInterner) -> Result<Vec<QueueItem>, QueueResult> {
     let mut items: BTreeMap<u32, QueueItem> = BTreeMap::new();
     let mut unsure = BTreeSet::new();
@@ -217,7 +222,7 @@ fn pair_operations(ops: &[QueueOp], values: &ValueInterner) -> Result<Vec<QueueI
         };
         let text = values.text(value);
         let Some(item) = items.get_mut(&value) else {
-            let why = format!("{text} was dequeued, and nobody enqueued it");
+            let why = format!("{text} was dequeued, but never enqueued");
             let ops = vec![op.op];
             return Err(violation(why, ops));
         };
@@ -233,14 +238,14 @@ fn pair_operations(ops: &[QueueOp], values: &ValueInterner) -> Result<Vec<QueueI
         }
         item.dequeue = Some(*op);
     }
-    // What nobody got of an enqueue that may not have been done tells nothing.
+    // Ignore an enqueue with an unknown outcome if its value was never dequeued.
     items.retain(|value, item| item.dequeue.is_some() || !unsure.contains(value));
     Ok(items.into_values().collect())
 }
 
-/// Lets dequeues of unknown outcome take the values that must have been taken, the most urgent
-/// first. A value must be gone before one that was enqueued behind it is gone, and before a dequeue
-/// that began behind its enqueue has found the queue empty.
+/// Assigns dequeues with unknown outcomes to the values that must have been removed, earliest
+/// deadline first. A value must be removed before any value enqueued after it, and before any later
+/// dequeue finds the queue empty.
 fn assign_unknown(items: &mut [QueueItem], unknown: &[QueueOp], empties: &[QueueOp]) {
     if unknown.is_empty() {
         return;
@@ -267,7 +272,7 @@ fn assign_unknown(items: &mut [QueueItem], unknown: &[QueueOp], empties: &[Queue
     }
 }
 
-/// Finds, of intervals that begin after a moment, the earliest end.
+/// An index of intervals that finds the earliest end among those that start after a given time.
 struct EarliestEnd(Vec<(u64, u64)>);
 
 impl EarliestEnd {
@@ -279,17 +284,16 @@ impl EarliestEnd {
         Self(intervals)
     }
 
-    fn after(&self, moment: u64) -> u64 {
-        let at = self.0.partition_point(|(begin, _)| *begin <= moment);
+    fn after(&self, time: u64) -> u64 {
+        let at = self.0.partition_point(|(begin, _)| *begin <= time);
         self.0.get(at).map_or(u64::MAX, |(_, end)| *end)
     }
 }
 
-/// Looks for a value that overtakes another one.
+/// Finds two values that were dequeued out of order.
 ///
-/// By the ends of their enqueues, values are added to a set of those that were certainly enqueued
-/// before the next one begins to be; of these the one that stays longest is the most likely to have
-/// been overtaken.
+/// Sweeps over the enqueues by start time, tracking the values whose enqueue has already completed.
+/// Only the one that stays in the queue longest needs to be compared with the current value.
 fn find_reordering(items: &[QueueItem], values: &ValueInterner) -> Option<QueueResult> {
     let mut by_end: Vec<&QueueItem> = items.iter().collect();
     by_end.sort_by_key(|item| item.enqueue.end);
@@ -309,8 +313,8 @@ fn find_reordering(items: &[QueueItem], values: &ValueInterner) -> Option<QueueR
         {
             let (a, b) = (values.text(first.value), values.text(item.value));
             let end = match first.dequeue {
-                Some(_) => "before it",
-                None => "and it never was",
+                Some(_) => "first",
+                None => "while the earlier value never was",
             };
             let why = format!("{a} was enqueued before {b}, but {b} was dequeued {end}");
             let mut ops = vec![first.enqueue.op, item.enqueue.op, taken.op];
@@ -321,20 +325,20 @@ fn find_reordering(items: &[QueueItem], values: &ValueInterner) -> Option<QueueR
     None
 }
 
-/// Looks for a dequeue that found the queue empty, though it never can have been.
+/// Finds a dequeue that returned empty although the queue was never empty during it.
 fn find_false_empty(
     items: &[QueueItem],
     empties: &[QueueOp],
     values: &ValueInterner,
 ) -> Option<QueueResult> {
-    // The times at which a value is certainly in the queue.
+    // The intervals during which each value is certainly in the queue.
     let mut inside: Vec<(u64, u64, &QueueItem)> = items
         .iter()
         .map(|item| (item.enqueue.end, item.earliest_removal(), item))
         .filter(|(from, until, _)| from < until)
         .collect();
     inside.sort_unstable_by_key(|(from, until, item)| (*from, *until, item.value));
-    // Of those before each, the one that stays longest.
+    // For each prefix of those intervals, the one that ends last.
     let mut longest: Vec<usize> = Vec::with_capacity(inside.len());
     for at in 0..inside.len() {
         let before = longest.last().copied().unwrap_or(at);
@@ -345,25 +349,27 @@ fn find_false_empty(
         });
     }
     for empty in empties {
-        // Values that follow one another without a gap, as few as there are.
+        // Greedily cover the dequeue with as few overlapping intervals as possible.
         let mut cover: Vec<&QueueItem> = Vec::new();
-        let mut moment = empty.begin;
+        let mut time = empty.begin;
         loop {
-            let before = inside.partition_point(|(from, ..)| *from < moment);
+            let before = inside.partition_point(|(from, ..)| *from < time);
             let Some((_, until, item)) = before.checked_sub(1).map(|at| inside[longest[at]]) else {
                 break;
             };
-            if until <= moment {
+            if until <= time {
                 break;
             }
             cover.push(item);
-            moment = until;
+            time = until;
             if until > empty.end {
                 let text = values.text(cover[0].value);
                 let why = if cover.len() == 1 {
-                    format!("the queue was found empty, though {text} is in it")
+                    format!("a dequeue found the queue empty while it contained {text}")
                 } else {
-                    format!("the queue was found empty, though {text} or one behind it is in it")
+                    format!(
+                        "a dequeue found the queue empty while it contained {text} or a later value"
+                    )
                 };
                 let of = |item: &&QueueItem| [Some(item.enqueue.op), item.dequeue.map(|op| op.op)];
                 let mut ops: Vec<usize> = cover.iter().flat_map(of).flatten().collect();

@@ -1,17 +1,17 @@
-//! Sets that are also read as a whole, as Jepsen's are.
+//! Linearizability checking for sets with whole-set reads, as in Jepsen's set workloads.
 //!
-//! A set's elements can be judged one by one, except that a read of the whole set tells of all of them
-//! at one moment. So first each element is judged as if every read told of it alone; a violation there
-//! is one.
+//! Elements are independent, except that a whole-set read observes all of them at one instant. The
+//! first step checks each element separately, treating each read as a `contains`. A violation there
+//! is a violation of the whole history.
 //!
-//! If nothing is ever removed, only this can be wrong besides, and it is looked for: two reads, each of
-//! which has what the other one lacks; or a read with an element that was added later than one that it
-//! lacks. With neither, the reads are a chain, each element can be added between two of them, and the
-//! earliest moments that the beginnings allow are before all ends.
+//! If nothing is ever removed, only two more violations are possible: two reads that each contain
+//! an element missing from the other, or a read that contains a later addition but not an earlier
+//! one. Without these, the reads form a chain, each addition fits between two of them, and the
+//! earliest possible times precede all completions.
 //!
-//! If something is removed, each read is given a moment of its own, the earliest of its time; if each
-//! element has an order with all reads at their moments, the whole has one. If that fails, all orders are
-//! searched, as far as that goes, and what it does not find out is told as undecided.
+//! If elements are removed, each read is pinned to a distinct, earliest possible time. If every
+//! element is linearizable with those times, so is the set. Otherwise a bounded search tries all
+//! orders, and reaching its limit is undecided.
 
 #[cfg(test)]
 mod tests;
@@ -28,10 +28,10 @@ use crate::property::history::{ClientOperation, OperationOutcome, abbreviate};
 use crate::property::json::ExactJson;
 use chaosrun_language::plan::property::HistoryModel;
 
-/// How many times a read may tell of an element, over all of both.
+/// Maximum product of whole-set reads and distinct elements.
 const MAX_READ_ELEMENT_PAIRS: usize = 5_000_000;
 
-/// How many steps a search of all orders takes at most, and how many words of what it tried it keeps.
+/// Limits of the exhaustive search: its steps, and the 64-bit words in its cache of visited states.
 const MAX_STEPS: u64 = 200_000;
 const MAX_WORDS: u64 = 16 << 20;
 
@@ -43,7 +43,8 @@ struct WholeSetRead<'a> {
     list: BTreeSet<&'a ExactJson>,
 }
 
-/// Judges the set with a key: `elements` are the places of the operations on each element.
+/// Checks the set under `key`. `elements` holds the operation indices of each element, and `reads`
+/// those of the whole-set reads.
 #[must_use]
 pub fn check_whole_set(
     key: &str,
@@ -67,7 +68,7 @@ pub fn check_whole_set(
     if by_element.len().saturating_mul(reads.len()) > MAX_READ_ELEMENT_PAIRS {
         let (elements, reads) = (by_element.len(), reads.len());
         return ObjectVerdict::Undecided(format!(
-            "{reads} reads of {elements} elements are more than can be compared"
+            "{reads} whole-set reads of {elements} elements exceed the checker's limit"
         ));
     }
     let per_element = check_elements(key, operations, &by_element, &reads, None);
@@ -113,7 +114,7 @@ fn whole_reads<'a>(
             continue;
         }
         let Some(list) = operation.result.as_array() else {
-            let why = "the result has to be the list of all elements";
+            let why = "a set's `read` must return the list of all elements";
             return Err(values::malformed(operation, why));
         };
         out.push(WholeSetRead {
@@ -125,7 +126,8 @@ fn whole_reads<'a>(
     Ok(out)
 }
 
-/// Judges each element with what the reads tell of it; at the moments given, if there are some.
+/// Checks each element separately, treating whole-set reads as `contains`. If times are given, the
+/// reads are pinned to them.
 fn check_elements(
     key: &str,
     operations: &[ClientOperation],
@@ -180,12 +182,12 @@ fn check_elements(
     undecided.map_or(ObjectVerdict::Holds, ObjectVerdict::Undecided)
 }
 
-/// How many moments a nanosecond has, so that no two reads are at the same one.
+/// Ticks per nanosecond, chosen so that every read can get a distinct time.
 const fn scale(reads: &[WholeSetRead<'_>]) -> u64 {
     reads.len() as u64 + 2
 }
 
-/// The earliest moments of the reads, in parts of nanoseconds.
+/// The earliest distinct time of each read, in the ticks of [`scale`].
 fn earliest_read_times(reads: &[WholeSetRead<'_>]) -> Vec<u64> {
     let mut order: Vec<usize> = (0..reads.len()).collect();
     order.sort_by_key(|at| (reads[*at].operation.invoked, reads[*at].index));
@@ -200,7 +202,8 @@ fn earliest_read_times(reads: &[WholeSetRead<'_>]) -> Vec<u64> {
     out
 }
 
-/// Two reads of which each has what the other one lacks, where nothing is ever removed.
+/// Finds two reads that each contain an element missing from the other. Valid only if nothing is
+/// ever removed.
 fn find_incomparable_reads(
     key: &str,
     reads: &[WholeSetRead<'_>],
@@ -215,8 +218,8 @@ fn find_incomparable_reads(
         element.map_or_else(String::new, |element| abbreviate(element))
     };
     let why = format!(
-        "of two reads of the whole set, one has {} and not {}, and the other one the reverse, though \
-         nothing was ever removed",
+        "one read of the whole set contains {} but not {}, and another shows the opposite, \
+         although nothing was removed",
         missing(pair[0], pair[1]),
         missing(pair[1], pair[0]),
     );
@@ -247,8 +250,8 @@ fn set_violation(
     }
 }
 
-/// A read with an element that was certainly not there yet when one that it lacks certainly was, where
-/// nothing is ever removed.
+/// Finds a read that contains one element but lacks another that was certainly added earlier. Valid
+/// only if nothing is ever removed.
 fn find_out_of_order_read(
     key: &str,
     operations: &[ClientOperation],
@@ -262,8 +265,8 @@ fn find_out_of_order_read(
     let present: Vec<(u64, usize, &ExactJson)> = by_element
         .iter()
         .filter_map(|(element, indices)| {
-            let (moment, index) = present_from(operations, indices)?;
-            Some((moment, index, *element))
+            let (time, index) = present_from(operations, indices)?;
+            Some((time, index, *element))
         })
         .collect();
     for read in reads {
@@ -271,17 +274,17 @@ fn find_out_of_order_read(
             .list
             .iter()
             .filter_map(|element| absent.get_key_value(*element));
-        let late = late.max_by_key(|(_, (moment, _))| *moment);
+        let late = late.max_by_key(|(_, (time, _))| *time);
         let early = present
             .iter()
             .filter(|(.., element)| !read.list.contains(element));
-        let early = early.min_by_key(|(moment, ..)| *moment);
+        let early = early.min_by_key(|(time, ..)| *time);
         if let (Some((late, (begin, adds))), Some((end, index, early))) = (late, early)
             && end < begin
         {
             let why = format!(
-                "a read of the whole set has {} and not {}, which was there before the other one was \
-                 added, though nothing was ever removed",
+                "a read of the whole set contains {} but not {}, which was added earlier and \
+                 never removed",
                 abbreviate(late),
                 abbreviate(early),
             );
@@ -293,11 +296,11 @@ fn find_out_of_order_read(
     None
 }
 
-/// Until when an element that is never removed was certainly not there, with the operations that show it;
-/// nothing if it never was.
+/// The time until which a never-removed element was certainly absent, and the operations that prove
+/// it. Returns `None` if no `add` may have taken effect.
 fn absent_until(operations: &[ClientOperation], indices: &[usize]) -> Option<(u64, Vec<usize>)> {
     let begin = |index: &usize| operations[*index].invoked.time_ns;
-    let told = |index: &usize| {
+    let result_of = |index: &usize| {
         let operation = &operations[*index];
         let result = operation.result.as_bool();
         result.filter(|_| operation.outcome == OperationOutcome::Ok)
@@ -310,8 +313,8 @@ fn absent_until(operations: &[ClientOperation], indices: &[usize]) -> Option<(u6
         .collect();
     adds.retain(|index| operations[*index].outcome != OperationOutcome::Fail);
     let first = adds.iter().map(begin).min()?;
-    // What found it absent did so before it was added.
-    let absent = indices.iter().filter(|index| match told(index) {
+    // An operation that found the element absent took effect before the addition.
+    let absent = indices.iter().filter(|index| match result_of(index) {
         Some(true) => is(index, "add"),
         Some(false) => is(index, "contains") || is(index, "remove"),
         None => false,
@@ -322,7 +325,8 @@ fn absent_until(operations: &[ClientOperation], indices: &[usize]) -> Option<(u6
     }
 }
 
-/// When an element that is never removed was certainly there, with the operation that shows it.
+/// The time from which a never-removed element was certainly present, and the operation that proves
+/// it.
 fn present_from(operations: &[ClientOperation], indices: &[usize]) -> Option<(u64, usize)> {
     let shows = |index: &&usize| {
         let operation = &operations[**index];
@@ -336,7 +340,7 @@ fn present_from(operations: &[ClientOperation], indices: &[usize]) -> Option<(u6
         .min()
 }
 
-/// Searches all orders.
+/// Searches all orders, and shrinks the counterexample if none is valid.
 fn search_all_orders(
     key: &str,
     operations: &[ClientOperation],
@@ -347,13 +351,13 @@ fn search_all_orders(
         Ok(Some(true)) => return ObjectVerdict::Holds,
         Ok(Some(false)) => {}
         Ok(None) => {
-            let why = "each element has an order, but whether all of them have one with the reads of the \
-                       whole set was not found out in the steps that there are";
+            let why = "each element is linearizable on its own, but the search for a common order with \
+             the whole-set reads reached its step limit";
             return ObjectVerdict::Undecided(why.to_owned());
         }
         Err(why) => return ObjectVerdict::Undecided(why),
     }
-    // A set of which some elements are not looked at is a set of the others, and a read changes nothing.
+    // Shrinking is sound: dropping an element leaves a valid set history, and reads have no effect.
     let mut elements = by_element.clone();
     for element in by_element.keys() {
         let mut fewer = elements.clone();
@@ -372,7 +376,8 @@ fn search_all_orders(
     }
     let names: Vec<String> = elements.keys().map(|element| abbreviate(element)).collect();
     let why = format!(
-        "each element has an order, but {} have none together with the reads of the whole set",
+        "each element is linearizable on its own, but no common order of {} matches the \
+         whole-set reads",
         names.join(" and ")
     );
     let mut part: Vec<usize> = elements
@@ -390,7 +395,8 @@ fn search_all_orders(
     ObjectVerdict::Broken(Box::new(violation))
 }
 
-/// Whether these elements and reads have an order; nothing if that was not found out.
+/// Whether the given elements and reads are linearizable together, or `None` if the search reached
+/// its limit.
 fn is_linearizable(
     operations: &[ClientOperation],
     by_element: &BTreeMap<&ExactJson, &[usize]>,
@@ -398,7 +404,8 @@ fn is_linearizable(
 ) -> Result<Option<bool>, String> {
     let mut kept = Vec::new();
     let mut optional = Vec::new();
-    // What each does: to which element, or which of them are there.
+    // Per operation: `Ok` with an element and an action, or `Err` with the bitmap that a whole-set
+    // read returned.
     let mut effects: Vec<Result<(usize, RegisterAction), Vec<u64>>> = Vec::new();
     for (at, indices) in by_element.values().enumerate() {
         for index in *indices {
@@ -436,7 +443,8 @@ fn is_linearizable(
         }
     };
     let edges: Vec<HistoryEvent> = edges.into_iter().map(edge).collect();
-    // What was tried is remembered, at some bytes for each operation and element.
+    // Each visited state costs one bit per operation and per element, so the memory limit also
+    // bounds the steps.
     let steps = MAX_STEPS.min(MAX_WORDS / (words + kept.len() / 64 + 8) as u64);
     let start = vec![0_u64; words];
     Ok(wing_gong::search(
@@ -446,28 +454,30 @@ fn is_linearizable(
         start,
         |op, set| match &effects[op] {
             Err(list) => (list == set).then(|| set.clone()),
-            Ok((at, action)) => {
-                let there = set[at / 64] >> (at % 64) & 1 == 1;
-                let value = if there {
-                    values::PRESENT
-                } else {
-                    register::ABSENT
-                };
-                let can = match action.guard {
-                    RegisterGuard::Any => true,
-                    RegisterGuard::Is(wanted) => value == wanted,
-                    RegisterGuard::IsNot(unwanted) => value != unwanted,
-                };
-                can.then(|| {
-                    let mut set = set.clone();
-                    match action.put {
-                        Some(register::ABSENT) => set[at / 64] &= !(1 << (at % 64)),
-                        Some(_) => set[at / 64] |= 1 << (at % 64),
-                        None => {}
-                    }
-                    set
-                })
-            }
+            Ok((element, action)) => apply_to_element(set, *element, action),
         },
     ))
+}
+
+/// Applies `action` to one element of a set, which is a bitmap. Returns `None` if its guard fails.
+fn apply_to_element(set: &[u64], element: usize, action: &RegisterAction) -> Option<Vec<u64>> {
+    let (word, bit) = (element / 64, 1 << (element % 64));
+    let value = match set[word] & bit {
+        0 => register::ABSENT,
+        _ => values::PRESENT,
+    };
+    let allowed = match action.guard {
+        RegisterGuard::Any => true,
+        RegisterGuard::Is(wanted) => value == wanted,
+        RegisterGuard::IsNot(unwanted) => value != unwanted,
+    };
+    allowed.then(|| {
+        let mut set = set.to_vec();
+        match action.put {
+            Some(register::ABSENT) => set[word] &= !bit,
+            Some(_) => set[word] |= bit,
+            None => {}
+        }
+        set
+    })
 }

@@ -1,4 +1,4 @@
-//! The checker against one that tries all orders, and against long histories.
+//! Tests of the linearizability checker against a brute-force oracle and on long histories.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -15,7 +15,7 @@ fn verdict(model: HistoryModel, operations: &[ClientOperation]) -> ObjectVerdict
     check_object(model, "", operations, &indices)
 }
 
-/// Tries all orders.
+/// The brute-force oracle: tries all orders.
 fn has_order(model: HistoryModel, ops: &[ClientOperation], done: u32, state: &[ExactJson]) -> bool {
     let open = |at: usize| done & (1 << at) == 0;
     let sure_left = |at: &usize| open(*at) && ops[*at].outcome == OperationOutcome::Ok;
@@ -87,7 +87,7 @@ fn agrees(model: HistoryModel, mut ops: Vec<ClientOperation>) -> Result<(), Test
     match verdict(model, &ops) {
         ObjectVerdict::Holds => prop_assert!(expected, "no order, but it passes: {ops:#?}"),
         ObjectVerdict::Broken(v) => prop_assert!(!expected, "{} but: {ops:#?}", v.why),
-        // Only queues in which dequeues of unknown outcome meet empty ones may stay undecided.
+        // Only a queue with both unknown and empty dequeues may stay undecided.
         ObjectVerdict::Undecided(why) => {
             prop_assert!(model == HistoryModel::Queue, "{why}: {ops:#?}")
         }
@@ -138,7 +138,7 @@ proptest! {
             let ops = simulated(model, 300, 6, seed);
             match verdict(model, &ops) {
                 ObjectVerdict::Holds => {}
-                // Whether some other assignment of unknown dequeues works is not always known.
+                // The checker does not try every assignment of dequeues with unknown outcomes.
                 ObjectVerdict::Undecided(_) if model == HistoryModel::Queue => {}
                 other => prop_assert!(false, "{other:?}"),
             }
@@ -163,12 +163,12 @@ fn a_stale_read_in_a_long_history_is_found() {
     assert!(violation.why.contains("-> 3"), "{}", violation.why);
     let (label, part) = &violation.shown[1];
     assert_eq!(*label, super::COUNTEREXAMPLE_LABEL);
-    // Nobody wrote it, so that the read alone shows it.
+    // No operation wrote this value, so the read alone is the counterexample.
     assert_eq!(part, &[read]);
 }
 
-/// Lets a late read see what an early one saw, which was certainly overwritten long before. Hands out
-/// the late one.
+/// Makes a late read return a value that was overwritten long before. Returns the index of that
+/// read.
 fn inject_stale_read(ops: &mut [ClientOperation]) -> usize {
     let reads: Vec<usize> = (0..ops.len())
         .filter(|at| ops[*at].f == "read" && ops[*at].returned.is_some())

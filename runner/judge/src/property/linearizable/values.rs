@@ -1,4 +1,5 @@
-//! What operations ask of an object's value: from what clients record to what the search needs.
+//! Translation of recorded register, key-value and set operations into the guards and writes of the
+//! register search.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use crate::property::history::{ClientOperation, OperationOutcome};
 use crate::property::json::ExactJson;
 use chaosrun_language::plan::property::HistoryModel;
 
-/// Numbers for values: equal JSON has equal numbers, and null is [`ABSENT`].
+/// Maps JSON values to integer ids. Equal values share an id, and null is [`ABSENT`].
 #[derive(Debug, Clone, Default)]
 pub struct ValueInterner {
     numbers: BTreeMap<ExactJson, u32>,
@@ -15,7 +16,7 @@ pub struct ValueInterner {
 }
 
 impl ValueInterner {
-    /// The number of a value.
+    /// The id of `value`, allocated on first use.
     pub fn intern(&mut self, value: &ExactJson) -> u32 {
         if value.is_null() {
             return ABSENT;
@@ -29,7 +30,7 @@ impl ValueInterner {
         next
     }
 
-    /// The value with a number, as JSON.
+    /// The JSON text of an id.
     #[must_use]
     pub fn text(&self, number: u32) -> &str {
         match (number as usize).checked_sub(1) {
@@ -39,21 +40,21 @@ impl ValueInterner {
     }
 }
 
-/// What an operation means for an object that has a value.
+/// The effect of a recorded operation on a register-like object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OperationEffect {
-    /// Nothing can be learnt from it.
+    /// The operation failed or carries no information.
     Nothing,
-    /// It takes effect.
+    /// The action definitely took effect.
     Sure(RegisterAction),
-    /// It may take effect.
+    /// The action may have taken effect.
     Perhaps(RegisterAction),
 }
 
-/// What an operation means; an error says why it cannot be judged.
+/// Interprets a recorded operation under `model`.
 ///
 /// # Errors
-/// If the model has no such operation, or its argument or result has the wrong form.
+/// Fails if the model does not support the operation, or if its argument or result is malformed.
 pub fn interpret(
     model: HistoryModel,
     operation: &ClientOperation,
@@ -66,7 +67,7 @@ pub fn interpret(
     Ok(match (operation.outcome, action) {
         (OperationOutcome::Fail, _) | (_, None) => OperationEffect::Nothing,
         (OperationOutcome::Ok, Some(action)) => OperationEffect::Sure(action),
-        // One that changes nothing, whether done or not, tells nothing.
+        // A read with an unknown outcome carries no information.
         (OperationOutcome::Unknown, Some(RegisterAction { put: None, .. })) => {
             OperationEffect::Nothing
         }
@@ -74,7 +75,7 @@ pub fn interpret(
     })
 }
 
-/// What reads, writes and so on do; nothing if it tells nothing.
+/// The action of a register or key-value operation, or `None` if it carries no information.
 fn register(
     model: HistoryModel,
     operation: &ClientOperation,
@@ -93,10 +94,16 @@ fn register(
         "write" | "put" | "set" => Ok(put(RegisterGuard::Any, values.intern(&operation.argument))),
         "cas" if has_cas => {
             let Some(pair) = operation.argument.as_array() else {
-                return Err(malformed(operation, "the argument has to be [old, new]"));
+                return Err(malformed(
+                    operation,
+                    "the argument of `cas` must be [old, new]",
+                ));
             };
             let [old, new] = pair else {
-                return Err(malformed(operation, "the argument has to be [old, new]"));
+                return Err(malformed(
+                    operation,
+                    "the argument of `cas` must be [old, new]",
+                ));
             };
             let (old, new) = (values.intern(old), values.intern(new));
             if known && operation.result == ExactJson::Bool(false) {
@@ -110,14 +117,17 @@ fn register(
             ExactJson::Bool(false) if known => read(RegisterGuard::Is(ABSENT)),
             _ => put(RegisterGuard::Any, ABSENT),
         }),
-        _ => Err(malformed(operation, "the model has no such operation")),
+        _ => Err(malformed(
+            operation,
+            "the property's model does not support this operation",
+        )),
     }
 }
 
-/// The value of an element that is in a set.
+/// The register value that represents an element's presence in a set.
 pub const PRESENT: u32 = 1;
 
-/// What operations on one element of a set do: each element is an object of its own.
+/// The action of an operation on one set element, which is modeled as a register of its own.
 fn set(operation: &ClientOperation) -> Result<Option<RegisterAction>, String> {
     let known = operation.outcome == OperationOutcome::Ok;
     let result = operation.result.as_bool().filter(|_| known);
@@ -130,14 +140,19 @@ fn set(operation: &ClientOperation) -> Result<Option<RegisterAction>, String> {
         ("remove", None) => (RegisterGuard::Any, Some(ABSENT)),
         ("contains", None) if !known => return Ok(None),
         ("contains", None) => {
-            return Err(malformed(operation, "the result has to be true or false"));
+            return Err(malformed(operation, "`contains` must return true or false"));
         }
-        _ => return Err(malformed(operation, "the model has no such operation")),
+        _ => {
+            return Err(malformed(
+                operation,
+                "the `set` model supports only `add`, `remove`, `contains` and `read`",
+            ));
+        }
     };
     Ok(Some(RegisterAction { guard, put }))
 }
 
-/// Why an operation cannot be judged.
+/// Formats the error for a malformed operation.
 pub fn malformed(operation: &ClientOperation, why: &str) -> String {
     format!("{why}: {}", operation.line())
 }

@@ -1,16 +1,15 @@
-//! The method of Wing and Gong with Lowe's memory of what was tried, as Porcupine publishes it.
+//! The Wing and Gong linearizability algorithm with Lowe's memoization, as published by Porcupine.
 //!
-//! It is what [`super::register`] is compared with: as an oracle on small histories, and for its speed
-//! in the benchmark. It tries the operations that can be the next one, each of which began before the
-//! first of those that are left has returned, goes back when none is possible, and never goes on from
-//! the same set of operations with the same value twice. A pending operation has its return at the end,
-//! and need not take effect.
+//! It serves as the test oracle and the benchmark baseline for [`super::register`], and as the
+//! fallback search for whole sets. It tries each operation that was invoked before the earliest
+//! remaining completion, backtracks when none applies, and never revisits a pair of applied set and
+//! state. An operation without a completion need not take effect.
 
 use std::collections::BTreeSet;
 
 use super::register::{ABSENT, HistoryEvent, RegisterAction, RegisterGuard, RegisterOp};
 
-/// Whether there is an order; nothing if that was not found out in as many steps.
+/// Whether a register history is linearizable, or `None` if that takes more than `steps` steps.
 #[must_use]
 pub fn has_order(ops: &[RegisterOp], edges: &[HistoryEvent], steps: u64) -> Option<bool> {
     let optional: Vec<bool> = ops.iter().map(|op| op.optional).collect();
@@ -19,8 +18,8 @@ pub fn has_order(ops: &[RegisterOp], edges: &[HistoryEvent], steps: u64) -> Opti
     })
 }
 
-/// Whether there is an order of operations on any object, given what is the case before them and what
-/// each does to it, if it can take effect.
+/// Like [`has_order`], for any sequential model. `apply` returns the state after an operation, or
+/// `None` if the operation is impossible in that state.
 pub fn search<S: Ord + Clone>(
     optional: &[bool],
     edges: &[HistoryEvent],
@@ -44,8 +43,8 @@ pub fn search<S: Ord + Clone>(
         if taken > steps {
             return None;
         }
-        // Behind the last edge, and where an operation that has not taken effect returns, nothing more
-        // is possible.
+        // Backtrack at the end of the list, or at the completion of an operation that has not taken
+        // effect.
         let call = search.edges.get(at.wrapping_sub(1)).copied();
         if let Some(HistoryEvent::Invoke(op)) = call {
             if let Some(after) = apply(op, &value) {
@@ -82,12 +81,12 @@ fn apply(action: &RegisterAction, value: u32) -> Option<u32> {
     holds.then(|| action.put.unwrap_or(value))
 }
 
-/// The edges of operations that have not taken effect, linked in both directions from 0.
+/// A doubly linked list of the events whose operations have not taken effect. Index 0 is the head.
 struct PendingEventList<'a> {
     edges: &'a [HistoryEvent],
     next: Vec<usize>,
     prev: Vec<usize>,
-    /// By operation: the places of its edges; 0 if it has no return.
+    /// The list positions of each operation's invocation and completion; 0 if it has no completion.
     call: Vec<usize>,
     ret: Vec<usize>,
 }

@@ -1,4 +1,4 @@
-//! Programs and machines that end, panic or hang.
+//! Tests of the `exit`, `no-panic` and `no-hang` checkers.
 
 use super::*;
 
@@ -23,16 +23,24 @@ fn exit_codes() {
     let mut run = CheckerHarness::of(text);
     run.started(0)
         .ended(5, "n1", ProcessExitStatus::Signal(9), true);
-    assert_eq!(run.verdict(name), Inconclusive, "a fault ended it");
+    assert_eq!(
+        run.verdict(name),
+        Inconclusive,
+        "a fault stopped the program"
+    );
     let mut run = CheckerHarness::of("exit \"n1\" code=0");
-    assert_eq!(run.started(0).verdict("exit: n1"), Pass, "it need not end");
+    assert_eq!(
+        run.started(0).verdict("exit: n1"),
+        Pass,
+        "exiting is not required"
+    );
 }
 
 #[test]
 fn panics_and_crashes() {
     let name = "no-panic";
     let mut run = CheckerHarness::of("no-panic on=\"n1,n2\"");
-    assert_eq!(run.verdict(name), Inconclusive, "nothing was seen");
+    assert_eq!(run.verdict(name), Inconclusive, "no observations");
     run.console(1, "n1", "hello\n").console(1, "n2", "hello\n");
     run.node(2, "n1", NodeChange::Crashed);
     run.ended(3, "n2", ProcessExitStatus::Signal(9), true);
@@ -98,13 +106,13 @@ fn hangs() {
     let name = "no-hang";
     let how = StuckKind::InterruptsOff { vcpu: 0, rip: 1 };
     let mut run = CheckerHarness::of("no-hang within=\"5s\" on=\"n1\"");
-    assert_eq!(run.verdict(name), Inconclusive, "nothing was seen");
+    assert_eq!(run.verdict(name), Inconclusive, "no observations");
     run.node(1_000, "n1", NodeChange::Stuck { how })
         .node(3_000, "n1", NodeChange::Unstuck);
     assert_eq!(run.verdict(name), Pass);
     run.node(4_000, "n1", NodeChange::Stuck { how });
     run.node(5_000, "n1", NodeChange::Paused);
-    assert!(!run.checkers.advance(11_000 * MS), "it is paused");
+    assert!(!run.checkers.advance(11_000 * MS), "the node is paused");
     run.node(11_000, "n1", NodeChange::Resumed);
     assert_eq!(
         run.one(name, &RunEnd::completed(12_000 * MS)).verdict,
@@ -119,11 +127,11 @@ fn hangs() {
     run.started(0)
         .node(1_000, "n1", NodeChange::Stuck { how })
         .node(2_000, "n1", NodeChange::Crashed);
-    assert_eq!(run.verdict(name), Pass, "it was killed");
+    assert_eq!(run.verdict(name), Pass, "the node was killed");
 }
 
 #[test]
-fn a_node_that_halted_for_ever_hangs_however_soon_the_run_ends() {
+fn a_node_that_halted_forever_hangs_however_soon_the_run_ends() {
     let how = StuckKind::HaltedForEver;
     let mut run = CheckerHarness::of("");
     run.started(0).node(1_000, "n1", NodeChange::Stuck { how });

@@ -1,4 +1,4 @@
-//! Histories of operations.
+//! Tests of the `linearizable` and `append-list` checkers on recorded steps.
 
 use super::*;
 use crate::property::decode::decode;
@@ -8,7 +8,7 @@ use chaosrun_protocol::{Envelope, Message, OpKind, Operation as Sent};
 fn linearizable_histories() {
     let name = "linearizable: h";
     let mut run = CheckerHarness::of("linearizable \"h\" model=\"register\"");
-    assert_eq!(run.verdict(name), Inconclusive, "nobody recorded anything");
+    assert_eq!(run.verdict(name), Inconclusive, "empty history");
     run.step(1, 1, HistoryStepKind::Invoke, "write", json!(1))
         .step(2, 1, HistoryStepKind::Ok, "write", Value::Null);
     run.step(3, 2, HistoryStepKind::Invoke, "read", Value::Null)
@@ -19,10 +19,7 @@ fn linearizable_histories() {
     let failed = run.one(name, &RunEnd::completed(END));
     assert_eq!(failed.verdict, Fail);
     let labels: Vec<&str> = failed.evidence.iter().map(|e| e.label.as_str()).collect();
-    assert_eq!(
-        labels,
-        ["operation", "smallest part that no order explains"]
-    );
+    assert_eq!(labels, ["operation", "counterexample"]);
     let part = &failed.evidence[1].text;
     assert!(
         part.contains("write 1") && part.lines().count() == 2,
@@ -31,7 +28,7 @@ fn linearizable_histories() {
     let part = failed.evidence[1]
         .part
         .as_ref()
-        .expect("it is there as fields, too");
+        .expect("the evidence has a structured excerpt");
     let operations: Vec<(&str, &str, Option<&str>)> = part
         .operations
         .iter()
@@ -53,7 +50,7 @@ fn linearizable_histories() {
     );
 }
 
-/// A history of one write and one read, as guests send them.
+/// Checks a history of one write and one read, encoded as guests send them.
 fn written_and_read(written: &str, read: &str) -> Verdict {
     let mut run = CheckerHarness::of("linearizable \"h\" model=\"register\"");
     for (at, (op, f, value)) in [
@@ -111,7 +108,7 @@ fn numbers_of_histories_are_compared_by_value_and_exactly() {
 }
 
 #[test]
-fn a_violation_of_a_history_is_noticed_while_the_run_goes() {
+fn a_violation_of_a_history_is_detected_before_the_run_ends() {
     let mut run = CheckerHarness::of("linearizable \"h\" model=\"register\"");
     for at in 0..2_000 {
         let value = if at == 200 {
@@ -129,7 +126,7 @@ fn a_violation_of_a_history_is_noticed_while_the_run_goes() {
 fn consistent_transactions() {
     let name = "append-list: h";
     let mut run = CheckerHarness::of("append-list \"h\" level=\"serializable\"");
-    assert_eq!(run.verdict(name), Inconclusive, "nobody recorded anything");
+    assert_eq!(run.verdict(name), Inconclusive, "empty history");
     let append = json!([["append", "x", 1]]);
     run.step(1, 1, HistoryStepKind::Invoke, "txn", append.clone())
         .step(2, 1, HistoryStepKind::Ok, "txn", append);

@@ -1,4 +1,4 @@
-//! Updates that have to reach every node.
+//! Tests of the built-in replication checker.
 
 use super::*;
 use crate::property::replication::NAME;
@@ -8,8 +8,8 @@ fn event(run: &mut CheckerHarness, ms: u64, name: &str, details: Value) {
     run.on(ms, "n3", ObservationKind::Event { name, details });
 }
 
-/// A run of `end_ms` with an update every 100 ms, and a fault in `fault_ms`. `n1` has every update at once;
-/// `n2` has as many as `present` returns for a time, or does not answer.
+/// Checks a run of `end_ms` with an update every 100 ms and a fault during `fault_ms`. `n1` has
+/// every update at once; `n2` has `present(time)` updates, or does not answer.
 fn check(end_ms: u64, fault_ms: &[u64], present: impl Fn(u64) -> Option<u64>) -> CheckResult {
     let mut run = CheckerHarness::of("");
     event(

@@ -1,4 +1,4 @@
-//! What assertions and consoles say.
+//! Tests of the checkers for assertions and console patterns.
 
 use super::*;
 
@@ -35,7 +35,7 @@ fn always_of_a_console() {
     assert_eq!(
         run.verdict(name),
         Pass,
-        "a long line shows it in its first piece"
+        "the first chunk of a long line matches"
     );
     assert_eq!(run.console(4, "n1", "c\n").verdict(name), Fail);
 }
@@ -43,7 +43,11 @@ fn always_of_a_console() {
 #[test]
 fn never_of_an_assertion_and_of_a_console() {
     let mut run = CheckerHarness::of("never \"double\"\n never \"oops\" console=\"panicked at\"");
-    assert_eq!(run.verdict("never: double"), Inconclusive, "nobody has it");
+    assert_eq!(
+        run.verdict("never: double"),
+        Inconclusive,
+        "no guest declares the assertion"
+    );
     assert_eq!(run.verdict("never: oops"), Inconclusive, "no line");
     run.catalog("double", Unreachable)
         .console(1, "n1", "fine\n");
@@ -79,7 +83,10 @@ fn sometimes_and_reachable() {
         assert!(result.unreached, "{name}");
         assert_eq!(run.cut_verdict(name), Inconclusive, "{name}");
     }
-    assert!(!run.checkers.has_failed(), "it may still happen");
+    assert!(
+        !run.checkers.has_failed(),
+        "a later evaluation may satisfy it"
+    );
     run.hit(2, "elected", Sometimes, true)
         .hit(2, "compacted", Reachable, true);
     run.console(3, "n2", "snapshot");
@@ -112,7 +119,7 @@ fn eventually_counts_only_in_its_window() {
         (Fail, Some(FindingKind::Liveness))
     );
     assert!(
-        failed.reason.contains("it held on n1 at"),
+        failed.reason.contains("it was true on n1 at"),
         "{}",
         failed.reason
     );
@@ -182,13 +189,13 @@ fn eventually_reports_an_early_match_and_suggests_sometimes() {
     let mut run =
         CheckerHarness::of("eventually \"leader\" console=\"I lead\" on=\"n1\" within=\"5s\"");
     run.console(3_000, "n1", "I lead\n").quiet();
-    // The run ends within the window, so that nothing is certain.
+    // The run ends before the deadline, so the result is inconclusive.
     let unsure = run.one(name, &RunEnd::completed(12_000 * MS));
     let failed = run.one(name, &RunEnd::completed(END * MS));
     assert_eq!((unsure.verdict, failed.verdict), (Inconclusive, Fail));
     for result in [unsure, failed] {
         let reason = &result.reason;
-        assert!(reason.contains("it was shown on n1 at 3 s"), "{reason}");
+        assert!(reason.contains("it was printed on n1 at 3 s"), "{reason}");
         assert!(reason.contains("before the quiet period began"), "{reason}");
         assert!(reason.contains("`sometimes`"), "{reason}");
         let shown = |e: &crate::outcome::Evidence| e.text == "I lead";
@@ -201,7 +208,7 @@ fn eventually_reports_an_early_match_and_suggests_sometimes() {
         .one(name, &RunEnd::completed(12_000 * MS))
         .reason;
     assert!(
-        reason.starts_with("not seen;") && !reason.contains("sometimes"),
+        reason.starts_with("not satisfied yet;") && !reason.contains("sometimes"),
         "{reason}"
     );
 }

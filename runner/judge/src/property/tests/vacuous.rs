@@ -1,4 +1,4 @@
-//! Checks that had nothing to check, and how much the others say they checked.
+//! Tests that vacuous checks do not pass, and that results state how much they checked.
 
 use super::*;
 use crate::property::assertions::MAX_ASSERTIONS;
@@ -6,7 +6,7 @@ use crate::property::lines::MAX_LINE_BYTES;
 
 const DONE: RunEnd = RunEnd::completed(END * MS);
 
-/// Judges sequential operations, each given as its name, argument, last step and result.
+/// Checks sequential operations, each given as (name, argument, completion type, result).
 fn history(property: &str, operations: &[(&str, Value, HistoryStepKind, Value)]) -> CheckResult {
     let mut run = CheckerHarness::of(property);
     for (at, (f, argument, end, result)) in (0..).zip(operations) {
@@ -138,7 +138,10 @@ fn a_failed_assertion_claims_only_what_was_reported() {
         .hit(1, "a", Always, true)
         .hit(2, "a", Always, false)
         .one("a", &DONE);
-    assert_eq!(failed.reason, "false at least once, first on n1");
+    assert_eq!(
+        failed.reason,
+        "the assertion was false at least once, first on n1"
+    );
     assert_eq!(failed.checked, "2 reported evaluations");
 }
 

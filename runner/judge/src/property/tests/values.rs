@@ -1,4 +1,4 @@
-//! Published values.
+//! Tests of the checkers for published values: `progress`, `converge`, `unique` and `monotonic`.
 
 use super::*;
 
@@ -7,7 +7,11 @@ fn progress_is_that_of_the_whole_system() {
     let name = "progress: commit";
     let text = "progress \"commit\" within=\"5s\" after=\"quiet\"";
     let mut run = CheckerHarness::of(text);
-    assert_eq!(run.quiet().verdict(name), Inconclusive, "nobody published");
+    assert_eq!(
+        run.quiet().verdict(name),
+        Inconclusive,
+        "no value was published"
+    );
     let mut run = CheckerHarness::of(text);
     run.publish(1, "n1", "commit", 10)
         .publish(1, "n2", "commit", 3)
@@ -24,11 +28,15 @@ fn progress_is_that_of_the_whole_system() {
 }
 
 #[test]
-fn convergence_needs_one_moment_of_agreement() {
+fn convergence_needs_agreement_at_one_instant() {
     let name = "converge: commit";
     let text = "converge \"commit\" within=\"5s\" after=\"quiet\"";
     let mut run = CheckerHarness::of(text);
-    assert_eq!(run.quiet().verdict(name), Inconclusive, "nobody published");
+    assert_eq!(
+        run.quiet().verdict(name),
+        Inconclusive,
+        "no value was published"
+    );
     let mut run = CheckerHarness::of(text);
     run.publish(1, "n1", "commit", 4)
         .publish(1, "n2", "commit", 4)
@@ -48,7 +56,7 @@ fn convergence_needs_one_moment_of_agreement() {
 }
 
 #[test]
-fn unique_per_case_and_at_a_time() {
+fn unique_with_and_without_per() {
     let name = "unique: leader";
     let mut run = CheckerHarness::of("unique \"leader\" per=\"term\"");
     assert_eq!(run.verdict(name), Inconclusive);
@@ -95,7 +103,7 @@ fn monotonic_values() {
     let failed = run.one(name, &RunEnd::completed(END));
     assert_eq!(
         (failed.verdict, failed.reason.as_str()),
-        (Fail, "fell to 1 after 2 on n1")
+        (Fail, "`term` decreased from 2 to 1 on n1")
     );
 
     let mut run = CheckerHarness::of("monotonic \"term\" strict=#true across-restarts=#false");
@@ -108,7 +116,7 @@ fn monotonic_values() {
     assert_eq!(
         run.publish(6, "n1", "term", 1).verdict(name),
         Fail,
-        "it stayed"
+        "strict mode rejects an unchanged value"
     );
 
     let mut run = CheckerHarness::of("monotonic \"term\"");

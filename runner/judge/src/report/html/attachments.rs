@@ -1,5 +1,5 @@
-//! What a page shows that is not in the report: the events and messages of the run, and the texts of the
-//! scenario.
+//! Loads the files that the HTML report shows in addition to the model: events, packet captures,
+//! search assertions and scenario sources.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -13,18 +13,18 @@ use crate::outcome::text;
 use crate::report::events;
 use crate::report::timeline::RunTimeline;
 
-/// The longest text of a scenario that is shown, in bytes.
+/// Maximum size of an embedded scenario file, in bytes.
 const MAX_SOURCE_BYTES: u64 = 128 * 1024;
-/// The largest file of assertions that is read, and the most that are shown.
+/// Limits on the size of `assertions.json` and on the number of assertions shown.
 const MAX_ASSERTION_BYTES: u64 = 64 << 20;
 const MAX_ASSERTIONS: usize = 1_000;
-/// The most files of a scenario that are shown.
+/// Maximum number of embedded scenario files.
 const MAX_SOURCES: usize = 8;
 
-/// The type of the files with the traffic of networks.
+/// The media type of packet captures.
 const PCAPNG_TYPE: &str = "application/x-pcapng";
 
-/// The events of a run, if it left any, and what could not be read of them.
+/// Loads a run's timeline, if it has an event log. Also returns the first read error.
 pub(super) fn timeline(report: &RunReport, dir: &Path) -> (Option<RunTimeline>, Option<String>) {
     let mut attached = report.attachments.iter();
     let Some(events) = attached.find(|file| file.content_type == "application/jsonl") else {
@@ -33,7 +33,7 @@ pub(super) fn timeline(report: &RunReport, dir: &Path) -> (Option<RunTimeline>, 
     let file = match File::open(dir.join(&events.path)) {
         Ok(file) => file,
         Err(error) => {
-            let problem = format!("the events in {} can't be read: {error}", events.path);
+            let problem = format!("cannot read the events in `{}`: {error}", events.path);
             return (None, Some(problem));
         }
     };
@@ -43,7 +43,7 @@ pub(super) fn timeline(report: &RunReport, dir: &Path) -> (Option<RunTimeline>, 
         match event {
             Ok(event) => timeline.add(&event),
             Err(error) => {
-                let describe = || format!("some events in {} can't be read: {error}", events.path);
+                let describe = || format!("cannot read some events in `{}`: {error}", events.path);
                 problem.get_or_insert_with(describe);
             }
         }
@@ -64,7 +64,7 @@ pub(super) fn timeline(report: &RunReport, dir: &Path) -> (Option<RunTimeline>, 
     (Some(timeline), problem)
 }
 
-/// The assertions of all timelines of a search, which it leaves in a file.
+/// Loads `assertions.json`, in which a search totals the assertions of all its branches.
 pub(super) fn assertions(dir: &Path) -> Value {
     let text = read(&dir.join("assertions.json"), MAX_ASSERTION_BYTES);
     let read = text.and_then(|text| serde_json::from_slice::<Vec<PropertyResult>>(&text).ok());
@@ -80,8 +80,8 @@ pub(super) fn assertions(dir: &Path) -> Value {
     assertions.map(describe).collect()
 }
 
-/// The texts in which the scenario and its properties are written, by file. The scenario's own is only
-/// there if it is still what was run; files that it includes are as they are now, and say so.
+/// Loads the scenario's source files, keyed by path. The main file is omitted if it has changed
+/// since the run. Included files have no hash, so they are loaded as they are now and flagged.
 pub(super) fn sources(report: &RunReport) -> Value {
     let own = report.run.scenario_file.as_str();
     let declared = report
@@ -102,16 +102,16 @@ pub(super) fn sources(report: &RunReport) -> Value {
             continue;
         }
         let source = String::from_utf8_lossy(&bytes);
-        // Lines keep their numbers, to which properties refer.
+        // Keep the line numbering, because properties refer to it.
         let lines: Vec<String> = source.lines().map(|line| text::line(line, 400)).collect();
         sources.insert(file, json!({ "lines": lines, "included": !is_own }));
     }
     json!(sources)
 }
 
-/// What is in a file, if that is no more than so many bytes.
+/// Reads a regular file, unless it exceeds the size limit.
 fn read(path: &Path, max_bytes: u64) -> Option<Vec<u8>> {
-    // A pipe would be waited for.
+    // Opening a FIFO would block.
     if !fs::metadata(path).ok()?.is_file() {
         return None;
     }

@@ -208,7 +208,7 @@ class Painter {
     const { colors, context, layout } = this;
     const lines = messageLines(this.scene, layout, this.x);
     if (!lines) {
-      this.write('too many messages for so much time: zoom in', layout.gutter + 8, layout.lanes[0].y + STATE + 8, 400, colors.ink);
+      this.write('too many messages to draw; zoom in', layout.gutter + 8, layout.lanes[0].y + STATE + 8, 400, colors.ink);
       return;
     }
     context.save();
@@ -272,7 +272,7 @@ class Painter {
       const x = this.x(at);
       if (name === 'end' || x < this.layout.gutter || x > this.layout.width) continue;
       this.upright(at, this.colors.phase, OVERVIEW + AXIS);
-      const words = { ready: 'all nodes are ready', quiet: 'faults are over' }[name] || name;
+      const words = { ready: 'all nodes ready', quiet: 'quiet period starts' }[name] || name;
       this.tag(words, x, OVERVIEW + AXIS - 1, this.colors.phase);
     }
   }

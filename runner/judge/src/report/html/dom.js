@@ -5,7 +5,7 @@
 // attributes, so that nothing of them becomes markup.
 
 const MARKS = { pass: '✓', fail: '✗', inconclusive: '?', skipped: '–' };
-const WORDS = { pass: 'passed', fail: 'failed', inconclusive: 'undecided', skipped: 'skipped' };
+const WORDS = { pass: 'passed', fail: 'failed', inconclusive: 'inconclusive', skipped: 'skipped' };
 
 /** Makes an element. `options` are properties of it, or attributes where their names have a dash. */
 function h(name, options, ...children) {

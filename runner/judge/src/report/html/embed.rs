@@ -1,4 +1,4 @@
-//! How data and code get into a page: as text that no browser takes for markup.
+//! Escaping, compression and hashing for embedding data and code in an HTML page.
 
 use std::io::{self, Write};
 
@@ -9,11 +9,11 @@ use sha2::{Digest, Sha256};
 
 use crate::outcome::text;
 
-/// The longest text of one line in a page, in characters. Commands are there to be copied whole.
+/// Maximum line length in characters. It is generous so that commands can be copied whole.
 const MAX_LINE_CHARS: usize = 4_000;
 
-/// Makes every text in a value safe to be shown: escape sequences are gone, and characters that hide or
-/// turn others are written out.
+/// Sanitizes every key and string in `value`: removes escape sequences, and makes control and bidi
+/// characters visible.
 pub(super) fn sanitize(value: Value) -> Value {
     match value {
         Value::String(long) => Value::String(sanitize_text(&long)),
@@ -33,20 +33,21 @@ fn sanitize_text(long: &str) -> String {
     }
 }
 
-/// JSON for a data block. No tag can begin in it, since `<` is only ever in strings.
+/// Encodes JSON for a `<script>` data block. `<` occurs only in strings and is escaped there, so no
+/// tag can start.
 pub(super) fn json_block(value: &Value) -> String {
     text::inert(&value.to_string()).replace('<', "\\u003c")
 }
 
-/// JSON, compressed by zlib and in base64.
+/// Encodes JSON as base64 of its zlib compression.
 pub(super) fn compressed(value: &Value) -> io::Result<String> {
-    // People wait for this at the end of each sweep.
+    // Use a fast level, because the user waits for this at the end of every sweep.
     let mut encoder = ZlibEncoder::new(Vec::new(), Compression::new(2));
     encoder.write_all(value.to_string().as_bytes())?;
     Ok(base64(&encoder.finish()?))
 }
 
-/// Text for the places of a page that are markup.
+/// Escapes text for HTML content and attributes.
 pub(super) fn escaped(plain: &str) -> String {
     let mut escaped = String::with_capacity(plain.len());
     for character in plain.chars() {
@@ -64,12 +65,12 @@ pub(super) fn escaped(plain: &str) -> String {
     escaped
 }
 
-/// The source expression by which a Content Security Policy allows exactly this script or style.
+/// The Content Security Policy hash source that allows exactly this inline script or style.
 pub(super) fn source_hash(code: &str) -> String {
     format!("'sha256-{}'", base64(&Sha256::digest(code.as_bytes())))
 }
 
-/// RFC 4648 §4, with padding.
+/// Base64 as in RFC 4648 §4, with padding.
 fn base64(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
@@ -95,7 +96,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn base64_is_that_of_the_specification() {
+    fn base64_matches_the_rfc_test_vectors() {
         let cases = [
             ("", ""),
             ("f", "Zg=="),
@@ -119,7 +120,7 @@ mod tests {
     fn no_tag_can_begin_in_a_data_block() {
         let block = json_block(&json!({ "</script>": "<!--<script>" }));
         assert!(!block.contains('<'), "{block}");
-        let read: Value = serde_json::from_str(&block).expect("it is still JSON");
+        let read: Value = serde_json::from_str(&block).expect("valid JSON");
         assert_eq!(read["</script>"], "<!--<script>");
     }
 

@@ -1,11 +1,15 @@
 // Many runs: the grid of their verdicts, and what a search of timelines came to.
 
 const ARMS = {
-  fresh: 'fresh seeds (the control)',
-  faults: 'other faults',
-  inputs: 'other random numbers in guests',
-  schedule: 'other turns of processors',
-  everything: 'everything at once',
+  fresh: 'new seeds (baseline)',
+  faults: 'mutate faults',
+  storms: 'storms (bursts of faults)',
+  ambushes: 'ambushes (triggered crashes)',
+  decisions: 'redraw single decisions',
+  pct: 'priority-based vCPU scheduling (PCT)',
+  inputs: 'mutate guest randomness',
+  schedule: 'mutate vCPU scheduling',
+  everything: 'mutate everything',
 };
 
 /** All runs, a row for each scenario or variant and a square for each seed. `chosen` shows a run. */
@@ -30,7 +34,7 @@ function runsOf(overview, chosen) {
   });
   const grid = h('div', { className: 'scrolls' }, h('table', { className: 'grid', 'aria-label': 'Runs' }, h('tbody', {}, rows)));
   const left = overview.left_out
-    ? h('p', { className: 'hint' }, `${counted(overview.left_out, 'more run')} had no room here; report.json has them all.`)
+    ? h('p', { className: 'hint' }, `${counted(overview.left_out, 'more run')} omitted to limit the size of this page; see report.json.`)
     : null;
   const element = section('runs', 'Runs', grid, left, troublesOf(overview, chosen));
   const mark = (number) => {
@@ -63,16 +67,16 @@ function explorationOf(explored) {
   const chance = explored.news_per_mille / 10;
   return section('exploration', 'Exploration',
     h('p', {}, `${counted(explored.branches, 'branch', 'branches')} in ${counted(explored.rounds.length, 'round')} reached `,
-      h('b', {}, counted(explored.cells, 'state')), ' of the guests that could be told apart. ',
-      explored.ended ? `It ended because ${explored.ended}.` : 'It goes on.'),
+      h('b', {}, counted(explored.cells, 'distinct guest state')), '. ',
+      explored.ended ? `The search stopped: ${explored.ended}.` : 'The search is running.'),
     facts([
       ['Mode', explored.mode],
-      ['Ways of branches in programs', explored.coverage ? count(explored.coverage) : 'not looked at'],
-      ['Moments to go on from', count(explored.checkpoints)],
+      ['Edges covered', explored.coverage ? count(explored.coverage) : 'not measured'],
+      ['Saved snapshots', count(explored.checkpoints)],
       ['Virtual time', duration(explored.virtual_time_ns)],
-      ['Chance of news in another branch', `${short(chance, 1)} %`],
-      ...(explored.goals ?? []).map(({ goal, value }) => [goal, value === null ? 'no node published it' : `${value}`]),
-      ['Seed of the search', explored.seed],
+      ['Probability that a branch reaches a new state', `${short(chance, 1)} %`],
+      ...(explored.goals ?? []).map(({ goal, value }) => [goal, value === null ? 'never published' : `${value}`]),
+      ['Search seed', explored.seed],
     ]),
     growthOf(explored.rounds),
     treeOf(explored),
@@ -109,11 +113,11 @@ function growthOf(rounds) {
     columns: [numbers('Round', 'number'), numbers('States', 'cells'), numbers('New', 'new'), numbers('Violations', 'failed')],
   });
   return h('figure', {},
-    h('figcaption', {}, 'States that were told apart, by round. ', failed.length ? 'Dots are rounds that violated a property. ' : '',
+    h('figcaption', {}, 'Distinct states by round. ', failed.length ? 'Dots mark rounds with a violation. ' : '',
       rounds.some((round, number) => number && round.cells < rounds[number - 1].cells)
-        ? 'Where there were too many, fewer are told apart.' : ''),
+        ? 'The count drops where the search merged states because there were too many.' : ''),
     chart,
-    h('details', {}, h('summary', {}, 'The same as a table'), list.element));
+    h('details', {}, h('summary', {}, 'Show as a table'), list.element));
 }
 
 /**
@@ -150,9 +154,9 @@ function treeOf({ moments, violations }) {
     svg('text', { x: left, y: height + 14 }, moment(start, 1)),
     svg('text', { x: width - right, y: height + 14, 'text-anchor': 'end' }, moment(end, 1)),
   ];
-  const label = `${counted(rows, 'timeline')} that were gone on from, and ${counted(violations.length, 'violation')}`;
+  const label = `Search tree with ${counted(rows, 'timeline')} and ${counted(violations.length, 'violation')}`;
   return h('figure', {},
-    h('figcaption', {}, 'Timelines that were gone on from, by virtual time. ', violations.length ? 'Dots are violations.' : ''),
+    h('figcaption', {}, 'Search tree by virtual time. Each line is a timeline that forks from a snapshot. ', violations.length ? 'Dots mark violations.' : ''),
     svg('svg', { viewBox: `0 0 ${width} ${height + 20}`, role: 'img', 'aria-label': label },
       svg('path', { d: lines.join(''), class: 'tree' }), marks, ends));
 }
@@ -169,13 +173,13 @@ function armsOf(arms) {
     return h('span', {}, full, ` ${short(rate(row), 1)}`);
   };
   return table({
-    label: 'Kinds of changes',
+    label: 'Mutation strategies',
     rows,
     columns: [
-      { title: 'What was changed', value: (row) => ARMS[row.name] || row.name },
+      { title: 'Strategy', value: (row) => ARMS[row.name] || row.name },
       numbers('Branches', 'branches'),
-      numbers('News', 'new'),
-      { title: 'News per 100 branches', down: true, value: rate, cell: bar },
+      numbers('Discoveries', 'new'),
+      { title: 'Discoveries per 100 branches', down: true, value: rate, cell: bar },
       numbers('Violations', 'failed'),
     ],
   }).element;
@@ -187,15 +191,15 @@ function assertionsOf(assertions) {
   const ranks = { fail: 0, inconclusive: 1, pass: 2 };
   const place = (row) => (row.guest_location ? `${row.guest_location.file}:${row.guest_location.line}` : '');
   const rows = [...assertions].sort((a, b) => ranks[a.verdict] - ranks[b.verdict]);
-  return section('assertions', 'Assertions in programs', table({
+  return section('assertions', 'SDK assertions', table({
     label: 'Assertions',
     rows,
     columns: [
       { title: 'Result', value: (row) => ranks[row.verdict], cell: (row) => badge(row.verdict) },
       { title: 'Assertion', kind: 'name', value: (row) => row.name },
-      { title: 'True in', kind: 'number', down: true, value: (row) => row.counts.passed, cell: (row) => count(row.counts.passed) },
-      { title: 'False in', kind: 'number', down: true, value: (row) => row.counts.failed, cell: (row) => count(row.counts.failed) },
-      { title: 'Where', kind: 'less', value: place },
+      { title: 'Timelines true', kind: 'number', down: true, value: (row) => row.counts.passed, cell: (row) => count(row.counts.passed) },
+      { title: 'Timelines false', kind: 'number', down: true, value: (row) => row.counts.failed, cell: (row) => count(row.counts.failed) },
+      { title: 'Location', kind: 'less', value: place },
     ],
   }).element);
 }

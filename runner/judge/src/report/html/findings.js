@@ -23,10 +23,10 @@ function propertiesOf(run, look) {
     columns: [
       { title: 'Result', value: (row) => RANKS[row.verdict], cell: (row) => badge(row.verdict) },
       { title: 'Property', kind: 'name', value: (row) => row.name },
-      { title: 'Why', kind: 'why', value: (row) => row.reason },
+      { title: 'Reason', kind: 'why', value: (row) => row.reason },
       { title: 'Checked', kind: 'why', value: (row) => row.checked || '' },
-      { title: 'When', kind: 'number', value: at, cell: (row) => momentButton(row.moment, look) },
-      { title: 'Looked at', kind: 'number less', value: (row) => looks(row), cell: (row) => looksTold(row) },
+      { title: 'Time', kind: 'number', value: at, cell: (row) => momentButton(row.moment, look) },
+      { title: 'Evaluations', kind: 'number less', value: (row) => looks(row), cell: (row) => looksTold(row) },
       { title: 'Kind', kind: 'less', value: (row) => row.kind },
     ],
     detail: (row) => propertyDetail(row, run, look),
@@ -78,7 +78,7 @@ function looks({ counts }) {
 function looksTold({ counts, verdict }) {
   if (!counts) return '';
   const all = counts.passed + counts.failed;
-  if (all === 0) return 'never';
+  if (all === 0) return 'none';
   return verdict === 'fail' && counts.failed ? `${count(counts.failed)} of ${count(all)} failed` : `${count(all)}×`;
 }
 
@@ -112,7 +112,7 @@ function findingDetail(finding, row, run, look) {
     evidenceOf(finding.evidence),
     storyOf(finding, look),
     scheduleOf(finding.faults),
-    own ? h('div', {}, h('h3', {}, 'See it again'), command(finding.replay_command)) : null);
+    own ? h('div', {}, h('h3', {}, 'Replay command'), command(finding.replay_command)) : null);
 }
 
 function evidenceOf(evidence) {
@@ -134,8 +134,8 @@ function storyOf(finding, look) {
     h('td', {}, finding.moment.node || ''),
     h('td', {}, '✗ ', finding.property));
   const rows = h('tbody', {}, finding.nearest_events.map(line), last);
-  const story = h('table', { className: 'story', 'aria-label': 'What happened before' }, rows);
-  return h('div', {}, h('h3', {}, 'What happened before'), h('div', { className: 'scrolls' }, story));
+  const story = h('table', { className: 'story', 'aria-label': 'Events before the failure' }, rows);
+  return h('div', {}, h('h3', {}, 'Events before the failure'), h('div', { className: 'scrolls' }, story));
 }
 
 /** The faults up to a failure. */

@@ -1,18 +1,18 @@
-//! The result of a document and of a run in a sentence.
+//! One-sentence result summaries for the HTML report.
 
 use crate::outcome::model::{ReportDocument, RunReport, Verdict};
 use crate::outcome::text;
 use crate::outcome::time::{counted, thousands};
 
-/// What stands at the top of a page.
+/// The title and heading of the page.
 pub(super) struct PageHeadline {
-    /// For the browser's tab: the result's mark and what was tested.
+    /// The browser tab's title: a verdict symbol and the scenario name.
     pub title: String,
-    /// The result as a sentence.
+    /// The overall result in one sentence.
     pub sentence: String,
 }
 
-/// The result of everything.
+/// Summarizes all runs.
 pub(super) fn document(document: &ReportDocument) -> PageHeadline {
     let mark = match document.verdict {
         Verdict::Pass => "✓",
@@ -48,27 +48,27 @@ fn runs(reports: &[RunReport]) -> String {
     match (count(Verdict::Fail), count(Verdict::Inconclusive)) {
         _ if reports.is_empty() => "Nothing was run".to_owned(),
         (0, 0) => format!("All {all} passed"),
-        (0, inconclusive) => format!("{} of {all} could not be decided", thousands(inconclusive)),
+        (0, inconclusive) => format!("{} of {all} inconclusive", thousands(inconclusive)),
         (failed, _) => format!("{} of {all} failed", thousands(failed)),
     }
 }
 
-/// The result of a run.
+/// Summarizes one run.
 pub(super) fn run(report: &RunReport) -> String {
     let totals = &report.totals;
     let checked = counted(totals.checked(), "property", "properties");
     let of = |count: u64| format!("{} of {checked}", thousands(count));
     match report.verdict {
         Verdict::Fail => format!("{} failed", of(totals.failed)),
-        Verdict::Pass if totals.checked() == 1 => "The only property holds".to_owned(),
-        Verdict::Pass => format!("All {checked} hold"),
-        Verdict::Inconclusive if totals.errors > 0 => "The run could not be judged".to_owned(),
-        Verdict::Inconclusive if totals.checked() == 0 => "Nothing was judged".to_owned(),
-        Verdict::Inconclusive => format!("{} could not be decided", of(totals.inconclusive)),
+        Verdict::Pass if totals.checked() == 1 => "1 property passed".to_owned(),
+        Verdict::Pass => format!("All {checked} passed"),
+        Verdict::Inconclusive if totals.errors > 0 => "The run ended with an error".to_owned(),
+        Verdict::Inconclusive if totals.checked() == 0 => "No property was checked".to_owned(),
+        Verdict::Inconclusive => format!("{} inconclusive", of(totals.inconclusive)),
     }
 }
 
-/// The first thing that is wrong with a run, if anything is: what it is, and why.
+/// The name and reason of a run's first failure, or else its first error or inconclusive property.
 pub(super) fn first_problem(report: &RunReport) -> Option<(&str, &str)> {
     let of = |verdict| {
         report

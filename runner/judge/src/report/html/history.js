@@ -32,15 +32,15 @@ function historyDrawing(part) {
     const open = one.returned_ns === null ? 'open' : '';
     return svg('g', { class: `operation ${open}` }, svg('title', {}, about), bar, text);
   });
-  const title = `${counted(operations.length, 'operation')} that no order explains`;
+  const title = `${counted(operations.length, 'operation')} with no valid order`;
   const viewBox = `0 0 ${width} ${height}`;
   const drawing = svg('svg', { viewBox, width, height, role: 'img', 'aria-label': title }, rows, bars);
   const list = operations.map((one) => h('li', {}, `${client(one)}: ${told(one)}, ${span(one)}`));
   return h('figure', { className: 'history' },
-    h('figcaption', {}, title, part.minimal ? '; without any one of them there is an order' : '',
-      '. Bars that overlap may have happened in either order; an open end means that no answer came.'),
+    h('figcaption', {}, title, part.minimal ? '; removing any one makes the rest linearizable' : '',
+      '. Overlapping operations may have taken effect in either order. An open end marks an unknown outcome.'),
     h('div', { className: 'scrolls' }, drawing),
-    h('details', {}, h('summary', {}, 'The same as text'), h('ul', {}, list)));
+    h('details', {}, h('summary', {}, 'Show as text'), h('ul', {}, list)));
 }
 
 function client(operation) {
@@ -54,6 +54,6 @@ function told({ f, key, argument, result }) {
 }
 
 function span({ invoked_ns, returned_ns }) {
-  const end = returned_ns === null ? 'without an answer' : `to ${moment(returned_ns, 6)}`;
+  const end = returned_ns === null ? 'with an unknown outcome' : `to ${moment(returned_ns, 6)}`;
   return `from ${moment(invoked_ns, 6)} ${end}`;
 }

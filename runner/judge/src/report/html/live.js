@@ -16,7 +16,7 @@ function follow() {
   });
   source.addEventListener('error', () => {
     trouble.hidden = false;
-    trouble.textContent = 'There is no connection to chaosrun. What is shown is the last that was heard.';
+    trouble.textContent = 'Lost the connection to chaosrun. Showing the last update.';
   });
 }
 
@@ -25,15 +25,15 @@ function show(news) {
   const { exploration, findings } = news;
   const verdict = findings.length ? 'fail' : 'inconclusive';
   document.documentElement.dataset.verdict = verdict;
-  const going = news.ended ? 'ended' : 'goes on';
-  document.getElementById('verdict').replaceChildren(badge(verdict, findings.length ? 'found' : going));
-  const found = findings.length ? `${counted(findings.length, 'property', 'properties')} violated` : 'Nothing found yet';
-  const begins = news.ended ? 'There is a report' : 'The nodes are getting ready';
+  const going = news.ended ? 'finished' : 'running';
+  document.getElementById('verdict').replaceChildren(badge(verdict, findings.length ? 'failed' : going));
+  const found = findings.length ? `${counted(findings.length, 'property', 'properties')} violated` : 'No violations so far';
+  const begins = news.ended ? 'The report is ready' : 'Waiting for the nodes to become ready';
   document.getElementById('headline').textContent = exploration ? found : begins;
   document.title = `${findings.length ? '✗' : '…'} ${news.name || 'chaosrun'}`;
   if (!exploration) {
     // A single run has no news but its report.
-    if (news.ended) main.replaceChildren(h('p', {}, 'It is over: ', h('a', { href: 'files/report.html' }, 'report.html')));
+    if (news.ended) main.replaceChildren(h('p', {}, 'The run has finished: ', h('a', { href: 'files/report.html' }, 'report.html')));
     return;
   }
   put('summary', news, summaryOf);
@@ -47,14 +47,14 @@ function showRuns(news) {
   const failed = news.runs.filter((run) => run.verdict !== 'pass').length;
   const verdict = failed ? 'fail' : 'inconclusive';
   document.documentElement.dataset.verdict = verdict;
-  const going = news.ended ? 'ended' : 'goes on';
-  document.getElementById('verdict').replaceChildren(badge(verdict, failed ? 'found' : going));
+  const going = news.ended ? 'finished' : 'running';
+  document.getElementById('verdict').replaceChildren(badge(verdict, failed ? 'failed' : going));
   const of = `${count(news.runs.length)} of ${counted(news.wanted, 'run')}`;
-  document.getElementById('headline').textContent = `${of} done, ${failed ? `${count(failed)} did not pass` : 'nothing found yet'}`;
+  document.getElementById('headline').textContent = `${of} done, ${failed ? `${count(failed)} did not pass` : 'no failures so far'}`;
   document.title = `${failed ? '✗' : '…'} ${news.name}`;
   put('summary', news, ({ name, file, ended }) => h('section', { className: 'summary', 'aria-label': 'Summary' },
     h('p', { className: 'tested' }, h('b', {}, name), ` ${file}`),
-    facts([['Report', ended ? h('a', { href: 'files/report.html' }, 'report.html') : 'when all runs are over']])));
+    facts([['Report', ended ? h('a', { href: 'files/report.html' }, 'report.html') : 'available when all runs have finished']])));
   put('runs', { runs: news.runs, left_out: 0 }, (overview) => {
     const runs = runsOf(overview, (run) => {
       runs.mark(run.number);
@@ -68,7 +68,7 @@ function showRuns(news) {
 /** A run that somebody has chosen. */
 function runTold({ seed, verdict, trouble, commands }) {
   return section('run', `Seed ${seed}`,
-    h('p', {}, badge(verdict), ' ', trouble ? [h('b', {}, trouble.what), ` ${trouble.why}`] : 'nothing is violated in it alone'),
+    h('p', {}, badge(verdict), ' ', trouble ? [h('b', {}, trouble.what), ` ${trouble.why}`] : 'no property was violated in this run'),
     trouble ? Object.entries(commands).map(([title, text]) => h('div', {}, h('h3', {}, title), command(text))) : null);
 }
 
@@ -103,7 +103,7 @@ function summaryOf({ name, file, rounds, ended, exploration }) {
     facts([
       ['Rounds', `${count(exploration.rounds.length)} of ${count(rounds)}`],
       ['Branches', `${count(exploration.branches)}${speed(exploration.branches, ended)}`],
-      ['Report', ended ? h('a', { href: 'files/report.html' }, 'report.html') : 'when the search has ended'],
+      ['Report', ended ? h('a', { href: 'files/report.html' }, 'report.html') : 'available when the search has finished'],
     ]));
 }
 
@@ -113,7 +113,7 @@ function speed(branches, ended) {
   const before = last;
   last = { now, branches };
   if (ended || !before || branches <= before.branches) return '';
-  return `, ${short(((branches - before.branches) * 1000) / (now - before.now), 1)} a second`;
+  return `, ${short(((branches - before.branches) * 1000) / (now - before.now), 1)} per second`;
 }
 
 /** The properties that were violated. */
@@ -124,9 +124,9 @@ function findingsOf(findings) {
     rows: findings,
     columns: [
       { title: 'Property', kind: 'name', value: (row) => row.property },
-      numbers('At', 'at_ns', (ns) => moment(ns)),
+      numbers('Time', 'at_ns', (ns) => moment(ns)),
       numbers('First in round', 'round'),
-      { title: 'By', value: (row) => ARMS[row.arm] || row.arm },
+      { title: 'Strategy', value: (row) => ARMS[row.arm] || row.arm },
     ],
     detail: findingTold,
     open: (row) => row === findings[0],
@@ -135,14 +135,14 @@ function findingsOf(findings) {
 
 /** What happened in a finding, once it was run by itself. */
 function findingTold({ told }) {
-  if (!told) return h('p', {}, 'What happened is told when it was run once more.');
+  if (!told) return h('p', {}, 'Details appear once the finding has been replayed.');
   const { finding, page, commands } = told;
   return h('div', { className: 'about' },
     h('p', { className: 'reason' }, finding.summary),
     evidenceOf(finding.evidence),
     storyOf(finding, null),
     scheduleOf(finding.faults),
-    page ? h('p', {}, h('a', { href: `files/${page}` }, 'The report of this run')) : null,
+    page ? h('p', {}, h('a', { href: `files/${page}` }, 'Full report of this run')) : null,
     Object.entries(commands).map(([title, text]) => h('div', {}, h('h3', {}, title), command(text))));
 }
 

@@ -1,4 +1,4 @@
-//! The page of a search that goes on, which a server fills with news.
+//! The live dashboard page for a running search or sweep, and the encoding of its updates.
 
 use serde_json::Value;
 
@@ -16,8 +16,8 @@ const SCRIPT: &str = concat!(
     include_str!("live.js"),
 );
 
-/// The page. It asks for nothing but `events` beside it, a stream of server-sent events, each with what
-/// [`encode_update`] makes.
+/// Renders the page. Its only request is for the relative URL `events`, a stream of server-sent
+/// events produced by [`encode_update`].
 #[must_use]
 pub fn page() -> String {
     let fill = |name: &str| match name {
@@ -25,25 +25,25 @@ pub fn page() -> String {
         "script hash" => embed::source_hash(SCRIPT),
         "style" => STYLE.to_owned(),
         "script" => SCRIPT.to_owned(),
-        other => unreachable!("the page asks for `{other}`"),
+        other => unreachable!("unknown template placeholder `{other}`"),
     };
     let mut page = Vec::new();
-    fill_template(PAGE, &fill, &mut page).expect("memory can be written to");
+    fill_template(PAGE, &fill, &mut page).expect("writing to a Vec cannot fail");
     String::from_utf8_lossy(&page).into_owned()
 }
 
-/// What the page says of a finding when it is opened.
+/// The JSON that the page shows for an expanded finding.
 #[must_use]
 pub fn finding(finding: &Finding) -> Value {
     let mut brief = finding.clone();
     brief.nearest_events.clear();
-    // A finding is made of strings and numbers.
+    // Serializing a finding cannot fail.
     let mut value = bounded(&brief).unwrap_or_default();
     value["nearest_events"] = preceding_events(finding);
     value
 }
 
-/// News as text of one line, in which nothing that guests said acts.
+/// Encodes an update as one line of JSON, with all guest text sanitized.
 #[must_use]
 pub fn encode_update(value: Value) -> String {
     embed::sanitize(value).to_string()
@@ -56,7 +56,7 @@ mod tests {
     #[test]
     fn the_page_has_all_of_its_parts() {
         let page = page();
-        assert!(!page.contains("{{"), "a name was not filled in");
+        assert!(!page.contains("{{"), "a placeholder was not replaced");
         assert!(page.contains("new EventSource('events')"));
     }
 

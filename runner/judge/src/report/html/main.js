@@ -40,7 +40,7 @@ async function showRun(about) {
   if (!about.shown) {
     const trouble = about.trouble ? `${about.trouble.what}: ${about.trouble.why}. ` : '';
     details.replaceChildren(title || '', h('p', { className: 'callout' }, trouble,
-      'There was no room for more about this run here: report.json and the folder of its seed have it.'));
+      'Details of this run were omitted to limit the size of this page. See report.json and the directory of its seed.'));
     return;
   }
   const run = await unpacked(`run-${about.number}`);
@@ -86,10 +86,10 @@ function summaryOf(run, about, look, properties) {
       ['Nodes', count(report.nodes.length)],
       ['Virtual time', duration(report.run.virtual_time_ns)],
       ['Seed', report.run.seed],
-      ['Assertions in programs', assertions.length ? `${count(assertions.length)}${reached}` : 'none'],
+      ['SDK assertions', assertions.length ? `${count(assertions.length)}${reached}` : 'none'],
       ['Faults', ...faultsOf(run)],
     ]),
-    h('h3', {}, 'Run it again'),
+    h('h3', {}, 'Command to rerun'),
     command(report.run.command),
     notes.length ? h('ul', { className: 'notes' }, notes.map((note) => h('li', {}, note))) : null);
 }
@@ -101,7 +101,7 @@ function faultsOf({ report, timeline }) {
   const kinds = new Map(injected.map(([kind, number]) => [kind, [count(number)]]));
   for (const [kind, { left_out, without_effect }] of Object.entries(idle)) {
     const told = kinds.get(kind) || ['0'];
-    if (left_out) told.push(`${count(left_out)} left out`);
+    if (left_out) told.push(`${count(left_out)} skipped`);
     if (without_effect) told.push(`${count(without_effect)} without effect`);
     kinds.set(kind, told);
   }
@@ -109,7 +109,7 @@ function faultsOf({ report, timeline }) {
   if (!kinds.size) return ['none'];
   const kind = ([name, told]) => h('span', { className: 'chip' }, `${name} `, h('b', {}, told[0]),
     told.length > 1 ? ` (${told.slice(1).join(', ')})` : '');
-  return [`${count(all)} with an effect `, h('span', { className: 'chips' }, [...kinds].map(kind))];
+  return [`${count(all)} injected `, h('span', { className: 'chips' }, [...kinds].map(kind))];
 }
 
 /** Numbers about nodes and networks. */
@@ -120,12 +120,12 @@ function machinesOf(report) {
     rows: report.nodes,
     columns: [
       { title: 'Node', value: (row) => row.name },
-      { title: 'At the end', value: (row) => row.end_state },
+      { title: 'Final state', value: (row) => row.end_state },
       numbers('Boots', 'boots'),
       numbers('Crashes', 'crashes'),
       numbers('Console lines', 'console_lines'),
-      numbers('Read', 'disk_read_bytes', bytes),
-      numbers('Written', 'disk_written_bytes', bytes),
+      numbers('Disk read', 'disk_read_bytes', bytes),
+      numbers('Disk written', 'disk_written_bytes', bytes),
       numbers('Memory', 'memory_bytes', bytes),
     ],
   });
@@ -139,7 +139,7 @@ function scenarioOf({ report, sources }) {
   const own = report.run.scenario_file;
   files.sort(([a], [b]) => (b === own) - (a === own));
   const text = ([file, { lines, included }]) => h('details', {},
-    h('summary', {}, h('code', {}, file), included ? ' included, as it was when this page was written' : ''),
+    h('summary', {}, h('code', {}, file), included ? ' (included file, as of when this page was written)' : ''),
     sourceText(lines, 1, null));
   return section('scenario', 'Scenario', files.map(text));
 }
@@ -152,15 +152,15 @@ function originsOf({ run, attachments }) {
   const hash = (value) => (value ? h('code', { className: 'hash' }, value) : null);
   return section('origins', 'Files, versions and hashes',
     attachments.length ? h('ul', { className: 'files' }, attachments.map(file)) : null,
-    h('details', {}, h('summary', {}, 'What this run was made of'), facts([
+    h('details', {}, h('summary', {}, 'Run metadata'), facts([
       ['chaosrun', overview.version],
       ['Engine', run.engine],
       ['Started', started],
-      ['Took', wall],
+      ['Host time', wall],
       ['Instructions', count(run.instructions)],
       ['Scenario', hash(run.scenario_hash)],
       ['Plan', hash(run.plan_hash)],
-      ['Last state hash', hash(run.state_hash)],
+      ['Final state hash', hash(run.state_hash)],
       ...Object.entries(run.artifacts).map(([name, value]) => [name, hash(value)]),
     ])));
 }

@@ -1,8 +1,8 @@
-//! `report.html`: the report as one page, for people.
+//! The writer of `report.html`, an interactive single-page report.
 //!
-//! The page is one file that asks for nothing else: its data, its style and its scripts are in it, and its
-//! Content Security Policy allows exactly these. What guests said is data, and the scripts show it as text
-//! only. It is bounded, whatever there is to tell: what does not fit is left out, and the page says so.
+//! The page is self-contained: its data, style and scripts are embedded, and its Content Security
+//! Policy allows nothing else. Guest output is data that the scripts insert only as text. The page
+//! has a size limit, and says so when it omits something.
 
 mod attachments;
 mod embed;
@@ -25,17 +25,17 @@ use crate::outcome::finding::Finding;
 use crate::outcome::model::{ReportDocument, RunReport};
 use crate::outcome::text;
 
-/// The largest page, in bytes.
+/// Maximum size of the page, in bytes.
 pub const MAX_BYTES: usize = 5_000_000;
-/// What the page is besides the details of runs: its code, and the list of runs.
+/// Bytes reserved for everything except run details: the code and the list of runs.
 const MAX_FRAME_BYTES: usize = 1_000_000;
-/// The most runs that are listed. Those that failed come first.
+/// Maximum number of runs listed. Failed runs take priority.
 const MAX_RUNS: usize = 4_000;
-/// The most runs whose events are shown.
+/// Maximum number of runs that get an event timeline.
 const MAX_TIMELINES: usize = 24;
-/// So many of them are read at once.
+/// The number of timelines that are loaded in parallel.
 const PARALLEL_TIMELINES: usize = 3;
-/// The most events that are shown of a run. Browsers draw so many smoothly.
+/// Maximum number of events per timeline. Browsers can draw this many smoothly.
 const MAX_MARKS: usize = 100_000;
 
 const PAGE: &str = include_str!("page.html");
@@ -54,11 +54,11 @@ const SCRIPT: &str = concat!(
     include_str!("main.js"),
 );
 
-/// Writes a document as a page. `folder` is where the page will be, to which the files that belong to the
-/// reports are relative: events are read from them.
+/// Writes a document as an HTML page. Attachments such as the event log are read relative to the
+/// given directory, which should be the page's own.
 ///
 /// # Errors
-/// What the writer says. A file that can't be read is no error: the page says what is missing.
+/// Returns any I/O error from `out`. An unreadable attachment is not an error; the page reports it.
 pub fn write(document: &ReportDocument, dir: &Path, mut out: impl Write) -> io::Result<()> {
     let order = by_importance(document);
     let (parts, shown) = details(document, dir, &order)?;
@@ -74,14 +74,14 @@ pub fn write(document: &ReportDocument, dir: &Path, mut out: impl Write) -> io::
         "script" => SCRIPT.to_owned(),
         "overview" => embed::json_block(&overview),
         "runs" => parts.clone(),
-        other => unreachable!("the page asks for `{other}`"),
+        other => unreachable!("unknown template placeholder `{other}`"),
     };
     fill_template(PAGE, &fill, &mut out)
 }
 
-/// Writes a page with what `fill` has for the names in it.
+/// Writes a template, replacing each `{{name}}` with `fill(name)`.
 fn fill_template(page: &str, fill: &dyn Fn(&str) -> String, out: &mut dyn Write) -> io::Result<()> {
-    // One pass, so that nothing is filled into what was filled in.
+    // A single pass ensures that substituted text is never expanded again.
     let mut rest = page;
     while let Some((before, after)) = rest.split_once("{{") {
         let (name, after) = after.split_once("}}").unwrap_or((after, ""));
@@ -92,14 +92,14 @@ fn fill_template(page: &str, fill: &dyn Fn(&str) -> String, out: &mut dyn Write)
     out.write_all(rest.as_bytes())
 }
 
-/// The numbers of the runs: first those that failed, then those that were not decided.
+/// The indices of the runs: failed first, then inconclusive, then passed.
 fn by_importance(document: &ReportDocument) -> Vec<usize> {
     let mut order: Vec<usize> = (0..document.reports.len()).collect();
     order.sort_by_key(|&index| Reverse(document.reports[index].verdict));
     order
 }
 
-/// What there is to know of all runs, and a line for each.
+/// The overview data: totals, search statistics and one entry per run.
 fn overview(document: &ReportDocument, dir: &Path, order: &[usize], shown: &[usize]) -> Value {
     let names = document.unique_names();
     let mut listed = order[..order.len().min(MAX_RUNS)].to_vec();
@@ -136,7 +136,8 @@ fn overview(document: &ReportDocument, dir: &Path, order: &[usize], shown: &[usi
     })
 }
 
-/// The details of as many runs as there is room for, each in a data block of its own, and which those are.
+/// Renders a data block for as many runs as fit, and returns the blocks with the indices of those
+/// runs.
 fn details(
     document: &ReportDocument,
     dir: &Path,
@@ -144,7 +145,7 @@ fn details(
 ) -> io::Result<(String, Vec<usize>)> {
     let mut budget = MAX_BYTES - MAX_FRAME_BYTES;
     let (mut blocks, mut shown) = (String::new(), Vec::new());
-    // One run must not take the room of all that come after it.
+    // One run may use at most half of the remaining space, so that later runs still fit.
     let share = |budget: usize| if order.len() == 1 { budget } else { budget / 2 };
     let render = |position: usize, budget| {
         detail(
@@ -166,7 +167,8 @@ fn details(
                     std::thread::Builder::new().spawn_scoped(scope, move || render(later, budget)),
                 );
             }
-            // What was made when there was more room is the same if it still fits.
+            // A block rendered ahead with a larger budget is still valid if it fits the current
+            // one.
             let early = ahead
                 .pop_front()
                 .and_then(|thread| thread.ok()?.join().ok()?.ok()?);
@@ -186,7 +188,8 @@ fn details(
     })
 }
 
-/// The details of a run in at most `room` bytes; none if they do not fit even without its events.
+/// Encodes one run within a byte budget, dropping events as needed. Returns `None` if the run does
+/// not fit even without them.
 fn detail(
     report: &RunReport,
     dir: &Path,
@@ -212,17 +215,18 @@ fn detail(
         }
         if timeline.is_some() {
             data["timeline"] = Value::Null;
-            data["trouble"] = "there is no room for the events of this run".into();
+            data["trouble"] =
+                "This run's events exceed the page's size limit; see events.jsonl.".into();
         }
     }
     let packed = embed::compressed(&data)?;
     Ok((packed.len() <= budget).then_some(packed))
 }
 
-/// The report as data. Events before a finding are one line each, as everywhere else.
+/// The report as JSON, with the events before each finding reduced to one-line summaries.
 fn report_json(report: &RunReport) -> io::Result<Value> {
     let mut brief = report.clone();
-    // It is about all runs, and told with them.
+    // Search statistics cover all runs, so the overview has them.
     brief.exploration = None;
     for finding in &mut brief.findings {
         finding.nearest_events.clear();
@@ -234,7 +238,7 @@ fn report_json(report: &RunReport) -> io::Result<Value> {
     Ok(data)
 }
 
-/// The events before a finding, a line each.
+/// One-line summaries of the events before a finding.
 fn preceding_events(finding: &Finding) -> Value {
     let event = |event: &RunEvent| {
         json!({

@@ -128,14 +128,14 @@ function messageAt({ lanes, view, layout }, x, y) {
 
 /** A message in a line. */
 function messageTold({ at, arrival, from, to, text }, { nodes, texts }) {
-  const end = arrival === null ? 'lost' : `took ${duration(arrival - at)}`;
+  const end = arrival === null ? 'dropped' : `took ${duration(arrival - at)}`;
   return `${moment(at, 6)} ${nodes[from].name} → ${nodes[to].name}  ${texts[text]}, ${end}`;
 }
 
 /** A fault in a line. */
 function faultTold(fault) {
   const lasted = fault.to === null ? '' : ` for ${duration(fault.to - fault.from)}`;
-  const nothing = fault.nothing ? `, without effect: ${fault.nothing}` : '';
+  const nothing = fault.nothing ? `, had no effect: ${fault.nothing}` : '';
   return `${fault.name}${lasted}${nothing} · ${fault.about}`;
 }
 

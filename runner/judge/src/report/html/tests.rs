@@ -1,4 +1,4 @@
-//! What a page must stay, whatever is in the report.
+//! Tests of the HTML report's invariants: determinism, escaping, self-containment and size.
 
 use std::fs;
 use std::path::Path;
@@ -12,19 +12,19 @@ use super::{MAX_BYTES, MAX_MARKS, SCRIPT, STYLE, write};
 
 fn page(document: &ReportDocument, dir: &Path) -> String {
     let mut bytes = Vec::new();
-    write(document, dir, &mut bytes).expect("memory can be written to");
+    write(document, dir, &mut bytes).expect("writing to a Vec cannot fail");
     String::from_utf8(bytes).expect("a page is UTF-8")
 }
 
-/// A folder in which the sample's run has left these events, and a document that says so.
+/// Writes `events` to a temporary directory, and returns it with a document that attaches them.
 fn with_events(events: impl IntoIterator<Item = RunEvent>) -> (tempfile::TempDir, ReportDocument) {
-    let dir = tempfile::tempdir().expect("a folder can be made");
-    let file = fs::File::create(dir.path().join("events.jsonl")).expect("a file can be made");
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let file = fs::File::create(dir.path().join("events.jsonl")).expect("create events.jsonl");
     let mut writer = EventWriter::new(std::io::BufWriter::new(file));
     for event in events {
-        writer.write(&event).expect("events can be written");
+        writer.write(&event).expect("write an event");
     }
-    writer.finish().expect("events can be written");
+    writer.finish().expect("flush the events");
     let mut report = sample::failing();
     report.attachments.push(ReportAttachment {
         name: "events".to_owned(),
@@ -34,7 +34,7 @@ fn with_events(events: impl IntoIterator<Item = RunEvent>) -> (tempfile::TempDir
     (dir, sample::of(report))
 }
 
-/// The tags of a page, in order, without what is between them.
+/// The tag names of a page, in order.
 fn tags(page: &str) -> Vec<&str> {
     let tags = page.split('<').skip(1);
     tags.map(|tag| tag.split(['>', ' ']).next().unwrap_or(tag))
@@ -62,13 +62,16 @@ fn code_can_not_end_its_own_element() {
     assert!(!SCRIPT.to_lowercase().contains("</script"));
     assert!(!SCRIPT.contains("<!--"));
     assert!(!STYLE.to_lowercase().contains("</style"));
-    let made = [
+    let unsafe_apis = [
         "innerHTML",
         "insertAdjacentHTML",
         "document.write",
         "outerHTML",
     ];
-    assert_eq!(made.iter().find(|markup| SCRIPT.contains(**markup)), None);
+    assert_eq!(
+        unsafe_apis.iter().find(|markup| SCRIPT.contains(**markup)),
+        None
+    );
 }
 
 #[test]
@@ -78,7 +81,7 @@ fn a_page_loads_no_external_resources() {
     assert!(page.contains("default-src 'none'; script-src 'sha256-"));
     assert!(!page.contains("unsafe-inline"));
     let outside = page.match_indices("http").filter(|(at, _)| {
-        // The name of the namespace of drawings is never fetched.
+        // The SVG namespace URL is never fetched.
         !page[*at..].starts_with("http://www.w3.org/2000/svg")
             && !page[*at..].starts_with("http-equiv")
     });

@@ -6,7 +6,7 @@ const QUIET_KINDS = ['value'];
 /** The timeline of a run. */
 function timelineOf(run) {
   if (!run.timeline) {
-    const why = run.trouble || 'The events of this run are not in this page; events.jsonl in its folder has them.';
+    const why = run.trouble || 'This page does not include the events of this run. See events.jsonl in its directory.';
     return { element: section('timeline', 'Timeline', h('p', { className: 'callout' }, why)), look() {} };
   }
   return new Timeline(run);
@@ -21,7 +21,7 @@ class Timeline {
     this.hover = null;
     this.view = firstView(this.lanes, this.lanes.failures[0]);
     this.canvas = h('canvas', { tabIndex: 0, role: 'application' });
-    this.canvas.setAttribute('aria-label', 'Timeline. Arrow keys move and choose events, plus and minus zoom.');
+    this.canvas.setAttribute('aria-label', 'Timeline. Use the arrow keys to pan and select events, and plus and minus to zoom.');
     this.list = eventList(this.lanes, (index) => this.select(index, true));
     this.told = h('p', { className: 'told', 'aria-live': 'polite' });
     this.found = h('span', { className: 'found' });
@@ -52,7 +52,7 @@ class Timeline {
       'Messages ', h('small', {}, count(this.lanes.messages.length)));
     const changed = () => this.filter();
     return h('div', { className: 'tools' }, zooms,
-      switches('Kinds of events', kinds, this.kinds, changed),
+      switches('Event types', kinds, this.kinds, changed),
       nodes.length > 1 ? switches('Nodes', nodes, this.nodes, changed) : null,
       this.lanes.messages.length ? messages : null,
       h('label', {}, this.search, this.found));
@@ -69,12 +69,12 @@ class Timeline {
     const notes = [run.trouble];
     if (run.timeline.left_out) {
       const near = this.lanes.failures.length ? 'the failures' : 'the end';
-      notes.push(`${counted(run.timeline.left_out, 'event')} farther from ${near} had no room here; events.jsonl has them all.`);
+      notes.push(`${counted(run.timeline.left_out, 'event')} far from ${near} omitted to limit the size of this page; see events.jsonl.`);
     }
     if (run.timeline.messages_left_out) {
-      notes.push(`${counted(run.timeline.messages_left_out, 'message')} had no room here; the files of the networks have them all.`);
+      notes.push(`${counted(run.timeline.messages_left_out, 'message')} omitted to limit the size of this page; see the pcapng files.`);
     }
-    const keys = 'Drag to move, Ctrl and wheel or pinch to zoom. Keys: ← → move, + − zoom, ↑ ↓ events, 0 whole run, f failure.';
+    const keys = 'Drag to pan; Ctrl+scroll or pinch to zoom. Keys: ← → pan, + − zoom, ↑ ↓ select event, 0 whole run, f next failure.';
     return [...notes, keys].filter(Boolean).map((note) => h('p', { className: 'hint' }, note));
   }
 

@@ -1,4 +1,5 @@
-//! One failure on a terminal.
+//! The terminal rendering of one finding: summary, locations, evidence, events, faults and replay
+//! command.
 
 use super::style::{TerminalStyle, TextRole};
 use crate::outcome::event::{RunEvent, RunEventKind};
@@ -7,14 +8,14 @@ use crate::outcome::model::{FileLocation, RunReport};
 use crate::outcome::{text, time};
 use crate::report::schedule::describe;
 
-/// The most nearest events that are shown.
+/// Maximum number of preceding events shown.
 const MAX_EVENTS: usize = 16;
-/// The most lines of one piece of evidence that are shown.
+/// Maximum number of lines shown per piece of evidence.
 const MAX_EVIDENCE_LINES: usize = 20;
-/// The most steps of a fault schedule that are shown.
+/// Maximum number of fault schedule steps shown.
 const MAX_STEPS: usize = 30;
 
-/// Appends a finding. `scenario` names the scenario where there are several.
+/// Appends a finding. `scenario` is the run's name, given if the document has several runs.
 pub(super) fn finding(
     out: &mut String,
     report: &RunReport,
@@ -49,8 +50,8 @@ pub(super) fn finding(
     }
     events(out, finding, style);
     schedule(out, &finding.faults, style);
-    heading(out, "replay it", "", style);
-    // The command is never cut, because it is there to be copied.
+    heading(out, "replay command", "", style);
+    // The command gets a far higher length limit than other text, because users copy it.
     out.push_str(&format!(
         "    {}\n\n",
         style.bold(&text::line(&finding.replay_command, 4_000))
@@ -86,12 +87,12 @@ fn source_locations(out: &mut String, report: &RunReport, finding: &Finding, sty
         .iter()
         .find(|property| property.name == finding.property);
     let Some(property) = property else { return };
-    let mut place = |label: &str, place: &FileLocation| {
-        let function = place
+    let mut row = |label: &str, location: &FileLocation| {
+        let function = location
             .function
             .as_deref()
             .map(|name| format!("  in {}", text::line(name, 80)));
-        let shown = text::short_line(&place.to_string());
+        let shown = text::short_line(&location.to_string());
         let label = style.dim(&format!("{label:<12}"));
         out.push_str(&format!(
             "  {label}{shown}{}\n",
@@ -99,10 +100,10 @@ fn source_locations(out: &mut String, report: &RunReport, finding: &Finding, sty
         ));
     };
     if let Some(declared) = &property.declared_at {
-        place("scenario", declared);
+        row("scenario", declared);
     }
     if let Some(location) = &property.guest_location {
-        place("guest", location);
+        row("guest", location);
     }
     if property.declared_at.is_some() || property.guest_location.is_some() {
         out.push('\n');
@@ -125,7 +126,7 @@ fn evidence_lines(out: &mut String, evidence: &str, style: TerminalStyle) {
     }
     let more = block.lines().count().saturating_sub(MAX_EVIDENCE_LINES);
     if more > 0 {
-        let more = time::counted(more as u64, "more line is", "more lines are");
+        let more = time::counted(more as u64, "more line", "more lines");
         out.push_str(&format!(
             "    {bar} {}\n",
             style.dim(&format!("{more} in report.json"))
@@ -134,12 +135,12 @@ fn evidence_lines(out: &mut String, evidence: &str, style: TerminalStyle) {
     out.push('\n');
 }
 
-/// The events before the failure, faults set apart by colour and mark, and the moment itself.
+/// Appends the events before the failure, with faults highlighted, and then the failure itself.
 fn events(out: &mut String, finding: &Finding, style: TerminalStyle) {
     if finding.nearest_events.is_empty() {
         return;
     }
-    heading(out, "what happened before", "", style);
+    heading(out, "events before the failure", "", style);
     let first = finding.nearest_events.len().saturating_sub(MAX_EVENTS);
     let shown: Vec<&RunEvent> = finding.nearest_events[first..].iter().collect();
     let column = node_column(&shown);
@@ -158,7 +159,7 @@ fn events(out: &mut String, finding: &Finding, style: TerminalStyle) {
     ));
 }
 
-/// How wide the names of the events' nodes are.
+/// The width of the node column for `events`.
 pub(super) fn node_column(events: &[&RunEvent]) -> usize {
     let width = |event: &&RunEvent| event.node.as_deref().map_or(1, |node| node.chars().count());
     events.iter().map(width).max().unwrap_or(1).min(16)

@@ -1,15 +1,15 @@
-//! Colours and widths.
+//! Colors and line widths of terminal output.
 
-/// How a report looks.
+/// The color and width settings of a terminal report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TerminalStyle {
-    /// Whether ANSI colours are used.
+    /// Whether to use ANSI colors.
     pub color: bool,
-    /// The terminal's columns; `None` cuts no line.
+    /// The terminal width in columns. `None` disables truncation.
     pub width: Option<usize>,
 }
 
-/// What a colour means.
+/// The role of a piece of text, which selects its color.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TextRole {
     Good,
@@ -22,7 +22,7 @@ pub(super) enum TextRole {
 }
 
 impl TerminalStyle {
-    /// Without colours and without a width, as for a file.
+    /// No colors and no truncation, as for a file.
     pub const PLAIN: Self = Self {
         color: false,
         width: None,
@@ -52,8 +52,8 @@ impl TerminalStyle {
         self.paint(TextRole::Dim, text)
     }
 
-    /// Cuts a line so that it fits behind `used` columns; at least 20 columns stay, since a wrapped
-    /// line says more than an empty one.
+    /// Truncates a line to fit after `used` columns. At least 20 columns are kept, since a wrapped
+    /// line is more useful than an empty one.
     pub(super) fn fit(self, line: &str, used: usize) -> String {
         let Some(width) = self.width else {
             return line.to_owned();
@@ -65,13 +65,13 @@ impl TerminalStyle {
         line.chars().take(available - 1).chain(['…']).collect()
     }
 
-    /// Cuts a line to the terminal's width.
+    /// Truncates a line to the terminal's width.
     #[must_use]
     pub fn cut(self, line: &str) -> String {
         self.fit(line, 0)
     }
 
-    /// A line across the terminal.
+    /// A horizontal rule.
     pub(super) fn rule(self) -> String {
         "─".repeat(self.width.unwrap_or(80).clamp(20, 100))
     }

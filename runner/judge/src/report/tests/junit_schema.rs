@@ -1,7 +1,7 @@
-//! Checks JUnit files against the rules of Jenkins' `junit-10.xsd`, and reads them back.
+//! Validates JUnit output against Jenkins' `junit-10.xsd`, and parses it back.
 //!
-//! The rules are written down here as facts: which elements may contain which, which attributes each
-//! has, which of them are required, and the form of `time`.
+//! The schema's rules are transcribed here: the allowed children and attributes of each element,
+//! the required attributes, and the format of `time`.
 
 use quick_xml::Reader;
 use quick_xml::events::{BytesStart, Event};
@@ -10,7 +10,7 @@ use crate::outcome::model::ReportDocument;
 use crate::outcome::sample;
 use crate::report::junit::{JunitFlavor, JunitInconclusive, JunitOptions, to_string};
 
-/// What the schema says about one element.
+/// The schema's rules for one element.
 struct ElementRule {
     name: &'static str,
     children: &'static [&'static str],
@@ -198,7 +198,7 @@ fn strict(document: &ReportDocument) -> String {
         flavour: JunitFlavor::Strict,
         ..JunitOptions::default()
     };
-    to_string(document, options).expect("a sample can be written")
+    to_string(document, options).expect("the sample serializes")
 }
 
 #[test]
@@ -214,8 +214,8 @@ fn the_strict_flavor_conforms_to_the_schema() {
 
 #[test]
 fn the_validator_finds_what_the_lenient_flavor_adds() {
-    let xml =
-        to_string(&sample::every_verdict(), JunitOptions::default()).expect("it can be written");
+    let xml = to_string(&sample::every_verdict(), JunitOptions::default())
+        .expect("the sample serializes");
     let found = violations(&xml);
     assert!(
         found.contains(&"<testcase> has an attribute file".to_owned()),
@@ -259,8 +259,8 @@ fn the_validator_refuses_broken_files() {
 #[test]
 fn counts_and_statuses_survive_reading_back() {
     let document = sample::every_verdict();
-    let xml = to_string(&document, JunitOptions::default()).expect("a sample can be written");
-    let read = quick_junit::Report::deserialize_from_str(&xml).expect("it was just written");
+    let xml = to_string(&document, JunitOptions::default()).expect("the sample serializes");
+    let read = quick_junit::Report::deserialize_from_str(&xml).expect("the XML parses");
     let totals = document.totals;
     assert_eq!(read.failures as u64, totals.failed);
     assert_eq!(read.errors as u64, totals.errors);
@@ -278,8 +278,8 @@ fn undecided_properties_become_errors_on_request() {
         undecided: JunitInconclusive::Error,
         ..JunitOptions::default()
     };
-    let xml = to_string(&document, options).expect("a sample can be written");
-    let read = quick_junit::Report::deserialize_from_str(&xml).expect("it was just written");
+    let xml = to_string(&document, options).expect("the sample serializes");
+    let read = quick_junit::Report::deserialize_from_str(&xml).expect("the XML parses");
     assert_eq!(
         read.errors as u64,
         document.totals.errors + document.totals.inconclusive
@@ -289,8 +289,8 @@ fn undecided_properties_become_errors_on_request() {
 #[test]
 fn hostile_text_gives_a_file_that_reads_back_with_the_same_number_of_cases() {
     let document = sample::of(sample::hostile());
-    let xml = to_string(&document, JunitOptions::default()).expect("hostile text can be written");
-    let read = quick_junit::Report::deserialize_from_str(&xml).expect("it is well-formed");
+    let xml = to_string(&document, JunitOptions::default()).expect("hostile text serializes");
+    let read = quick_junit::Report::deserialize_from_str(&xml).expect("the XML is well-formed");
     let totals = document.totals;
     assert_eq!(
         read.tests as u64,
@@ -301,7 +301,7 @@ fn hostile_text_gives_a_file_that_reads_back_with_the_same_number_of_cases() {
 
 #[test]
 fn nothing_is_ever_called_flaky() {
-    let xml =
-        to_string(&sample::every_verdict(), JunitOptions::default()).expect("it can be written");
+    let xml = to_string(&sample::every_verdict(), JunitOptions::default())
+        .expect("the sample serializes");
     assert!(!xml.contains("flaky") && !xml.contains("rerun"));
 }

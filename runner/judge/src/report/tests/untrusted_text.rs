@@ -1,4 +1,5 @@
-//! Arbitrary text in every field that a guest or a scenario controls stays text in every format.
+//! Property tests that untrusted text in any report field cannot inject markup or commands into any
+//! output format.
 
 use std::path::Path;
 
@@ -15,7 +16,7 @@ use crate::report::terminal::{self, TerminalStyle};
 use crate::report::triage::TriageReport;
 use crate::report::{github, html, junit, plain};
 
-/// A report of each verdict with `text` wherever there is room for it.
+/// A report for each verdict, with `text` in every free-form field.
 fn document_with(text: &str) -> ReportDocument {
     let own = || text.to_owned();
     let mut document = sample::every_verdict();
@@ -66,7 +67,8 @@ fn elements(xml: &str) -> Vec<Vec<u8>> {
     }
 }
 
-/// The characters of `markdown` that can be markup: those outside of code and without a backslash.
+/// The characters of `markdown` that can act as markup: those outside code and not escaped by a
+/// backslash.
 fn markup(markdown: &str) -> String {
     let (mut found, mut fence) = (String::new(), None);
     for line in markdown.lines() {
@@ -126,7 +128,7 @@ proptest! {
         assert_inert(&terminal::render(&document, TerminalStyle::PLAIN, Some(&text)));
         assert_inert(&plain::render(&document));
         let colored = terminal::render(&document, TerminalStyle { color: true, width: None }, None);
-        prop_assert!(!colored.contains("\u{1b}[31m"), "a colour of the text is in {colored:?}");
+        prop_assert!(!colored.contains("\u{1b}[31m"), "a color from untrusted text survived in {colored:?}");
         assert_inert(&colored.replace("\u{1b}[", ""));
     }
 
@@ -146,7 +148,8 @@ proptest! {
 
     #[test]
     fn junit_gains_no_element_and_no_marker(text in text()) {
-        let xml = |text: &str| junit::to_string(&document_with(text), junit::JunitOptions::default()).unwrap();
+        let options = junit::JunitOptions::default();
+        let xml = |text: &str| junit::to_string(&document_with(text), options).unwrap();
         let (xml, expected) = (xml(&text), xml("x"));
         prop_assert_eq!(elements(&xml), elements(&expected));
         prop_assert!(!xml.contains(|c: char| (c.is_control() && c != '\n') || c == '\u{ffff}'), "{xml}");

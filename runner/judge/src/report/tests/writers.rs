@@ -1,12 +1,12 @@
-//! Snapshots of each format, and what hostile text does to them.
+//! Snapshot tests of each report format, and tests with hostile text.
 
 use crate::outcome::model::{FileLocation, ReportDocument};
 use crate::outcome::sample;
 use crate::report::terminal::TerminalStyle;
 use crate::report::{ctrf, events, github, json, junit, plain, terminal};
 
-/// The snapshots lie beside the crate's other tests.
-macro_rules! looks_as_it_did {
+/// Asserts an insta snapshot stored in the crate's `tests/snapshots`.
+macro_rules! assert_report_snapshot {
     ($shown:expr) => {
         insta::with_settings!({ snapshot_path => "../../../tests/snapshots" }, {
             insta::assert_snapshot!($shown);
@@ -16,13 +16,13 @@ macro_rules! looks_as_it_did {
 
 fn json_text(document: &ReportDocument) -> String {
     let mut bytes = Vec::new();
-    json::write(document, &mut bytes).expect("memory can be written to");
+    json::write(document, &mut bytes).expect("writing to a Vec cannot fail");
     String::from_utf8(bytes).expect("JSON is UTF-8")
 }
 
 fn ctrf_text(document: &ReportDocument) -> String {
     let mut bytes = Vec::new();
-    ctrf::write(document, &mut bytes).expect("memory can be written to");
+    ctrf::write(document, &mut bytes).expect("writing to a Vec cannot fail");
     String::from_utf8(bytes).expect("JSON is UTF-8")
 }
 
@@ -30,13 +30,13 @@ fn event_text() -> String {
     let mut writer = events::EventWriter::new(Vec::new());
     let mut text = Vec::new();
     for event in sample::events() {
-        writer.write(&event).expect("memory can be written to");
+        writer.write(&event).expect("writing to a Vec cannot fail");
     }
     let mut again = events::EventWriter::new(&mut text);
     for event in sample::events() {
-        again.write(&event).expect("memory can be written to");
+        again.write(&event).expect("writing to a Vec cannot fail");
     }
-    assert_eq!(again.finish().expect("memory can be flushed"), 9);
+    assert_eq!(again.finish().expect("flushing a Vec cannot fail"), 9);
     String::from_utf8(text).expect("JSON is UTF-8")
 }
 
@@ -47,7 +47,7 @@ fn terminal_shows_every_verdict_without_colours() {
         width: Some(100),
     };
     let path = Some("chaosrun-out/report.json");
-    looks_as_it_did!(terminal::render(&sample::every_verdict(), style, path));
+    assert_report_snapshot!(terminal::render(&sample::every_verdict(), style, path));
 }
 
 #[test]
@@ -57,13 +57,13 @@ fn terminal_shows_a_failure_in_colours() {
         width: Some(100),
     };
     let text = terminal::render(&sample::of(sample::failing()), style, None);
-    looks_as_it_did!(text.replace('\u{1b}', "␛"));
+    assert_report_snapshot!(text.replace('\u{1b}', "␛"));
 }
 
 #[test]
 fn terminal_of_a_pass_is_short() {
     let text = terminal::render(&sample::of(sample::passing()), TerminalStyle::PLAIN, None);
-    looks_as_it_did!(text);
+    assert_report_snapshot!(text);
 }
 
 #[test]
@@ -89,52 +89,52 @@ fn every_report_says_how_much_each_property_checked() {
             );
         }
     }
-    looks_as_it_did!(shown.split("\n\n").next().unwrap());
+    assert_report_snapshot!(shown.split("\n\n").next().unwrap());
 }
 
 #[test]
 fn junit_has_a_case_for_every_property() {
     let xml = junit::to_string(&sample::every_verdict(), junit::JunitOptions::default());
-    looks_as_it_did!(xml.expect("a sample can be written"));
+    assert_report_snapshot!(xml.expect("the sample serializes"));
 }
 
 #[test]
 fn report_json_holds_the_whole_model() {
-    looks_as_it_did!(json_text(&sample::of(sample::failing())));
+    assert_report_snapshot!(json_text(&sample::of(sample::failing())));
 }
 
 #[test]
 fn ctrf_has_a_test_for_every_property() {
-    looks_as_it_did!(ctrf_text(&sample::every_verdict()));
+    assert_report_snapshot!(ctrf_text(&sample::every_verdict()));
 }
 
 #[test]
 fn event_stream_has_one_object_a_line() {
-    looks_as_it_did!(event_text());
+    assert_report_snapshot!(event_text());
 }
 
 #[test]
 fn github_summary_puts_what_needs_attention_first() {
-    looks_as_it_did!(github::summary(&sample::every_verdict()));
+    assert_report_snapshot!(github::summary(&sample::every_verdict()));
 }
 
 #[test]
 fn github_annotations_point_at_the_scenario() {
-    looks_as_it_did!(github::annotations(&sample::every_verdict()));
+    assert_report_snapshot!(github::annotations(&sample::every_verdict()));
 }
 
 #[test]
 fn report_json_reads_back_as_the_same_model() {
     let document = sample::every_verdict();
     let read: ReportDocument =
-        serde_json::from_str(&json_text(&document)).expect("it was just written");
+        serde_json::from_str(&json_text(&document)).expect("the report parses");
     assert_eq!(read, document);
 }
 
 #[test]
 fn event_stream_reads_back_as_the_same_events() {
     let read: Result<Vec<_>, _> = events::read(event_text().as_bytes()).collect();
-    assert_eq!(read.expect("it was just written"), sample::events());
+    assert_eq!(read.expect("the events parse"), sample::events());
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn no_json_has_a_floating_point_number() {
     }
     let document = sample::every_verdict();
     for text in [json_text(&document), ctrf_text(&document)] {
-        assert_integers(&serde_json::from_str(&text).expect("it is JSON"));
+        assert_integers(&serde_json::from_str(&text).expect("valid JSON"));
     }
 }
 
@@ -241,5 +241,5 @@ fn a_fence_is_longer_than_any_in_the_text() {
 fn hostile_json_is_bounded() {
     let text = json_text(&sample::of(sample::hostile()));
     assert!(text.len() < 4 << 20, "{} bytes", text.len());
-    let _: ReportDocument = serde_json::from_str(&text).expect("it is still a document");
+    let _: ReportDocument = serde_json::from_str(&text).expect("the truncated report parses");
 }

@@ -1,4 +1,4 @@
-//! Numbers that programs publish, as curves.
+//! Time series of the numbers that guests publish, downsampled for plotting.
 
 use std::collections::BTreeMap;
 
@@ -7,27 +7,27 @@ use serde_json::{Number, Value, json};
 
 use crate::outcome::text;
 
-/// The most points of a curve; with more, every second one is left out.
+/// Maximum points per curve. Beyond that, every second point is dropped.
 const MAX_POINTS: usize = 4_000;
-/// The most curves. Names are the guests' to choose.
+/// Maximum number of curves. Guests choose the names, so there could be any number.
 const MAX_CURVES: usize = 200;
 
-/// The curves, by the name of the value and the number of the node.
+/// The curves, keyed by value name and node index.
 #[derive(Debug, Default)]
 pub(super) struct ValueCurves(BTreeMap<(String, usize), ValueCurve>);
 
-/// The changes of a number.
+/// The changes of one published number on one node.
 #[derive(Debug)]
 struct ValueCurve {
     points: Vec<(u64, Number)>,
-    /// How many changes there were.
+    /// The total number of changes, including dropped ones.
     changes: usize,
-    /// Each change whose number is a multiple of this is a point.
+    /// The sampling interval: one point is kept per this many changes.
     stride: usize,
 }
 
 impl ValueCurves {
-    /// Adds what a node has published, if it is a number.
+    /// Records a published value. Non-numeric and unchanged values are ignored.
     pub fn add(&mut self, key: &str, node: usize, at: u64, value: &Value) {
         let Value::Number(number) = value else { return };
         let key = (text::line(key, 80), node);
@@ -60,7 +60,7 @@ impl ValueCurves {
 }
 
 impl ValueCurves {
-    /// The points of all curves: the value's name, the node's number, the moment, and the value.
+    /// The points of all curves as (value name, node index, time, value).
     pub fn points(&self) -> impl Iterator<Item = (&str, usize, u64, &Number)> {
         self.0.iter().flat_map(|((key, node), curve)| {
             let points = curve.points.iter();

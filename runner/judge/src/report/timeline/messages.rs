@@ -1,4 +1,4 @@
-//! What nodes sent to each other, as the recorded traffic of networks has it.
+//! Extracts the messages between nodes from a run's packet captures, for display on timelines.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -13,37 +13,37 @@ use thiserror::Error;
 
 use super::RunTimeline;
 
-/// The most messages that are kept while a file is read.
+/// The number of messages kept while a capture is read.
 const MAX_MESSAGES: usize = 200_000;
-/// The option in which chaosrun writes when copies of a frame arrive: for each, the number of the receiving
-/// interface and the moment in nanoseconds, which is the highest number if the copy was lost.
+/// The code of chaosrun's custom pcapng option that lists a frame's deliveries. Each entry is the
+/// receiving interface (`u32`) and the arrival time in nanoseconds (`u64`, or `u64::MAX` if
+/// dropped).
 const DELIVERIES_OPTION: u16 = 0x8001;
 
-/// Recorded traffic can't be read.
+/// A packet capture could not be parsed.
 #[derive(Debug, Error)]
-#[error("the recorded traffic can't be read: {0}")]
+#[error("cannot read the packet capture: {0}")]
 pub struct TrafficError(String);
 
-/// A frame from one node to another that carries something.
+/// The delivery of one frame from one node to another.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct NodeMessage {
     pub at: u64,
-    /// The numbers of the nodes.
+    /// The sender's node index. `to` is the receiver's.
     pub from: usize,
     pub to: usize,
-    /// When it arrives; none if it was lost.
+    /// The arrival time; `None` if the frame was dropped.
     pub arrives: Option<u64>,
-    /// The text's number.
+    /// The id of the interned description.
     pub text: usize,
 }
 
 impl RunTimeline {
-    /// Adds the traffic of a network, which is a pcapng file of chaosrun's. Segments of TCP that carry
-    /// nothing are left out, and so are frames of neighbours that look for each other. Of very many messages,
-    /// those next to a failure or to the end are kept.
+    /// Adds the messages in a pcapng file written by chaosrun. Bare TCP ACKs, ARP and ICMPv6 are
+    /// skipped. If there are too many messages, those closest to a failure or to the end are kept.
     ///
     /// # Errors
-    /// The file is damaged. What stands in front of the damage is there.
+    /// Fails if the file is corrupt. Messages before the corruption are kept.
     pub fn add_traffic(&mut self, file: impl Read) -> Result<(), TrafficError> {
         let failed = |error: &dyn std::fmt::Display| TrafficError(error.to_string());
         let mut reader = PcapNgReader::new(file).map_err(|error| failed(&error))?;
@@ -96,7 +96,7 @@ impl RunTimeline {
             }));
     }
 
-    /// The node of an interface, which has its name.
+    /// The index of the node that a capture interface is named after.
     fn node_of(&self, interface: u32, state: &PcapNgState) -> Option<usize> {
         let interface = state.interfaces().get(interface as usize)?;
         let name = interface.options.iter().find_map(|option| match option {
@@ -106,7 +106,8 @@ impl RunTimeline {
         self.nodes.iter().position(|node| node == name)
     }
 
-    /// Keeps no more than so many messages: those next to a failure, or to the end if nothing failed.
+    /// Limits the number of messages, keeping those closest to a failure, or to the end if nothing
+    /// failed.
     pub fn truncate_messages(&mut self, max: usize) {
         if self.messages.len() > max {
             let kept = self.nearest(self.messages.iter().map(|message| (message.at, 1)), max);
@@ -116,7 +117,8 @@ impl RunTimeline {
     }
 }
 
-/// The data of the page, in columns as that of marks. `text` gives the numbers that texts have there.
+/// Encodes messages for the HTML page, in the same columnar form as marks. `text` maps interned ids
+/// to the page's string table.
 pub(super) fn to_json(messages: &[NodeMessage], text: &mut dyn FnMut(usize) -> usize) -> Value {
     let mut sorted: Vec<&NodeMessage> = messages.iter().collect();
     sorted.sort_by_key(|message| message.at);
@@ -141,11 +143,11 @@ pub(super) fn to_json(messages: &[NodeMessage], text: &mut dyn FnMut(usize) -> u
     json!(columns)
 }
 
-/// A frame of Ethernet in a few words; none if it only keeps a connection or a neighbourhood going.
+/// Describes an Ethernet frame in a few words. Returns `None` for bare TCP ACKs, ARP and ICMPv6.
 #[must_use]
 pub fn describe_frame(frame: &[u8]) -> Option<String> {
     let Ok(packet) = SlicedPacket::from_ethernet(frame) else {
-        return Some(format!("{} bytes that are no packet", frame.len()));
+        return Some(format!("malformed frame, {} bytes", frame.len()));
     };
     let sized = |what: String, bytes: usize| Some(format!("{what}, {bytes} bytes"));
     match (&packet.transport, &packet.net) {
@@ -193,7 +195,7 @@ mod tests {
 
     use super::*;
 
-    /// A segment of TCP.
+    /// Builds an Ethernet frame with a TCP segment.
     fn segment(syn: bool, payload: &[u8]) -> Vec<u8> {
         let builder =
             PacketBuilder::ethernet2([2; 6], [4; 6]).ipv4([10, 0, 0, 1], [10, 0, 0, 2], 64);
@@ -204,17 +206,17 @@ mod tests {
         let mut bytes = Vec::new();
         builder
             .write(&mut bytes, payload)
-            .expect("memory can be written to");
+            .expect("writing to a Vec cannot fail");
         bytes
     }
 
-    /// When a frame is sent, its bytes, and the receiver and the arrival of each copy.
+    /// A frame's send time, its bytes, and the receiver and arrival time of each delivery.
     type TestFrame<'a> = (u64, Vec<u8>, &'a [(u32, u64)]);
 
-    /// A file with frames of the first node.
+    /// Builds a pcapng file of frames sent by the first node.
     fn traffic(frames: &[TestFrame<'_>]) -> Vec<u8> {
-        let mut writer = PcapNgWriter::new(Vec::new()).expect("memory can be written to");
-        for name in ["n1", "n2", "somebody else"] {
+        let mut writer = PcapNgWriter::new(Vec::new()).expect("writing to a Vec cannot fail");
+        for name in ["n1", "n2", "unknown node"] {
             let name = InterfaceDescriptionOption::IfName(name.into());
             let interface = InterfaceDescriptionBlock {
                 options: vec![
@@ -223,7 +225,7 @@ mod tests {
                 ],
                 ..InterfaceDescriptionBlock::new(pcap_file::DataLink::ETHERNET, 0)
             };
-            writer.write_pcapng_block(interface).expect("it is one");
+            writer.write_pcapng_block(interface).expect("a valid block");
         }
         for (at, bytes, copies) in frames {
             let copy = |(to, arrival): &(u32, u64)| {
@@ -238,7 +240,7 @@ mod tests {
                 data: Cow::Borrowed(bytes),
                 options: vec![EnhancedPacketOption::Common(CommonOption::Unknown(own))],
             };
-            writer.write_pcapng_block(packet).expect("it is one");
+            writer.write_pcapng_block(packet).expect("a valid block");
         }
         writer.into_inner()
     }
@@ -253,7 +255,7 @@ mod tests {
             (8, hello, &[]),
         ]);
         let mut timeline = RunTimeline::of_nodes(["n1", "n2"]);
-        timeline.add_traffic(&file[..]).expect("it can be read");
+        timeline.add_traffic(&file[..]).expect("a valid capture");
         let texts: BTreeMap<usize, &str> = timeline
             .texts
             .iter()
@@ -294,7 +296,7 @@ mod tests {
         timeline.end = 9;
         timeline
             .add_traffic(&traffic(&frames)[..])
-            .expect("it can be read");
+            .expect("a valid capture");
         timeline.truncate(3);
         let kept: Vec<u64> = timeline.messages.iter().map(|message| message.at).collect();
         assert_eq!((kept, timeline.messages_left_out), (vec![7, 8, 9], 7));

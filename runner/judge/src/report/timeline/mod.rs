@@ -1,5 +1,5 @@
-//! What happened in a run, as a page and as trace viewers draw it: states of nodes, spans of faults, curves
-//! of values, and a mark for each event.
+//! The timeline model of a run, for the HTML report and trace viewers: node states, fault spans,
+//! value curves, messages, and a mark for each event.
 
 mod curves;
 mod messages;
@@ -17,12 +17,12 @@ use crate::outcome::event::{AssertType, AssertionRecord, NodeLifecycle, RunEvent
 use crate::outcome::model::{RunReport, Verdict};
 use crate::outcome::text;
 
-/// The longest text of an event, in characters.
+/// Maximum length of an event's text, in characters.
 const MAX_CHARS: usize = 400;
-/// The most nodes that have a lane.
+/// Maximum number of nodes that get a lane.
 const MAX_NODES: usize = 256;
 
-/// What a mark is about, in the order of [`KINDS`].
+/// The category of a mark, in the order of [`KINDS`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum MarkKind {
     Console,
@@ -35,7 +35,7 @@ enum MarkKind {
     Phase,
 }
 
-/// The names of the kinds of marks.
+/// The display names of the mark categories.
 const KINDS: [&str; 8] = [
     "console",
     "event",
@@ -47,18 +47,18 @@ const KINDS: [&str; 8] = [
     "phase",
 ];
 
-/// An event.
+/// One event on the timeline.
 #[derive(Debug, Clone, Copy)]
 struct TimelineMark {
     at: u64,
-    /// The node's number; none for the whole world.
+    /// The node index; `None` for a cluster-wide event.
     node: Option<usize>,
     kind: MarkKind,
-    /// The text's number.
+    /// The id of the interned text.
     text: usize,
 }
 
-/// A node was in a state from a moment on.
+/// A node's transition to a new state.
 #[derive(Debug)]
 struct NodeStateChange {
     node: usize,
@@ -67,7 +67,7 @@ struct NodeStateChange {
     detail: String,
 }
 
-/// The events of a run.
+/// The events of a run, arranged for drawing.
 #[derive(Debug, Default)]
 pub struct RunTimeline {
     nodes: Vec<String>,
@@ -79,14 +79,14 @@ pub struct RunTimeline {
     marks: Vec<TimelineMark>,
     messages: Vec<NodeMessage>,
     texts: BTreeMap<String, usize>,
-    /// The moments at which properties failed.
+    /// The times at which properties failed.
     failures: Vec<u64>,
     left_out: usize,
     messages_left_out: usize,
 }
 
 impl RunTimeline {
-    /// The empty timeline of a report's nodes.
+    /// Creates an empty timeline with a report's nodes and failure times.
     pub fn new(report: &RunReport) -> Self {
         let failed = report
             .properties
@@ -100,7 +100,7 @@ impl RunTimeline {
         }
     }
 
-    /// The empty timeline of these nodes.
+    /// Creates an empty timeline with a lane for each name.
     pub fn of_nodes<'a>(names: impl IntoIterator<Item = &'a str>) -> Self {
         Self {
             nodes: names.into_iter().map(str::to_owned).collect(),
@@ -126,7 +126,7 @@ impl RunTimeline {
                 self.state(node, at, "ready", "");
                 (
                     MarkKind::Event,
-                    with_details("set-up complete", &antithesis_setup.details),
+                    with_details("setup complete", &antithesis_setup.details),
                 )
             }
             RunEventKind::Assertion { antithesis_assert } if !antithesis_assert.hit => return,
@@ -162,14 +162,14 @@ impl RunTimeline {
         });
     }
 
-    /// The number of a text.
+    /// Sanitizes and interns `text`, and returns its id.
     fn intern_text(&mut self, text: &str) -> usize {
         let next = self.texts.len();
         let text = text::line(text, MAX_CHARS);
         *self.texts.entry(text).or_insert(next)
     }
 
-    /// The number of a node; a name that the report does not list gets the next one.
+    /// The index of a node. An unknown name gets a new lane, up to [`MAX_NODES`].
     fn node_index(&mut self, name: &str) -> Option<usize> {
         let known = self.nodes.iter().position(|known| known == name);
         if known.is_none() && name != "ALL" && self.nodes.len() < MAX_NODES {
@@ -190,15 +190,15 @@ impl RunTimeline {
         });
     }
 
-    /// What a node was in before it was paused.
+    /// The state that a node was in before it was paused.
     fn before_pause(&self, node: Option<usize>) -> &'static str {
         let mut states = self.states.iter().rev();
         let own = states.find(|state| Some(state.node) == node && state.state != "paused");
         own.map_or("ready", |state| state.state)
     }
 
-    /// Keeps no more than so many marks and as many messages: those about faults and nodes first, then those
-    /// next to a failure, or to the end if nothing failed.
+    /// Limits the number of marks, and separately of messages. Fault, node and phase marks are kept
+    /// first, then those closest to a failure, or to the end if nothing failed.
     pub fn truncate(&mut self, max: usize) {
         self.truncate_messages(max);
         if self.marks.len() <= max {
@@ -206,7 +206,7 @@ impl RunTimeline {
         }
         let weight = |mark: &TimelineMark| match mark.kind {
             MarkKind::Fault | MarkKind::Node | MarkKind::Phase => 0,
-            // Of these there are many, and each says little.
+            // These are numerous, and each carries little information.
             MarkKind::Assertion | MarkKind::Value => 4,
             _ => 1,
         };
@@ -216,8 +216,8 @@ impl RunTimeline {
         self.marks = kept.into_iter().map(|index| self.marks[index]).collect();
     }
 
-    /// The places of so many moments, in order, that are the nearest ones to a failure, or to the end if
-    /// nothing failed. Distances are multiplied by weights.
+    /// Selects the (time, weight) entries with the smallest weighted distance to a failure, or to
+    /// the end if nothing failed. Returns their indices in ascending order.
     fn nearest(&self, weighed: impl Iterator<Item = (u64, u64)>, max: usize) -> Vec<usize> {
         let points = match self.failures.as_slice() {
             [] => vec![self.end],
@@ -235,12 +235,13 @@ impl RunTimeline {
         kept
     }
 
-    /// How many marks or messages there are, whichever are more.
+    /// The number of marks or of messages, whichever is larger.
     pub fn count(&self) -> usize {
         self.marks.len().max(self.messages.len())
     }
 
-    /// The data of the page. Marks are in columns, and their moments are differences, because that is small.
+    /// Encodes the timeline for the HTML page. Marks are stored in columns with delta-encoded times
+    /// to save space.
     pub fn to_json(&self) -> Value {
         let mut marks: Vec<&TimelineMark> = self.marks.iter().collect();
         marks.sort_by_key(|mark| mark.at);
@@ -248,7 +249,7 @@ impl RunTimeline {
         for (text, number) in &self.texts {
             texts[*number] = text;
         }
-        // Only texts that are used are written, in the order of their first use.
+        // Write only the texts that are still referenced, in order of first use.
         let (mut numbers, mut used) = (vec![None; texts.len()], Vec::new());
         let mut number_of = |number: usize| {
             *numbers[number].get_or_insert_with(|| {
@@ -283,17 +284,17 @@ impl RunTimeline {
     }
 }
 
-/// The word of a lane for a node's new state, and what is told with it. `before` is what it goes back to
-/// after a pause.
+/// The lane label and tooltip for a node's new state. `before` is the label to restore after a
+/// pause.
 const fn lane(state: NodeLifecycle, before: &'static str) -> (&'static str, &'static str) {
     match state {
         NodeLifecycle::Booting | NodeLifecycle::Restarted => ("booting", ""),
         NodeLifecycle::Ready => ("ready", ""),
         NodeLifecycle::Paused => ("paused", ""),
         NodeLifecycle::Resumed => (before, ""),
-        NodeLifecycle::Crashed => ("down", "it was killed or lost power"),
-        NodeLifecycle::Panicked => ("down", "it panicked"),
-        NodeLifecycle::Exited => ("down", "it powered off by itself"),
+        NodeLifecycle::Crashed => ("down", "killed or lost power"),
+        NodeLifecycle::Panicked => ("down", "panicked"),
+        NodeLifecycle::Exited => ("down", "powered itself off"),
     }
 }
 

@@ -1,8 +1,8 @@
-//! `trace.json`: a run for trace viewers such as <https://ui.perfetto.dev>.
+//! The writer of `trace.json`, for trace viewers such as <https://ui.perfetto.dev>.
 //!
-//! It is in Chrome's Trace Event Format, whose times are microseconds. Each node is a process; what it was,
-//! what it said and what it sent and received are its threads, faults are spans of it, and values that
-//! programs publish are its counters. Messages are flows from one thread to another.
+//! The file is in Chrome's Trace Event Format, with times in microseconds. Each node is a process,
+//! with threads for its state, its messages and each category of event. Faults are async spans,
+//! published values are counters, and messages are flows between nodes.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -13,13 +13,13 @@ use serde_json::json;
 use super::{KINDS, MarkKind, RunTimeline};
 use crate::outcome::text;
 
-/// The process of what is about no node in particular. Those of nodes follow.
+/// The pid for cluster-wide events. Nodes get the following pids.
 const WORLD: usize = 1;
-/// The most threads of a process: one for its state, one for its messages, and one for each kind of marks.
+/// Thread ids per process: one for state, one for messages, and one per mark category.
 const THREADS: usize = 2 + KINDS.len();
-/// The most messages that are written. Each takes about 600 bytes.
+/// Maximum number of messages written. Each takes about 600 bytes.
 const MAX_MESSAGES: usize = 10_000;
-/// Marks that are events of a thread. Faults and states are spans.
+/// The mark categories that become instant events. Faults and states become spans instead.
 const INSTANT_KINDS: [MarkKind; 5] = [
     MarkKind::Violation,
     MarkKind::Assertion,
@@ -28,7 +28,7 @@ const INSTANT_KINDS: [MarkKind; 5] = [
     MarkKind::Console,
 ];
 
-/// The threads of a process.
+/// A thread within a node's trace process.
 #[derive(Clone, Copy)]
 enum TraceThread {
     State,
@@ -37,10 +37,11 @@ enum TraceThread {
 }
 
 impl RunTimeline {
-    /// Writes the timeline for trace viewers. Of many messages, only those next to the end are written.
+    /// Writes the timeline as a trace file. If there are too many messages, those closest to a
+    /// failure or to the end are kept.
     ///
     /// # Errors
-    /// What the writer says.
+    /// Returns any I/O error from `out`.
     pub fn write_trace(&mut self, out: impl Write) -> io::Result<()> {
         self.truncate_messages(MAX_MESSAGES);
         let mut trace = TraceWriter::begin(out)?;
@@ -74,10 +75,10 @@ impl RunTimeline {
         trace.end()
     }
 
-    /// What processes and threads are called.
+    /// Writes the metadata events that name processes and threads.
     fn names<W: Write>(&self, trace: &mut TraceWriter<W>) -> io::Result<()> {
         let nodes = self.nodes.iter().map(String::as_str);
-        for (pid, name) in (WORLD..).zip(std::iter::once("the world").chain(nodes)) {
+        for (pid, name) in (WORLD..).zip(std::iter::once("cluster").chain(nodes)) {
             let mut call = |what: &str, thread, name: &str| {
                 trace.add("M", thread, 0, what, json!({ "args": { "name": name } }))
             };
@@ -104,7 +105,7 @@ impl RunTimeline {
         Ok(())
     }
 
-    /// What each node was, and the phases of the run.
+    /// Writes node states and run phases as spans.
     fn lanes<W: Write>(&self, trace: &mut TraceWriter<W>) -> io::Result<()> {
         let mut lanes = vec![Vec::new(); WORLD + 1 + self.nodes.len()];
         for (at, phase) in &self.phases {
@@ -124,7 +125,7 @@ impl RunTimeline {
         Ok(())
     }
 
-    /// Faults, which overlap, so that they are no part of a thread.
+    /// Writes faults as async spans, because they can overlap.
     fn spans<W: Write>(&self, trace: &mut TraceWriter<W>) -> io::Result<()> {
         for (id, span) in self.faults.spans.iter().enumerate() {
             let hit: Vec<usize> = match span.nodes.as_slice() {
@@ -151,7 +152,7 @@ impl RunTimeline {
         Ok(())
     }
 
-    /// Messages: what was sent and what was received are spans of no length to speak of, which a flow joins.
+    /// Writes each message as 1 ns send and receive spans, joined by a flow.
     fn flows<W: Write>(&self, trace: &mut TraceWriter<W>, texts: &[&str]) -> io::Result<()> {
         #[derive(Serialize)]
         struct Span<'a> {
@@ -194,7 +195,7 @@ impl RunTimeline {
     }
 }
 
-/// The process of a node, by its number.
+/// The pid of a node index, or of the cluster for `None`.
 const fn process(node: Option<usize>) -> usize {
     match node {
         Some(node) => WORLD + 1 + node,
@@ -202,7 +203,7 @@ const fn process(node: Option<usize>) -> usize {
     }
 }
 
-/// The process, and one of its threads. No two threads share a number.
+/// The (pid, tid) of a thread. Thread ids are unique across processes.
 fn thread(pid: usize, row: TraceThread) -> (usize, usize) {
     let row = match row {
         TraceThread::State => 0,
@@ -216,7 +217,8 @@ fn micros(ns: u64) -> f64 {
     ns as f64 / 1000.0
 }
 
-/// An event of the format. There are too many to make a JSON value of each.
+/// One trace event. It is serialized directly, because building a JSON value for each would be
+/// slow.
 #[derive(Serialize)]
 struct TraceEvent<'a, More> {
     ph: &'a str,
@@ -228,7 +230,7 @@ struct TraceEvent<'a, More> {
     more: More,
 }
 
-/// A file of events that is being written.
+/// A streaming writer of a trace file.
 struct TraceWriter<W> {
     out: W,
     first: bool,
@@ -240,7 +242,7 @@ impl<W: Write> TraceWriter<W> {
         Ok(Self { out, first: true })
     }
 
-    /// Adds an event of a phase of the format, which wants `more` fields.
+    /// Writes an event of type `phase` (the `ph` field), with the type-specific fields in `more`.
     fn add(
         &mut self,
         phase: &str,
@@ -297,12 +299,12 @@ mod tests {
         let mut bytes = Vec::new();
         timeline
             .write_trace(&mut bytes)
-            .expect("memory can be written to");
-        let mut trace: Value = serde_json::from_slice(&bytes).expect("it is JSON");
-        serde_json::from_value(trace["traceEvents"].take()).expect("it has events")
+            .expect("writing to a Vec cannot fail");
+        let mut trace: Value = serde_json::from_slice(&bytes).expect("valid JSON");
+        serde_json::from_value(trace["traceEvents"].take()).expect("traceEvents is an array")
     }
 
-    /// The events with a phase of the format, as the name of the process, the name, and the moment.
+    /// The events of type `ph`, as (process name, event name, timestamp).
     fn of(trace: &[Value], ph: &str) -> Vec<(String, String, f64)> {
         let mut processes = BTreeMap::new();
         for event in trace.iter().filter(|event| event["name"] == "process_name") {

@@ -1,17 +1,17 @@
-//! Queues in which values repeat: a search, as far as that goes.
+//! A bounded linearizability search for queue histories with repeated values.
 
 use std::collections::BTreeSet;
 
 use super::{QueueAction, QueueOp, QueueResult};
 
-/// How many configurations the search of a queue may visit.
+/// Maximum number of configurations that one search visits.
 const MAX_VISITED: usize = 400_000;
-/// How many values the queues of all configurations of a moment may have, at four bytes each.
+/// Maximum total length of the queues in the live configurations, at four bytes per value.
 const MAX_HELD: usize = 32 << 20;
-/// How many configurations may be visited to find the smallest part without an order.
+/// Maximum number of configurations visited while shrinking a counterexample.
 const MAX_VISITED_FOR_SHRINKING: usize = 1_000_000;
 
-/// Judges a queue.
+/// Checks a queue history by search, and shrinks the counterexample if it is not linearizable.
 pub fn check(ops: &[QueueOp]) -> QueueResult {
     let at = match search(ops, &mut 0) {
         QueueSearchEnd::Order => return QueueResult::Order,
@@ -20,19 +20,20 @@ pub fn check(ops: &[QueueOp]) -> QueueResult {
     };
     let (part, minimal) = shrink(ops, ops[at].end);
     QueueResult::Violation {
-        why: "no order of the operations so far explains its result".to_owned(),
+        why: "no order of the queue operations produces the observed results".to_owned(),
         ops: part.iter().map(|op| op.op).collect(),
         minimal,
     }
 }
 
-/// The smallest part of a queue's history that has no order up to a moment, and whether nothing more can
-/// be left out. A queue of which some values are not looked at is a queue of the others, so that all
-/// operations of a value can go, and so can each dequeue that found the queue empty. A dequeue of unknown
-/// outcome may have had no effect.
-fn shrink(ops: &[QueueOp], moment: u64) -> (Vec<QueueOp>, bool) {
-    // Values of which nothing had begun by then say nothing about what was found.
-    let begun = ops.iter().filter(|op| op.begin < moment);
+/// Shrinks a history that is not linearizable up to the given time. Returns the remaining
+/// operations and whether they are minimal.
+///
+/// Removing all operations on one value leaves a valid queue history, and so does removing an empty
+/// dequeue. A dequeue with an unknown outcome may have had no effect.
+fn shrink(ops: &[QueueOp], time: u64) -> (Vec<QueueOp>, bool) {
+    // Values with no operation started by then cannot have contributed to the violation.
+    let begun = ops.iter().filter(|op| op.begin < time);
     let mut units: Vec<(Option<u32>, usize)> = begun.filter_map(removal_unit).collect();
     units.sort_unstable();
     units.dedup();
@@ -60,7 +61,8 @@ fn shrink(ops: &[QueueOp], moment: u64) -> (Vec<QueueOp>, bool) {
     (part, minimal)
 }
 
-/// What an operation goes with if something is left out: all of its value, or itself.
+/// The group that an operation is removed with while shrinking: all operations on its value, or
+/// just itself for an empty dequeue.
 fn removal_unit(op: &QueueOp) -> Option<(Option<u32>, usize)> {
     match op.what {
         QueueAction::Enqueue { value, .. } | QueueAction::Dequeue { got: Some(value) } => {
@@ -71,19 +73,20 @@ fn removal_unit(op: &QueueOp) -> Option<(Option<u32>, usize)> {
     }
 }
 
-/// A configuration of the search: what is in the queue, and which open operations took effect.
+/// A search configuration: the queue's contents, and a bitmask of the pending operations that have
+/// taken effect.
 type QueueConfig = (Vec<u32>, u128);
 
-/// What the search found.
+/// The result of one search.
 enum QueueSearchEnd {
     Order,
-    /// There is no order of what happened up to the return of this operation.
+    /// The history is not linearizable up to the completion of this operation.
     NoOrder(usize),
     GaveUp(&'static str),
 }
 
-/// Searches for an order, one return after the other, as [`super::super::register`] does, without any
-/// cleverness.
+/// Searches for a linearization one completion at a time, like [`super::super::register`] but
+/// without its pruning.
 fn search(ops: &[QueueOp], visits: &mut usize) -> QueueSearchEnd {
     let mut edges: Vec<(u64, usize, bool)> = Vec::new();
     for (at, op) in ops.iter().enumerate() {
@@ -100,7 +103,9 @@ fn search(ops: &[QueueOp], visits: &mut usize) -> QueueSearchEnd {
             let free = slots.iter().position(Option::is_none);
             let slot = free.unwrap_or(slots.len());
             if slot == 128 {
-                return QueueSearchEnd::GaveUp("too many operations are open at once");
+                return QueueSearchEnd::GaveUp(
+                    "more than 128 queue operations are pending at once",
+                );
             }
             if slot == slots.len() {
                 slots.push(None);
@@ -113,7 +118,8 @@ fn search(ops: &[QueueOp], visits: &mut usize) -> QueueSearchEnd {
         };
         let Some(after) = extend(ops, &slots, slot, configs, visits) else {
             return QueueSearchEnd::GaveUp(
-                "the search of a queue in which values repeat was given up after 400,000 states",
+                "the linearizability search for a queue with repeated values reached its \
+                 limit of 400,000 states",
             );
         };
         if after.is_empty() {
@@ -125,8 +131,8 @@ fn search(ops: &[QueueOp], visits: &mut usize) -> QueueSearchEnd {
     QueueSearchEnd::Order
 }
 
-/// All configurations in which the operation of a slot has taken effect. Nothing if there are too
-/// many.
+/// All configurations reachable from `before` in which the operation in slot `target` has taken
+/// effect. Returns `None` if a limit is exceeded.
 fn extend(
     ops: &[QueueOp],
     slots: &[Option<usize>],
@@ -156,7 +162,7 @@ fn extend(
             };
             let next = (queue, done | (1 << slot));
             if visited.insert(next.clone()) {
-                // It is kept in three places at most.
+                // A configuration is stored in at most three collections.
                 held += 3 * next.0.len();
                 todo.push(next);
             }
@@ -165,7 +171,7 @@ fn extend(
     Some(after)
 }
 
-/// The queue after an operation; nothing if the operation cannot take effect.
+/// The queue after an action, or `None` if the action is impossible in this state.
 fn apply(what: &QueueAction, queue: &[u32]) -> Option<Vec<u32>> {
     match what {
         QueueAction::Enqueue { value, .. } => {

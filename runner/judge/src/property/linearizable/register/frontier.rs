@@ -1,40 +1,40 @@
-//! The configurations at a moment, of which only those are kept that no other one makes useless.
+//! The frontier of the register search: the currently possible configurations, pruned by dominance.
 
 use std::collections::BTreeMap;
 
 use super::instances::{EventIndex, ValueInstance};
 
-/// How many operations with a known outcome may be open at once.
+/// Maximum number of concurrently pending operations with a known outcome.
 pub const MAX_OPEN: usize = 256;
 
 const WORDS: usize = MAX_OPEN / 64;
 
-/// A set of slots.
+/// A bit set of slots. Each pending operation occupies one slot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SlotSet([u64; WORDS]);
 
 impl SlotSet {
-    /// Whether a slot is in it.
+    /// Whether `slot` is in the set.
     #[must_use]
     pub const fn contains(&self, slot: usize) -> bool {
         self.0[slot / 64] >> (slot % 64) & 1 == 1
     }
 
-    /// The set with a slot.
+    /// The set with `slot` added.
     #[must_use]
     pub const fn with(mut self, slot: usize) -> Self {
         self.0[slot / 64] |= 1 << (slot % 64);
         self
     }
 
-    /// The set without a slot.
+    /// The set with `slot` removed.
     #[must_use]
     pub const fn without(mut self, slot: usize) -> Self {
         self.0[slot / 64] &= !(1 << (slot % 64));
         self
     }
 
-    /// What is in this set and not in another one.
+    /// Set difference.
     #[must_use]
     pub fn minus(mut self, other: &Self) -> Self {
         for (word, other) in self.0.iter_mut().zip(other.0) {
@@ -43,7 +43,7 @@ impl SlotSet {
         self
     }
 
-    /// What is in this set or in another one.
+    /// Set union.
     #[must_use]
     pub fn plus(mut self, other: &Self) -> Self {
         for (word, other) in self.0.iter_mut().zip(other.0) {
@@ -52,19 +52,19 @@ impl SlotSet {
         self
     }
 
-    /// Whether nothing is in it.
+    /// Whether the set is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0 == [0; WORDS]
     }
 
-    /// How many slots are in it.
+    /// The number of slots in the set.
     #[must_use]
     pub fn count(&self) -> u32 {
         self.0.iter().map(|word| word.count_ones()).sum()
     }
 
-    /// The slots, from the first to the last.
+    /// Iterates over the slots in ascending order.
     pub fn iter(self) -> impl Iterator<Item = usize> {
         self.0.into_iter().enumerate().flat_map(|(at, mut word)| {
             std::iter::from_fn(move || {
@@ -76,34 +76,36 @@ impl SlotSet {
     }
 }
 
-/// How often each class of optional operations was used; those not used at all are left out.
+/// The number of optional operations used from each class, as sorted (class, count) pairs. Unused
+/// classes are omitted.
 pub type OptionalUses = Vec<(u32, u32)>;
 
-/// What may be the case at a moment.
+/// One possible state of the register and its pending operations.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RegisterConfig {
-    /// The value.
+    /// The register's value.
     pub value: ValueInstance,
-    /// When the last operation took effect that needed no value and wrote one; 0 if none did.
-    /// What was open then and is undone can still be put before it.
+    /// The time at which the last unconditional write took effect, or 0. An operation that was
+    /// pending then and has not taken effect can still be linearized before that write.
     pub since: EventIndex,
-    /// Which of the open operations have taken effect.
+    /// The pending operations that have taken effect.
     pub done: SlotSet,
-    /// The optional operations that have.
+    /// The optional operations that have taken effect.
     pub used: OptionalUses,
 }
 
-/// Says which of two configurations with the same value is enough, as far as that depends on the
-/// open operations.
+/// The part of the dominance test between two configurations that depends on the pending
+/// operations.
 pub trait DominanceOrder {
-    /// Whether operations that have not taken effect can do so before a moment, for nothing.
+    /// Whether the operations in `slots` can all be linearized before `since` without any
+    /// observable effect.
     fn are_free(&self, slots: SlotSet, since: EventIndex) -> bool;
-    /// Whether operations that have taken effect would be of no use if they had not, given all
-    /// that have.
+    /// Whether nothing could be gained by delaying the operations in `slots`, given that those in
+    /// `done` have taken effect.
     fn are_useless(&self, slots: SlotSet, done: &SlotSet) -> bool;
 }
 
-/// Configurations by value.
+/// A set of configurations, grouped by value, in which none dominates another.
 #[derive(Debug, Clone, Default)]
 pub struct ConfigFrontier {
     by_value: BTreeMap<ValueInstance, Vec<RegisterConfig>>,
@@ -111,7 +113,8 @@ pub struct ConfigFrontier {
 }
 
 impl ConfigFrontier {
-    /// Adds a configuration unless one is there that is at least as good. True if it was added.
+    /// Adds a configuration unless an existing one dominates it. Returns whether it was added, and
+    /// adds the cost to `work`.
     pub fn insert(
         &mut self,
         new: RegisterConfig,
@@ -130,30 +133,30 @@ impl ConfigFrontier {
         true
     }
 
-    /// How many configurations there are.
+    /// The number of configurations.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.count
     }
 
-    /// Whether there is none.
+    /// Whether no configuration is left.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// The values, in order.
+    /// The distinct values, in ascending order.
     pub fn values(&self) -> impl Iterator<Item = ValueInstance> {
         self.by_value.keys().copied()
     }
 
-    /// All configurations, in an order that depends on nothing but the history.
+    /// All configurations, in a deterministic order.
     pub fn into_configs(self) -> impl Iterator<Item = RegisterConfig> {
         self.by_value.into_values().flatten()
     }
 
-    /// Keeps the most promising configurations: of each value as many, those first that used and
-    /// did the least.
+    /// Keeps about `keep` configurations, the same number for each value. Prefers those that have
+    /// applied the fewest optional and pending operations.
     pub fn truncate(&mut self, keep: usize) {
         let each = (keep / self.by_value.len().max(1)).max(1);
         self.count = 0;
@@ -168,7 +171,7 @@ impl ConfigFrontier {
     }
 }
 
-/// Whether whatever can follow the second configuration can follow the first one.
+/// Whether every continuation of `second` is also possible from `first`.
 fn dominates(first: &RegisterConfig, second: &RegisterConfig, order: &impl DominanceOrder) -> bool {
     first.since >= second.since
         && is_at_most(&first.used, &second.used)
@@ -176,7 +179,7 @@ fn dominates(first: &RegisterConfig, second: &RegisterConfig, order: &impl Domin
         && order.are_useless(first.done.minus(&second.done), &first.done)
 }
 
-/// Whether the first used no more of each class than the second.
+/// Whether `first` uses no more operations of any class than `second`.
 fn is_at_most(first: &OptionalUses, second: &OptionalUses) -> bool {
     first.iter().all(|(class, count)| {
         let at = second.binary_search_by_key(class, |(class, _)| *class);

@@ -1,76 +1,77 @@
-//! Names for the values of a history, so that equal values that can't be the same one differ.
+//! Splits each value of a history into *instances*, so that equal values from unrelated writes are
+//! distinct.
 //!
-//! Many writes of a long history write the same value, and hardly any of them can be what a certain
-//! read saw: the others had certainly been overwritten before. So a value is divided into *instances*,
-//! each of which is written and asked for in a stretch of time of its own. Whatever order there is,
-//! an operation that needs an instance directly follows one that writes this instance. A history of
-//! few values over a long time thereby becomes one of values that are nearly all written once, which
-//! is far easier to judge.
+//! A long history writes the same value many times, but a given read can have seen only a few of
+//! those writes; the rest were certainly overwritten. Each instance of a value has its own time
+//! interval in which it is written and read. In any linearization, an operation that requires an
+//! instance observes a write of that same instance. A long history of few values thus becomes one
+//! in which almost every value is written once, which is much easier to check.
 //!
-//! A value may be there from the beginning of the operation that writes it, until an operation that
-//! writes another value and begins after the first had ended has ended, too. The same goes for an
-//! operation that needs the value. Stretches that overlap are one.
+//! A value's interval starts at the invocation of an operation that writes or requires it. It ends
+//! at the first completion of a write of a different value that was invoked after that operation
+//! completed. Overlapping intervals are merged.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ABSENT, HistoryEvent, RegisterGuard, RegisterOp};
 
-/// A value in a stretch of time. [`IRRELEVANT`] is one that nobody asks for any more.
+/// The id of one value within one time interval.
 pub type ValueInstance = u32;
 
-/// The instance of all values that nobody asks for any more.
+/// The instance that stands for all values which no operation requires any more.
 pub const IRRELEVANT: ValueInstance = 0;
 
-/// The value that [`IRRELEVANT`] stands for: none that any operation names.
+/// The value of [`IRRELEVANT`], which no operation mentions.
 const NO_VALUE: u32 = u32::MAX;
 
-/// A moment: the place of an edge, counted from 1; 0 is before all of them.
+/// Logical time: the 1-based position of an invocation or completion. 0 is before all events.
 pub type EventIndex = u32;
 
-/// A moment that does not come.
+/// A time after all events.
 pub const NEVER: EventIndex = u32::MAX;
 
-/// What is known of an instance.
+/// Precomputed facts about one instance.
 #[derive(Debug, Clone, Copy)]
 pub struct InstanceInfo {
-    /// The value.
+    /// The interned value.
     pub value: u32,
-    /// The last moment at which an operation that needs it begins; 0 if there is none.
+    /// The latest invocation of an operation that requires this instance, or 0.
     pub last_asked: EventIndex,
-    /// The last moment at which an operation begins that needs another value, where this is one.
+    /// The latest invocation of an operation whose `IsNot` guard excludes this instance. [`NEVER`]
+    /// if the guard of an optional operation names it.
     pub last_shunned: EventIndex,
-    /// How many operations that certainly take effect write it.
+    /// The number of operations with a known outcome that write this instance.
     pub writers: u32,
 }
 
-/// The names of a history.
+/// The value instances of a history, and the instances that each operation requires and writes.
 #[derive(Debug)]
 pub struct InstanceTable {
-    /// By operation: when it begins and ends.
+    /// The invocation time of each operation.
     pub begin: Vec<EventIndex>,
-    /// By operation: when it ends.
+    /// The completion time of each operation.
     pub end: Vec<EventIndex>,
-    /// By operation: the instance that it needs, if it needs a certain one.
+    /// The instance that each operation requires, if its guard is `Is`.
     pub asks: Vec<Option<ValueInstance>>,
-    /// By operation: the instance that it writes, if it certainly does.
+    /// The instance that each operation writes, if its outcome is known.
     pub puts: Vec<Option<ValueInstance>>,
-    /// By instance.
+    /// Facts about each instance.
     pub known: Vec<InstanceInfo>,
-    /// By value: the stretches of its instances, in order, as (first moment, last moment, instance).
+    /// Per value, the sorted intervals of its instances as (start, end, instance).
     intervals: BTreeMap<u32, Vec<(EventIndex, EventIndex, ValueInstance)>>,
-    /// By value: the instance of it where no stretch is.
+    /// Per value, the instance used outside all of its intervals.
     others: BTreeMap<u32, ValueInstance>,
-    /// The values that an operation of unknown outcome may write.
+    /// The values that an optional operation may write.
     optional_writes: BTreeSet<u32>,
-    /// By value: the last moment at which an operation begins that names it.
+    /// Per value, the latest invocation of an operation whose guard mentions it.
     last_named: BTreeMap<u32, EventIndex>,
     overwrites: OverwriteTimes,
-    /// The instance of the value before all operations.
+    /// The instance of the initial value.
     pub initial: ValueInstance,
 }
 
 impl InstanceTable {
-    /// Finds the instances of a history.
+    /// Computes the instances of a history.
     #[must_use]
     pub fn new(ops: &[RegisterOp], edges: &[HistoryEvent]) -> Self {
         let (begin, end) = event_indices(ops, edges);
@@ -98,8 +99,8 @@ impl InstanceTable {
     }
 
     fn split_values(&mut self, ops: &[RegisterOp]) {
-        // By value: stretches with the operation that asks for it or writes it, the initial one
-        // being written by none.
+        // Per value, an interval for each operation that requires or writes it. The initial value's
+        // interval has no operation.
         let mut pieces: BTreeMap<u32, Vec<(EventIndex, EventIndex, Option<usize>)>> =
             BTreeMap::new();
         let initial = (0, self.overwrites.of(ABSENT, 0), None);
@@ -191,7 +192,7 @@ impl InstanceTable {
                 RegisterGuard::Any => continue,
                 RegisterGuard::Is(value) | RegisterGuard::IsNot(value) => value,
             };
-            // What an operation of unknown outcome needs is asked for until the end.
+            // The guard of an optional operation stays relevant until the end of the history.
             let begin = if op.optional { NEVER } else { self.begin[at] };
             let last = self.last_named.entry(value).or_insert(0);
             *last = (*last).max(begin);
@@ -200,7 +201,7 @@ impl InstanceTable {
             }
             let until = if op.optional { NEVER } else { self.end[at] };
             let from = self.begin[at];
-            // What an operation of unknown outcome writes may stay beyond its stretch.
+            // A value written by an optional operation can be present outside its intervals.
             let anywhen = self.optional_writes.contains(&value);
             let alive = self.intervals.get(&value).into_iter().flatten();
             let alive =
@@ -214,13 +215,13 @@ impl InstanceTable {
         }
     }
 
-    /// The instances that a value can be if an operation of unknown outcome writes it at a moment.
-    /// It may stay until one is asked for that nothing else can be at that moment.
+    /// The instances that `value` can be if an optional operation writes it at the given time:
+    /// those whose interval overlaps the period until it is certainly overwritten.
     #[must_use]
-    pub fn possible(&self, value: u32, moment: EventIndex) -> Vec<ValueInstance> {
-        let overwritten = self.overwrites.of(value, moment);
+    pub fn possible(&self, value: u32, time: EventIndex) -> Vec<ValueInstance> {
+        let overwritten = self.overwrites.of(value, time);
         let intervals = self.intervals.get(&value).map_or(&[][..], Vec::as_slice);
-        let from = intervals.partition_point(|(_, until, _)| *until < moment);
+        let from = intervals.partition_point(|(_, until, _)| *until < time);
         let alive = intervals[from..].iter();
         let alive = alive.take_while(|(from, _, _)| *from <= overwritten);
         let mut out: Vec<ValueInstance> = alive.map(|(_, _, instance)| *instance).collect();
@@ -230,22 +231,20 @@ impl InstanceTable {
         out
     }
 
-    /// When what an operation writes is certainly gone.
+    /// The time by which the value that `op` writes has certainly been overwritten.
     #[must_use]
     pub fn overwritten_at(&self, op: usize) -> EventIndex {
         let value = self.puts[op].map_or(NO_VALUE, |put| self.known(put).value);
         self.overwrites.of(value, self.end[op])
     }
 
-    /// Whether no operation that begins after a moment names a value.
+    /// Whether no operation invoked after the given time has a guard that mentions `value`.
     #[must_use]
-    pub fn is_forgotten(&self, value: u32, moment: EventIndex) -> bool {
-        self.last_named
-            .get(&value)
-            .is_none_or(|last| *last <= moment)
+    pub fn is_forgotten(&self, value: u32, time: EventIndex) -> bool {
+        self.last_named.get(&value).is_none_or(|last| *last <= time)
     }
 
-    /// What is known of an instance.
+    /// The facts about `instance`.
     #[must_use]
     pub fn known(&self, instance: ValueInstance) -> &InstanceInfo {
         &self.known[instance as usize]
@@ -256,20 +255,20 @@ fn event_indices(ops: &[RegisterOp], edges: &[HistoryEvent]) -> (Vec<EventIndex>
     let mut begin = vec![0; ops.len()];
     let mut end = vec![NEVER; ops.len()];
     for (at, edge) in edges.iter().enumerate() {
-        let moment = at as EventIndex + 1;
+        let time = at as EventIndex + 1;
         match *edge {
-            HistoryEvent::Invoke(op) => begin[op] = moment,
-            HistoryEvent::Return(op) => end[op] = moment,
+            HistoryEvent::Invoke(op) => begin[op] = time,
+            HistoryEvent::Return(op) => end[op] = time,
         }
     }
     (begin, end)
 }
 
-/// When a value that was there at a moment is certainly gone.
+/// An index of the time by which a value is certainly overwritten.
 #[derive(Debug)]
 struct OverwriteTimes {
-    /// By moment: of the operations that begin after it and certainly write, the first end with the
-    /// value, and the first end of those that write another one.
+    /// Per time, among the definite writes invoked after it: the earliest completion, its value,
+    /// and the earliest completion that writes a different value.
     after: Vec<(EventIndex, u32, EventIndex)>,
 }
 
@@ -282,9 +281,9 @@ impl OverwriteTimes {
             }
         }
         let mut after = vec![(NEVER, NO_VALUE, NEVER); edges + 2];
-        for moment in (0..=edges).rev() {
-            let (mut first, mut value, mut second) = after[moment + 1];
-            if let Some(op) = by_begin[moment + 1] {
+        for time in (0..=edges).rev() {
+            let (mut first, mut value, mut second) = after[time + 1];
+            if let Some(op) = by_begin[time + 1] {
                 let put = ops[op].action.put.unwrap_or(NO_VALUE);
                 if put == value {
                     first = first.min(end[op]);
@@ -294,7 +293,7 @@ impl OverwriteTimes {
                     second = second.min(end[op]);
                 }
             }
-            after[moment] = (first, value, second);
+            after[time] = (first, value, second);
         }
         Self { after }
     }

@@ -1,34 +1,37 @@
-//! The search for an order of the operations on one object that has a value.
+//! The linearizability search for one register-like object.
 //!
-//! Like Lowe's just-in-time linearization ("Testing for linearizability", 2017) it takes operations in
-//! the order of time and knows at each moment what may be the case: what the value is, and which of the
-//! open operations have taken effect for it to be so. When an operation returns, each *configuration*
-//! in which it has not yet taken effect is extended by open operations, the last of which is this one.
-//! If no configuration is left, no order explains what happened so far.
+//! The search follows Lowe's just-in-time linearization ("Testing for linearizability", 2017). It
+//! processes events in time order and maintains a set of *configurations*: a possible value, and
+//! the pending operations that have taken effect to produce it. When an operation completes, each
+//! configuration in which it has not taken effect is extended with sequences of pending operations
+//! that end with it. If no configuration remains, the history is not linearizable.
 //!
-//! With many clients, there are too many sets of open operations. These things keep the configurations
-//! few, and none changes the answer; `tests` compares it with an oracle that does without.
+//! With many clients, the number of subsets of pending operations explodes. The following rules
+//! prune configurations without changing the result, which the tests check against an unpruned
+//! oracle.
 //!
-//! - **What leaves the value as it is** takes effect as soon as it can: that forbids nothing to others.
-//! - **What nobody needs before something is overwritten waits.** A group of operations that begins
-//!   with a plain write and ends before another plain write can be put there when one of the group
-//!   returns, if all of it was open at that moment; nobody is disturbed, since the other write follows
-//!   whatever was before. So a configuration has the moment of its last plain write
-//!   ([`frontier::RegisterConfig::since`]), a group is put there only when an operation of it has to be, and an
-//!   open write that could be put there is no obligation any more.
-//! - **Values have names** ([`instances`]): equal values that cannot be the same one differ.
-//! - **A value that is lost but needed** ends a configuration: an operation asks for it, and nobody is
-//!   left to write it.
-//! - **Values that nobody asks for any more are alike.** What writes them, too.
-//! - **Of two open operations that do the same**, the one that ends first takes effect first.
-//! - **An operation whose outcome is not known** never has to take effect. Equal ones are
-//!   interchangeable, so that only their number counts, and one takes effect only where something that
-//!   follows could not without it.
-//! - **A configuration that another one is enough for goes** ([`frontier::Order`]): one that spent less,
-//!   or had the same done later.
+//! - **Reads are eager.** An operation that does not change the value takes effect as soon as it
+//!   can, since that constrains no other operation.
+//! - **Overwritten writes are lazy.** A group of operations that starts with an unconditional write
+//!   can be inserted retroactively before another unconditional write, if all of them were pending
+//!   then; the second write hides their effect. Each configuration records the time of its last
+//!   unconditional write ([`frontier::RegisterConfig::since`]). A group is inserted there only when
+//!   one of its operations completes, and a pending write that could be inserted there is no longer
+//!   an obligation.
+//! - **Values are split into instances** ([`instances`]), so that equal values from unrelated
+//!   writes are distinct.
+//! - **Losing a needed value is fatal.** A configuration is dropped if an operation still requires
+//!   a value that nothing is left to write.
+//! - **Irrelevant values are merged.** Values that no operation requires any more are equivalent,
+//!   and so are their writes.
+//! - **Identical pending operations** take effect in the order of their completions.
+//! - **Operations with an unknown outcome are optional.** Identical ones are interchangeable, so
+//!   only their count matters, and one is applied only if a later operation needs it.
+//! - **Dominated configurations are dropped** ([`frontier::DominanceOrder`]): those that used more
+//!   operations, or whose last write is earlier.
 //!
-//! If there are more than [`LinearizationLimits::configs`] at a moment, the most promising are kept. An order that is
-//! found among those is one; that none is found then says nothing.
+//! If there are more than [`LinearizationLimits::configs`] configurations, only the most promising
+//! are kept. A linearization found after that is valid, but finding none is inconclusive.
 
 pub mod frontier;
 pub mod instances;
@@ -46,87 +49,92 @@ use instances::{EventIndex, IRRELEVANT, InstanceTable, NEVER};
 pub use frontier::MAX_OPEN;
 pub use passes::search;
 
-/// The value of an object that was never written.
+/// The interned value of a register that was never written.
 pub const ABSENT: u32 = 0;
 
-/// When an operation can take effect.
+/// The precondition of an operation on the register's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RegisterGuard {
-    /// Always.
+    /// No precondition.
     Any,
-    /// If the value is this one.
+    /// The register must hold this value.
     Is(u32),
-    /// If the value is another one.
+    /// The register must not hold this value.
     IsNot(u32),
 }
 
-/// What an operation needs and does.
+/// The precondition and effect of a register operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RegisterAction {
-    /// When it can take effect.
+    /// The precondition.
     pub guard: RegisterGuard,
-    /// The value after it, if it changes the value.
+    /// The value written, if the operation changes the register.
     pub put: Option<u32>,
 }
 
-/// An operation on the object.
+/// An operation in the register search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RegisterOp {
-    /// What it needs and does. One that is optional needs nothing or a certain value, and changes it.
+    /// The precondition and effect. An optional operation always writes, and its guard is `Any` or
+    /// `Is`.
     pub action: RegisterAction,
-    /// Whether it may never take effect.
+    /// Whether the outcome is unknown, so that the operation may never take effect.
     pub optional: bool,
 }
 
-/// Something in the order of time.
+/// An invocation or a completion, identified by the operation's index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HistoryEvent {
-    /// An operation begins.
+    /// The operation is invoked.
     Invoke(usize),
-    /// An operation returns. One that is optional never does.
+    /// The operation completes. Optional operations have no completion.
     Return(usize),
 }
 
-/// How far a search may go. They are counts, so that each host comes to the same end.
+/// Limits of one search. They are counts rather than durations, so every host reaches the same
+/// result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LinearizationLimits {
-    /// Steps of the whole search.
+    /// Maximum total number of steps.
     pub steps: u64,
-    /// Configurations at a moment; each takes about 150 bytes.
+    /// Maximum number of live configurations, each of about 150 bytes.
     pub configs: usize,
-    /// Whether operations of unknown outcome that need a value are used only where the operation that
-    /// returns cannot do without. If none is found then, that says nothing.
+    /// Use conditional optional operations only where the completing operation requires them. This
+    /// heuristic can miss a linearization, so it cannot prove a violation.
     pub thrifty: bool,
-    /// Whether it looks ahead, and ends where a value is lost that something asks for only later.
+    /// Look ahead, and drop a configuration as soon as it loses a value that a later operation
+    /// requires.
     pub ahead: bool,
 }
 
-/// What the search found.
+/// The result of a register search.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RegisterResult {
-    /// There is an order.
+    /// The history is linearizable.
     Order,
-    /// There is none.
+    /// The history is not linearizable.
     Violation {
-        /// The operation whose return nothing explains.
+        /// The operation at whose completion no configuration remained.
         op: usize,
-        /// What the value may have been before; nothing stands for values that nobody asks for.
+        /// The values that were possible before that completion. `None` stands for values that no
+        /// operation requires.
         values: BTreeSet<Option<u32>>,
     },
-    /// It takes too long to find out.
+    /// The search reached a limit.
     GaveUp {
-        /// The operation up to whose return there is an order.
+        /// The operation at which the search stopped. The history is linearizable before its
+        /// completion.
         op: usize,
-        /// Why.
+        /// The limit that was reached.
         why: String,
     },
 }
 
-/// Operations of unknown outcome that do the same.
+/// A class of identical, and therefore interchangeable, operations with unknown outcomes.
 #[derive(Debug, Clone)]
 struct OptionalClass {
     action: RegisterAction,
-    /// When they begin, in order.
+    /// Their invocation times, in ascending order.
     begins: Vec<EventIndex>,
 }
 
@@ -136,25 +144,26 @@ struct RegisterSearch<'a> {
     limits: LinearizationLimits,
     now: EventIndex,
     frontier: ConfigFrontier,
-    /// Which operation has which slot.
+    /// The pending operation in each slot.
     slots: Vec<Option<usize>>,
-    /// The open operations that leave the value as it is.
+    /// Pending operations that do not change the value.
     reads: SlotSet,
-    /// Those that need nothing and write.
+    /// Pending unconditional writes.
     writes: SlotSet,
-    /// Those that need something and write.
+    /// Pending conditional writes.
     swaps: SlotSet,
-    /// By instance: how many operations that write it have not returned.
+    /// Per instance, the number of its writers that have not completed.
     pending_writers: Vec<u32>,
     classes: Vec<OptionalClass>,
-    /// When operations begin that need another value, in order.
+    /// The invocation times of operations with an `IsNot` guard, in ascending order.
     inequality_starts: Vec<EventIndex>,
     steps: u64,
-    /// Why a violation is no proof.
+    /// Set once the search has skipped possibilities, so that an empty frontier proves nothing.
+    /// Holds the reason.
     incomplete: Option<String>,
 }
 
-/// What a search knows at a moment.
+/// The search state at one event, saved for backtracking.
 #[derive(Debug, Clone)]
 struct BacktrackPoint {
     frontier: ConfigFrontier,
@@ -195,9 +204,9 @@ impl<'a> RegisterSearch<'a> {
             inequality_starts,
             instances: names,
             steps: 0,
-            incomplete: limits
-                .thrifty
-                .then(|| "the search was not meant to be complete".to_owned()),
+            incomplete: limits.thrifty.then(|| {
+                "the linearizability search was heuristic and may have missed an order".to_owned()
+            }),
         };
         let start = RegisterConfig {
             value: search.instances.initial,
@@ -231,7 +240,7 @@ impl<'a> RegisterSearch<'a> {
     fn step(&mut self, at: usize, edges: &[HistoryEvent]) -> Result<(), RegisterResult> {
         self.now = at as EventIndex + 1;
         match edges[at] {
-            // Those are not open: they count as what their class has.
+            // Optional operations get no slot; their class counts them.
             HistoryEvent::Invoke(op) if self.ops[op].optional => Ok(()),
             HistoryEvent::Invoke(op) => self.begin(op),
             HistoryEvent::Return(op) => self.end(op),
@@ -242,7 +251,7 @@ impl<'a> RegisterSearch<'a> {
         let free = self.slots.iter().position(Option::is_none);
         let slot = free.unwrap_or(self.slots.len());
         if slot == MAX_OPEN {
-            let why = format!("more than {MAX_OPEN} operations are open at once");
+            let why = format!("more than {MAX_OPEN} operations on one object are pending at once");
             return Err(RegisterResult::GaveUp { op, why });
         }
         if slot == self.slots.len() {
@@ -287,7 +296,8 @@ impl<'a> RegisterSearch<'a> {
             }
             if self.steps > self.limits.steps {
                 let why = format!(
-                    "the search was given up after {} steps, with {} possible states at once",
+                    "the linearizability search reached its limit of {} steps, with {} \
+                     candidate states",
                     self.limits.steps,
                     after.len()
                 );
@@ -303,8 +313,8 @@ impl<'a> RegisterSearch<'a> {
         if after.len() > self.limits.configs {
             after.truncate(self.limits.configs);
             let why = format!(
-                "there were more than {} possible states at once, and no order was found among the \
-                 likeliest",
+                "the linearizability search exceeded {} candidate states, and found no valid \
+                 order among those that it kept",
                 self.limits.configs
             );
             self.incomplete.get_or_insert(why);
@@ -345,12 +355,12 @@ impl<'a> RegisterSearch<'a> {
         self.pending_writers = saved.left;
     }
 
-    /// The value of an instance, unless it stands for many.
+    /// The value of an instance, or `None` for the merged irrelevant values.
     fn value(&self, instance: instances::ValueInstance) -> Option<u32> {
         (instance != IRRELEVANT).then(|| self.instances.known(instance).value)
     }
 
-    /// Whether an operation with a known outcome can take effect.
+    /// Whether `instance` satisfies the guard of `op`, which has a known outcome.
     fn holds(&self, op: usize, instance: instances::ValueInstance) -> bool {
         match self.ops[op].action.guard {
             RegisterGuard::Any => true,
@@ -359,19 +369,19 @@ impl<'a> RegisterSearch<'a> {
         }
     }
 
-    /// The operation in a slot that is in use, with its beginning.
+    /// The operation in an occupied slot, and its invocation time.
     fn in_slot(&self, slot: usize) -> (usize, EventIndex) {
         let op = self.slots[slot].unwrap_or_default();
         (op, self.instances.begin[op])
     }
 
-    /// Whether an open operation that has not taken effect asks for an instance.
+    /// Whether a pending operation outside `done` requires `instance`.
     fn is_required(&self, instance: instances::ValueInstance, done: &SlotSet) -> bool {
         let asks = |slot: usize| self.instances.asks[self.in_slot(slot).0] == Some(instance);
         self.reads.minus(done).iter().any(asks) || self.swaps.minus(done).iter().any(asks)
     }
 
-    /// Whether an open operation that has not taken effect asks for another value than this one.
+    /// Whether a pending operation outside `done` has the guard `IsNot(value)`.
     fn is_excluded(&self, value: u32, done: &SlotSet) -> bool {
         let excludes = |slot: usize| {
             let guard = self.ops[self.in_slot(slot).0].action.guard;
@@ -380,7 +390,7 @@ impl<'a> RegisterSearch<'a> {
         self.reads.minus(done).iter().any(excludes) || self.swaps.minus(done).iter().any(excludes)
     }
 
-    /// Whether it makes no difference that a value is this one.
+    /// Whether no pending or future operation can distinguish `instance` from other values.
     fn is_irrelevant(&self, instance: instances::ValueInstance, done: &SlotSet) -> bool {
         let known = self.instances.known(instance);
         known.last_asked <= self.now
@@ -389,7 +399,7 @@ impl<'a> RegisterSearch<'a> {
             && !self.is_excluded(known.value, done)
     }
 
-    /// Whether an operation still asks for an instance, and nobody is left to write it.
+    /// Whether an operation still requires `instance`, but no remaining operation can write it.
     fn is_lost(
         &self,
         instance: instances::ValueInstance,
@@ -433,7 +443,7 @@ impl frontier::DominanceOrder for RegisterSearch<'_> {
                 return true;
             };
             let known = self.instances.known(instance);
-            // It could be of use to one that needs another value, too.
+            // The write could also satisfy an `IsNot` guard.
             let after = self
                 .inequality_starts
                 .partition_point(|begin| *begin <= self.now);

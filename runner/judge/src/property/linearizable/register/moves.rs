@@ -1,4 +1,5 @@
-//! What open operations can do to a configuration so that one of them takes effect.
+//! Transitions of the register search: the sequences of pending operations that let a completing
+//! operation take effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,35 +7,35 @@ use super::frontier::{ConfigFrontier, OptionalUses, RegisterConfig, SlotSet};
 use super::instances::{EventIndex, IRRELEVANT, NEVER, ValueInstance};
 use super::{RegisterAction, RegisterGuard, RegisterSearch};
 
-/// How long a chain of operations of unknown outcome may be that makes one possible.
+/// Maximum length of a chain of conditional optional operations that leads to a required value.
 const MAX_CHAIN: usize = 6;
 
-/// How many writes a thrifty search tries where any will do.
+/// The number of writes that a `thrifty` search tries when any write would do.
 const FEW_WRITES: usize = 2;
 
-/// A configuration on the way.
+/// An intermediate configuration during an expansion.
 #[derive(Debug, Clone)]
 struct PartialConfig {
-    /// Nothing before the first operation that is put before an earlier one.
+    /// The current value; `None` at the start of a retroactive sequence.
     value: Option<ValueInstance>,
     done: SlotSet,
     used: OptionalUses,
-    /// Whether it contains a plain write.
+    /// Whether the sequence so far contains an unconditional write.
     has_write: bool,
 }
 
-/// Where operations are put.
+/// The point in the linearization at which a sequence of operations is inserted.
 #[derive(Debug, Clone, Copy)]
 struct InsertionPoint {
-    /// The moment at which they take effect: what began later cannot.
+    /// The time of insertion. Operations invoked later cannot take part.
     at: EventIndex,
-    /// The moment of the last plain write of the configuration.
+    /// The time of the configuration's last unconditional write.
     since: EventIndex,
-    /// Whether it is before that write, so that the value afterwards is of no importance.
+    /// Whether the sequence goes before that write, which then hides its final value.
     retroactive: bool,
 }
 
-/// From which values the operation that returns can be reached without a plain write.
+/// The values from which the completing operation can be reached without an unconditional write.
 #[derive(Debug, Clone, Default)]
 struct RelevantValues {
     instances: BTreeSet<ValueInstance>,
@@ -42,11 +43,11 @@ struct RelevantValues {
     all: bool,
 }
 
-/// States that were visited, with what they used.
+/// Visited intermediate configurations, each with the sets of optional operations used to reach it.
 type VisitedConfigs = BTreeMap<(Option<ValueInstance>, SlotSet, bool), Vec<OptionalUses>>;
 
 impl RegisterSearch<'_> {
-    /// Adds a configuration under the name that its value has by now.
+    /// Adds a configuration to `after`, merging its value with the irrelevant ones if possible.
     pub(super) fn add_config(&mut self, mut config: RegisterConfig, after: &mut ConfigFrontier) {
         if self.is_irrelevant(config.value, &config.done) {
             config.value = IRRELEVANT;
@@ -56,7 +57,8 @@ impl RegisterSearch<'_> {
         self.steps += steps;
     }
 
-    /// Adds all configurations in which the operation of a slot has taken effect, last of all.
+    /// Adds to `after` every extension of `config` in which the operation in slot `target` has
+    /// taken effect.
     pub(super) fn expand(
         &mut self,
         config: &RegisterConfig,
@@ -116,8 +118,8 @@ impl RegisterSearch<'_> {
         });
     }
 
-    /// Explores what can happen at a place until the operation of a slot has taken effect; aside,
-    /// also what can happen after it.
+    /// Enumerates operation sequences at one insertion point until `target` has taken effect.
+    /// Retroactive sequences may also continue past it.
     fn explore(
         &mut self,
         mut todo: Vec<PartialConfig>,
@@ -167,7 +169,8 @@ impl RegisterSearch<'_> {
         }
     }
 
-    /// The state after an operation that leads to a value, unless one that is needed is lost.
+    /// The configuration after an operation that writes `to`, or `None` if that loses a required
+    /// value.
     fn transition(
         &mut self,
         from: &PartialConfig,
@@ -191,7 +194,7 @@ impl RegisterSearch<'_> {
         })
     }
 
-    /// Lets all operations take effect that leave the value as it is and can.
+    /// Applies all pending reads that `value` satisfies.
     fn apply_reads(&self, value: ValueInstance, mut done: SlotSet, at: EventIndex) -> SlotSet {
         for slot in self.reads.minus(&done).iter() {
             let (op, begin) = self.in_slot(slot);
@@ -202,7 +205,7 @@ impl RegisterSearch<'_> {
         done
     }
 
-    /// What operations with a known outcome do that need a value.
+    /// Adds the successors reached by one conditional write with a known outcome.
     fn try_swaps(
         &mut self,
         state: &PartialConfig,
@@ -210,8 +213,8 @@ impl RegisterSearch<'_> {
         point: InsertionPoint,
         out: &mut Vec<PartialConfig>,
     ) {
-        // Of those that do the same: the one that ends first, and if it could be of use before the
-        // last plain write, also the one that ends first of those that could not.
+        // Among identical operations, try the one that completes first. If that one could also be
+        // inserted before the last unconditional write, also try the first of those that could not.
         let mut best: BTreeMap<(RegisterGuard, ValueInstance, bool), (EventIndex, usize)> =
             BTreeMap::new();
         for slot in self.swaps.minus(&state.done).iter() {
@@ -233,7 +236,7 @@ impl RegisterSearch<'_> {
         }
     }
 
-    /// What plain writes do that lead to the operation of a slot.
+    /// Adds the successors reached by one unconditional write that can lead to `target`.
     fn try_writes(
         &mut self,
         state: &PartialConfig,
@@ -266,7 +269,8 @@ impl RegisterSearch<'_> {
                 .or_insert(end);
             *entry = (*entry).min(end);
         }
-        // Where any write will do, those are tried that nobody asks for and that end first.
+        // If any write would do, prefer writes of irrelevant values, then those that complete
+        // first.
         let mut best: Vec<(ValueInstance, (EventIndex, usize, ValueInstance))> =
             best.into_iter().collect();
         if self.limits.thrifty && relevant.all {
@@ -286,7 +290,8 @@ impl RegisterSearch<'_> {
             else {
                 continue;
             };
-            // The value is worth what those make of it that ask for it.
+            // An optional write can produce any instance of its value that is possible at this
+            // time.
             for put in self.instances.possible(value, point.at) {
                 let junk = self.instances.is_forgotten(value, self.now)
                     && self.is_irrelevant(put, &state.done);
@@ -301,8 +306,8 @@ impl RegisterSearch<'_> {
         }
     }
 
-    /// What chains of operations of unknown outcome lead to, each of which needs a value: to values
-    /// that an open operation asks for.
+    /// Adds the successors reached by chains of conditional optional operations that end in a value
+    /// which a pending operation requires.
     fn try_chains(
         &mut self,
         state: &PartialConfig,
@@ -355,7 +360,8 @@ impl RegisterSearch<'_> {
         }
     }
 
-    /// The chains of optional operations from one value to another, backwards.
+    /// Collects the chains of optional operations that lead from one value to another, searching
+    /// backwards.
     fn find_chains(
         &mut self,
         (from, wanted): (u32, u32),
@@ -380,7 +386,7 @@ impl RegisterSearch<'_> {
                 out.push(used);
             } else if !path.contains(&needed) {
                 if path.len() >= MAX_CHAIN {
-                    let why = "too many operations that need a value have an unknown outcome";
+                    let why = "too many conditional writes have an unknown outcome to decide linearizability";
                     self.incomplete.get_or_insert_with(|| why.to_owned());
                     continue;
                 }
@@ -391,7 +397,8 @@ impl RegisterSearch<'_> {
         }
     }
 
-    /// The uses with one more of a class, if there is one more at that moment.
+    /// Returns `used` plus one operation of `class`, or `None` if all that were invoked by then are
+    /// used up.
     fn use_optional(
         &self,
         class: usize,
@@ -412,7 +419,7 @@ impl RegisterSearch<'_> {
         Some(used)
     }
 
-    /// From which values the operation of a slot can be reached.
+    /// Computes the values from which the operation in slot `target` can be reached.
     fn relevant(&self, target: usize, done: &SlotSet) -> RelevantValues {
         let mut out = RelevantValues::default();
         let (op, _) = self.in_slot(target);
@@ -443,7 +450,7 @@ impl RegisterSearch<'_> {
 }
 
 impl RelevantValues {
-    /// From what an operation needs, it can be reached.
+    /// Marks the values that satisfy the guard of `op` as relevant.
     fn add(&mut self, search: &RegisterSearch<'_>, op: usize) {
         match search.ops[op].action.guard {
             RegisterGuard::Any => {}
@@ -455,8 +462,8 @@ impl RelevantValues {
         }
     }
 
-    /// Whether it is enough to reach an instance. One of a value that operations of unknown outcome
-    /// can go on from is.
+    /// Whether `instance` is relevant, either directly or because optional operations can continue
+    /// from its value.
     fn has(&self, search: &RegisterSearch<'_>, instance: ValueInstance) -> bool {
         if self.all || self.instances.contains(&instance) {
             return true;

@@ -1,12 +1,11 @@
-//! Several searches, the cheap ones first, so that most histories are decided by a cheap one.
+//! The passes of the register search, ordered so that cheap ones decide most histories.
 //!
-//! 1. Only the most promising configurations are kept, and operations of unknown outcome that need a
-//!    value are left out, but for those whose value was seen. An order that is found is one. It is tried
-//!    with hardly any configurations, and with a few.
-//! 2. Operations are taken for ones that are easier to put in order: what asks for another value than
-//!    a certain one asks for nothing, and operations of unknown outcome need nothing. Without an order
-//!    of those there is none of the history.
-//! 3. All of it, as far as [`LinearizationLimits`] go.
+//! 1. Beam searches keep only a few configurations, and ignore conditional optional operations
+//!    unless their value was observed. Any linearization that they find is valid. They run with two
+//!    beam widths, and then with backtracking.
+//! 2. After the first beam search, a relaxed history is checked, without `IsNot` guards and without
+//!    guards on optional operations. If it is not linearizable, neither is the original.
+//! 3. A complete search runs within the remaining [`LinearizationLimits`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,19 +14,20 @@ use super::{
     RegisterResult, RegisterSearch,
 };
 
-/// How many configurations the first search keeps, if each value has no more than one.
+/// Configurations kept by the first beam search, which also keeps at least one per value.
 const FIRST_BEAM_WIDTH: usize = 2;
-/// How many the next one keeps.
+/// Configurations kept by the second beam search.
 const SECOND_BEAM_WIDTH: usize = 16;
-/// What part of all steps each of these may take: one in so many.
+/// Each beam search may use the step limit divided by this number.
 const BEAM_STEP_DIVISOR: u64 = 4;
-/// How many edges there are between the places that a search can go back to.
+/// The number of events between backtracking points.
 const BACKTRACK_INTERVAL: usize = 32;
-/// How often it goes back for one place, each time four times as far and with four times as many
+/// Maximum retries at one dead end. Each goes back four times as far and keeps four times as many
 /// configurations.
 const BACKTRACK_LEVELS: u32 = 4;
 
-/// Searches. `edges` are in the order of time. Hands out the steps that it took, too.
+/// Checks a register history whose events are in time order. Returns the result and the number of
+/// steps used.
 #[must_use]
 pub fn search(
     ops: &[RegisterOp],
@@ -91,13 +91,16 @@ fn decide(
     if let RegisterResult::GaveUp { why, .. } = &mut found
         && steps + more > limits.steps
     {
-        *why = format!("the search was given up after {} steps", limits.steps);
+        *why = format!(
+            "the linearizability search reached its limit of {} steps",
+            limits.steps
+        );
     }
     (found, steps + more)
 }
 
-/// Looks for an order with few configurations, and wherever none is left goes back a little and looks
-/// with more of them, until it is past that place. True if there is an order.
+/// Runs a narrow beam search that, at each dead end, backtracks and retries with a wider beam until
+/// it is past that point. Returns whether it found a linearization, and the steps used.
 fn search_with_backtracking(
     ops: &[RegisterOp],
     edges: &[HistoryEvent],
@@ -146,18 +149,18 @@ fn search_with_backtracking(
     (true, search.steps)
 }
 
-/// A history in which more is certain.
+/// A history in which optional writes that must have happened are marked as definite.
 struct ResolvedHistory {
     ops: Vec<RegisterOp>,
     edges: Vec<HistoryEvent>,
-    /// By operation that has a return now: the one that saw what it wrote.
+    /// For each newly definite write, the operation that observed its value.
     observed_by: BTreeMap<usize, usize>,
 }
 
-/// The history in which the only operation that can have written what another one saw has certainly
-/// taken effect, whatever its client was told, and has done so before the other one returned.
+/// Marks an optional write as definite if it is the only possible source of an observed value. It
+/// then completes just before the observing operation.
 fn resolve_observed_writes(ops: &[RegisterOp], edges: &[HistoryEvent]) -> ResolvedHistory {
-    // By value: those that write it, and the first return of one that needs it.
+    // The writers of each value. The initial value has a dummy writer.
     let mut writers: BTreeMap<u32, Vec<usize>> = BTreeMap::from([(ABSENT, vec![usize::MAX])]);
     for (at, op) in ops.iter().enumerate() {
         if let Some(value) = op.action.put {
@@ -173,7 +176,7 @@ fn resolve_observed_writes(ops: &[RegisterOp], edges: &[HistoryEvent]) -> Resolv
             begun.insert(op);
         }
         if let HistoryEvent::Return(op) = *edge {
-            // What one of them needs, another one may have written that was not known to be done either.
+            // A newly definite conditional write may in turn have observed another optional write.
             let mut chain = vec![op];
             while let Some(RegisterGuard::Is(value)) = chain.last().map(|op| ops[*op].action.guard)
                 && let Some([writer]) = writers.get(&value).map(Vec::as_slice)
@@ -200,7 +203,7 @@ fn resolve_observed_writes(ops: &[RegisterOp], edges: &[HistoryEvent]) -> Resolv
     }
 }
 
-/// One search, with all of the limits.
+/// Runs a single search pass with the full limits.
 #[must_use]
 pub fn search_once(
     ops: &[RegisterOp],
@@ -212,16 +215,16 @@ pub fn search_once(
     (found, search.steps)
 }
 
-/// A history that has an order if another one has.
+/// A history with weaker guards, which is linearizable whenever the original is.
 struct RelaxedHistory {
     ops: Vec<RegisterOp>,
     edges: Vec<HistoryEvent>,
-    /// By operation, its place in the other history.
+    /// The index of each operation in the original history.
     original_indices: Vec<usize>,
 }
 
 impl RelaxedHistory {
-    /// Nothing if it would be the same history.
+    /// Relaxes a history. Returns `None` if no guard can be weakened.
     fn new(ops: &[RegisterOp], edges: &[HistoryEvent]) -> Option<Self> {
         let is_hard = |op: &RegisterOp| match op.action.guard {
             RegisterGuard::Any => false,

@@ -1,11 +1,11 @@
-//! The search against one that does without its cleverness, and at the size that it is made for.
+//! Tests of the register search and its counterexamples against an unpruned oracle.
 
 use super::passes::search_once;
 use super::*;
 use crate::property::linearizable::counterexample::{find, part_of, without};
 use crate::property::linearizable::{LIMITS, wing_gong::has_order};
 
-/// A small generator of numbers; its quality does not matter.
+/// A small xorshift generator; its statistical quality does not matter.
 struct TestXorshift(u64);
 
 impl TestXorshift {
@@ -39,7 +39,7 @@ fn edges(timed: &[TimedOp]) -> (Vec<RegisterOp>, Vec<HistoryEvent>) {
     (ops, all.into_iter().map(edge).collect())
 }
 
-/// A history of up to eleven operations of all kinds, few of which have an order.
+/// A random history of up to eleven operations of all kinds. Most are not linearizable.
 fn small(rng: &mut TestXorshift) -> Vec<TimedOp> {
     let count = 2 + rng.below(10);
     let (values, span, length) = (2 + rng.below(5), 5 + rng.below(30), 1 + rng.below(20));
@@ -75,7 +75,7 @@ fn every_search_agrees_with_one_that_tries_all_orders() {
     for _ in 0..60_000 {
         let timed = small(&mut rng);
         let (ops, edges) = edges(&timed);
-        let expected = has_order(&ops, &edges, u64::MAX).expect("it has no bound");
+        let expected = has_order(&ops, &edges, u64::MAX).expect("the search is unbounded");
         with_order += u32::from(expected);
         for found in [
             search(&ops, &edges, LIMITS).0,
@@ -129,7 +129,8 @@ fn counterexamples_are_non_linearizable_and_minimal() {
     assert!(left_out > 5_000, "{left_out}");
 }
 
-/// The rule by which parts leave operations out: those of a part, what they can have seen, and nothing else.
+/// Checks that shrinking is sound: a subhistory with all the writes that its operations could have
+/// observed is linearizable if the whole history is.
 #[test]
 fn a_linearizable_history_has_no_counterexample() {
     let mut rng = TestXorshift(0x5eed_0123_4567_89ab);
@@ -170,7 +171,7 @@ fn a_stale_read_is_shown_with_the_write_that_it_misses_and_nothing_else() {
     let (RegisterResult::Violation { op, .. }, _) = search(&ops, &edges, LIMITS) else {
         panic!("not found");
     };
-    let part = find(&ops, &edges, op).expect("it is found");
+    let part = find(&ops, &edges, op).expect("a counterexample exists");
     assert_eq!(
         (part.ops.as_slice(), part.unexplained),
         ([80, 81].as_slice(), 81)
@@ -203,5 +204,9 @@ fn limits_are_deterministic_and_reported() {
         panic!("{found:?}");
     };
     assert!(why.contains("steps"), "{why}");
-    assert_eq!(found, search(&ops, &edges, limits), "the same on each host");
+    assert_eq!(
+        found,
+        search(&ops, &edges, limits),
+        "the search is deterministic"
+    );
 }

@@ -1,10 +1,11 @@
-//! Reads of whole sets, against trying all orders.
+//! Tests of whole-set reads, including a comparison with a brute-force checker.
 
 use super::*;
 use crate::property::sample::{Xorshift, operation};
 use serde_json::{Value, json};
 
-/// Judges adds, as (element, begin, end), and reads, as (list, begin, end).
+/// Checks a history of adds, given as (element, begin, end), and reads, given as (list, begin,
+/// end).
 fn verdict(adds: &[(u64, u64, Option<u64>)], reads: &[(Value, u64, u64)]) -> ObjectVerdict {
     let mut all = Vec::new();
     for (element, begin, end) in adds {
@@ -38,10 +39,10 @@ fn whole_set_reads_constrain_every_element() {
     ]));
     assert!(holds(&[(json!([]), 0, 3), (json!([3, 1.0]), 12, 14)]));
     assert!(broken(&[(json!([2]), 40, 50)]), "1 is lost");
-    assert!(broken(&[(json!([1, 2, 4]), 40, 50)]), "nobody added 4");
+    assert!(broken(&[(json!([1, 2, 4]), 40, 50)]), "4 was never added");
     assert!(
         broken(&[(json!([1, 2]), 12, 14)]),
-        "2 comes before it is added"
+        "2 is read before it is added"
     );
     assert!(
         broken(&[(json!([1, 2, 3]), 40, 50), (json!([1, 2]), 60, 70)]),
@@ -65,7 +66,7 @@ fn two_reads_that_disagree_are_a_violation_though_each_element_has_an_order() {
 
 #[test]
 fn a_read_with_a_later_add_but_not_an_earlier_one_is_a_violation() {
-    // The read has 3, which began after 2 had been added, and it does not have 2.
+    // The read contains 3 but not 2, although 2 was added before the add of 3 started.
     let adds = [(2, 10, Some(20)), (3, 30, Some(40))];
     let found = verdict(&adds, &[(json!([3]), 5, 90)]);
     let ObjectVerdict::Broken(violation) = found else {
@@ -74,7 +75,7 @@ fn a_read_with_a_later_add_but_not_an_earlier_one_is_a_violation() {
     assert_eq!(violation.shown[1], (COUNTEREXAMPLE_LABEL, vec![1, 0, 2]));
 }
 
-/// Some operations on a set of three elements.
+/// A short random history of a set with three elements.
 fn small(rng: &mut Xorshift, has_removes: bool) -> Vec<ClientOperation> {
     let count = 2 + rng.below(6);
     let mut out = Vec::new();
@@ -97,7 +98,7 @@ fn small(rng: &mut Xorshift, has_removes: bool) -> Vec<ClientOperation> {
     out
 }
 
-/// Tries all orders.
+/// The brute-force oracle: tries all orders.
 fn has_order(ops: &[ClientOperation], done: u32, set: &BTreeSet<ExactJson>) -> bool {
     let left = |at: &usize| done & (1 << at) == 0;
     let sure = |at: &usize| left(at) && ops[*at].outcome == OperationOutcome::Ok;
