@@ -9,6 +9,7 @@ use miette::Diagnostic;
 use thiserror::Error;
 
 use super::{Exit, Failure, OrExit};
+use crate::debug::dlog_diff;
 use crate::outcome::text::inert;
 
 /// Print and compare determinism logs.
@@ -118,6 +119,6 @@ fn diff(left: &Path, right: &Path, ignore: DlogIgnore) -> Result<Exit, Failure> 
         super::print("equal\n");
         return Ok(Exit::Passed);
     };
-    super::print(&super::dlog_diff::describe(&divergence));
+    super::print(&dlog_diff::describe(&divergence));
     Ok(Exit::Nondeterminism)
 }

@@ -26,7 +26,6 @@ mod dashboard;
 mod debug;
 mod diagnostics;
 mod dlog;
-mod dlog_diff;
 mod doctor;
 mod edits;
 mod engines;
@@ -77,6 +76,7 @@ mod whatif;
 pub use exit::{Exit, Failure, OrExit};
 
 use crate::crash_report;
+use crate::debug::dlog_diff; // MOVED
 use crate::scenario::source::ScenarioSyntax;
 use stdio::print;
 

@@ -3,6 +3,9 @@
 
 pub mod causes;
 pub mod divergence;
+pub(crate) mod dlog_diff;
 pub mod faults;
 pub mod root_cause;
 pub mod session;
+pub mod triage;
+pub mod whatif;

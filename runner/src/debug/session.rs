@@ -13,6 +13,7 @@ mod output;
 mod stack;
 mod threads;
 mod times;
+mod vcpu;
 
 use std::collections::BTreeMap;
 
@@ -31,8 +32,8 @@ use crate::report::timeline::describe_frame;
 use crate::run::{ReplayTimeline, RunError, RunObserver, RunOutcome, RunSetup};
 
 use commands::{DebugCommand, PromptLine};
-use files::GuestFileCache;
 pub use files::ProgramLookup;
+use files::{GuestFileCache, OwnedLookup};
 pub use output::DebugOutput;
 pub use stack::{StackFrame, format_stack};
 
@@ -75,6 +76,16 @@ impl<'a> DebugSession<'a> {
         setup: RunSetup<'a>,
         style: TerminalStyle,
         programs: ProgramLookup<'a>,
+        watch: &mut dyn RunObserver,
+    ) -> Result<Self, RunError> {
+        Self::with_lookup(setup, style, Box::new(programs), watch)
+    }
+
+    /// Like [`new`](Self::new), but the session owns the lookup function.
+    pub(crate) fn with_lookup(
+        setup: RunSetup<'a>,
+        style: TerminalStyle,
+        programs: OwnedLookup<'a>,
         watch: &mut dyn RunObserver,
     ) -> Result<Self, RunError> {
         let plan = setup.plan;
@@ -128,6 +139,7 @@ impl<'a> DebugSession<'a> {
         if words.is_empty() {
             return Ok(Some(DebugOutput::default()));
         }
+        tracing::debug!(line, "debugger command");
         match PromptLine::try_parse_from(words) {
             Ok(line) => Ok(self.execute(&line.command)?.map(|mut output| {
                 // The text can contain names from guests, and gdb prints it unescaped.
@@ -149,7 +161,7 @@ impl<'a> DebugSession<'a> {
     fn execute(&mut self, command: &DebugCommand) -> Result<Option<DebugOutput>, DebugError> {
         let output = match command {
             DebugCommand::Quit => return Ok(None),
-            DebugCommand::Goto { moment: time } => {
+            DebugCommand::Goto { time } => {
                 let to = self.parse_time(time)?;
                 self.timeline.go_to(to)?;
                 self.position()
@@ -183,7 +195,7 @@ impl<'a> DebugSession<'a> {
             } => {
                 let address = address
                     .as_ref()
-                    .map(|place| self.resolve_address(node, place));
+                    .map(|word| self.resolve_address(node, word));
                 self.disassemble(node, address.transpose()?, *count)?
             }
             DebugCommand::Run { node, command } => self.run(node, command)?,

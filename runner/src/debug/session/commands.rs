@@ -18,7 +18,7 @@ pub enum DebugCommand {
     Goto {
         /// The target time.
         #[arg(allow_hyphen_values = true)]
-        moment: String,
+        time: String,
     },
     /// Seek to the next event, or to the next one that contains the text.
     #[command(visible_alias = "n")]
@@ -181,7 +181,7 @@ mod tests {
     #[test]
     fn negative_times_and_program_options_are_not_parsed_as_flags() {
         let line = PromptLine::try_parse_from(["goto", "-1s"]).unwrap();
-        assert!(matches!(line.command, DebugCommand::Goto { moment: time } if time == "-1s"));
+        assert!(matches!(line.command, DebugCommand::Goto { time } if time == "-1s"));
         let line = PromptLine::try_parse_from(["run", "n1", "ps", "-ef"]).unwrap();
         assert!(
             matches!(line.command, DebugCommand::Run { command, .. } if command == ["ps", "-ef"])

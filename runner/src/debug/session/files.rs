@@ -8,9 +8,8 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use addr2line::{Loader, demangle_auto};
-use object::{Object, ObjectSection, ObjectSegment, ObjectSymbol, SegmentFlags};
+use object::{Object, ObjectSegment, ObjectSymbol, SegmentFlags};
 
-use super::stack::StackFrame;
 use super::threads::{CodeMapping, ProcessTable, QUERY_TIMEOUT_NS};
 use super::{DebugError, DebugSession};
 use chaosrun_vmm::world::World;
@@ -25,16 +24,19 @@ const KALLSYMS: &str = "/proc/kallsyms";
 /// Maps a guest's name to the host path of its program with debug information.
 pub type ProgramLookup<'a> = &'a dyn Fn(&str) -> Option<PathBuf>;
 
+/// A [`ProgramLookup`] that the session owns.
+pub(crate) type OwnedLookup<'a> = Box<dyn Fn(&str) -> Option<PathBuf> + 'a>;
+
 /// A cache of the files and ELF binaries read from guests.
 pub(super) struct GuestFileCache<'a> {
-    programs: ProgramLookup<'a>,
+    programs: OwnedLookup<'a>,
     /// File contents by node and path; `None` if the file was unreadable.
     read: BTreeMap<(usize, String), Option<Rc<Vec<u8>>>>,
     binaries: BTreeMap<(usize, String), Option<Rc<SymbolizedElf>>>,
 }
 
 impl<'a> GuestFileCache<'a> {
-    pub fn new(programs: ProgramLookup<'a>) -> Self {
+    pub fn new(programs: OwnedLookup<'a>) -> Self {
         Self {
             programs,
             read: BTreeMap::new(),
@@ -94,12 +96,12 @@ impl SymbolizedElf {
             while let Ok(Some(frame)) = frames.next() {
                 let function = frame.function.as_ref();
                 let function = function.and_then(|name| Some(name.demangle().ok()?.into_owned()));
-                let place = frame.location.as_ref().and_then(|at| {
+                let location = frame.location.as_ref().and_then(|at| {
                     // Guest crates are built with their project mapped to `/src`.
                     let file = at.file?.trim_start_matches("/src/");
                     Some(format!("{file}:{}", at.line.unwrap_or(0)))
                 });
-                found.push((function, place));
+                found.push((function, location));
             }
         }
         if found.iter().all(|(function, _)| function.is_none()) {
@@ -136,8 +138,11 @@ fn symbol_matches(name: &str, wanted: &str) -> bool {
         true => name.split_once("::<").map_or(name, |(name, _)| name),
         false => name,
     };
-    let mut own = parts(name).rev();
-    parts(wanted).count() > 0 && parts(wanted).rev().all(|part| own.next() == Some(part))
+    let mut segments = parts(name).rev();
+    parts(wanted).count() > 0
+        && parts(wanted)
+            .rev()
+            .all(|part| segments.next() == Some(part))
 }
 
 fn demangled(name: &str) -> Cow<'_, str> {
@@ -169,7 +174,7 @@ impl DebugSession<'_> {
         let names = self.file(index, &dir.display().to_string());
         names.is_some_and(|names| {
             let mut names = names.split(|byte| *byte == b'\n');
-            names.any(|own| own == name.as_encoded_bytes())
+            names.any(|entry| entry == name.as_encoded_bytes())
         })
     }
 
@@ -213,7 +218,7 @@ impl DebugSession<'_> {
         process: u32,
         table: &ProcessTable,
     ) -> Vec<LoadedModule> {
-        let own = table
+        let mappings = table
             .mapped
             .iter()
             .filter(|mapped| mapped.process == process);
@@ -226,7 +231,7 @@ impl DebugSession<'_> {
                 binary,
             })
         };
-        own.filter_map(module).collect()
+        mappings.filter_map(module).collect()
     }
 
     /// Resolves a hexadecimal address, or a symbol in one of the node's programs or else its
@@ -241,8 +246,8 @@ impl DebugSession<'_> {
         let mut candidates = Vec::new();
         for process in &table.processes {
             for module in self.modules(index, process.process, &table) {
-                let own = module.binary.find_symbols(word).into_iter();
-                candidates.extend(own.map(|(name, at)| (name, at.wrapping_add(module.bias))));
+                let symbols = module.binary.find_symbols(word).into_iter();
+                candidates.extend(symbols.map(|(name, at)| (name, at.wrapping_add(module.bias))));
             }
         }
         if candidates.is_empty() {
@@ -273,42 +278,14 @@ impl DebugSession<'_> {
             return Vec::new();
         };
         // A line is `ffffffff81000000 T _text`, followed by the module's name if there is one.
-        let place = |line: &str| {
+        let parse_line = |line: &str| {
             let mut words = line.split_ascii_whitespace();
             let at = u64::from_str_radix(words.next()?, 16).ok()?;
             (words.nth(1)? == word).then(|| (word.to_owned(), at))
         };
         let names = String::from_utf8_lossy(&names);
-        names.lines().filter_map(place).collect()
+        names.lines().filter_map(parse_line).collect()
     }
-}
-
-/// The stack frames at an address of a process, including inlined functions, innermost first.
-pub(super) fn symbolize(modules: &[LoadedModule], address: u64) -> Vec<StackFrame> {
-    let module = modules
-        .iter()
-        .find(|module| (module.from..module.to).contains(&address));
-    let functions = module.map(|module| module.binary.functions(address.wrapping_sub(module.bias)));
-    let functions = functions.unwrap_or_else(|| vec![(None, None)]);
-    let frame = |(function, place)| StackFrame {
-        address: format!("{address:016x}"),
-        function,
-        place,
-    };
-    functions.into_iter().map(frame).collect()
-}
-
-/// The uncompressed data and the address range of an ELF section.
-pub(super) fn section(
-    file: &object::File<'_>,
-    name: &str,
-) -> Option<(Vec<u8>, std::ops::Range<u64>)> {
-    let section = file.section_by_name(name)?;
-    let data = section.uncompressed_data().ok()?.into_owned();
-    Some((
-        data,
-        section.address()..section.address().saturating_add(section.size()),
-    ))
 }
 
 #[cfg(test)]

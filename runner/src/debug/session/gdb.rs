@@ -22,7 +22,7 @@ use gdbstub::common::{Signal, Tid};
 use gdbstub::conn::ConnectionExt;
 use gdbstub::outputln;
 use gdbstub::stub::run_blocking::{BlockingEventLoop, Event, WaitForStopReasonError};
-use gdbstub::stub::{GdbStub, MultiThreadStopReason as Reason};
+use gdbstub::stub::{GdbStub, MultiThreadStopReason as StopReason};
 use gdbstub::target::ext::auxv::AuxvOps;
 use gdbstub::target::ext::base::BaseOps;
 use gdbstub::target::ext::base::multithread::{
@@ -42,11 +42,10 @@ use gdbstub::target::{Target, TargetError, TargetResult};
 use gdbstub_arch::x86::X86_64_SSE;
 use gdbstub_arch::x86::reg::{X86_64CoreRegs, X86SegmentRegs};
 
-use super::guest::in_user_mode;
 use super::threads::{GuestThread, ProcessTable};
+use super::vcpu::in_user_mode;
 use super::{DebugError, DebugSession};
 use crate::outcome::text;
-pub(super) use breakpoints::aligned_watchpoints;
 use condition::AgentExpression;
 use connection::{GdbConnection, LastPacket};
 use files::DebuggedProgram;
@@ -165,9 +164,9 @@ impl DebugSession<'_> {
             return Ok(None);
         };
         let events = self.outcome.events.iter().rev();
-        let own =
+        let earlier =
             events.filter(|event| event.node.as_deref() == Some(node) && event.vtime_ns <= now);
-        let mut times: Vec<u64> = own
+        let mut times: Vec<u64> = earlier
             .map(|event| event.vtime_ns)
             .take(BASE_PROBES_MAX)
             .collect();
@@ -188,61 +187,6 @@ impl DebugSession<'_> {
         self.timeline.go_to(now)?;
         Ok(found)
     }
-
-    /// The register state of each of a node's vCPUs.
-    pub(super) fn vcpu_states(&mut self, node: usize) -> Result<Vec<CpuState>, DebugError> {
-        let seen = self
-            .timeline
-            .inspect(node, chaosrun_vmm::machine::Machine::cpu_states)?;
-        let seen = seen.ok_or_else(|| DebugError::unavailable("the node is powered off"))?;
-        seen.map_err(|error| DebugError::unavailable(error.to_string()))
-    }
-
-    fn retired(&mut self, node: usize, vcpu: usize) -> Result<u64, DebugError> {
-        let cpus = self.vcpu_states(node)?;
-        cpus.get(vcpu)
-            .map(|cpu| cpu.retired)
-            .ok_or_else(|| DebugError::unavailable("no such vCPU"))
-    }
-
-    /// Seeks to the nearest time at which a vCPU has retired one more instruction, or one fewer.
-    /// Returns false, without moving, if there is no such time.
-    pub(super) fn step(
-        &mut self,
-        node: usize,
-        vcpu: usize,
-        forward: bool,
-    ) -> Result<bool, DebugError> {
-        let (start, end) = (self.now_ns(), self.timeline.end_ns());
-        let count = self.retired(node, vcpu)?;
-        // The vCPU may be halted or descheduled for long, so search exponentially and then bisect.
-        let (mut near, mut by) = (start, 1);
-        let mut far = loop {
-            let to = match forward {
-                true => start.saturating_add(by).min(end),
-                false => start.saturating_sub(by),
-            };
-            self.timeline.go_to(to)?;
-            if self.retired(node, vcpu).ok() != Some(count) {
-                break to;
-            }
-            if to == 0 || to == end {
-                self.timeline.go_to(start)?;
-                return Ok(false);
-            }
-            (near, by) = (to, by.saturating_mul(2));
-        };
-        while near.abs_diff(far) > 1 {
-            let middle = near.midpoint(far);
-            self.timeline.go_to(middle)?;
-            match self.retired(node, vcpu).ok() == Some(count) {
-                true => near = middle,
-                false => far = middle,
-            }
-        }
-        self.timeline.go_to(far)?;
-        Ok(true)
-    }
 }
 
 impl GdbTarget<'_, '_> {
@@ -251,7 +195,7 @@ impl GdbTarget<'_, '_> {
     fn run_until_stop(
         &mut self,
         keep_running: &mut dyn FnMut() -> bool,
-    ) -> Result<Option<Reason<u64>>, DebugError> {
+    ) -> Result<Option<StopReason<u64>>, DebugError> {
         self.return_to_run()?;
         let (forward, vcpu) = match self.action {
             ResumeAction::Continue { forward } | ResumeAction::Resume { forward, .. } => {
@@ -267,7 +211,7 @@ impl GdbTarget<'_, '_> {
         if let Some(vcpu) = vcpu {
             let stepped = self.session.step(self.node, vcpu, forward)?;
             return Ok(Some(match stepped {
-                true => Reason::SignalWithThread {
+                true => StopReason::SignalWithThread {
                     tid: vcpu_tid(vcpu),
                     signal: Signal::SIGTRAP,
                 },
@@ -384,25 +328,25 @@ impl GdbTarget<'_, '_> {
         changed.ok().flatten().ok_or(TargetError::NonFatal)
     }
 
-    fn stop_reason(&self, hit: BreakpointHit) -> Reason<u64> {
+    fn stop_reason(&self, hit: BreakpointHit) -> StopReason<u64> {
         let tid = vcpu_tid(hit.vcpu as usize);
         let data = hit
             .data
             .and_then(|data| self.watch_kinds.get(usize::from(data)));
         match data {
-            Some(&(addr, kind)) => Reason::Watch { tid, kind, addr },
-            None => Reason::SwBreak(tid),
+            Some(&(addr, kind)) => StopReason::Watch { tid, kind, addr },
+            None => StopReason::SwBreak(tid),
         }
     }
 }
 
 /// The stop reason for reaching the end, or the start, of the recording.
-fn end_of_recording(forward: bool) -> Reason<u64> {
+fn end_of_recording(forward: bool) -> StopReason<u64> {
     let pos = match forward {
         true => ReplayLogPosition::End,
         false => ReplayLogPosition::Begin,
     };
-    Reason::ReplayLog { tid: None, pos }
+    StopReason::ReplayLog { tid: None, pos }
 }
 
 /// Converts a vCPU's registers to gdb's layout.
@@ -439,12 +383,12 @@ struct GdbEventLoop<'s, 'a>(PhantomData<(&'s (), &'a ())>);
 impl<'s, 'a: 's> BlockingEventLoop for GdbEventLoop<'s, 'a> {
     type Target = GdbTarget<'s, 'a>;
     type Connection = GdbConnection;
-    type StopReason = Reason<u64>;
+    type StopReason = StopReason<u64>;
 
     fn wait_for_stop_reason(
         target: &mut Self::Target,
         connection: &mut GdbConnection,
-    ) -> Result<Event<Reason<u64>>, WaitForStopReasonError<DebugError, std::io::Error>> {
+    ) -> Result<Event<StopReason<u64>>, WaitForStopReasonError<DebugError, std::io::Error>> {
         let stopped = target.run_until_stop(&mut || matches!(connection.peek(), Ok(None)));
         match stopped.map_err(WaitForStopReasonError::Target)? {
             Some(reason) => Ok(Event::TargetStopped(reason)),
@@ -456,8 +400,8 @@ impl<'s, 'a: 's> BlockingEventLoop for GdbEventLoop<'s, 'a> {
         }
     }
 
-    fn on_interrupt(_: &mut Self::Target) -> Result<Option<Reason<u64>>, DebugError> {
-        Ok(Some(Reason::Signal(Signal::SIGINT)))
+    fn on_interrupt(_: &mut Self::Target) -> Result<Option<StopReason<u64>>, DebugError> {
+        Ok(Some(StopReason::Signal(Signal::SIGINT)))
     }
 }
 

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use chaosrun_vmm::machine::Machine;
-use chaosrun_vmm::{ActivityState, CpuState, WatchSet};
+use chaosrun_vmm::{ActivityState, WatchSet};
 use iced_x86::{Decoder, DecoderOptions, Formatter, IntelFormatter};
 use serde_json::json;
 
-use super::gdb::aligned_watchpoints;
+use super::vcpu::{aligned_watchpoints, in_user_mode};
 use super::{DebugError, DebugOutput, DebugSession};
 use crate::outcome::text;
 use crate::outcome::time::human_duration;
@@ -292,9 +292,4 @@ fn format_command_output(output: &CommandOutput, in_shell: bool) -> DebugOutput 
         }
     }
     DebugOutput::new(out, data)
-}
-
-/// Whether a vCPU is at privilege level 3.
-pub(super) fn in_user_mode(cpu: &CpuState) -> bool {
-    cpu.segments[1].selector & 3 == 3
 }

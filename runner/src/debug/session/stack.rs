@@ -7,10 +7,11 @@ use chaosrun_vmm::CpuState;
 use chaosrun_vmm::machine::Machine;
 use framehop::x86_64::{CacheX86_64, UnwindRegsX86_64, UnwinderX86_64};
 use framehop::{ExplicitModuleSectionInfo, Unwinder};
+use object::{Object, ObjectSection};
 use serde::Serialize;
 
-use super::files::{LoadedModule, section, symbolize};
-use super::guest::in_user_mode;
+use super::files::LoadedModule;
+use super::vcpu::in_user_mode;
 use super::{DebugError, DebugOutput, DebugSession};
 use crate::outcome::text;
 
@@ -158,4 +159,29 @@ fn sections(module: &LoadedModule) -> Option<ExplicitModuleSectionInfo<Vec<u8>>>
         got_svma,
         ..Default::default()
     })
+}
+
+/// The stack frames at an address of a process, including inlined functions, innermost first.
+fn symbolize(modules: &[LoadedModule], address: u64) -> Vec<StackFrame> {
+    let module = modules
+        .iter()
+        .find(|module| (module.from..module.to).contains(&address));
+    let functions = module.map(|module| module.binary.functions(address.wrapping_sub(module.bias)));
+    let functions = functions.unwrap_or_else(|| vec![(None, None)]);
+    let frame = |(function, place)| StackFrame {
+        address: format!("{address:016x}"),
+        function,
+        place,
+    };
+    functions.into_iter().map(frame).collect()
+}
+
+/// The uncompressed data and the address range of an ELF section.
+fn section(file: &object::File<'_>, name: &str) -> Option<(Vec<u8>, std::ops::Range<u64>)> {
+    let section = file.section_by_name(name)?;
+    let data = section.uncompressed_data().ok()?.into_owned();
+    Some((
+        data,
+        section.address()..section.address().saturating_add(section.size()),
+    ))
 }

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::json;
 use syscalls::Sysno;
 
-use super::guest::in_user_mode;
+use super::vcpu::in_user_mode;
 use super::{DebugError, DebugOutput, DebugSession};
 use crate::outcome::text;
 use crate::run::guest_exec::{AddressSpaceMarker, encode_request, find_address_spaces, run};
@@ -198,10 +198,10 @@ fn thread(record: ThreadRecord, space: Option<u64>, cpus: &[CpuState]) -> GuestT
         .filter(|registers| registers.len() > FS_BASE);
     let base = registers.as_ref().map_or(0, |registers| registers[FS_BASE]);
     // An idle vCPU keeps the FS base of its last thread, so a matching base alone is not enough.
-    let own = |cpu: &CpuState| {
+    let is_running_it = |cpu: &CpuState| {
         base != 0 && cpu.segments[4].base == base && (in_user_mode(cpu) || record.call.is_none())
     };
-    let runs_on = cpus.iter().position(own);
+    let runs_on = cpus.iter().position(is_running_it);
     let does = match (runs_on, record.call) {
         (Some(vcpu), _) => format!("running on vCPU {vcpu}"),
         (_, None) => "runnable".to_owned(),
@@ -217,8 +217,8 @@ fn thread(record: ThreadRecord, space: Option<u64>, cpus: &[CpuState]) -> GuestT
         .filter(|cpu| in_user_mode(cpu));
     let later = registers.zip(space).map(|(registers, space)| {
         let mut cpu = cpus[0].clone();
-        for (register, place) in PTRACE_REGISTER_ORDER {
-            cpu.gpr[register] = registers[place];
+        for (register, index) in PTRACE_REGISTER_ORDER {
+            cpu.gpr[register] = registers[index];
         }
         (cpu.rip, cpu.rflags, cpu.cr3) = (registers[RIP], registers[RFLAGS], space);
         cpu.segments[1].selector = registers[CS] as u16;

@@ -11,8 +11,8 @@ impl DebugSession<'_> {
     /// Parses a time expression into nanoseconds since power-on.
     pub(super) fn parse_time(&self, word: &str) -> Result<u64, DebugError> {
         let duration = |text: &str| {
-            scalar::duration(text).map_err(|wrong| {
-                DebugError::unavailable(format!("`{text}` {}; {TIME_SYNTAX}", wrong.why))
+            scalar::duration(text).map_err(|error| {
+                DebugError::unavailable(format!("`{text}` {}; {TIME_SYNTAX}", error.why))
             })
         };
         let now = self.now_ns();

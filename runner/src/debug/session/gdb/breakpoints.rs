@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use chaosrun_vmm::WatchSet;
 use chaosrun_vmm::machine::{BreakpointCondition, BreakpointSet};
-use chaosrun_vmm::{WatchSet, Watchpoint};
 use gdbstub::target::TargetResult;
 use gdbstub::target::ext::breakpoints::{
     Breakpoints, HwWatchpoint, HwWatchpointOps, SwBreakpoint, SwBreakpointOps, WatchKind,
 };
 
+use super::super::vcpu::aligned_watchpoints;
 use super::GdbTarget;
 use super::condition::AgentExpression;
 
@@ -60,24 +61,6 @@ impl SwBreakpoint for GdbTarget<'_, '_> {
     }
 }
 
-/// Splits a range into naturally aligned watchpoints of 1, 2, 4 or 8 bytes, as x86 debug registers
-/// require. Stops once there are more than the vCPU supports.
-pub fn aligned_watchpoints(address: u64, length: u64, reads: bool) -> Vec<Watchpoint> {
-    let (mut at, end) = (address, address.saturating_add(length));
-    let mut pieces = Vec::new();
-    while at < end && pieces.len() <= WatchSet::DATA_MAX {
-        let fits = |size: &u64| at.is_multiple_of(*size) && at + size <= end;
-        let size = [8, 4, 2, 1].into_iter().find(fits).unwrap_or(1);
-        pieces.push(Watchpoint {
-            address: at,
-            size: size as u8,
-            reads,
-        });
-        at += size;
-    }
-    pieces
-}
-
 impl HwWatchpoint for GdbTarget<'_, '_> {
     fn add_hw_watchpoint(
         &mut self,
@@ -105,7 +88,7 @@ impl HwWatchpoint for GdbTarget<'_, '_> {
         let stays: Vec<bool> = self
             .watch_kinds
             .iter()
-            .map(|own| *own != (address, kind))
+            .map(|requested| *requested != (address, kind))
             .collect();
         let mut keep = stays.iter();
         self.watch_kinds
@@ -114,21 +97,5 @@ impl HwWatchpoint for GdbTarget<'_, '_> {
         self.watchpoints
             .retain(|_| keep.next().copied().unwrap_or(true));
         Ok(self.watch_kinds.len() < before)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ranges_are_split_to_fit_debug_registers() {
-        let parts = |address, length| -> Vec<(u64, u8)> {
-            let pieces = aligned_watchpoints(address, length, false).into_iter();
-            pieces.map(|piece| (piece.address, piece.size)).collect()
-        };
-        assert_eq!(parts(0x1000, 8), [(0x1000, 8)]);
-        assert_eq!(parts(0x1003, 6), [(0x1003, 1), (0x1004, 4), (0x1008, 1)]);
-        assert!(parts(0x1000, 1 << 40).len() > WatchSet::DATA_MAX);
     }
 }

@@ -183,8 +183,8 @@ impl Evaluator<'_> {
             }
             0x32 => {
                 let from_top = self.operand(1)? as usize;
-                let place = self.stack.len().checked_sub(from_top + 1)?;
-                self.push(self.stack[place])?;
+                let index = self.stack.len().checked_sub(from_top + 1)?;
+                self.push(self.stack[index])?;
             }
             0x33 => {
                 let last = self.stack.len().checked_sub(3)?;

@@ -31,15 +31,14 @@ pub(super) struct DebuggedProgram {
 
 impl DebuggedProgram {
     /// Selects the process of the first running thread, or else the node's first process.
-    pub fn of(running: &ProcessTable) -> Option<Self> {
-        let mut threads = running
+    pub fn of(table: &ProcessTable) -> Option<Self> {
+        let mut threads = table
             .threads
             .iter()
             .filter(|thread| thread.runs_on.is_some());
-        let on_processor = threads.next().map(|thread| thread.process);
-        let mut processes = running.processes.iter();
-        let wanted =
-            |process: &&GuestProcess| on_processor.is_none_or(|own| own == process.process);
+        let running_pid = threads.next().map(|thread| thread.process);
+        let mut processes = table.processes.iter();
+        let wanted = |process: &&GuestProcess| running_pid.is_none_or(|pid| pid == process.process);
         let process = processes.find(wanted)?;
         // The vector ends with `AT_NULL`, a pair of zeros.
         let words = process.places.as_flattened().iter().chain(&[0, 0]);
@@ -47,11 +46,11 @@ impl DebuggedProgram {
             path: process.program.clone().into_bytes(),
             auxv: words.flat_map(|word| word.to_le_bytes()).collect(),
             cpu: {
-                let mut own = running
+                let mut threads = table
                     .threads
                     .iter()
                     .filter(|thread| thread.process == process.process);
-                own.find_map(|thread| thread.cpu.clone())
+                threads.find_map(|thread| thread.cpu.clone())
             },
         })
     }

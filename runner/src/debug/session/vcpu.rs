@@ -1,0 +1,102 @@
+//! The vCPU operations that the debugger's prompt and the gdb stub share: reading registers,
+//! single-stepping in both directions, and splitting a range into watchpoints.
+
+use chaosrun_vmm::{CpuState, WatchSet, Watchpoint};
+
+use super::{DebugError, DebugSession};
+
+impl DebugSession<'_> {
+    /// The register state of each of a node's vCPUs.
+    pub(super) fn vcpu_states(&mut self, node: usize) -> Result<Vec<CpuState>, DebugError> {
+        let seen = self
+            .timeline
+            .inspect(node, chaosrun_vmm::machine::Machine::cpu_states)?;
+        let seen = seen.ok_or_else(|| DebugError::unavailable("the node is powered off"))?;
+        seen.map_err(|error| DebugError::unavailable(error.to_string()))
+    }
+
+    fn retired(&mut self, node: usize, vcpu: usize) -> Result<u64, DebugError> {
+        let cpus = self.vcpu_states(node)?;
+        cpus.get(vcpu)
+            .map(|cpu| cpu.retired)
+            .ok_or_else(|| DebugError::unavailable("no such vCPU"))
+    }
+
+    /// Seeks to the nearest time at which a vCPU has retired one more instruction, or one fewer.
+    /// Returns false, without moving, if there is no such time.
+    pub(super) fn step(
+        &mut self,
+        node: usize,
+        vcpu: usize,
+        forward: bool,
+    ) -> Result<bool, DebugError> {
+        let (start, end) = (self.now_ns(), self.timeline.end_ns());
+        let count = self.retired(node, vcpu)?;
+        // The vCPU may be halted or descheduled for long, so search exponentially and then bisect.
+        let (mut near, mut by) = (start, 1);
+        let mut far = loop {
+            let to = match forward {
+                true => start.saturating_add(by).min(end),
+                false => start.saturating_sub(by),
+            };
+            self.timeline.go_to(to)?;
+            if self.retired(node, vcpu).ok() != Some(count) {
+                break to;
+            }
+            if to == 0 || to == end {
+                self.timeline.go_to(start)?;
+                return Ok(false);
+            }
+            (near, by) = (to, by.saturating_mul(2));
+        };
+        while near.abs_diff(far) > 1 {
+            let middle = near.midpoint(far);
+            self.timeline.go_to(middle)?;
+            match self.retired(node, vcpu).ok() == Some(count) {
+                true => near = middle,
+                false => far = middle,
+            }
+        }
+        self.timeline.go_to(far)?;
+        Ok(true)
+    }
+}
+
+/// Whether a vCPU is at privilege level 3.
+pub(super) fn in_user_mode(cpu: &CpuState) -> bool {
+    cpu.segments[1].selector & 3 == 3
+}
+
+/// Splits a range into naturally aligned watchpoints of 1, 2, 4 or 8 bytes, as x86 debug registers
+/// require. Stops once there are more than the vCPU supports.
+pub(super) fn aligned_watchpoints(address: u64, length: u64, reads: bool) -> Vec<Watchpoint> {
+    let (mut at, end) = (address, address.saturating_add(length));
+    let mut pieces = Vec::new();
+    while at < end && pieces.len() <= WatchSet::DATA_MAX {
+        let fits = |size: &u64| at.is_multiple_of(*size) && at + size <= end;
+        let size = [8, 4, 2, 1].into_iter().find(fits).unwrap_or(1);
+        pieces.push(Watchpoint {
+            address: at,
+            size: size as u8,
+            reads,
+        });
+        at += size;
+    }
+    pieces
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ranges_are_split_to_fit_debug_registers() {
+        let parts = |address, length| -> Vec<(u64, u8)> {
+            let pieces = aligned_watchpoints(address, length, false).into_iter();
+            pieces.map(|piece| (piece.address, piece.size)).collect()
+        };
+        assert_eq!(parts(0x1000, 8), [(0x1000, 8)]);
+        assert_eq!(parts(0x1003, 6), [(0x1003, 1), (0x1004, 4), (0x1008, 1)]);
+        assert!(parts(0x1000, 1 << 40).len() > WatchSet::DATA_MAX);
+    }
+}

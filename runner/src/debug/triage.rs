@@ -1,0 +1,85 @@
+//! The bug report that `chaosrun triage` writes for one failed property of a replayed run.
+//!
+//! [`OpenRecording::triage`](crate::campaign::OpenRecording::triage) creates one.
+
+use std::fs::File;
+use std::io::{self, BufWriter, Write};
+
+use super::session::{DebugSession, format_stack};
+use crate::outcome::finding::Finding;
+use crate::outcome::model::{PropertyOrigin, ReportDocument, RunReport};
+use crate::outcome::summary::ReportAttachment;
+use crate::report::events::EventWriter;
+use crate::report::html;
+use crate::report::triage::TriageReport;
+
+/// A replayed failure that can be rendered as Markdown, JSON or HTML.
+pub struct BugReport<'a> {
+    pub(crate) session: DebugSession<'a>,
+    pub(crate) report: RunReport,
+    /// The name of a property that failed in `report`.
+    pub(crate) property: String,
+    /// The commands to suggest, each with its description.
+    pub(crate) commands: Vec<(String, String)>,
+}
+
+impl BugReport<'_> {
+    /// Renders the report for an issue tracker.
+    #[must_use]
+    pub fn into_markdown(self) -> String {
+        self.render(|triage| triage.markdown())
+    }
+
+    /// Renders the report as an indented JSON document.
+    #[must_use]
+    pub fn into_json(self) -> String {
+        self.render(|triage| serde_json::to_string_pretty(triage).unwrap_or_default() + "\n")
+    }
+
+    /// Writes the run's self-contained HTML report.
+    ///
+    /// # Errors
+    /// `out` or a temporary file cannot be written.
+    pub fn write_html(mut self, out: impl Write) -> io::Result<()> {
+        // The HTML writer reads the events from a file.
+        let scratch = tempfile::tempdir()?;
+        let name = "events.jsonl";
+        let mut events = EventWriter::new(BufWriter::new(File::create(scratch.path().join(name))?));
+        for event in &self.session.outcome().events {
+            events.write(event)?;
+        }
+        events.finish()?;
+        self.report.attachments = vec![ReportAttachment {
+            name: "events".to_owned(),
+            path: name.to_owned(),
+            content_type: "application/jsonl".to_owned(),
+        }];
+        let document = ReportDocument::new(env!("CARGO_PKG_VERSION"), vec![self.report]);
+        html::write(&document, scratch.path(), out)
+    }
+
+    fn render(mut self, format: impl FnOnce(&TriageReport<'_>) -> String) -> String {
+        let mut findings = self.report.findings.iter();
+        let finding = findings.find(|finding| finding.property == self.property);
+        let stack = finding.and_then(|finding| backtrace(&mut self.session, &self.report, finding));
+        let triage = finding.and_then(|finding| {
+            TriageReport::new(&self.report, finding, stack.as_deref(), &self.commands)
+        });
+        format(&triage.expect("every failed property has a finding in the report"))
+    }
+}
+
+/// The backtrace of the program whose SDK assertion failed; `None` for other kinds of properties.
+fn backtrace(
+    session: &mut DebugSession<'_>,
+    report: &RunReport,
+    finding: &Finding,
+) -> Option<String> {
+    let mut properties = report.properties.iter();
+    if !properties.any(|one| one.name == finding.property && one.origin == PropertyOrigin::Sdk) {
+        return None;
+    }
+    let node = finding.moment.node.as_deref()?;
+    session.seek_to(finding.moment.vtime_ns).ok()?;
+    Some(format_stack(&session.stack(node, None).ok()?))
+}
