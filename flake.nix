@@ -9,7 +9,7 @@
       # The machines are x86-64, and their code is compiled to the host's.
       system = "x86_64-linux";
       pkgs = nixpkgs.legacyPackages.${system};
-      project = import ./.nix { inherit pkgs; };
+      project = import ./runner/nix { inherit pkgs; };
       app = package: {
         type = "app";
         program = pkgs.lib.getExe package;
@@ -27,9 +27,9 @@
       checks.${system} = project.checks;
       devShells.${system}.default = project.shell;
       formatter.${system} = pkgs.nixfmt-tree;
-      overlays.default = final: _: { inherit ((import ./.nix { pkgs = final; }).packages) chaosrun; };
+      overlays.default = final: _: { inherit ((import ./runner/nix { pkgs = final; }).packages) chaosrun; };
       templates.default = {
-        path = ./.nix/template;
+        path = ./runner/nix/template;
         description = "A server, a client, what goes wrong between them, and a check that runs them";
       };
     };

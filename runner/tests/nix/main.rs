@@ -27,7 +27,7 @@ struct World {
 impl World {
     fn new() -> Self {
         let folder = tempfile::tempdir().expect("a folder can be made");
-        let template = Path::new(PROJECT).join(".nix/template");
+        let template = Path::new(PROJECT).join("runner/nix/template");
         fs::create_dir(folder.path().join("user")).expect("it is new");
         for file in fs::read_dir(template).expect("the template is there") {
             let file = file.expect("it can be listed");

@@ -4,21 +4,21 @@ let
   inherit (pkgs) lib rustPlatform;
 
   common = {
-    version = (lib.importTOML ../Cargo.toml).workspace.package.version;
+    version = (lib.importTOML ../../Cargo.toml).workspace.package.version;
     src = lib.fileset.toSource {
-      root = ../.;
+      root = ../..;
       fileset = lib.fileset.unions [
-        ../Cargo.toml
-        ../Cargo.lock
-        ../LICENSE-APACHE
-        ../LICENSE-MIT
-        ../guests
-        ../runner
-        ../sdk
-        ../vmm
+        ../../Cargo.toml
+        ../../Cargo.lock
+        ../../LICENSE-APACHE
+        ../../LICENSE-MIT
+        ../../guests
+        ../.
+        ../../sdk
+        ../../vmm
       ];
     };
-    cargoLock.lockFile = ../Cargo.lock;
+    cargoLock.lockFile = ../../Cargo.lock;
     # Compressors come from the sources in their crates, as in every other build.
     dontCargoUseSystemLibs = true;
     # The tests fetch Debian's kernels and packages.
@@ -94,7 +94,7 @@ let
       // {
         pname = "chaosrun-${name}";
         # Tests read documents and examples.
-        src = ../.;
+        src = ../..;
         env.CHAOSRUN_INIT = "${guests}/bin/chaosrun-init";
         nativeBuildInputs = tools;
         buildPhase = script;

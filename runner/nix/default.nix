@@ -18,7 +18,7 @@ let
     name: programs:
     mkChaosTest {
       inherit name;
-      scenario = "${../scenarios}/${name}.kdl";
+      scenario = "${../../scenarios}/${name}.kdl";
       guests = lib.mapAttrs (_: program: "${guests}/bin/chaosrun-${program}") programs;
     };
   initrd-demo = mkChaosInitrd { init = "${guests}/bin/chaosrun-demo"; };

@@ -34,7 +34,7 @@ pkgs.stdenv.mkDerivation {
   postPatch = "patchShebangs scripts tools";
   # The script takes an archive, and would take away by what variables Nix's compilers find libraries.
   buildPhase = ''
-    cp -r --no-preserve=mode ${../guests/kernel} ../recipe
+    cp -r --no-preserve=mode ${../../guests/kernel} ../recipe
     substituteInPlace ../recipe/build.sh --replace-fail '$(compgen -e)' ""
     tar -C .. -cf ../linux.tar "$(basename "$PWD")"
     unset src
