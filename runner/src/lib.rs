@@ -4,7 +4,6 @@
 //! ([`chaosrun_language`]), and properties, verdicts and reports ([`chaosrun_judge`]).
 
 mod allocator;
-pub mod artifact;
 pub mod cli;
 pub mod crash_report;
 pub mod dashboard;
@@ -16,5 +15,6 @@ pub mod recording;
 pub mod run;
 pub mod starter;
 
+pub use chaosrun_artifact as artifact;
 pub use chaosrun_judge::{outcome, property, report};
 pub use chaosrun_language::{plan, scenario};

@@ -15,13 +15,13 @@ use chaosrun_vmm::CpuModel;
 use chaosrun_vmm::engine::EngineOptions;
 use chaosrun_vmm::machine::{Machine, MachineConfig, MachineStop};
 
-#[path = "../../tests/machines/guest.rs"]
-#[allow(dead_code, reason = "shared with the tests")]
-mod guest;
-#[path = "../../tests/machines/packages.rs"]
-#[allow(dead_code, reason = "shared with the tests")]
-mod packages;
 mod programs;
+
+use chaosrun_testkit::{guest, packages};
+
+/// The allocator of the chaosrun binary, so that figures apply to it.
+#[global_allocator]
+static ALLOCATOR: chaosrun::allocator::ReserveAllocator = chaosrun::allocator::ReserveAllocator;
 
 /// How often everything is measured.
 const RUNS: usize = 3;

@@ -11,20 +11,17 @@ use chaosrun_vmm::machine::{Machine, MachineConfig, MachineStop};
 use chaosrun_vmm::time::VirtTime;
 
 mod cluster;
-#[path = "../../tests/machines/elf.rs"]
-#[allow(dead_code, reason = "shared with the tests")]
-mod elf;
-#[path = "../../tests/machines/guest.rs"]
-#[allow(dead_code, reason = "shared with the tests")]
-mod guest;
 mod memory;
-#[path = "../../tests/machines/packages.rs"]
-#[allow(dead_code, reason = "shared with the tests")]
-mod packages;
 mod qemu;
 mod threads;
 
+use chaosrun_testkit::{elf, guest};
+
 use guest::{MILLI, SECOND};
+
+/// The allocator of the chaosrun binary, so that figures apply to it.
+#[global_allocator]
+static ALLOCATOR: chaosrun::allocator::ReserveAllocator = chaosrun::allocator::ReserveAllocator;
 
 /// How often each thing is measured.
 const RUNS: usize = 5;

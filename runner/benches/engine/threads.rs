@@ -8,11 +8,12 @@ use chaosrun::artifact::{ArtifactProgress as Told, ArtifactStore};
 use chaosrun::plan::CompiledPlan;
 use chaosrun::run::batch::{BatchObserver, RunRange, RunTask, TaskError, run_batch};
 use chaosrun::run::{RunEndReason, RunOutcome, RunProgress};
+use chaosrun_testkit::raft;
 use chaosrun_vmm::engine::EngineOptions;
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::BootCache;
 
-use super::{RUNS, cluster};
+use super::RUNS;
 
 /// Fifty nodes that boot, and do nothing then.
 const FIFTY: &str = r#"
@@ -44,9 +45,9 @@ pub fn report() {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     for (name, text) in [
         ("50 nodes boot", FIFTY.to_owned()),
-        ("raft, 4 nodes", cluster::SCENARIO.replace("KERNEL", "tiny")),
+        ("raft, 4 nodes", raft::SCENARIO.replace("KERNEL", "tiny")),
     ] {
-        let compiled = cluster::compiled(&text);
+        let compiled = raft::compiled(&text);
         let mut hashes = Vec::new();
         let mut median = |jobs| {
             let mut times: Vec<Duration> = (0..RUNS)

@@ -12,18 +12,15 @@ use chaosrun_vmm::machine::{
 };
 use criterion::{Criterion, SamplingMode, criterion_group, criterion_main};
 
-#[path = "../engine/cluster.rs"]
-#[allow(dead_code, reason = "shared with the other bench")]
-mod cluster;
-#[path = "../../tests/machines/guest.rs"]
-#[allow(dead_code, reason = "shared with the tests")]
-mod guest;
-#[path = "../../tests/machines/packages.rs"]
-#[allow(dead_code, reason = "shared with the tests")]
-mod packages;
 mod raft;
 
+use chaosrun_testkit::guest;
+
 use guest::{MILLI, QUIET, SECOND, busybox_root, pack, tiny};
+
+/// The allocator of the chaosrun binary, so that figures apply to it.
+#[global_allocator]
+static ALLOCATOR: chaosrun::allocator::ReserveAllocator = chaosrun::allocator::ReserveAllocator;
 
 /// Pages that a branch writes.
 const PAGES: usize = 500;

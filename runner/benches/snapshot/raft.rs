@@ -5,6 +5,7 @@ use std::hint::black_box;
 
 use chaosrun::run::cluster::HostResources;
 use chaosrun::run::host_memory::resident_bytes;
+use chaosrun_testkit::raft;
 use chaosrun_vmm::machine::MachineEvent;
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::{
@@ -13,18 +14,18 @@ use chaosrun_vmm::world::{
 use criterion::{Criterion, SamplingMode};
 
 use super::guest::{MILLI, SECOND};
-use super::{MIB, cluster, timed};
+use super::{MIB, timed};
 
 /// Checkpoints that are kept to see how much memory they take.
 const KEPT: usize = 1_000;
 
 fn at_work() -> (World, WorldSnapshot) {
-    let compiled = cluster::compiled(&cluster::SCENARIO.replace("KERNEL", "debian"));
+    let compiled = raft::compiled(&raft::SCENARIO.replace("KERNEL", "debian"));
     let means = HostResources {
         boots: BootCache::enabled(None),
         ..HostResources::default()
     };
-    let mut world = cluster::world(&compiled, &Tape::new(1), means);
+    let mut world = raft::world(&compiled, &Tape::new(1), means);
     go_on(&mut world, 5 * SECOND);
     assert!(
         world.counters().nodes[0].disks[0].flushes > 50,

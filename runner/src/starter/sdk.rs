@@ -5,22 +5,21 @@ use std::path::{Path, PathBuf};
 
 use toml::{Table, Value};
 
-/// The SDK's files, its licenses and the workspace manifest, by their paths in chaosrun's
-/// repository.
-const SOURCES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/sdk.rs"));
+use crate::artifact::guest::SDK_SOURCES;
+
 /// The `expect` message for parsing our own manifests, which a test exercises.
 const VALID_MANIFEST: &str = "chaosrun's own manifests are valid";
 
 /// The SDK's files: paths relative to the project, and contents.
 pub(super) fn files() -> impl Iterator<Item = (PathBuf, String)> {
-    let workspace = SOURCES.iter().find(|(path, _)| *path == "Cargo.toml");
+    let workspace = SDK_SOURCES.iter().find(|(path, _)| *path == "Cargo.toml");
     let workspace: Table =
         toml::from_str(workspace.expect(VALID_MANIFEST).1).expect(VALID_MANIFEST);
     let shared = workspace["workspace"]
         .as_table()
         .expect(VALID_MANIFEST)
         .clone();
-    let files = SOURCES.iter().filter(|(path, _)| *path != "Cargo.toml");
+    let files = SDK_SOURCES.iter().filter(|(path, _)| *path != "Cargo.toml");
     files.map(move |(path, text)| {
         let path = Path::new(path);
         if !path.starts_with("sdk") {
@@ -43,10 +42,10 @@ fn standalone_manifest(manifest: &str, dir: &Path, shared: &Table) -> String {
     for key in ["package", "dependencies"] {
         let entries = manifest[key].as_table_mut().expect(VALID_MANIFEST);
         for (name, value) in entries.iter_mut() {
-            if let Some(own) = value.as_table()
-                && own.contains_key("workspace")
+            if let Some(entry) = value.as_table()
+                && entry.contains_key("workspace")
             {
-                *value = merge_inherited(&shared[key][name], own, dir);
+                *value = merge_inherited(&shared[key][name], entry, dir);
             }
         }
     }
@@ -54,12 +53,12 @@ fn standalone_manifest(manifest: &str, dir: &Path, shared: &Table) -> String {
 }
 
 /// Merges a workspace entry with the keys that the package adds to it.
-fn merge_inherited(shared: &Value, own: &Table, dir: &Path) -> Value {
-    let added = own.iter().filter(|(key, _)| *key != "workspace");
+fn merge_inherited(shared: &Value, entry: &Table, dir: &Path) -> Value {
+    let added = entry.iter().filter(|(key, _)| *key != "workspace");
     let mut joined = match shared {
         Value::Table(table) => table.clone(),
         // A plain string is a version or a `package` value. Without added keys it is used as is.
-        text if own.len() == 1 => return text.clone(),
+        text if entry.len() == 1 => return text.clone(),
         version => Table::from_iter([("version".to_owned(), version.clone())]),
     };
     if let Some(Value::String(path)) = joined.get_mut("path") {

@@ -7,8 +7,6 @@
 //! One target for all families, so that there is one program to link; kernel and guest come from
 //! chaosrun's cache.
 
-#[path = "../machines/elf.rs"]
-mod elf;
 mod pair;
 
 mod boots;
@@ -27,6 +25,8 @@ mod node;
 mod process;
 mod prompt;
 mod space;
+
+use chaosrun_testkit::elf;
 
 use chaosrun::scenario::vocab::FaultKind;
 

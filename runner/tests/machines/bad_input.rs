@@ -84,7 +84,7 @@ fn elf_outside_of_ram_is_refused() {
 fn garbage_is_not_taken_for_a_kernel() {
     let words = "neither an ELF executable nor a bzImage";
     boot(&noise(1, 100_000), &[]).ended(USAGE, words);
-    boot(b"#!/bin/sh\n", &[]).ended(USAGE, "cannot be booted");
+    boot(b"#!/bin/sh\n", &[]).ended(USAGE, "cannot boot");
     boot(&[], &[]).ended(USAGE, "it has 0 bytes");
 }
 
@@ -96,7 +96,7 @@ fn bzimage_with_a_damaged_header_is_refused() {
         boot(&kernel, &[])
     };
     damaged(MAGIC, b"HdrX").ended(USAGE, "neither an ELF executable nor a bzImage");
-    damaged(VERSION, &[0, 1]).ended(USAGE, "setup header is not usable");
+    damaged(VERSION, &[0, 1]).ended(USAGE, "unusable bzImage setup header");
     for offset in [0x7fff_ffffu32, u32::MAX] {
         damaged(PAYLOAD_OFFSET, &offset.to_le_bytes()).ended(USAGE, "the bzImage is truncated");
     }
@@ -113,7 +113,7 @@ fn bzimage_with_a_damaged_payload_is_refused() {
     kernel[middle..middle + 100_000].fill(0xff);
     boot(&kernel, &[]).ended(USAGE, "payload is damaged");
     kernel[payload] ^= 0xff;
-    boot(&kernel, &[]).ended(USAGE, "the kernel is packed in an unknown format");
+    boot(&kernel, &[]).ended(USAGE, "the kernel is compressed with an unknown format");
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn impossible_machines_are_refused() {
     boot(&kernel, &["--vcpus", "9"]).ended(USAGE, "a machine has 1 to 8 vCPUs");
     for memory in ["4KiB", "4097B", "8000000GiB"] {
         let run = boot(&kernel, &["--memory", memory]);
-        run.ended(USAGE, "cannot be booted");
+        run.ended(USAGE, "cannot boot");
     }
     boot(&kernel, &["--memory", "64"]).ended(USAGE, "--memory");
     boot(&kernel, &["--cmdline", &"x".repeat(100_000)]).ended(USAGE, "the kernel command line has");
@@ -168,12 +168,12 @@ fn loop_with_interrupts_off_ends_with_the_time_it_was_given() {
     // cli; jmp .
     let forever = executable(&[0xfa, 0xeb, 0xfe]);
     let run = boot(&forever, &["--for", "100ms"]);
-    run.ended(PASSED, "the time is up");
+    run.ended(PASSED, "time limit reached");
     assert_eq!(run.told("virtual time"), "0.100000000 s");
     assert_eq!(run.told("instructions"), "100000000");
     boot(&forever, &["--for", "1ms", "--until", "ready"]).ended(
         ENDED_BADLY,
-        "the console did not show `ready`: the time is up",
+        "the console did not print `ready`: time limit reached",
     );
 }
 
@@ -247,7 +247,7 @@ fn guest_that_writes_to_every_port_ends() {
 fn console_flood_reaches_stdout_and_ends_with_its_time() {
     // mov edx, 0x3f8; mov al, 'x'; out dx, al; jmp to the out
     let run = boot_code(&[0xba, 0xf8, 3, 0, 0, 0xb0, b'x', 0xee, 0xeb, 0xfd]);
-    run.ended(PASSED, "the time is up");
+    run.ended(PASSED, "time limit reached");
     assert!(run.stdout.len() > 100_000 && run.stdout.bytes().all(|byte| byte == b'x'));
 }
 
@@ -263,7 +263,7 @@ fn kernel_without_a_root_panics_and_that_is_a_failure() {
     let initrd = files.put("initrd", &noise(2, 10_000));
     let mut command = chaosrun(["boot", "tiny", "--for", "20s"]);
     let run = binary::run(command.arg(initrd));
-    run.ended(ENDED_BADLY, "the guest's kernel panicked");
+    run.ended(ENDED_BADLY, "the guest kernel panicked");
     assert!(
         run.stdout.contains("Kernel panic - not syncing"),
         "{run:#?}"

@@ -6,11 +6,7 @@
 
 mod checkers;
 mod commands;
-#[path = "../machines/cxx.rs"]
-mod cxx;
 mod debugging;
-#[path = "../machines/elf.rs"]
-mod elf;
 mod ends;
 mod evidence;
 mod exploring;
@@ -22,6 +18,7 @@ mod images;
 mod independence;
 mod kept_root;
 mod limits;
+mod logging;
 mod maelstrom;
 mod node_setup;
 mod operators;
@@ -37,3 +34,5 @@ mod starter;
 mod test_commands;
 mod text;
 mod trust;
+
+use chaosrun_testkit::{cxx, elf};

@@ -1,0 +1,96 @@
+//! Binary packages: an `ar` archive of two tar files (deb(5)).
+
+use std::fs::{self, File};
+use std::io::{self, BufReader, Read};
+use std::path::Path;
+
+use crate::error::ArtifactError;
+
+/// The most bytes that are read into memory from one package.
+const READ_MAX: u64 = 64 << 20;
+
+/// A file name for a package. It sorts like apt's `NAME_VERSION_ARCH.deb`, which matters because a later
+/// package overwrites the files of an earlier one.
+pub(super) fn file_name(package: &str) -> String {
+    format!("{}_.deb", package.replace('/', "_"))
+}
+
+/// Unpacks a package's files below `root`, with their permissions.
+pub(crate) fn unpack(package: &Path, root: &Path) -> Result<(), ArtifactError> {
+    let unpack = || {
+        fs::create_dir_all(root)?;
+        member(BufReader::new(File::open(package)?), "data.tar", |tar| {
+            tar.set_preserve_permissions(true);
+            tar.unpack(root)
+        })
+    };
+    unpack().map_err(ArtifactError::io("unpack", package))
+}
+
+/// A package's `postinst` script; empty if it has none.
+pub(crate) fn postinst(package: &Path) -> Result<String, ArtifactError> {
+    let read = || {
+        read_below(
+            BufReader::new(File::open(package)?),
+            "control.tar",
+            "postinst",
+        )
+    };
+    let scripts = read().map_err(ArtifactError::io("read", package))?;
+    Ok(String::from_utf8_lossy(&scripts.concat()).into_owned())
+}
+
+/// The contents of the regular files below a directory of a package.
+pub(super) fn files(package: &[u8], directory: &str) -> io::Result<Vec<Vec<u8>>> {
+    read_below(package, "data.tar", directory)
+}
+
+fn read_below(package: impl Read, name: &str, prefix: &str) -> io::Result<Vec<Vec<u8>>> {
+    member(package, name, |tar| {
+        let (mut found, mut left) = (Vec::new(), READ_MAX);
+        for entry in tar.entries()? {
+            let entry = entry?;
+            let path = entry.path()?;
+            let is_wanted = path.strip_prefix(".").unwrap_or(&path).starts_with(prefix);
+            if is_wanted && entry.header().entry_type().is_file() {
+                let mut bytes = Vec::new();
+                left -= entry.take(left).read_to_end(&mut bytes)? as u64;
+                found.push(bytes);
+            }
+        }
+        Ok(found)
+    })
+}
+
+/// Passes the tar file whose name starts with `name` to `read`.
+fn member<T>(
+    package: impl Read,
+    name: &str,
+    read: impl FnOnce(&mut tar::Archive<Box<dyn Read + '_>>) -> io::Result<T>,
+) -> io::Result<T> {
+    let mut archive = ar::Archive::new(package);
+    while let Some(entry) = archive.next_entry() {
+        let entry = entry?;
+        let own = String::from_utf8_lossy(entry.header().identifier()).into_owned();
+        if own.starts_with(name) {
+            return read(&mut tar::Archive::new(decompress(&own, entry)?));
+        }
+    }
+    Err(io::Error::other(format!("the package has no {name}")))
+}
+
+/// Decompresses by the extension of `name`.
+pub(super) fn decompress<'a>(name: &str, input: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
+    let extension = Path::new(name).extension().and_then(|text| text.to_str());
+    Ok(match extension {
+        None | Some("tar") => Box::new(input),
+        Some("gz") => Box::new(flate2::read::MultiGzDecoder::new(input)),
+        Some("xz") => Box::new(liblzma::read::XzDecoder::new_multi_decoder(input)),
+        Some("zst") => Box::new(zstd::Decoder::new(input)?),
+        Some(_) => {
+            return Err(io::Error::other(format!(
+                "{name} has an unsupported compression"
+            )));
+        }
+    })
+}

@@ -1,0 +1,154 @@
+//! Layers of an image, of which each changes what is below.
+
+use std::io::Read;
+
+use tar::EntryType;
+
+use crate::initrd::{FsNode, Initrd, SIZE_LIMIT};
+
+/// What stands in front of the name of something that is gone.
+const WHITEOUT_PREFIX: &[u8] = b".wh.";
+/// The name that takes away all that the directory had in lower layers.
+const OPAQUE_WHITEOUT: &[u8] = b".wh..wh..opq";
+/// How many symbolic links may be on the way to a file.
+const LINK_DEPTH_MAX: usize = 40;
+
+/// Changes a file system by a layer, which is a tar archive.
+pub(super) fn apply(root: &mut Initrd, layer: impl Read) -> Result<(), String> {
+    let mark = root.mark();
+    let mut archive = tar::Archive::new(layer);
+    for entry in archive.entries().map_err(damaged)? {
+        let mut entry = entry.map_err(damaged)?;
+        let name = entry.path_bytes().into_owned();
+        let Some((directory, name)) = resolve_parent(root, &name)? else {
+            continue;
+        };
+        if name == OPAQUE_WHITEOUT {
+            root.remove_older(&directory, mark, true);
+            continue;
+        }
+        let path = joined(&directory, &name);
+        if let Some(gone) = name.strip_prefix(WHITEOUT_PREFIX) {
+            root.remove_older(&joined(&directory, gone), mark, false);
+            continue;
+        }
+        let header = entry.header().clone();
+        let is_directory = header.entry_type().is_dir();
+        let before = root.get(&path).map(|inode| inode.node == FsNode::Directory);
+        if before.is_some_and(|before| before != is_directory) {
+            root.remove_older(&path, root.mark(), false);
+        }
+        if header.entry_type() == EntryType::Link {
+            let target = entry.link_name_bytes().unwrap_or_default().into_owned();
+            link(root, &path, &target)?;
+            continue;
+        }
+        let Some(node) = node(&mut entry)? else {
+            continue;
+        };
+        root.add(&path, header.mode().map_err(damaged)?, node)
+            .map_err(|e| e.to_string())?;
+        let number = |id: std::io::Result<u64>| id.ok().and_then(|id| u32::try_from(id).ok());
+        let owner = (number(header.uid()), number(header.gid()));
+        root.set_owner(&path, (owner.0.unwrap_or(0), owner.1.unwrap_or(0)));
+    }
+    Ok(())
+}
+
+fn damaged(error: std::io::Error) -> String {
+    format!("one of its layers is damaged: {error}")
+}
+
+/// What an entry is; none if a file system has no such thing.
+fn node(entry: &mut tar::Entry<'_, impl Read>) -> Result<Option<FsNode>, String> {
+    let header = entry.header().clone();
+    let numbers = || {
+        let major = header.device_major().ok().flatten().unwrap_or(0);
+        (major, header.device_minor().ok().flatten().unwrap_or(0))
+    };
+    Ok(Some(match header.entry_type() {
+        EntryType::Directory => FsNode::Directory,
+        EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
+            let mut content = Vec::new();
+            let read = entry.take(SIZE_LIMIT + 1).read_to_end(&mut content);
+            read.map_err(damaged)?;
+            FsNode::File(content)
+        }
+        EntryType::Symlink => {
+            FsNode::Symlink(entry.link_name_bytes().unwrap_or_default().into_owned())
+        }
+        EntryType::Char => {
+            let (major, minor) = numbers();
+            FsNode::CharDevice { major, minor }
+        }
+        EntryType::Block => {
+            let (major, minor) = numbers();
+            FsNode::BlockDevice { major, minor }
+        }
+        EntryType::Fifo => FsNode::Fifo,
+        _ => return Ok(None),
+    }))
+}
+
+/// Another name for a file. A symbolic link, which can have one, too, is copied.
+fn link(root: &mut Initrd, path: &[u8], target: &[u8]) -> Result<(), String> {
+    let Some((directory, name)) = resolve_parent(root, target)? else {
+        return Err("one of its files is linked to the root".to_owned());
+    };
+    let target = joined(&directory, &name);
+    let linked = match root.get(&target).map(|inode| inode.node.clone()) {
+        Some(FsNode::Symlink(to)) => root.symlink(path, to),
+        _ => root.link(path, &target),
+    };
+    linked.map_err(|e| e.to_string())
+}
+
+/// The path of a directory, and a name in there.
+type ParentAndName = (Vec<u8>, Vec<u8>);
+
+/// The directory of a path, with the symbolic links on the way to it followed, and the name in there. None
+/// for the root itself.
+fn resolve_parent(root: &Initrd, path: &[u8]) -> Result<Option<ParentAndName>, String> {
+    let mut parts: Vec<Vec<u8>> = components(path);
+    parts.reverse();
+    let Some(name) = parts.first().cloned() else {
+        return Ok(None);
+    };
+    let (mut directory, mut links): (Vec<Vec<u8>>, usize) = (Vec::new(), 0);
+    while parts.len() > 1 {
+        let part = parts.pop().unwrap_or_default();
+        if part == b".." {
+            directory.pop();
+            continue;
+        }
+        directory.push(part);
+        let here = directory.join(&b'/');
+        if let Some(FsNode::Symlink(target)) = root.get(&here).map(|inode| &inode.node) {
+            links += 1;
+            if links > LINK_DEPTH_MAX {
+                let path = String::from_utf8_lossy(path).into_owned();
+                return Err(format!("too many symbolic links lead to `{path}`"));
+            }
+            match target.first() {
+                Some(b'/') => directory.clear(),
+                _ => drop(directory.pop()),
+            }
+            parts.extend(components(target).into_iter().rev());
+        }
+    }
+    Ok(Some((directory.join(&b'/'), name)))
+}
+
+fn components(path: &[u8]) -> Vec<Vec<u8>> {
+    path.split(|byte| *byte == b'/')
+        .filter(|part| !part.is_empty() && *part != b".")
+        .map(<[u8]>::to_vec)
+        .collect()
+}
+
+fn joined(directory: &[u8], name: &[u8]) -> Vec<u8> {
+    match directory {
+        [] => name.to_vec(),
+        _ => [directory, b"/", name].concat(),
+    }
+}

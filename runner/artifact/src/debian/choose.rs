@@ -1,0 +1,225 @@
+//! Which packages have the kernel that is meant.
+//!
+//! Until Debian 13 one package has the kernel and its modules. Since then the package of the kernel is
+//! empty and depends on others: `linux-binary-V` has the kernel, `linux-modules-V` the modules and
+//! `linux-base-V` the list of those that are built in. Ubuntu has the kernel in `linux-image-V` and all
+//! else in `linux-modules-V`. So the packages are found by following dependencies whose names tell that
+//! they are parts of a kernel, whichever there are.
+
+use std::collections::BTreeMap;
+
+use crate::archive::{self, PackageIndex, PackageRelation, Stanza, is_newer};
+use crate::error::ArtifactError;
+use chaosrun_language::plan::kernel::DebianKernel;
+
+/// The packages that depend on the current kernel: Debian's for virtual machines, then Ubuntu's.
+pub(super) const METAPACKAGES: &[&str] = &["linux-image-cloud-amd64", "linux-image-virtual"];
+
+/// How the names of a kernel's packages begin.
+const KERNEL_PACKAGE_PREFIXES: &[&str] = &[
+    "linux-image-",
+    "linux-binary-",
+    "linux-modules-",
+    "linux-base-",
+];
+
+/// What the name of a package whose kernel is not signed for secure boot has, in Ubuntu before the
+/// version and in Debian at the end.
+const UNSIGNED: (&str, &str) = ("unsigned-", "-unsigned");
+
+/// A kernel has fewer packages than this.
+const PACKAGES_MAX: usize = 32;
+
+/// The kernel that is meant, as apt's lists have it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct KernelPackages {
+    /// The version of the kernel's own package.
+    pub version: String,
+    /// The packages that have its parts.
+    pub packages: Vec<Stanza>,
+}
+
+/// The packages of the kernel that is meant; none if the archive has nothing of the name.
+pub(super) fn choose(
+    archive: &PackageIndex,
+    choice: &DebianKernel,
+) -> Result<Option<KernelPackages>, ArtifactError> {
+    let named = choice.package.as_deref();
+    let packages = named.as_ref().map_or(METAPACKAGES, std::slice::from_ref);
+    for package in packages {
+        let all = match &choice.version {
+            None => archive
+                .versions(package)
+                .first()
+                .cloned()
+                .into_iter()
+                .collect(),
+            Some(_) => versions(archive, package),
+        };
+        if all.is_empty() {
+            continue;
+        }
+        let wanted = choice.version.as_deref().unwrap_or("*");
+        return match newest(&all, wanted) {
+            Some(start) => with_kernel_dependencies(archive, start).map(Some),
+            None => Err(ArtifactError::NoVersion {
+                package: (*package).to_owned(),
+                wanted: wanted.to_owned(),
+                known: available_versions(&all),
+            }),
+        };
+    }
+    Ok(None)
+}
+
+/// All versions of a package and, if it depends on the current kernel of a kind, of all kernels of
+/// that kind, for archives keep some older ones.
+fn versions(archive: &PackageIndex, package: &str) -> Vec<Stanza> {
+    let mut names = vec![package];
+    if let Some(kind) = package
+        .strip_prefix(KERNEL_PACKAGE_PREFIXES[0])
+        .filter(|rest| kernel_version(rest).is_none())
+    {
+        let end = format!("-{kind}");
+        let is_such = |name: &str| {
+            let version = name
+                .strip_prefix(KERNEL_PACKAGE_PREFIXES[0])?
+                .strip_suffix(&end)?;
+            // `6.1.0-56-cloud` is the version of another kind.
+            let parts = version.split('-');
+            parts
+                .into_iter()
+                .all(|part| part.starts_with(|c: char| c.is_ascii_digit()))
+                .then_some(())
+        };
+        names.extend(archive.names().filter(|name| is_such(name).is_some()));
+    }
+    let all = names.into_iter().flat_map(|name| archive.versions(name));
+    all.cloned().collect()
+}
+
+/// What follows `linux-image-`, if it begins with a version.
+fn kernel_version(rest: &str) -> Option<&str> {
+    let rest = rest.strip_prefix(UNSIGNED.0).unwrap_or(rest);
+    rest.starts_with(|c: char| c.is_ascii_digit())
+        .then(|| rest.strip_suffix(UNSIGNED.1).unwrap_or(rest))
+}
+
+/// The newest of the wanted versions; of packages with the same version the first.
+fn newest<'a>(all: &'a [Stanza], wanted: &str) -> Option<&'a Stanza> {
+    let fitting = all.iter().filter(|s| matches(wanted, &s.version));
+    fitting.reduce(|best, next| match is_newer(&next.version, &best.version) {
+        true => next,
+        false => best,
+    })
+}
+
+/// The versions that there are, for a message.
+fn available_versions(all: &[Stanza]) -> Vec<String> {
+    let mut versions: Vec<String> = all.iter().map(|s| s.version.clone()).collect();
+    versions.sort();
+    versions.dedup();
+    versions
+}
+
+/// Whether a pattern, in which `*` stands for anything, fits a whole text.
+fn matches(pattern: &str, text: &str) -> bool {
+    let mut parts = pattern.split('*');
+    let Some(rest) = text.strip_prefix(parts.next().unwrap_or_default()) else {
+        return false;
+    };
+    let mut rest = rest;
+    let mut parts = parts.peekable();
+    if parts.peek().is_none() {
+        return rest.is_empty();
+    }
+    while let Some(part) = parts.next() {
+        if parts.peek().is_none() {
+            return rest.ends_with(part);
+        }
+        match rest.find(part) {
+            Some(at) => rest = &rest[at + part.len()..],
+            None => return false,
+        }
+    }
+    true
+}
+
+/// A package with the parts of the kernel that it depends on.
+fn with_kernel_dependencies(
+    archive: &PackageIndex,
+    start: &Stanza,
+) -> Result<KernelPackages, ArtifactError> {
+    let mut found: BTreeMap<String, Stanza> = BTreeMap::new();
+    let mut pending = vec![start.clone()];
+    while let Some(stanza) = pending.pop() {
+        if found.len() >= PACKAGES_MAX {
+            return Err(missing_part(&stanza, "end of its dependencies on kernels"));
+        }
+        for alternatives in relations(&stanza.depends) {
+            let part = first_available(archive, &alternatives);
+            if part.is_none() {
+                let names: Vec<&str> = alternatives.iter().map(|r| r.name).collect();
+                return Err(ArtifactError::MissingPart {
+                    package: stanza.package.clone(),
+                    part: names.join(" or "),
+                });
+            }
+            pending.extend(part.filter(|part| !found.contains_key(&part.package)));
+        }
+        found.insert(stanza.package.clone(), stanza);
+    }
+    // What only depends on a kernel has nothing of it.
+    let of_version = |s: &Stanza| {
+        let rest = KERNEL_PACKAGE_PREFIXES
+            .iter()
+            .find_map(|p| s.package.strip_prefix(p));
+        rest.is_some_and(|rest| kernel_version(rest).is_some())
+    };
+    let packages: Vec<Stanza> = found.into_values().filter(of_version).collect();
+    let own = packages
+        .iter()
+        .find(|s| s.package.starts_with(KERNEL_PACKAGE_PREFIXES[0]));
+    let Some(own) = own else {
+        return Err(missing_part(
+            start,
+            "dependency on a kernel (linux-image-VERSION)",
+        ));
+    };
+    Ok(KernelPackages {
+        version: own.version.clone(),
+        packages,
+    })
+}
+
+/// The dependencies that may be met by parts of a kernel, each with these alternatives.
+fn relations(depends: &str) -> Vec<Vec<PackageRelation<'_>>> {
+    let is_part = |relation: &PackageRelation<'_>| {
+        let part = KERNEL_PACKAGE_PREFIXES
+            .iter()
+            .any(|prefix| relation.name.starts_with(prefix));
+        part && !relation.name.ends_with("-dbg")
+    };
+    let mut all = archive::relations(depends);
+    all.iter_mut().for_each(|entry| entry.retain(is_part));
+    all.retain(|alternatives| !alternatives.is_empty());
+    all
+}
+
+/// The first of some packages that the archive has, in the version that is wanted.
+fn first_available(archive: &PackageIndex, alternatives: &[PackageRelation<'_>]) -> Option<Stanza> {
+    alternatives.iter().find_map(|relation| {
+        let mut versions = archive.versions(relation.name).iter();
+        versions.find(|s| relation.allows(&s.version)).cloned()
+    })
+}
+
+fn missing_part(stanza: &Stanza, wanted: &str) -> ArtifactError {
+    ArtifactError::BadPackage {
+        package: stanza.package.clone(),
+        wanted: wanted.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests;

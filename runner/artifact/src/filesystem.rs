@@ -1,0 +1,172 @@
+//! Empty file systems for disks, made by the host's mke2fs or else Debian's. Everything that it would draw
+//! or look up is fixed: identifiers, times and features. The same mke2fs makes the same bytes.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::error::ArtifactError;
+use super::sparse::SparseContent;
+use super::{ArtifactStore, BuildContext, ProducedArtifact, host_tools, process};
+
+/// What of a file system is a matter of taste, instead of the host's /etc/mke2fs.conf.
+const CONFIG: &str = "\
+[defaults]
+base_features = sparse_super,large_file,filetype,resize_inode,dir_index,ext_attr
+default_mntopts = acl,user_xattr
+enable_periodic_fsck = 0
+blocksize = 4096
+inode_size = 256
+inode_ratio = 16384
+
+[fs_types]
+ext4 = {
+features = has_journal,extent,huge_file,flex_bg,metadata_csum,64bit,dir_nlink,extra_isize
+}
+";
+
+/// The file system's identifier, and what its directories' hashes begin with.
+const UUID: &str = "63686161-6f73-4275-8e00-000000000001";
+
+/// When it was made: 2026-01-01, in seconds of Unix time.
+const TIME: &str = "1767225600";
+
+/// Where Debian has mke2fs, which is not on every user's path.
+const SBIN_DIRS: &[&str] = &["/usr/sbin", "/sbin"];
+
+/// An empty ext4 of this size in bytes.
+///
+/// # Errors
+/// mke2fs cannot be fetched, or fails.
+pub(super) fn ext4(store: &ArtifactStore, size_bytes: u64) -> Result<SparseContent, ArtifactError> {
+    let program = Mke2fs::find(store)?;
+    let mut hasher = blake3::Hasher::new();
+    for part in ["ext4 2", CONFIG, UUID, TIME, &version(&program)?] {
+        hasher.update(&(part.len() as u64).to_le_bytes());
+        hasher.update(part.as_bytes());
+    }
+    let recipe = hasher.finalize().to_hex().to_string();
+    let path = store.obtain(&format!("ext4-{size_bytes}"), &recipe, &|workshop| {
+        format(&program, size_bytes, workshop)
+    })?;
+    let packed = fs::read(&path).map_err(ArtifactError::io("read", &path))?;
+    Ok(SparseContent::from_bytes(packed.into()))
+}
+
+enum Mke2fs {
+    Installed(PathBuf),
+    /// In this package tree.
+    Fetched(PathBuf),
+}
+
+impl Mke2fs {
+    fn find(store: &ArtifactStore) -> Result<Self, ArtifactError> {
+        if process::is_installed("mke2fs") {
+            return Ok(Self::Installed("mke2fs".into()));
+        }
+        let mut places = SBIN_DIRS
+            .iter()
+            .map(|place| Path::new(place).join("mke2fs"));
+        match places.find(|path| path.is_file()) {
+            Some(path) => Ok(Self::Installed(path)),
+            None => host_tools::fetch(store, &["e2fsprogs"]).map(Self::Fetched),
+        }
+    }
+
+    fn command(&self) -> Command {
+        match self {
+            Self::Installed(path) => process::command(path),
+            Self::Fetched(tree) => host_tools::command_in(tree, "usr/sbin/mke2fs"),
+        }
+    }
+}
+
+fn version(program: &Mke2fs) -> Result<String, ArtifactError> {
+    let output = process::output(program.command().arg("-V"))
+        .map_err(ArtifactError::io("run", Path::new("mke2fs")))?;
+    Ok(String::from_utf8_lossy(&output.stderr).into_owned())
+}
+
+fn format(
+    program: &Mke2fs,
+    size_bytes: u64,
+    workshop: &BuildContext<'_>,
+) -> Result<ProducedArtifact, ArtifactError> {
+    let config = workshop.scratch.join("mke2fs.conf");
+    fs::write(&config, CONFIG).map_err(ArtifactError::io("write", &config))?;
+    let file = workshop.scratch.join("image");
+    fs::File::create(&file)
+        .and_then(|image| image.set_len(size_bytes))
+        .map_err(ArtifactError::io("write", &file))?;
+    let settings =
+        format!("hash_seed={UUID},lazy_itable_init=0,lazy_journal_init=0,nodiscard,root_owner=0:0");
+    let mut command = program.command();
+    command
+        .env("MKE2FS_CONFIG", &config)
+        .env("E2FSPROGS_FAKE_TIME", TIME)
+        .env("SOURCE_DATE_EPOCH", TIME)
+        .env("TZ", "UTC")
+        .args([
+            "-t", "ext4", "-q", "-F", "-m", "0", "-U", UUID, "-E", &settings,
+        ])
+        .arg(&file);
+    process::run_logged("making an ext4 file system", &mut command, workshop)?;
+    let made = fs::File::open(&file).map_err(ArtifactError::io("open", &file))?;
+    let packed =
+        SparseContent::pack(&made, size_bytes).map_err(ArtifactError::io("read", &file))?;
+    fs::write(&file, packed).map_err(ArtifactError::io("write", &file))?;
+    Ok(ProducedArtifact {
+        file,
+        version: format!("{size_bytes} bytes"),
+        tree: None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use chaosrun_vmm::disk::DiskBacking;
+
+    use super::*;
+
+    #[test]
+    fn a_file_system_is_the_same_each_time() {
+        let (first, second) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let make = |root: &Path, size| ext4(&ArtifactStore::at(root, Vec::new()), size).unwrap();
+        let image = make(first.path(), 16 << 20);
+        // The superblock's magic number, at 1024 + 0x38.
+        let mut magic = [0; 2];
+        image.read(1080, &mut magic);
+        assert_eq!(magic, [0x53, 0xef]);
+        assert_eq!(image, make(second.path(), 16 << 20));
+        assert_eq!(image, make(first.path(), 16 << 20));
+        assert!(image != make(first.path(), 32 << 20));
+        // Most of it is zeros.
+        assert!(make(first.path(), 8 << 30).bytes().len() < 16 << 20);
+    }
+
+    #[test]
+    fn debians_mke2fs_serves_a_host_that_has_none() {
+        let user = ArtifactStore::open(crate::ArtifactProgress::Silent).unwrap();
+        let fetched = Mke2fs::Fetched(host_tools::fetch(&user, &["e2fsprogs"]).unwrap());
+        let root = tempfile::tempdir().unwrap();
+        let store = ArtifactStore::at(root.path(), Vec::new());
+        let make = |workshop: &BuildContext<'_>| format(&fetched, 16 << 20, workshop);
+        let packed = fs::read(store.obtain("ext4", "recipe", &make).unwrap()).unwrap();
+        let mut magic = [0; 2];
+        SparseContent::from_bytes(packed.into()).read(1080, &mut magic);
+        assert_eq!(magic, [0x53, 0xef]);
+    }
+
+    #[test]
+    fn the_smallest_disk_has_a_file_system_too() {
+        let root = tempfile::tempdir().unwrap();
+        ext4(&ArtifactStore::at(root.path(), Vec::new()), 2 << 20).unwrap();
+    }
+
+    #[test]
+    fn a_disk_that_is_too_small_is_mke2fss_error() {
+        let root = tempfile::tempdir().unwrap();
+        let error = ext4(&ArtifactStore::at(root.path(), Vec::new()), 4096).unwrap_err();
+        assert!(matches!(error, ArtifactError::Build { .. }), "{error:?}");
+    }
+}

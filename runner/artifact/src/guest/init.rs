@@ -1,0 +1,153 @@
+//! The init of each machine model.
+//!
+//! A model's init speaks its protocol, and files that do not embed their init need the same bytes again.
+//! So the sources of each released init are archived (`.ci/freeze-init`), and built on demand once the
+//! built-in init has changed.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io::{self, Read};
+
+use chaosrun_vmm::model::MachineModel;
+
+use super::INIT;
+use super::recipe::Recipe;
+use crate::error::ArtifactError;
+use crate::{ArtifactStore, BuildContext, ProducedArtifact, process};
+
+/// The sources of [`INIT`], by their paths in the workspace.
+const SOURCES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/init.rs"));
+
+const BIN: &str = "chaosrun-init";
+
+/// The archived sources of a released model's init.
+fn archive(model: u32) -> Option<&'static [u8]> {
+    match MachineModel::try_from(model) {
+        Ok(MachineModel::V1) => Some(include_bytes!(
+            "../../../../guests/init/released/model-1.tar.zst"
+        )),
+        _ => None,
+    }
+}
+
+/// The executable of init for a machine model.
+///
+/// # Errors
+/// It has to be built, and cargo is missing or fails.
+pub(crate) fn for_model(
+    store: &ArtifactStore,
+    model: u32,
+) -> Result<Cow<'static, [u8]>, ArtifactError> {
+    let Some(archive) = archive(model) else {
+        return Ok(INIT.into());
+    };
+    let files = unpack(archive).expect("a test reads the archives");
+    if same_sources(&files, SOURCES) {
+        return Ok(INIT.into());
+    }
+    let (name, recipe) = (
+        format!("init-model-{model}"),
+        blake3::hash(archive).to_hex(),
+    );
+    let path = store.obtain(&name, &recipe, &|workshop| build(&files, model, workshop))?;
+    Ok(fs::read(&path)
+        .map_err(ArtifactError::io("read", &path))?
+        .into())
+}
+
+fn unpack(archive: &[u8]) -> io::Result<BTreeMap<String, String>> {
+    let mut files = BTreeMap::new();
+    for entry in tar::Archive::new(zstd::Decoder::new(archive)?).entries()? {
+        let mut entry = entry?;
+        if entry.header().entry_type().is_file() {
+            let path = entry.path()?.to_string_lossy().into_owned();
+            let mut text = String::new();
+            entry.read_to_string(&mut text)?;
+            files.insert(path.trim_start_matches("./").to_owned(), text);
+        }
+    }
+    Ok(files)
+}
+
+/// Whether `current` has the archived files, and the archived versions of all dependencies.
+fn same_sources(archived: &BTreeMap<String, String>, current: &[(&str, &str)]) -> bool {
+    let locked = |lock: &str| -> BTreeSet<String> {
+        let checksums = lock.lines().filter(|line| line.starts_with("checksum"));
+        checksums.map(str::to_owned).collect()
+    };
+    archived.iter().all(|(path, text)| {
+        let now = current.iter().find(|(own, _)| own == path);
+        now.is_some_and(|(_, now)| match path.as_str() {
+            // The workspace's manifest changes with every dependency of the host's side.
+            "Cargo.toml" => true,
+            "Cargo.lock" => locked(text).is_subset(&locked(now)),
+            _ => text == now,
+        })
+    })
+}
+
+fn build(
+    files: &BTreeMap<String, String>,
+    model: u32,
+    workshop: &BuildContext<'_>,
+) -> Result<ProducedArtifact, ArtifactError> {
+    let what = format!("building the init of machine model {model}");
+    if !process::is_installed("cargo") {
+        return Err(ArtifactError::MissingTools {
+            what,
+            missing: vec!["`cargo`".to_owned()],
+            packages: vec!["rustup".to_owned()],
+        });
+    }
+    let root = workshop.scratch.join("sources");
+    for (name, text) in files {
+        let path = root.join(name);
+        fs::create_dir_all(path.parent().unwrap_or(&root))
+            .and_then(|()| fs::write(&path, text))
+            .map_err(ArtifactError::io("write", &path))?;
+    }
+    let recipe = Recipe {
+        folder: &root.join("guests/init"),
+        root: &root,
+        bin: BIN,
+        target: &workshop.scratch.join("target"),
+        symbols: false,
+        more: &[],
+    };
+    let mut command = process::command("cargo");
+    recipe.tell(&mut command);
+    let _step = workshop.progress.spinner(&what);
+    process::run_logged(&what, command.arg("--locked"), workshop)?;
+    Ok(ProducedArtifact {
+        file: recipe.made(),
+        version: format!("model {model}"),
+        tree: None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exactly_the_released_models_have_an_archived_init() {
+        for number in 1..=MachineModel::NEWEST.number() {
+            let files = archive(number).map(|archive| unpack(archive).unwrap());
+            let whole = files.is_some_and(|files| files.contains_key("guests/init/src/main.rs"));
+            let model = MachineModel::try_from(number).unwrap();
+            assert_eq!(whole, model.is_released(), "model {model}");
+        }
+    }
+
+    #[test]
+    fn a_changed_source_or_dependency_is_another_init() {
+        let archived = [("Cargo.lock", "checksum = 1"), ("main.rs", "a")];
+        let archived = archived.map(|(a, b)| (a.to_owned(), b.to_owned())).into();
+        let same = |lock, main| same_sources(&archived, &[("Cargo.lock", lock), ("main.rs", main)]);
+        assert!(same("checksum = 0\nchecksum = 1", "a"));
+        assert!(!same("checksum = 2", "a"));
+        assert!(!same("checksum = 1", "b"));
+        assert!(!same_sources(&archived, &[("Cargo.lock", "checksum = 1")]));
+    }
+}

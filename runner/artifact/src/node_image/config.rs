@@ -1,0 +1,224 @@
+//! What a node's kernel and init are told.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use chaosrun_protocol::node as guest;
+
+use super::LaunchSpec;
+use chaosrun_language::plan::kernel::KernelName;
+use chaosrun_language::plan::model::{
+    DiskSpec, FileContent, GuestSpec, NodeSpec, Plan, ProcessSpec, ReadinessProbe, RestartPolicy,
+};
+use chaosrun_language::plan::placeholder::{self, PlaceholderExpander};
+
+/// Has virtio_net look for frames that were sent when it sends the next one. Else the device interrupts
+/// for each, and it takes all at once, so that there is nothing that anybody could wait for.
+const NO_TX_INTERRUPTS: &str = "virtio_net.napi_tx=0";
+
+/// What Debian's kernel would do beyond what a machine here has any use for: to keep a processor that
+/// does not speculate from giving secrets away, to wipe memory that it hands to itself, and to count
+/// how long tasks wait for resources, at each switch between them. `tiny` is built without.
+const DEBIAN_PARAMETERS: [&str; 3] = ["mitigations=off", "init_on_alloc=0", "psi=0"];
+
+/// The kernel's command line: the console, a reset after a panic (so that the machine stops), no interrupts
+/// that tell nothing, what of the kernel's messages is shown, and the words of the scenario, which win.
+pub(super) fn cmdline(node: &NodeSpec) -> String {
+    let mut words = vec![
+        "console=ttyS0".to_owned(),
+        "panic=-1".to_owned(),
+        NO_TX_INTERRUPTS.to_owned(),
+        format!("loglevel={}", node.console.loglevel),
+    ];
+    if node.kernel.name == KernelName::Debian {
+        words.extend(DEBIAN_PARAMETERS.map(str::to_owned));
+    }
+    words.extend(node.cmdline.iter().cloned());
+    words.join(" ")
+}
+
+/// What init has to know. `programs` has what it starts for each guest; `on_disk` tells whether the root file
+/// system is on a disk.
+pub(super) fn node_config(
+    plan: &Plan,
+    node: &NodeSpec,
+    programs: &BTreeMap<String, LaunchSpec>,
+    on_disk: bool,
+) -> guest::NodeConfig {
+    let nics = node.nics.iter().filter_map(|nic| {
+        let network = plan.networks.iter().find(|n| n.name == nic.network);
+        Some(guest::Nic {
+            mac: nic.mac.clone(),
+            address: nic.address.parse().ok()?,
+            prefix_len: nic.prefix_len,
+            mtu: network.map(|n| n.mtu_bytes),
+        })
+    });
+    let words = Placeholders::of(plan, node);
+    let workloads = node.workloads.iter().flat_map(|workload| {
+        let found = programs
+            .get(&workload.guest)
+            .zip(plan.guests.get(&workload.guest));
+        let pair = found.map(|(start, guest)| processes(workload, guest, start, &words));
+        pair.into_iter().flatten().flatten()
+    });
+    guest::NodeConfig {
+        hostname: node.name.clone(),
+        hosts: hosts(plan),
+        nics: nics.collect(),
+        root: on_disk.then(|| super::ROOT_DISK.to_owned()),
+        mounts: mounts(node),
+        files: files(plan, node, &words),
+        workloads: workloads.collect(),
+    }
+}
+
+/// The processes of a guest: its program, and who runs its test commands, in the same surroundings.
+fn processes(
+    workload: &ProcessSpec,
+    guest: &GuestSpec,
+    start: &LaunchSpec,
+    words: &Placeholders<'_>,
+) -> [Option<guest::Workload>; 2] {
+    let name = &workload.guest;
+    let fill = |text: &String| words.fill(text, Some(name));
+    let mut command: Vec<String> = match start.from_scenario {
+        true => start.command.iter().map(fill).collect(),
+        false => start.command.clone(),
+    };
+    match workload.args.is_empty() {
+        true => command.extend(start.default_args.iter().cloned()),
+        false => command.extend(workload.args.iter().map(fill)),
+    }
+    let own = workload
+        .env
+        .iter()
+        .map(|(key, text)| (key.clone(), fill(text)));
+    let process = |name: String, mut command: Vec<String>| guest::Workload {
+        name,
+        program: command.remove(0),
+        args: command,
+        env: start.env.clone().into_iter().chain(own.clone()).collect(),
+        directory: guest.cwd.clone().or_else(|| start.directory.clone()),
+        user: start.user,
+        restart: restart(guest.restart),
+        ready: None,
+        needs: guest.needs.clone(),
+        covered: guest.covered,
+    };
+    let has_program = !command.is_empty();
+    let program = has_program.then(|| guest::Workload {
+        ready: guest.ready.as_ref().map(|ready| {
+            let filled = |command: &[String]| command.iter().map(fill).collect();
+            match ready {
+                ReadinessProbe::Port(port) => guest::Ready::Port(*port),
+                ReadinessProbe::Command(command) => guest::Ready::Command(filled(command)),
+                ReadinessProbe::Notify => guest::Ready::Notify,
+                ReadinessProbe::PortThenCommand(port, command) => {
+                    guest::Ready::PortThenCommand(*port, filled(command))
+                }
+            }
+        }),
+        ..process(name.clone(), command)
+    });
+    let tests = guest.tests.as_ref().map(|directory| {
+        let mut words = vec![format!("/{}", super::GUEST_TOOL_PATH), "compose".to_owned()];
+        words.push(fill(directory));
+        let name = match has_program {
+            true => format!("{name}-tests"),
+            false => name.clone(),
+        };
+        words.push(name.clone());
+        if !has_program {
+            // Nobody else can say that the node is ready.
+            words.push("ready".to_owned());
+        }
+        process(name, words)
+    });
+    [program, tests]
+}
+
+/// What placeholders stand for on a node.
+struct Placeholders<'a> {
+    cast: PlaceholderExpander<'a>,
+    node: usize,
+}
+
+impl<'a> Placeholders<'a> {
+    fn of(plan: &'a Plan, node: &NodeSpec) -> Self {
+        let same = |other: &NodeSpec| other.name == node.name;
+        Self {
+            cast: PlaceholderExpander::new(&plan.nodes),
+            node: plan.nodes.iter().position(same).unwrap_or(0),
+        }
+    }
+
+    fn fill(&self, text: &str, guest: Option<&str>) -> String {
+        // A plan is made only if all of them stand for something.
+        let filled = self.cast.expand(text, self.node, guest);
+        filled.unwrap_or_else(|_| text.to_owned())
+    }
+}
+
+/// The files whose texts are the node's own: those of its guests, and then those of the node itself.
+fn files(plan: &Plan, node: &NodeSpec, words: &Placeholders<'_>) -> Vec<guest::File> {
+    let of_guests = node.workloads.iter().flat_map(|workload| {
+        let name = workload.guest.as_str();
+        let files = plan.guests.get(name).map(|guest| &guest.files);
+        files
+            .into_iter()
+            .flatten()
+            .map(move |file| (Some(name), file))
+    });
+    let of_node = node.files.iter().map(|file| (None, file));
+    let own = of_guests
+        .chain(of_node)
+        .filter_map(|(name, file)| match &file.content {
+            FileContent::Text(text) if placeholder::has_placeholder(text) => Some(guest::File {
+                path: file.path.clone(),
+                mode: file.mode,
+                content: words.fill(text, name),
+            }),
+            _ => None,
+        });
+    own.collect()
+}
+
+fn mounts(node: &NodeSpec) -> Vec<guest::Mount> {
+    let mount = |disk: &DiskSpec| {
+        Some(guest::Mount {
+            disk: disk.name.clone(),
+            path: disk.mount.clone()?,
+            filesystem: disk.filesystem().name().to_owned(),
+            make: disk.filesystem().package().is_some(),
+            read_only: disk.read_only,
+        })
+    };
+    node.disks.iter().filter_map(mount).collect()
+}
+
+/// The first address of each node has the node's name; those on further networks have it with the
+/// network's behind, as in `n1.backup`.
+fn hosts(plan: &Plan) -> Vec<guest::Host> {
+    let mut hosts = Vec::new();
+    for node in &plan.nodes {
+        for (index, nic) in node.nics.iter().enumerate() {
+            let name = match index {
+                0 => node.name.clone(),
+                _ => format!("{}.{}", node.name, nic.network),
+            };
+            if let Ok(address) = nic.address.parse::<Ipv4Addr>() {
+                hosts.push(guest::Host { name, address });
+            }
+        }
+    }
+    hosts
+}
+
+fn restart(policy: RestartPolicy) -> guest::Restart {
+    match policy {
+        RestartPolicy::OnFailure => guest::Restart::OnFailure,
+        RestartPolicy::Always => guest::Restart::Always,
+        RestartPolicy::Never => guest::Restart::Never,
+    }
+}

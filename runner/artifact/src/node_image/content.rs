@@ -1,0 +1,127 @@
+//! The contents of the files that a plan names, each read once and verified.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crate::disk_image::DiskFile;
+use crate::error::ArtifactError;
+use crate::host_files::hash_file;
+use crate::tree::{TreeHashDetail, hash_tree};
+use chaosrun_language::plan::PlanOrigins;
+use chaosrun_language::plan::model::Artifact;
+
+/// The largest file that is read into memory, in bytes.
+const SIZE_LIMIT: u64 = 4 << 30;
+
+/// Files by their hash.
+pub(super) struct VerifiedContents<'a> {
+    origins: &'a PlanOrigins,
+    read: BTreeMap<String, Arc<[u8]>>,
+    disks: BTreeMap<String, Arc<DiskFile>>,
+    /// Where hashes of disks are remembered.
+    hash_cache: PathBuf,
+}
+
+impl<'a> VerifiedContents<'a> {
+    /// Nothing is read yet. The hashes of disks are remembered in the directory `known`.
+    pub(super) fn new(origins: &'a PlanOrigins, hash_cache: PathBuf) -> Self {
+        Self {
+            origins,
+            read: BTreeMap::new(),
+            disks: BTreeMap::new(),
+            hash_cache,
+        }
+    }
+
+    /// Where an artifact is on this host. `what` names it in messages, with an article.
+    pub(super) fn path(&self, artifact: &Artifact, what: &str) -> Result<PathBuf, ArtifactError> {
+        let hash = artifact.hash();
+        self.origins
+            .files
+            .get(hash)
+            .cloned()
+            .ok_or_else(|| ArtifactError::NoOrigin {
+                what: what.to_owned(),
+                hash: hash.to_owned(),
+            })
+    }
+
+    /// The content of a file, which has to be what the plan says.
+    pub(super) fn file(
+        &mut self,
+        artifact: &Artifact,
+        what: &str,
+    ) -> Result<Arc<[u8]>, ArtifactError> {
+        if let Some(content) = self.read.get(artifact.hash()) {
+            return Ok(Arc::clone(content));
+        }
+        let content: Arc<[u8]> = self.read(artifact, what)?.into();
+        self.read
+            .insert(artifact.hash().to_owned(), Arc::clone(&content));
+        Ok(content)
+    }
+
+    /// The same, for what is needed once.
+    pub(super) fn read(&self, artifact: &Artifact, what: &str) -> Result<Vec<u8>, ArtifactError> {
+        let path = self.path(artifact, what)?;
+        let failed = || ArtifactError::io("read", &path);
+        let file = File::open(&path).map_err(failed())?;
+        let size = file.metadata().map_err(failed())?.len();
+        if size > SIZE_LIMIT {
+            return Err(ArtifactError::TooLarge {
+                path,
+                size,
+                limit: SIZE_LIMIT,
+            });
+        }
+        let mut content = Vec::with_capacity(usize::try_from(size).unwrap_or(0));
+        file.take(SIZE_LIMIT)
+            .read_to_end(&mut content)
+            .map_err(failed())?;
+        if blake3::hash(&content).to_hex().as_str() != artifact.hash() {
+            return Err(ArtifactError::Changed { path });
+        }
+        Ok(content)
+    }
+
+    /// Where a file is that is read piece by piece, which has to be what the plan says.
+    pub(super) fn verified_path(
+        &self,
+        artifact: &Artifact,
+        what: &str,
+    ) -> Result<PathBuf, ArtifactError> {
+        let path = self.path(artifact, what)?;
+        let (hash, _) = hash_file(&path).map_err(ArtifactError::io("read", &path))?;
+        if hash.to_hex().as_str() != artifact.hash() {
+            return Err(ArtifactError::Changed { path });
+        }
+        Ok(path)
+    }
+
+    /// The file of a disk, which has to be what the plan says.
+    pub(super) fn disk(&mut self, artifact: &Artifact) -> Result<Arc<DiskFile>, ArtifactError> {
+        if let Some(disk) = self.disks.get(artifact.hash()) {
+            return Ok(Arc::clone(disk));
+        }
+        let path = self.path(artifact, "a disk image")?;
+        let disk = Arc::new(DiskFile::open(&path, artifact.hash(), &self.hash_cache)?);
+        self.disks
+            .insert(artifact.hash().to_owned(), Arc::clone(&disk));
+        Ok(disk)
+    }
+
+    /// Where a directory tree is, which has to be what the plan says.
+    pub(super) fn tree(&self, artifact: &Artifact) -> Result<PathBuf, ArtifactError> {
+        let path = self.path(artifact, "a directory tree")?;
+        match hash_tree(&path, TreeHashDetail::FileSystem, &|_| true) {
+            Ok((hash, _)) if hash == artifact.hash() => Ok(path),
+            Ok(_) => Err(ArtifactError::Changed { path }),
+            Err(problem) => Err(ArtifactError::io("read", &path)(std::io::Error::other(
+                problem.to_string(),
+            ))),
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! The programs of guests, for debuggers.
+
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::{ImageBuilder, NodeImage, program_path};
+use crate::error::ArtifactError;
+use crate::guest;
+use chaosrun_language::plan::model::GuestSource;
+
+/// What a debugger needs of a program.
+#[derive(Debug, Clone)]
+pub struct GuestSymbols {
+    /// The program as nodes have it.
+    pub program: Arc<[u8]>,
+    /// The same program with symbols.
+    pub path: PathBuf,
+    /// Where the sources are that the symbols call `/src`; none if these say where they are themselves.
+    pub sources: Option<PathBuf>,
+}
+
+impl ImageBuilder<'_> {
+    /// A guest's program as a node has it, and the path of one with symbols for debuggers, which is built if
+    /// need be. None if the guest is something else than a crate or a binary.
+    ///
+    /// # Errors
+    /// Those of [`node_images`].
+    pub fn symbols(&mut self, name: &str) -> Result<Option<GuestSymbols>, ArtifactError> {
+        let plan = self.plan;
+        let Some(guest) = plan.guests.get(name) else {
+            return Ok(None);
+        };
+        let (path, sources) = match &guest.program {
+            GuestSource::Crate {
+                source,
+                bin,
+                features,
+                sancov,
+            } => {
+                let wanted = self.wanted(source, bin, features, *sancov)?;
+                let path = guest::with_symbols(self.store, &wanted)?;
+                (path, guest::project(&wanted.folder))
+            }
+            GuestSource::Binary { file } => (self.contents.path(file, "a program")?, None),
+            _ => return Ok(None),
+        };
+        Ok(Some(GuestSymbols {
+            program: self.program(guest)?,
+            path,
+            sources,
+        }))
+    }
+
+    /// As [`ImageBuilder::symbols`], but `None` if anything has changed or would have to be built.
+    pub fn cached_symbols(&mut self, name: &str) -> Option<GuestSymbols> {
+        let GuestSource::Crate {
+            source,
+            bin,
+            features,
+            sancov,
+        } = &self.plan.guests.get(name)?.program
+        else {
+            return self.symbols(name).ok()?;
+        };
+        let wanted = self.wanted(source, bin, features, *sancov).ok()?;
+        let (program, path) = guest::cached(self.store, &wanted)?;
+        Some(GuestSymbols {
+            program: fs::read(program).ok()?.into(),
+            path,
+            sources: guest::project(&wanted.folder),
+        })
+    }
+}
+
+impl NodeImage {
+    /// The program of a crate or binary guest, if it is in the initial RAM disk.
+    pub fn program(&self, guest: &str) -> Option<&[u8]> {
+        // An entry of the `newc` format: a header of hexadecimal fields, the name, the content.
+        const HEADER: usize = 110;
+        let path = program_path(guest);
+        let mut rest = &self.initrd[..];
+        while let Some(header) = rest.get(..HEADER).filter(|it| it.starts_with(b"070701")) {
+            let field = |at: usize| {
+                usize::from_str_radix(std::str::from_utf8(&header[at..at + 8]).ok()?, 16).ok()
+            };
+            let (size, name_end) = (field(54)?, HEADER + field(94)?);
+            let name = rest.get(HEADER..name_end)?.strip_suffix(&[0])?;
+            let start = name_end.next_multiple_of(4);
+            // Above a root disk, it is below the directory of added files.
+            if name.ends_with(&path.as_bytes()[1..]) {
+                return rest.get(start..start + size);
+            }
+            rest = rest.get((start + size).next_multiple_of(4)..)?;
+            // Another archive may follow, after padding.
+            rest = &rest[rest.iter().position(|byte| *byte != 0)?..];
+        }
+        None
+    }
+}

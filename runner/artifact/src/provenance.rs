@@ -1,0 +1,159 @@
+//! Where the contents of a plan's node images come from, so that a recording can name Debian's parts
+//! instead of embedding them, and get them back later.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::debian::{self, layout};
+use super::error::ArtifactError;
+use super::node_image::ImageBuilder;
+use super::{ArtifactStore, packages};
+use chaosrun_language::plan::kernel::KernelName;
+use chaosrun_language::plan::model::{GuestSource, KernelSpec};
+use chaosrun_language::plan::{Plan, PlanOrigins};
+
+pub use super::archive::PinnedPackages;
+
+/// What is known about the contents of a plan's images. Whatever is not listed has to be embedded.
+#[derive(Default)]
+pub struct Provenance {
+    /// Debian's kernels, by hash.
+    pub kernels: BTreeMap<String, PinnedPackages>,
+    /// The package trees that guests run from.
+    pub trees: Vec<PackageTree>,
+    /// The programs of crate and binary guests, by guest.
+    pub programs: BTreeMap<String, DebugProgram>,
+}
+
+/// A tree of Debian's packages in the cache.
+pub struct PackageTree {
+    /// The packages as the plan lists them.
+    pub names: Vec<String>,
+    /// The exact versions and hashes of the packages in the tree.
+    pub pinned: PinnedPackages,
+    /// The directory of the unpacked tree.
+    pub path: PathBuf,
+}
+
+/// What a debugger needs of a guest's program.
+#[derive(Debug, Clone)]
+pub struct DebugProgram {
+    /// The program as nodes run it.
+    pub loaded: Arc<[u8]>,
+    /// The same with its debug information.
+    pub symbols: Arc<[u8]>,
+    /// The project that the debug information calls `/src`.
+    pub sources: Option<PathBuf>,
+}
+
+impl Provenance {
+    /// Looks in the cache and at the project's files. Nothing is fetched or built.
+    pub fn of(store: &ArtifactStore, plan: &Plan, origins: &PlanOrigins) -> Self {
+        let mut found = Self {
+            programs: programs(store, plan, origins),
+            ..Self::default()
+        };
+        for kernel in plan.nodes.iter().map(|node| &node.kernel) {
+            let pinned = kernel_packages(store, kernel);
+            let hash = kernel.image.hash().to_owned();
+            found.kernels.extend(pinned.map(|pinned| (hash, pinned)));
+        }
+        for guest in plan.guests.values() {
+            if let GuestSource::Packages { packages, tree } = &guest.program
+                && found.trees.iter().all(|known| known.names != *packages)
+                && let Some((cached, pinned)) = packages::pinned(store, packages)
+                && cached.hash == tree.hash()
+            {
+                found.trees.push(PackageTree {
+                    names: packages.clone(),
+                    pinned,
+                    path: cached.path,
+                });
+            }
+        }
+        found
+    }
+}
+
+/// The programs of a plan that are still as the plan has them. Nothing is built.
+pub fn programs(
+    store: &ArtifactStore,
+    plan: &Plan,
+    origins: &PlanOrigins,
+) -> BTreeMap<String, DebugProgram> {
+    let mut images = ImageBuilder::new(store, plan, origins);
+    let program = |name: &String| {
+        let symbols = images.cached_symbols(name)?;
+        let program = DebugProgram {
+            loaded: symbols.program,
+            symbols: fs::read(symbols.path).ok()?.into(),
+            sources: symbols.sources,
+        };
+        Some((name.clone(), program))
+    };
+    plan.guests.keys().filter_map(program).collect()
+}
+
+fn kernel_packages(store: &ArtifactStore, kernel: &KernelSpec) -> Option<PinnedPackages> {
+    let cached = store.cached_kernel(&kernel.artifact(), kernel.image.hash());
+    let tree = cached
+        .filter(|_| kernel.name != KernelName::File)?
+        .modules?;
+    let listing = fs::read_to_string(tree.join(debian::PACKAGES)).ok()?;
+    let suite = kernel.choice.suite.as_deref();
+    Some(PinnedPackages::parse(suite, listing.lines()))
+}
+
+/// The kernel with this hash: from the cache, or else from its packages.
+pub fn fetch_kernel(
+    store: &ArtifactStore,
+    hash: &str,
+    pinned: &PinnedPackages,
+) -> Result<Vec<u8>, ArtifactError> {
+    let cached = store.cached_kernel("debian", hash);
+    if let Some(bytes) = cached.and_then(|kernel| kernel.read().ok()) {
+        return Ok(bytes);
+    }
+    let path = layout::kernel(&pinned.unpack(store)?, &pinned.to_string())?.kernel;
+    fs::read(&path).map_err(ArtifactError::io("read", &path))
+}
+
+/// The cached tree of a package list, if it is intact and has exactly these versions.
+pub fn cached_tree(
+    store: &ArtifactStore,
+    names: &[String],
+    pinned: &PinnedPackages,
+) -> Option<PathBuf> {
+    let (cached, now) = packages::pinned(store, names)?;
+    let is_intact = || store.cache.intact_tree(&cached.path).as_ref() == Some(&cached.hash);
+    (now == *pinned && is_intact()).then_some(cached.path)
+}
+
+/// The files of a tree that are as Debian ships them, by their path with a merged `/usr`. Links are not
+/// followed, so none of them is outside the tree.
+pub fn shipped_files(tree: &Path) -> BTreeMap<String, PathBuf> {
+    let merged = packages::MERGED.iter();
+    let mut pending: Vec<_> = merged
+        .map(|name| (tree.join(name), format!("usr/{name}")))
+        .collect();
+    // Last, so that it is walked first: of two files with one path, the one in `/usr` is kept.
+    pending.push((tree.join("usr"), "usr".to_owned()));
+    let mut files = BTreeMap::new();
+    while let Some((path, name)) = pending.pop() {
+        let Ok(metadata) = fs::symlink_metadata(&path) else {
+            continue;
+        };
+        if metadata.is_dir() {
+            for entry in fs::read_dir(&path).into_iter().flatten().flatten() {
+                let below = entry.file_name().into_string().ok();
+                pending.extend(below.map(|below| (entry.path(), format!("{name}/{below}"))));
+            }
+        // chaosrun compiles Python's modules itself, and a small file costs less than its name.
+        } else if metadata.is_file() && metadata.len() >= 256 && !name.ends_with(".pyc") {
+            files.entry(name).or_insert(path);
+        }
+    }
+    files
+}

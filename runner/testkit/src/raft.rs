@@ -1,0 +1,52 @@
+//! A fault-free Raft cluster for benchmarks.
+
+use chaosrun::artifact::HostFiles;
+use chaosrun::artifact::node_image::node_images;
+use chaosrun::artifact::{ArtifactProgress, ArtifactStore};
+use chaosrun::plan::{CompiledPlan, compile_all};
+use chaosrun::run::cluster;
+use chaosrun::run::cluster::HostResources;
+use chaosrun::scenario::load_text;
+use chaosrun::scenario::source::ScenarioSyntax;
+use chaosrun_vmm::tape::Tape;
+use chaosrun_vmm::world::World;
+use std::path::Path;
+
+/// The cluster of `scenarios/raft.kdl` without its faults.
+pub const SCENARIO: &str = r#"
+scenario "speed" schema=1 {
+    kernel "KERNEL"
+    guest "raft" crate="raft"
+    guest "raft-client" crate="raft" { args "client" }
+    network "lan" latency="1ms" jitter="200us" bandwidth="1Gbit"
+    node "n1" "n2" "n3" {
+        guest "raft"
+        memory "128MiB"
+        disk "data" size="16MiB"
+        network "lan"
+    }
+    node "client" { guest "raft-client"; memory "128MiB"; network "lan" }
+    ready within="60s"
+    run duration="41s"
+}
+"#;
+
+/// Builds the plan's world, before power-on.
+pub fn world(compiled: &CompiledPlan, tape: &Tape, means: HostResources<'_>) -> World {
+    let store = ArtifactStore::open(ArtifactProgress::Silent).expect("there is a cache");
+    let images = node_images(&store, &compiled.plan, &compiled.origins).expect("it can be built");
+    cluster::world(&compiled.plan, &images, tape, means).expect("the cluster is possible")
+}
+
+/// The plan of a scenario whose crates are those of `guests`.
+pub fn compiled(text: &str) -> CompiledPlan {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../guests");
+    let mut loaded = load_text(text, ScenarioSyntax::Kdl, "speed.kdl", &folder);
+    let files = HostFiles {
+        kernels: Default::default(),
+        presence_only: false,
+    };
+    compile_all(&mut loaded, &files)
+        .pop()
+        .expect("the scenario is right")
+}
